@@ -43,7 +43,7 @@ impl<'a> Project<'a> {
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.paths().any(|path| path == name)
+        self.paths.binary_search_by(|path| path.as_str().cmp(name)).is_ok()
     }
 
     /// Returns the first of these files that exists.
@@ -54,6 +54,10 @@ impl<'a> Project<'a> {
     /// Returns the text of a file with Unix line endings and without a byte order mark.
     pub(crate) fn read(&self, name: &str) -> Result<String, String> {
         let text = (self.read)(&self.full_path(name))?;
+        // A file can be read once for each step. Build files stay readable after an import has
+        // exceeded the budget.
+        let lines = text.bytes().filter(|byte| b"\r\n".contains(byte)).count();
+        let _ = self.budget.charge_operations(4 * text.len() + 16 * lines);
         Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
     }
 

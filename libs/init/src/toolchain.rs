@@ -184,8 +184,10 @@ pub fn install_npm_tool(package: &str) -> String {
 ///
 /// Corepack is not used because newer images lack it and it fails with many registry mirrors.
 pub fn package_manager_package(project: &Project<'_>, manager: &str) -> String {
-    let package: serde_json::Value =
-        serde_json::from_str(&project.text("package.json")).unwrap_or_default();
+    let text = project.text("package.json");
+    // An import ends at its next step if this exceeds the budget.
+    let _ = project.budget.charge_operations(32 * text.len());
+    let package: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
     let declared = package["packageManager"].as_str().and_then(|it| it.strip_prefix(manager));
     let version = declared.and_then(|it| versions::truncate(it.trim_start_matches('@'), 3));
     let lock_file = project.text("pnpm-lock.yaml").replace('\'', "");

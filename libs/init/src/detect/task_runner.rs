@@ -1,6 +1,6 @@
 //! Finds the build, test and lint commands that a project defines in a Makefile or a justfile.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Recipe;
 use crate::deployment::find_deployment_command;
@@ -35,7 +35,9 @@ pub struct TaskRunner {
     pub program: &'static str,
     file: &'static str,
     path: String,
-    text: String,
+    lines: Vec<String>,
+    /// The index of the line that defines each target.
+    targets: BTreeMap<String, usize>,
 }
 
 impl TaskRunner {
@@ -43,12 +45,14 @@ impl TaskRunner {
         let runners = [("make", MAKEFILES), ("just", JUSTFILES)];
         let mut runners = runners.into_iter().filter_map(|(program, files)| {
             let file = project.first(&files)?;
-            Some(TaskRunner {
-                program,
-                file,
-                path: project.full_path(file),
-                text: project.text(file),
-            })
+            let lines: Vec<String> = project.text(file).lines().map(str::to_owned).collect();
+            let mut targets = BTreeMap::new();
+            for (index, line) in lines.iter().enumerate() {
+                for name in defined_targets(program, line) {
+                    targets.entry(name.to_owned()).or_insert(index);
+                }
+            }
+            Some(TaskRunner { program, file, path: project.full_path(file), lines, targets })
         });
         let targets = ["build", "test", "tests", "check", "lint"];
         runners.find(|runner| targets.iter().any(|name| runner.find_target(name).is_some()))
@@ -56,17 +60,8 @@ impl TaskRunner {
 
     /// Returns the line index and the prerequisites of a target.
     fn find_target(&self, name: &str) -> Option<(usize, &str)> {
-        self.text.lines().enumerate().find_map(|(index, line)| {
-            let (names, rest) =
-                line.split_once(':').filter(|_| !line.starts_with([' ', '\t', '#']))?;
-            let mut names = names.trim_start_matches('@').split_whitespace();
-            let is_match = match self.program {
-                "make" => !line.contains('=') && names.any(|it| it == name),
-                // The other words are parameters, which must be optional.
-                _ => names.next() == Some(name) && names.all(|it| it.contains(['=', '*'])),
-            };
-            (is_match && !rest.starts_with('=')).then_some((index, rest))
-        })
+        let index = *self.targets.get(name)?;
+        Some((index, self.lines.get(index)?.split_once(':')?.1))
     }
 
     /// Returns the commands of these targets and of all their prerequisites.
@@ -74,11 +69,12 @@ impl TaskRunner {
         let (mut pending, mut seen) = (targets.to_vec(), BTreeSet::new());
         let mut commands = String::new();
         while let Some(name) = pending.pop() {
-            let Some((index, rest)) = self.find_target(name).filter(|_| seen.insert(name)) else {
+            let is_new = self.targets.get(name).is_some_and(|index| seen.insert(*index));
+            let Some((index, rest)) = is_new.then(|| self.find_target(name)).flatten() else {
                 continue;
             };
             pending.extend(rest.split('#').next().unwrap_or_default().split_whitespace());
-            let body = self.text.lines().skip(index + 1);
+            let body = self.lines.iter().skip(index + 1);
             for line in body.take_while(|line| line.is_empty() || line.starts_with([' ', '\t'])) {
                 commands.extend([line.trim_start_matches([' ', '\t', '@', '-']), "\n"]);
             }
@@ -125,4 +121,18 @@ impl TaskRunner {
             }
         }
     }
+}
+
+/// Returns the targets that a line of the file for `program` defines.
+fn defined_targets<'a>(program: &str, line: &'a str) -> Vec<&'a str> {
+    let Some((names, rest)) = line.split_once(':') else { return Vec::new() };
+    let mut names = names.trim_start_matches('@').split_whitespace();
+    if line.starts_with([' ', '\t', '#']) || rest.starts_with('=') {
+        return Vec::new();
+    }
+    if program == "make" {
+        return if line.contains('=') { Vec::new() } else { names.collect() };
+    }
+    // The other words are parameters, which must be optional.
+    Vec::from_iter(names.next().filter(|_| names.all(|word| word.contains(['=', '*']))))
 }

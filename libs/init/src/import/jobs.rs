@@ -174,6 +174,7 @@ pub fn create_pipeline(
 ) -> Result<Pipeline, Note> {
     let mut pipeline = Pipeline::default();
     let mut names = BTreeSet::new();
+    let job_count: usize = files.iter().map(Vec::len).sum();
     for jobs in files {
         let mut added: Vec<AddedJob<'_>> = Vec::new();
         for job in jobs {
@@ -187,6 +188,10 @@ pub fn create_pipeline(
             let is_checked = matches!(disabled, None | Some(Disabled::Uncertain(_)));
             if is_checked { &mut pipeline.gaps } else { &mut *notes }
                 .extend(job.gaps.iter().cloned());
+            // Each job is compared with all others, and so is each combination of its matrix.
+            budget.charge_operations(8 * job_count).map_err(exceeded)?;
+            let values: usize = job.variants.iter().map(|variant| variant.values.len()).sum();
+            budget.charge_operations(values.saturating_pow(2)).map_err(exceeded)?;
             let mut tasks = merge_variants(&base_name(job, files), &job.variants);
             budget.charge_copies(&run_after, tasks.len()).map_err(exceeded)?;
             for task in &mut tasks {

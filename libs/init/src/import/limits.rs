@@ -7,13 +7,28 @@ use crate::Note;
 
 /// The number of bytes of a job that count as one item in a search.
 const BYTES_PER_ITEM: usize = 64;
+/// The operations for comparing two items.
+const OPERATIONS_PER_COMPARISON: usize = 4;
+/// The operations for each byte of a script, which is split into commands several times.
+const OPERATIONS_PER_SCRIPT_BYTE: usize = 64;
+/// The operations for each line or command of a script, in addition to those for its bytes.
+const OPERATIONS_PER_COMMAND: usize = 1_024;
 
 /// Charges the translation of a job, or of one combination of its matrix. `size` is the size of all
 /// values that the translation reads, in bytes.
 pub fn charge_job(size: usize, budget: &Budget) -> Result<(), Exceeded> {
-    budget.charge_size(size)?;
+    // The task and the notes about a job can be larger than its values.
+    budget.charge_size(size.saturating_mul(2))?;
     // Variables, steps and other items are compared with each other.
-    budget.charge_operations((size / BYTES_PER_ITEM).saturating_pow(2))
+    let comparisons = (size / BYTES_PER_ITEM).saturating_pow(2);
+    budget.charge_operations(comparisons.saturating_mul(OPERATIONS_PER_COMPARISON))
+}
+
+/// Charges the search for the commands and variables of a script.
+pub fn charge_script(script: &str, budget: &Budget) -> Result<(), Exceeded> {
+    budget.charge_operations(script.len().saturating_mul(OPERATIONS_PER_SCRIPT_BYTE))?;
+    let separators = script.bytes().filter(|byte| b"\n;|&()`".contains(byte)).count();
+    budget.charge_operations(separators.saturating_mul(OPERATIONS_PER_COMMAND))
 }
 
 /// Creates the error for a file whose import exceeds a limit.

@@ -2,6 +2,8 @@
 //! compilers that are named in variables, a locale, and programs without a Debian package. The
 //! module `toolchain` installs the other missing programs.
 
+use std::collections::BTreeSet;
+
 use crate::shell;
 use crate::toolchain::{install_if_missing, install_missing_programs, install_packages};
 
@@ -32,13 +34,11 @@ pub fn find_unavailable_programs(text: &str) -> Vec<String> {
     let commands = shell::commands(text);
     let programs = commands.iter().map(|words| words[0].as_str()).chain(find_compilers(text));
     // The job may install a program itself.
-    let is_installed = |program: &str| {
-        let mut installers = commands.iter().filter(|words| words[0].starts_with("apt"));
-        installers.any(|words| words.iter().any(|word| word == program))
-    };
+    let installers = commands.iter().filter(|words| words[0].starts_with("apt"));
+    let installed: BTreeSet<&str> = installers.flatten().map(String::as_str).collect();
     let is_unavailable = |program: &&str| {
         let is_listed = UNAVAILABLE_PROGRAMS.split(' ').any(|listed| listed == *program);
-        (is_listed || is_compiler_release(program)) && !is_installed(program)
+        (is_listed || is_compiler_release(program)) && !installed.contains(program)
     };
     let mut unavailable: Vec<String> = programs.filter(is_unavailable).map(str::to_owned).collect();
     unavailable.sort_unstable();

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::jobs::to_param;
+use super::limits::charge_script;
 use super::predefined::Predefined;
 use super::yaml::Node;
 use super::{exchange, runner_tools, unknown_variables};
@@ -94,7 +95,15 @@ impl JobScript {
     ) -> (Task, Params) {
         let location = &job.location;
         let body = self.lines.join("\n");
+        // Each param is searched in all texts of the task.
+        let searches = self.params.len().saturating_mul(16 * (body.len() + job.size()));
+        if project.budget.charge_operations(searches).is_err() {
+            return (self.task, self.params);
+        }
         let resolved = self.resolve(&body);
+        if charge_script(&self.with_variables(&resolved), &project.budget).is_err() {
+            return (self.task, self.params);
+        }
         let mut languages: Vec<Language> = self.toolchains.iter().map(|(it, _)| *it).collect();
         let programs: Vec<String> =
             shell::commands(&resolved).into_iter().map(|mut it| it.swap_remove(0)).collect();

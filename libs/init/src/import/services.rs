@@ -1,5 +1,7 @@
 //! Helps to translate the services of a job into sidecars, which share the network of the steps.
 
+use tenon_tekton::budget::Budget;
+
 use crate::pipeline::{Probe, Sidecar, Step, Task, reserve_name, to_name};
 use crate::shell;
 
@@ -19,7 +21,11 @@ const DEFAULT_PORTS: [(&str, u16); 10] = [
 
 /// Adds a sidecar to a task. If a well-known service has no readiness probe, it is considered ready
 /// once its port is open.
-pub fn add_sidecar(task: &mut Task, mut sidecar: Sidecar) {
+pub fn add_sidecar(task: &mut Task, mut sidecar: Sidecar, budget: &Budget) {
+    // The name is compared with those of all earlier sidecars.
+    if budget.charge_operations(256 * task.sidecars.len()).is_err() {
+        return;
+    }
     let mut names = task.sidecars.iter().map(|other| other.name.clone()).collect();
     sidecar.name = reserve_name(&to_name(&sidecar.name, "service"), &mut names);
     let repository = sidecar.image.rsplit('/').next().unwrap_or_default();

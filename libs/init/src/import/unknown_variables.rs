@@ -16,7 +16,7 @@ const MAX_PATHS: usize = 200;
 /// Maximum size in bytes of a file that is searched for the names of further files.
 const MAX_CALLER_SIZE: usize = 64 << 10;
 /// The operations that the search needs for each byte.
-const OPERATIONS_PER_BYTE: usize = 16;
+const OPERATIONS_PER_BYTE: usize = 48;
 /// The number of characters after `=` in which a variable may refer to its own value.
 const MAX_VALUE_LENGTH: usize = 200;
 /// Programs whose first argument is a script.
@@ -59,8 +59,8 @@ pub fn find_gaps(script: &JobScript, text: &str, job: &Node, project: &Project<'
         let text = if tried.insert(file.clone()) { project.text(&file) } else { continue };
         let has_variables = predefined.prefixes.iter().any(|prefix| text.contains(prefix));
         let is_small = text.len() <= MAX_CALLER_SIZE;
-        let weight = if has_variables || is_small { OPERATIONS_PER_BYTE } else { 2 };
-        if budget.charge_operations(weight * text.len()).is_err() {
+        let searched = if has_variables || is_small { text.len() } else { 0 };
+        if budget.charge_operations(OPERATIONS_PER_BYTE * searched).is_err() {
             break;
         }
         let locate = |index: usize| Location { file: file.as_str().into(), line: index + 1 };

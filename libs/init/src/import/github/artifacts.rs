@@ -25,6 +25,11 @@ pub fn declare(context: &mut JobContext<'_>, step: &Node, inputs: &Node) {
     let name = inputs.text_of("name").and_then(|name| context.expand(name, Target::Text).ok());
     let name = name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
     let options = options(context, step, inputs);
+    // The name is compared with those of all earlier artifacts.
+    let comparisons = (256 + name.len()).saturating_mul(context.script.task.artifacts.len());
+    if context.workflow.project.budget.charge_operations(comparisons).is_err() {
+        return;
+    }
     context.script.task.add_artifact(Artifact { name, paths, options });
 }
 

@@ -202,6 +202,9 @@ impl JobContext<'_> {
     /// would not start otherwise.
     fn needed_job_property(&self, id: &str, property: &[&str]) -> Value {
         let needs = self.job.texts_of("needs");
+        if self.workflow.project.budget.charge_operations(16 * needs.len()).is_err() {
+            return Value::Unknown;
+        }
         let is_skipped = |job: &str| self.workflow.skipped.contains(job);
         let result = |job: &&str| if is_skipped(job) { "skipped" } else { "success" };
         match (needs.iter().find(|job| job.eq_ignore_ascii_case(id)), property) {
@@ -226,7 +229,9 @@ impl JobContext<'_> {
         name: &str,
         source: fn(String) -> EnvValue,
     ) -> Value {
-        if !shell::is_variable_name(name) {
+        let searched =
+            self.workflow.project.budget.charge_operations(8 * self.script.task.env.len());
+        if searched.is_err() || !shell::is_variable_name(name) {
             return Value::Unknown;
         }
         let name = name.to_ascii_uppercase();

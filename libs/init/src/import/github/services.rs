@@ -64,7 +64,7 @@ pub fn translate(context: &mut JobContext<'_>, name: &str, service: &Node) -> Re
         context.gap(node, codes::INIT_SERVICE, format!("the option `{option}` is not translated"));
     }
     sidecar.probe = command.map(Probe::Command).or(sidecar.probe);
-    add_sidecar(&mut context.script.task, sidecar);
+    add_sidecar(&mut context.script.task, sidecar, &context.workflow.project.budget);
     Ok(())
 }
 

@@ -112,10 +112,10 @@ fn append_to_script(text: &str, is_quoted: bool) -> String {
         // The line break lets `shell::commands` find the first command of the script.
         return format!("printf '%s\\n' >> \"$_script\" \"\n{text}\"");
     }
-    let mut end = "END_OF_SCRIPT".to_owned();
-    while text.contains(&end) {
-        end.push('_');
-    }
+    // The delimiter is longer than each similar word in the text.
+    let rests = text.split("END_OF_SCRIPT").skip(1);
+    let longest = rests.map(|rest| 1 + rest.len() - rest.trim_start_matches('_').len()).max();
+    let end = format!("END_OF_SCRIPT{}", "_".repeat(longest.unwrap_or(0)));
     format!("cat >> \"$_script\" <<'{end}'\n{text}\n{end}")
 }
 

@@ -1,5 +1,7 @@
 //! Decides for each step of a job whether it runs, and translates it into a section of the script.
 
+use std::collections::BTreeSet;
+
 use super::actions::{self, Action};
 use super::context::{JobContext, Status, StepState, Target, UnknownExpression, step_name};
 use super::expression::split_template;
@@ -13,6 +15,8 @@ use crate::{codes, shell};
 
 /// The reason for omitting a job that has nothing to run.
 pub const NO_COMMANDS: &str = "none of its steps runs a command that can be translated";
+/// The operations for each byte of a script that is searched for deployments.
+const DEPLOYMENT_OPERATIONS_PER_BYTE: usize = 64;
 /// Maximum length in characters of the title of a step in the log.
 const MAX_TITLE_LENGTH: usize = 70;
 
@@ -45,7 +49,8 @@ impl From<UnknownExpression> for Omission {
 pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<(), String> {
     let mut sections = Vec::new();
     let mut has_commands = false;
-    for step in context.job.items_of("steps") {
+    let budget = &context.workflow.project.budget;
+    for step in context.job.items_of("steps").into_iter().take_while(|_| !budget.is_exceeded()) {
         let task = &context.script.task;
         let before = (task.env.len(), task.gaps.len(), context.notes.len());
         let result = translate_step(context, step, is_deployment);
@@ -180,8 +185,9 @@ fn translate_script(
     let lines = shells::translate(context, step, script)?;
     context.has_run_script = true;
     if script.contains("GITHUB_ENV") {
+        let words: BTreeSet<&str> = script.split(|c| !shell::is_name_character(c)).collect();
         let env = context.env.iter_mut().flatten();
-        for (name, value) in env.filter(|(name, _)| script.contains(name.as_str())) {
+        for (name, value) in env.filter(|(name, _)| words.contains(name.as_str())) {
             *value = Value::variable(name);
         }
     }
@@ -191,7 +197,8 @@ fn translate_script(
 /// Returns why a `run` step must not run by default, or `None` if it does not seem to deploy.
 fn deployment(context: &mut JobContext<'_>, step: &Node, script: &str) -> Option<Omission> {
     let expanded = expand_constants(context, script);
-    context.workflow.project.budget.charge_operations(expanded.len()).ok()?;
+    let budget = &context.workflow.project.budget;
+    budget.charge_operations(DEPLOYMENT_OPERATIONS_PER_BYTE * expanded.len()).ok()?;
     if let Some(command) = find_deployment_command(&expanded) {
         return Some(if is_coverage_upload(&expanded) {
             Omission::Harmless(codes::INIT_DEPLOYMENT, "it only uploads coverage".to_owned())

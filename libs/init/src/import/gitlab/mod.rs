@@ -18,7 +18,7 @@ use super::jobs::{
     Disabled, Job, ONLY_FOR_MAIN_BRANCH, ONLY_FOR_SOME_BRANCHES, Variant, seems_to_check,
     sort_by_dependencies, to_param,
 };
-use super::limits::{charge_job, limit_note};
+use super::limits::{charge_job, charge_script, limit_note};
 use super::script::JobScript;
 use super::services::{add_host_names, add_sidecar};
 use super::yaml::Node;
@@ -116,6 +116,7 @@ fn plan_job<'a>(
     let combinations = variables::combinations(node, budget).unwrap_or_default();
     for (index, combination) in combinations.into_iter().enumerate() {
         charge_job(size, budget)?;
+        charge_script(&commands(node, &SCRIPT_KEYS), budget)?;
         let decision = rules::decide((node, file.root), &combination, scenarios, file.project);
         instances.push(Instance { index, combination, decision });
     }
@@ -442,7 +443,7 @@ fn add_services(job: &Node, variables: &Variables, script: &mut JobScript, budge
             env,
             probe: None,
         };
-        add_sidecar(&mut script.task, sidecar);
+        add_sidecar(&mut script.task, sidecar, budget);
     }
     add_host_names(&mut script.task, &hosts);
 }
@@ -451,10 +452,15 @@ fn add_services(job: &Node, variables: &Variables, script: &mut JobScript, budge
 /// without defining them.
 fn add_secrets(script: &mut JobScript) {
     let text = script.lines.join("\n");
+    let before_assignments = text.split('=').rev().skip(1);
+    let assigned =
+        before_assignments.filter_map(|part| part.rsplit(|c| !shell::is_name_character(c)).next());
+    let mut defined: BTreeSet<String> = assigned.map(str::to_owned).collect();
+    defined.extend(script.task.env.iter().map(|(name, _)| name.clone()));
     for name in shell::variables(&text) {
         let is_secret = name.split('_').any(|word| SECRET_WORDS.contains(&word));
-        if is_secret && !name.starts_with("CI_") && !text.contains(&format!("{name}=")) {
-            script.task.set_default_env(name, EnvValue::Secret(name.to_owned()));
+        if is_secret && !name.starts_with("CI_") && defined.insert(name.to_owned()) {
+            script.task.env.push((name.to_owned(), EnvValue::Secret(name.to_owned())));
         }
     }
 }

@@ -123,7 +123,9 @@ impl Variables {
             pending.iter().map(|variable| variable.name.as_str()).collect();
         while !pending.is_empty() {
             let is_ready = |it: &&Variable| {
-                shell::variables(&it.value).all(|name| name == it.name || !names.contains(name))
+                self.budget.charge_operations(8 * (ELEMENT_SIZE + it.value.len())).is_err()
+                    || shell::variables(&it.value)
+                        .all(|name| name == it.name || !names.contains(name))
             };
             let Variable { name, value, is_expanded } =
                 pending.remove(pending.iter().position(is_ready).unwrap_or(0));
