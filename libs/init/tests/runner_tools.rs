@@ -30,6 +30,16 @@ fn programs_that_cannot_be_installed_are_reported() {
 }
 
 #[test]
+fn a_missing_program_fails_the_job_even_if_its_exit_code_is_ignored() {
+    let run = |script: &str| {
+        let created = import(&format!("{{steps: [{{run: 'PATH=/none; {script}'}}]}}"));
+        created.execute("job", &[]).0
+    };
+    assert_eq!(run("test -z \"$(kustomize build)\""), 127);
+    assert_eq!(run("false && kustomize; own-tool || true"), 0);
+}
+
+#[test]
 fn the_cache_action_for_rust_keeps_the_build_output() {
     let created = import("{steps: [{uses: Swatinem/rust-cache@v2}, {run: cargo test}]}");
     let script = created.script("job", "run");

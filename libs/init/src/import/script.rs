@@ -137,21 +137,23 @@ impl JobScript {
             head.extend(self.prepare_image(&image, &languages, &resolved));
             let text = self.with_variables(&resolved);
             head.extend(runner_tools::install_commands(&text, &image));
-            for program in runner_tools::find_unavailable_programs(&text) {
+            let mut lacking = runner_tools::find_unavailable_programs(&text);
+            for program in &lacking {
                 let message = format!("the job needs `{program}`, which the image {image} lacks");
                 notes.push(location.note(codes::INIT_IMAGE, message));
             }
-            for language in languages
-                .iter()
-                .skip(1)
-                .filter(|it| **it != Language::Node && **it != Language::Python)
-            {
+            let is_lacking =
+                |language: &&Language| ![Language::Node, Language::Python].contains(language);
+            for language in languages.iter().skip(1).filter(is_lacking) {
                 let message = format!(
                     "the job also needs `{}`, which the image {image} lacks",
                     language.programs()[0]
                 );
                 notes.push(location.note(codes::INIT_IMAGE, message));
+                lacking.extend(language.programs().iter().map(|program| (*program).to_owned()));
             }
+            lacking.extend(shell::runs(&resolved, &["docker"]).then(|| "docker".to_owned()));
+            head.extend(runner_tools::fail_if_not_found(&lacking, location));
         }
         // rustup cannot update itself if CARGO_HOME differs from its installation directory.
         let updates_rustup = resolved.lines().any(|line| {

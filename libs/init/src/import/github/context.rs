@@ -14,6 +14,9 @@ use crate::import::yaml::Node;
 use crate::pipeline::EnvValue;
 use crate::{Note, codes, shell};
 
+/// Maximum number of branch names for which a false condition is evaluated again.
+const MAX_TESTED_BRANCHES: usize = 10;
+
 /// The context into which a GitHub Actions expression is expanded.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Target {
@@ -177,6 +180,21 @@ impl<'a> JobContext<'a> {
     /// Returns whether a condition can be true for the workflow's other ordinary event.
     pub fn holds_for_other_event(&mut self, condition: &str) -> bool {
         self.workflow.other_event.is_some_and(|event| self.holds_for(event, condition))
+    }
+
+    /// Returns whether a condition may be true for a branch that it names, such as `feature/`.
+    pub fn holds_for_some_branch(&mut self, condition: &'a str) -> bool {
+        let literals = condition.split('\'').skip(1).step_by(2);
+        let names = literals.map(|literal| literal.trim_start_matches("refs/heads/"));
+        let branches = names.filter(|name| !name.is_empty() && !name.contains("tags"));
+        let events = [self.workflow.event.name, "push"];
+        branches.take(MAX_TESTED_BRANCHES).any(|branch| {
+            // The condition must depend on the branch, and not only on the kind of event.
+            events.into_iter().any(|name| {
+                self.holds_for(Event { name, branch }, condition)
+                    && !self.holds_for(Event::on_feature_branch(name), condition)
+            })
+        })
     }
 
     /// Returns whether a condition may be true for this event.

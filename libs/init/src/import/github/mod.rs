@@ -39,9 +39,6 @@ use value::{Value, to_text};
 /// The reason for not running a job or step whose condition only holds for [`Workflow::other_event`].
 const ONLY_FOR_PUSHES: &str = "it runs only for some of the pushes that start the workflow";
 
-/// Maximum number of branch names for which a false condition is evaluated again.
-const MAX_TESTED_BRANCHES: usize = 10;
-
 struct Workflow<'a> {
     project: &'a Project<'a>,
     root: &'a Node,
@@ -213,12 +210,7 @@ fn check_condition(
                 .any(|branch| context.holds_for(Event { name: "push", branch }, condition))
         {
             Disabled::Uncertain(ONLY_FOR_MAIN_BRANCH.to_owned())
-        } else if seems_to_check(&id, node)
-            && named_branches(condition).any(|branch| {
-                let events = [workflow.event.name, "push"].map(|name| Event { name, branch });
-                events.into_iter().any(|event| context.holds_for(event, condition))
-            })
-        {
+        } else if seems_to_check(&id, node) && context.holds_for_some_branch(condition) {
             Disabled::Uncertain(ONLY_FOR_SOME_BRANCHES.to_owned())
         } else {
             Disabled::Skipped(workflow.false_condition_reason())
@@ -238,13 +230,6 @@ fn check_condition(
         notes.push(location.note(codes::INIT_CONDITION, message));
     }
     value
-}
-
-/// Returns the names of branches that a condition may test, such as `develop` or `feature/`.
-fn named_branches(condition: &str) -> impl Iterator<Item = &str> {
-    let literals = condition.split('\'').skip(1).step_by(2);
-    let names = literals.map(|literal| literal.trim_start_matches("refs/heads/"));
-    names.filter(|name| !name.is_empty() && !name.contains("tags")).take(MAX_TESTED_BRANCHES)
 }
 
 /// Translates a job for each combination of its matrix.
@@ -415,6 +400,7 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
 fn check_runner(context: &mut JobContext<'_>) -> Result<(), String> {
     let job = context.job;
     let Some(node) = job.get("runs-on") else { return Ok(()) };
+    context.check_keys(Some(node), "labels");
     let labels = if node.has("labels") { node.texts_of("labels") } else { job.texts_of("runs-on") };
     let text = context.expand(&labels.join(" "), Target::Constant).map(|text| text.to_lowercase());
     let text = text.unwrap_or_else(|error| error.0);

@@ -8,8 +8,11 @@ use super::expression::split_template;
 use super::sections::{self, Code, Section};
 use super::value::Value;
 use super::{known, shells};
-use crate::deployment::{find_deployment_command, is_coverage_upload, is_deployment_name};
+use crate::deployment::{
+    find_deployment_command, is_coverage_upload, is_deployment_name, runs_checks,
+};
 use crate::gaps::to_script_line;
+use crate::import::jobs::ONLY_FOR_SOME_BRANCHES;
 use crate::import::yaml::Node;
 use crate::{codes, shell};
 
@@ -101,9 +104,9 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
 }
 
 /// Translates a step. Returns `None` if its condition is always false.
-fn translate_step(
-    context: &mut JobContext<'_>,
-    step: &Node,
+fn translate_step<'a>(
+    context: &mut JobContext<'a>,
+    step: &'a Node,
     is_deployment: bool,
 ) -> Result<Option<Section>, Omission> {
     if known::is_without_effect(step) {
@@ -132,6 +135,9 @@ fn translate_step(
         let is_check = script.is_some() && !is_deployment && deployment.is_none();
         if is_check && context.holds_for_other_event(condition) {
             return Err(Omission::gap(codes::INIT_CONDITION, super::ONLY_FOR_PUSHES));
+        }
+        if is_check && script.is_some_and(runs_checks) && context.holds_for_some_branch(condition) {
+            return Err(Omission::gap(codes::INIT_CONDITION, ONLY_FOR_SOME_BRANCHES));
         }
         return Ok(None);
     }
