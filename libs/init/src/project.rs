@@ -57,7 +57,7 @@ impl<'a> Project<'a> {
         // A file can be read once for each step. Build files stay readable after an import has
         // exceeded the budget.
         let lines = text.bytes().filter(|byte| b"\r\n".contains(byte)).count();
-        let _ = self.budget.charge_operations(4 * text.len() + 16 * lines);
+        let _ = self.budget.charge_operations(2 * text.len() + 64 * lines);
         Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
     }
 

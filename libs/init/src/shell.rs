@@ -90,5 +90,6 @@ pub fn commands(script: &str) -> Vec<Vec<String>> {
 
 /// Returns whether a script starts one of these programs.
 pub fn runs(script: &str, programs: &[&str]) -> bool {
-    commands(script).iter().any(|words| programs.contains(&words[0].as_str()))
+    programs.iter().any(|program| script.contains(program))
+        && commands(script).iter().any(|words| programs.contains(&words[0].as_str()))
 }

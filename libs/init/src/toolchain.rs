@@ -190,7 +190,6 @@ pub fn package_manager_package(project: &Project<'_>, manager: &str) -> String {
     let package: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
     let declared = package["packageManager"].as_str().and_then(|it| it.strip_prefix(manager));
     let version = declared.and_then(|it| versions::truncate(it.trim_start_matches('@'), 3));
-    let lock_file = project.text("pnpm-lock.yaml").replace('\'', "");
     match (manager, version) {
         ("yarn", Some(version)) if !version.starts_with("1.") => {
             format!("@yarnpkg/cli-dist@{version}")
@@ -200,9 +199,15 @@ pub fn package_manager_package(project: &Project<'_>, manager: &str) -> String {
         }
         ("yarn", None) => "yarn@1".to_owned(),
         (_, Some(version)) => format!("{manager}@{version}"),
-        _ if lock_file.starts_with("lockfileVersion: 5") => "pnpm@7".to_owned(),
-        _ if lock_file.starts_with("lockfileVersion: 6") => "pnpm@8".to_owned(),
-        _ => "pnpm@10".to_owned(),
+        _ => {
+            let lock_file = project.text("pnpm-lock.yaml");
+            let format = lock_file.strip_prefix("lockfileVersion: ").unwrap_or_default();
+            match format.trim_start_matches('\'').chars().next() {
+                Some('5') => "pnpm@7".to_owned(),
+                Some('6') => "pnpm@8".to_owned(),
+                _ => "pnpm@10".to_owned(),
+            }
+        }
     }
 }
 

@@ -231,6 +231,13 @@ fn tests_without_a_known_command_fail_the_pipeline() {
 }
 
 #[test]
+fn directories_beyond_the_limit_fail_the_pipeline() {
+    let paths: Vec<String> = (100..=300).map(|number| format!("d{number}/go.mod")).collect();
+    let files: Vec<(&str, &str)> = paths.iter().map(|path| (path.as_str(), "")).collect();
+    assert_fails(&create(&files), "d300:1:", "limit is 200 tasks");
+}
+
+#[test]
 fn a_project_without_tests_is_reported() {
     for file in ["notes.txt", "Dockerfile"] {
         create(&[(file, "")]).assert_note(".tekton/pipeline.yaml", "no tests were found");

@@ -63,3 +63,10 @@ fn expensive_patterns_in_rules() {
         format!("{{variables: {{A: {}}}, script: [make], rules: [{rules}]}}", "x".repeat(100_000));
     exceeds_a_limit(GITLAB, &format!("a: {job}"));
 }
+
+#[test]
+fn a_script_with_too_many_commands() {
+    let text =
+        format!("on: push\njobs: {{a: {{steps: [{{run: '{}'}}]}}}}", "${{ env.A }}".repeat(50));
+    exceeds_a_limit(WORKFLOW, &format!("env: {{A: {}}}\n{text}", "a;".repeat(20_000)));
+}

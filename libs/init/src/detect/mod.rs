@@ -55,6 +55,9 @@ impl Recipe {
 /// The last command of a task without tests, so that every run shows that it has tested nothing.
 const NO_TESTS_COMMAND: &str = "echo 'No tests have run. Add them to .tekton/pipeline.yaml.'";
 
+/// The number of tasks after which no further subdirectories are searched.
+const MAX_TASKS: usize = 200;
+
 type Detector = fn(&Project<'_>, &mut Vec<Note>) -> Option<Recipe>;
 
 /// The supported project types, as `(task name, display name, detection function)`.
@@ -79,6 +82,14 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
         let directories: BTreeSet<&str> =
             project.paths().filter_map(|path| Some(path.split_once('/')?.0)).collect();
         for name in directories.into_iter().filter(|name| !is_generated_directory(name)) {
+            if pipeline.tasks.len() >= MAX_TASKS {
+                let message = format!(
+                    "this directory and the following ones are omitted, because the limit is {MAX_TASKS} tasks"
+                );
+                let (file, code) = (name.to_owned(), codes::INIT_INVALID_FILE);
+                pipeline.gaps.push(Note { file, line: 1, code, message });
+                break;
+            }
             add_tasks(&project.subdirectory(name), name, &mut pipeline, notes);
             searched.push(name);
         }

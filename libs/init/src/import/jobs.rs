@@ -182,7 +182,7 @@ pub fn create_pipeline(
             let earlier =
                 added.iter().filter(|it| is_needed(it) || job.after.iter().any(|id| id == it.id));
             let exceeded = |exceeded| limit_note(exceeded, &job.location);
-            let ancestors = collect_ancestors(earlier, budget).map_err(exceeded)?;
+            let ancestors = collect_ancestors(earlier.rev(), budget).map_err(exceeded)?;
             let run_after = direct_ancestors(&ancestors, &added);
             let disabled = find_disabled(job, added.iter().filter(|other| is_needed(other)));
             let is_checked = matches!(disabled, None | Some(Disabled::Uncertain(_)));
@@ -233,7 +233,11 @@ fn collect_ancestors<'a>(
 ) -> Result<BTreeSet<String>, Exceeded> {
     let mut ancestors = BTreeSet::new();
     for job in jobs {
-        budget.charge_operations(8 * (job.ancestors.len() + job.tasks.len()))?;
+        // A later job has already added the ancestors of this one.
+        if job.tasks.first().is_some_and(|task| ancestors.contains(task)) {
+            continue;
+        }
+        budget.charge_operations(64 * (job.ancestors.len() + job.tasks.len()))?;
         ancestors.extend(job.ancestors.iter().chain(&job.tasks));
     }
     budget.charge(&ancestors)?;
@@ -242,8 +246,16 @@ fn collect_ancestors<'a>(
 
 /// Returns a job's direct dependencies, omitting those already implied by another dependency.
 fn direct_ancestors(ancestors: &BTreeSet<String>, added: &[AddedJob<'_>]) -> Vec<String> {
-    let jobs = added.iter().filter(|job| job.tasks.iter().any(|task| ancestors.contains(task)));
-    let indirect: BTreeSet<&String> = jobs.flat_map(|job| &job.ancestors).collect();
+    let mut indirect = BTreeSet::new();
+    for job in added.iter().rev() {
+        if job
+            .tasks
+            .first()
+            .is_some_and(|task| ancestors.contains(task) && !indirect.contains(task))
+        {
+            indirect.extend(&job.ancestors);
+        }
+    }
     ancestors.iter().filter(|task| !indirect.contains(task)).cloned().collect()
 }
 

@@ -9,10 +9,10 @@ use crate::Note;
 const BYTES_PER_ITEM: usize = 64;
 /// The operations for comparing two items.
 const OPERATIONS_PER_COMPARISON: usize = 4;
-/// The operations for each byte of a script, which is split into commands several times.
-const OPERATIONS_PER_SCRIPT_BYTE: usize = 64;
-/// The operations for each line or command of a script, in addition to those for its bytes.
-const OPERATIONS_PER_COMMAND: usize = 1_024;
+/// The operations for each byte, word and command when a script is split into commands.
+const OPERATIONS_PER_BYTE: usize = 8;
+const OPERATIONS_PER_WORD: usize = 32;
+const OPERATIONS_PER_COMMAND: usize = 128;
 
 /// Charges the translation of a job, or of one combination of its matrix. `size` is the size of all
 /// values that the translation reads, in bytes.
@@ -24,11 +24,15 @@ pub fn charge_job(size: usize, budget: &Budget) -> Result<(), Exceeded> {
     budget.charge_operations(comparisons.saturating_mul(OPERATIONS_PER_COMPARISON))
 }
 
-/// Charges the search for the commands and variables of a script.
-pub fn charge_script(script: &str, budget: &Budget) -> Result<(), Exceeded> {
-    budget.charge_operations(script.len().saturating_mul(OPERATIONS_PER_SCRIPT_BYTE))?;
-    let separators = script.bytes().filter(|byte| b"\n;|&()`".contains(byte)).count();
-    budget.charge_operations(separators.saturating_mul(OPERATIONS_PER_COMMAND))
+/// Charges a number of searches through the commands of a script.
+pub fn charge_script(script: &str, searches: usize, budget: &Budget) -> Result<(), Exceeded> {
+    budget.check()?;
+    let costs = script.bytes().map(|byte| match byte {
+        b'\n' | b';' | b'|' | b'&' | b'(' | b')' | b'`' => OPERATIONS_PER_COMMAND,
+        b' ' | b'\t' => OPERATIONS_PER_WORD,
+        _ => OPERATIONS_PER_BYTE,
+    });
+    budget.charge_operations(costs.sum::<usize>().saturating_mul(searches))
 }
 
 /// Creates the error for a file whose import exceeds a limit.

@@ -101,7 +101,7 @@ impl JobScript {
             return (self.task, self.params);
         }
         let resolved = self.resolve(&body);
-        if charge_script(&self.with_variables(&resolved), &project.budget).is_err() {
+        if charge_script(&self.with_variables(&resolved), 8, &project.budget).is_err() {
             return (self.task, self.params);
         }
         let mut languages: Vec<Language> = self.toolchains.iter().map(|(it, _)| *it).collect();

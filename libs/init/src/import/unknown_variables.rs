@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Location;
+use super::limits::charge_script;
 use super::predefined::Predefined;
 use super::script::{JobScript, PROJECT_DIRECTORY};
 use super::yaml::Node;
@@ -15,8 +16,6 @@ use crate::{Note, codes, shell};
 const MAX_PATHS: usize = 200;
 /// Maximum size in bytes of a file that is searched for the names of further files.
 const MAX_CALLER_SIZE: usize = 64 << 10;
-/// The operations that the search needs for each byte.
-const OPERATIONS_PER_BYTE: usize = 48;
 /// The number of characters after `=` in which a variable may refer to its own value.
 const MAX_VALUE_LENGTH: usize = 200;
 /// Programs whose first argument is a script.
@@ -55,12 +54,13 @@ pub fn find_gaps(script: &JobScript, text: &str, job: &Node, project: &Project<'
     }
     let mut pending = VecDeque::from(find_started_files(text));
     let mut tried = BTreeSet::new();
-    while let Some(file) = pending.pop_front().filter(|_| tried.len() < MAX_PATHS) {
+    while let Some(file) =
+        pending.pop_front().filter(|_| tried.len() < MAX_PATHS && !budget.is_exceeded())
+    {
         let text = if tried.insert(file.clone()) { project.text(&file) } else { continue };
         let has_variables = predefined.prefixes.iter().any(|prefix| text.contains(prefix));
         let is_small = text.len() <= MAX_CALLER_SIZE;
-        let searched = if has_variables || is_small { text.len() } else { 0 };
-        if budget.charge_operations(OPERATIONS_PER_BYTE * searched).is_err() {
+        if (has_variables || is_small) && charge_script(&text, 3, budget).is_err() {
             break;
         }
         let locate = |index: usize| Location { file: file.as_str().into(), line: index + 1 };

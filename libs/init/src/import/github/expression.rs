@@ -1,6 +1,7 @@
 //! Evaluates the expressions of GitHub Actions as far as possible before the pipeline runs.
 
 use std::cmp::Ordering;
+use std::io::Cursor;
 
 use serde_json::Value as Json;
 
@@ -205,8 +206,11 @@ fn call(name: &str, arguments: &[Json]) -> Option<Json> {
         ("fromjson", [text]) if !to_text(text).contains("\\u0000") => {
             serde_json::from_str(&to_text(text)).ok()?
         }
-        ("tojson", [value]) if value.to_string().len() <= MAX_TEXT_LENGTH => {
-            Some(format!("{value:#}")).filter(|it| it.len() <= MAX_TEXT_LENGTH)?.into()
+        ("tojson", [value]) => {
+            let mut buffer = Cursor::new(vec![0; MAX_TEXT_LENGTH].into_boxed_slice());
+            serde_json::to_writer_pretty(&mut buffer, value).ok()?;
+            let length = usize::try_from(buffer.position()).ok()?;
+            str::from_utf8(buffer.get_ref().get(..length)?).ok()?.into()
         }
         ("join", [Json::Array(items), rest @ ..]) => {
             let separator = rest.first().map_or(",".to_owned(), to_text);

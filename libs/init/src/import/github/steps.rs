@@ -13,13 +13,12 @@ use crate::deployment::{
 };
 use crate::gaps::to_script_line;
 use crate::import::jobs::ONLY_FOR_SOME_BRANCHES;
+use crate::import::limits::charge_script;
 use crate::import::yaml::Node;
 use crate::{codes, shell};
 
 /// The reason for omitting a job that has nothing to run.
 pub const NO_COMMANDS: &str = "none of its steps runs a command that can be translated";
-/// The operations for each byte of a script that is searched for deployments.
-const DEPLOYMENT_OPERATIONS_PER_BYTE: usize = 64;
 /// Maximum length in characters of the title of a step in the log.
 const MAX_TITLE_LENGTH: usize = 70;
 
@@ -203,8 +202,7 @@ fn translate_script(
 /// Returns why a `run` step must not run by default, or `None` if it does not seem to deploy.
 fn deployment(context: &mut JobContext<'_>, step: &Node, script: &str) -> Option<Omission> {
     let expanded = expand_constants(context, script);
-    let budget = &context.workflow.project.budget;
-    budget.charge_operations(DEPLOYMENT_OPERATIONS_PER_BYTE * expanded.len()).ok()?;
+    charge_script(&expanded, 4, &context.workflow.project.budget).ok()?;
     if let Some(command) = find_deployment_command(&expanded) {
         return Some(if is_coverage_upload(&expanded) {
             Omission::Harmless(codes::INIT_DEPLOYMENT, "it only uploads coverage".to_owned())

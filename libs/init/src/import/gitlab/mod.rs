@@ -116,7 +116,7 @@ fn plan_job<'a>(
     let combinations = variables::combinations(node, budget).unwrap_or_default();
     for (index, combination) in combinations.into_iter().enumerate() {
         charge_job(size, budget)?;
-        charge_script(&commands(node, &SCRIPT_KEYS), budget)?;
+        charge_script(&commands(node, &SCRIPT_KEYS), 4, budget)?;
         let decision = rules::decide((node, file.root), &combination, scenarios, file.project);
         instances.push(Instance { index, combination, decision });
     }
