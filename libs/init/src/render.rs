@@ -104,7 +104,7 @@ impl Writer {
         }
         match task.timeout_seconds {
             Some(seconds) if seconds % 60 == 0 => {
-                self.line(4, &format!("timeout: {}m", seconds / 60))
+                self.line(4, &format!("timeout: {}m", seconds / 60));
             }
             Some(seconds) => self.line(4, &format!("timeout: {seconds}s")),
             None => {}
