@@ -83,7 +83,8 @@ impl Handle {
         let handle = self.clone();
         let origin = blocking(move || handle.run_origin(run)).await?;
         identity.namespace.clone_from(&origin.namespace);
-        identity.origin = Some(origin).filter(|origin| origin.has_repository() || origin.from_fork);
+        let is_of_branch = origin.has_repository() && !origin.has_params_of_submitter;
+        identity.origin = (is_of_branch || origin.from_fork).then_some(origin);
         Ok(())
     }
 

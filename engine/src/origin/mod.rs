@@ -55,6 +55,10 @@ pub struct VerifiedOrigin {
     /// Whether the run's definition comes from a fork.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub from_fork: bool,
+    /// Whether somebody who is no operator has set params for the run of a branch. Params can reach
+    /// scripts, and this person may have no right to push to the branch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_params_of_submitter: bool,
     /// The login name of the user who triggered the Git event. Empty if it is unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub actor: String,

@@ -31,7 +31,7 @@ impl VerifiedOrigin {
 
     /// Returns whether this run may cancel `other` to take its place in a concurrency group.
     pub(crate) fn may_replace(&self, other: &VerifiedOrigin) -> bool {
-        if self.is_proposal() {
+        if self.is_proposal() || self.has_params_of_submitter {
             return self.has_same_source(other);
         }
         self.has_repository() || !other.has_repository()
@@ -49,7 +49,8 @@ impl VerifiedOrigin {
 
     /// Returns how this run uses a shared claim. `is_reserved` says whether a main branch uses it.
     pub(crate) fn claim_access(&self, is_reserved: bool) -> ClaimAccess {
-        if self.is_proposal() || (is_reserved && !self.has_repository()) {
+        let is_from_submitter = !self.has_repository() || self.has_params_of_submitter;
+        if self.is_proposal() || (is_reserved && is_from_submitter) {
             ClaimAccess::PrivateCopy
         } else {
             ClaimAccess::Shared
@@ -62,6 +63,7 @@ impl VerifiedOrigin {
         let source = match self.pull_request {
             Some(number) => format!("pull request {number}"),
             None if self.from_fork => "fork".to_owned(),
+            None if self.has_params_of_submitter => format!("{} with params", self.git_ref),
             None if self.is_main_branch => return self.main_cache_scope(),
             None if self.has_repository() => self.git_ref.clone(),
             None => return None,
@@ -111,6 +113,15 @@ mod tests {
         assert_eq!(select(|origin| origin.cache_scope() == main.cache_scope()), ["main"]);
         let writers = select(|origin| origin.claim_access(true) == ClaimAccess::Shared);
         assert_eq!(writers, ["main", "branch"]);
+    }
+
+    #[test]
+    fn the_params_of_a_submitter_do_not_get_the_rights_of_their_branch() {
+        let [(_, main), (_, branch), ..] = origins();
+        let changed = VerifiedOrigin { has_params_of_submitter: true, ..branch.clone() };
+        assert!(!changed.may_replace(&main));
+        assert_eq!(changed.claim_access(true), ClaimAccess::PrivateCopy);
+        assert_ne!(changed.cache_scope(), branch.cache_scope());
     }
 
     #[test]

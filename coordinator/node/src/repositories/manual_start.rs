@@ -44,10 +44,15 @@ pub struct StartRequest {
 }
 
 impl StartRequest {
+    /// Returns whether a starter who is no operator sets params.
+    pub(super) fn has_params_of_submitter(&self) -> bool {
+        !self.is_operator && !self.params.is_empty()
+    }
+
     /// Fails if the params could reveal the credentials of a run to a starter who is no operator. As
     /// for shells, the right to start runs does not include the right to read these credentials.
     pub(super) fn check_may_reach_credentials(&self) -> Result<()> {
-        if self.is_operator || self.params.is_empty() {
+        if !self.has_params_of_submitter() {
             return Ok(());
         }
         let message = "the run can use Secrets or the token of its repository, so only an \
@@ -245,6 +250,10 @@ impl Handle {
         request: &StartRequest,
     ) -> Result<StartedRun> {
         let name = revision.check_request(request)?;
+        if request.has_params_of_submitter() {
+            // Older coordinators would give the run all rights of its branch.
+            self.check_repository_rules_support().await?;
+        }
         let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
         let invalid = |why: String| Fault::new(codes::INVALID_REPOSITORY_FILES, shorten(&why));

@@ -6,6 +6,7 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web_url};
 
 use super::forge_requests::{read_outcome, send, with_token};
+use super::manual_start::StartRequest;
 use super::submit::RunTrigger;
 use crate::object_keys::repository_key;
 use crate::{Handle, stored};
@@ -38,6 +39,7 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         commit: checkout.commit.clone(),
         pull_request: event.number.filter(|_| !is_push),
         from_fork: !event.is_own_code(),
+        has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter),
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
     };

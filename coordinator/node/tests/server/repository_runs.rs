@@ -274,3 +274,16 @@ async fn anybody_reads_the_runs_of_a_public_repository_and_nothing_else() {
     assert_eq!(shop.get('0', &logs).await, missing);
     shop.secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_origin_records_that_a_submitter_has_set_params() {
+    let shop = Shop::start().await;
+    let request = json!({"gitRef": "topic", "params": [{"name": "stage", "value": "x"}]});
+    for (client, expected) in [('S', true), ('O', false)] {
+        let run = shop.post(client, "/v1/repositories/app/runs", request.clone()).await;
+        let run = run["id"].as_str().unwrap().parse().unwrap();
+        let origin = tokio::task::block_in_place(|| shop.secured.server.handle().run_origin(run));
+        assert_eq!(origin.unwrap().has_params_of_submitter, expected, "{client}");
+    }
+    shop.secured.server.stop().await;
+}
