@@ -153,6 +153,9 @@ impl ChildRunControl for NodeRuns {
         };
         match self.0.submit_run(Box::new(prepared), origin, Some(key), false, deadline).await {
             Ok(started) => Ok(Ok(ChildRun { id: started.run.id, end: None })),
+            Err(fault) if fault.code() == codes::CONFLICT_REPOSITORY_SECRETS => {
+                Ok(Err(fault.to_string()))
+            }
             Err(fault) => match fault.code().split('/').next() {
                 Some("invalid" | "too-large" | "unsupported" | "denied") => {
                     Ok(Err(fault.to_string()))

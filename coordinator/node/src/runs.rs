@@ -82,7 +82,9 @@ impl Handle {
         deadline: Instant,
     ) -> Result<StartedRun> {
         check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
+        let values = prepared.materials.values_to_mask();
         self.apply_secret_limits(&mut prepared, &origin).await?;
+        secrets::check_placeholders_are_valid(&prepared, &values)?;
         check_secret_size(&prepared)?;
         let member = self.require_member()?;
         self.attach_origin(&member, &mut prepared, origin).await?;
@@ -116,13 +118,14 @@ impl Handle {
         let handle = self.clone();
         let (submission, materials, record) = blocking(move || handle.submission(run)).await?;
         let earlier = trusted_origin(&submission, &materials, &record);
-        let mut original = PreparedRun { submission, materials };
-        // The current limits determine which approvals must be repeated.
+        let mut original = PreparedRun { submission, materials: materials.clone() };
+        // The current limits determine which approvals must be repeated. The new run is submitted
+        // with the earlier Secrets, because the placeholders in its results refer to them.
         self.apply_secret_limits(&mut original, &earlier).await?;
         let handle = self.clone();
         let is_new = !again.workspaces.is_empty();
         let prepare = move || -> Result<(PreparedRun, VerifiedOrigin)> {
-            let PreparedRun { mut submission, materials } = original;
+            let PreparedRun { mut submission, materials: with_limits } = original;
             let origin = if is_new {
                 earlier.for_changed_rerun(&again.by)
             } else {
@@ -157,7 +160,7 @@ impl Handle {
                 let at = Handle::objects_of(&record)?;
                 let content = document(&member.events, at, DocumentKind::Objects)?;
                 let mut objects = history::objects_from_json(&content)?;
-                limited_secrets::repeat_approvals(&materials, &mut objects);
+                limited_secrets::repeat_approvals(&with_limits, &mut objects);
                 rerun = Rerun::from_failed(&submission, &objects).map_err(rerun_conflict)?;
                 if let Some(claims) = &mut rerun.claims {
                     claims.homes.extend(record.homes);

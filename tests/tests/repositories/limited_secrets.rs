@@ -204,3 +204,30 @@ fn a_secret_in_the_param_of_a_nested_run_stays_hidden() {
     let shown = world.fleet.ask(&["runs", "show", child, "-o", "yaml"]).stdout;
     assert!(shown.contains("key=***") && !shown.contains(VALUE), "{shown}");
 }
+
+/// Returns the task `write`, whose result `token` is the value of the Secret `deploy`.
+fn write_secret() -> Value {
+    json!({"name": "write", "taskSpec": {"results": [{"name": "token"}], "steps": [{
+        "image": "busybox",
+        "envFrom": [{"secretRef": {"name": "deploy"}}],
+        "script": "printf %s $token > $(results.token.path)",
+    }]}})
+}
+
+#[test]
+fn a_rerun_cannot_keep_a_result_whose_secret_was_limited_since() {
+    let world = World::start();
+    let steps = json!([{"image": "busybox", "script": "false"}]);
+    let fail = json!({"name": "fail", "runAfter": ["write"], "taskSpec": {"steps": steps}});
+    let file = pipeline_run(&json!({"tasks": [write_secret(), fail]}));
+    world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
+    set_secret(&world, "deploy:token", &[]);
+    let run = start(&world, &[]);
+    assert_eq!(world.ended(&run)["status"], "failed");
+
+    set_secret(&world, "deploy:token", &["--tag", "v*"]);
+
+    let (path, headers) = (format!("/v1/runs/{run}/rerun"), "Content-Type: application/json\r\n");
+    let response = world.client.ask("POST", &path, headers, r#"{"fromFailed": true}"#).json();
+    assert_eq!(response["code"], "conflict/repository-secrets");
+}

@@ -10,7 +10,8 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository};
 pub use tenon_intake::GIT_SECRET_NAME;
 use tenon_intake::{
-    CHECKOUT_ANNOTATION, LimitedSecret, RunMaterials, SecretAccess, find_native_secrets,
+    CHECKOUT_ANNOTATION, LimitedSecret, PreparedRun, RunMaterials, SecretAccess,
+    find_native_secrets,
 };
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
@@ -181,12 +182,27 @@ pub fn check_rebinding(run: RunId, materials: &RunMaterials) -> Result<()> {
 /// Fails if a run contains the character that begins the placeholder of a secret value. With it, a
 /// param, a comment or a title could insert any Secret of the run into a step.
 pub fn check_no_placeholders(submission: &Submission) -> Result<()> {
-    if !serde_json::to_string(submission).map_err(Fault::internal)?.contains(HIDDEN_SECRET_MARK) {
+    if !has_placeholders(submission)? {
         return Ok(());
     }
     let message = "the run contains the character U+F7E0, which Tenon reserves for hiding Secrets";
     Err(Fault::new(codes::INVALID_REPOSITORY_FILES, message)
         .hint("remove it from the params, the files, the title or the comment"))
+}
+
+/// Fails if a run has results of another run with placeholders, but no longer has the secret values
+/// that these placeholders number. They would then stand for other Secrets.
+pub fn check_placeholders_are_valid(prepared: &PreparedRun, numbered: &[String]) -> Result<()> {
+    if prepared.materials.values_to_mask() == numbered || !has_placeholders(&prepared.submission)? {
+        return Ok(());
+    }
+    let message = "a result contains a Secret, and the limits of the run's Secrets have changed";
+    Err(Fault::new(codes::CONFLICT_REPOSITORY_SECRETS, message)
+        .hint("rerun all tasks of the pipeline, without --from-failed"))
+}
+
+fn has_placeholders(submission: &Submission) -> Result<bool> {
+    Ok(serde_json::to_string(submission).map_err(Fault::internal)?.contains(HIDDEN_SECRET_MARK))
 }
 
 /// Returns whether a run's Secret is a copy of a repository's Secret.
