@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tenon_builtin::drivers::ChildRunOutcome;
 use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
@@ -14,10 +14,11 @@ use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft,
     RequestOrigin, RunMaterials, RunRequest, StoredObjects,
 };
+use tenon_replica::masking;
 use tenon_tekton::Object;
 use tenon_tekton::load::{Severity, Source};
 use tenon_tekton::pipelinerun::TENON_API_VERSION;
-use tenon_tekton::v1::{ParamValue, PipelineSpec};
+use tenon_tekton::v1::{ParamValue, PipelineRunResult, PipelineSpec};
 
 /// Whether a submitted run contains tasks that start other runs.
 pub fn starts_runs(submission: &Submission) -> bool {
@@ -44,10 +45,12 @@ pub fn prepare(
     now: Time,
     random: &mut dyn FnMut() -> u64,
 ) -> Result<(RequestDraft, PreparedRun), String> {
+    let text = reveal_compared_values(run.to_string(), parent, materials)?;
+    let has_placeholders = text.contains(HIDDEN_SECRET_MARK);
     let request = RunRequest {
         inherited_directories: intake::local_directories(&parent.run),
         repository: None,
-        sources: vec![Source { name: "the task".to_owned(), text: run.to_string().into() }],
+        sources: vec![Source { name: "the task".to_owned(), text: text.into() }],
         pipeline: None,
         task: None,
         run: None,
@@ -79,7 +82,7 @@ pub fn prepare(
     let prepared = prepared.map_err(|error| describe_error(&error))?.into_iter().next();
     let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
     prepared.materials.limited.clone_from(&materials.limited);
-    if run.to_string().contains(HIDDEN_SECRET_MARK) {
+    if has_placeholders {
         // Placeholders number the secret values of a run, so the child needs exactly the same ones.
         // Remote objects could add or remove some.
         if !prepared.submission.unresolved().is_empty() {
@@ -107,6 +110,40 @@ pub fn prepare(
         }
     }
     Ok((draft, prepared))
+}
+
+/// Restores the secret values in a child run that `when` expressions compare with, because a
+/// placeholder would break the comparison. They are already visible in the parent's definition.
+fn reveal_compared_values(
+    run: String,
+    parent: &Submission,
+    materials: &RunMaterials,
+) -> Result<String, String> {
+    if !run.contains(HIDDEN_SECRET_MARK) {
+        return Ok(run);
+    }
+    let mut compared = String::new();
+    collect_when_texts(&json!([parent.run, parent.pipelines]), false, &mut compared);
+    masking::reveal_public_values(run, materials.values_to_mask(), &compared)
+        .map_err(|error| error.to_string())
+}
+
+/// Appends the strings of all `when` expressions to `texts`, one in each line.
+fn collect_when_texts(value: &Value, is_in_when: bool, texts: &mut String) {
+    match value {
+        Value::String(text) if is_in_when => texts.extend([text.as_str(), "\n"]),
+        Value::Array(items) => {
+            for item in items {
+                collect_when_texts(item, is_in_when, texts);
+            }
+        }
+        Value::Object(entries) => {
+            for (key, entry) in entries {
+                collect_when_texts(entry, is_in_when || key == "when", texts);
+            }
+        }
+        _ => {}
+    }
 }
 
 /// The fetched remote references of the parent run. The new run can use the same references without
@@ -193,19 +230,42 @@ impl StoredObjects for ParentObjects<'_> {
     }
 }
 
+/// Returns the results of a child run with their secret values, which the parent then hides again.
+/// `objects` are the child's final objects with placeholders. Returns `None` if the child has a
+/// secret value that the parent would not hide.
+pub fn reveal_results(
+    objects: &[Object],
+    child: &RunMaterials,
+    parent: &RunMaterials,
+) -> Option<BTreeMap<String, String>> {
+    let (values, of_parent) = (child.values_to_mask(), parent.values_to_mask());
+    if values.iter().any(|value| !of_parent.contains(value)) {
+        return None;
+    }
+    let Some(Object::PipelineRun(run)) = objects.first() else { return None };
+    let stored = serde_json::to_string(&run.status.as_ref()?.results).ok()?;
+    let results: Vec<PipelineRunResult> =
+        serde_json::from_str(&masking::reveal_in_json(stored, values).ok()?).ok()?;
+    Some(format_results(&results))
+}
+
+fn format_results(results: &[PipelineRunResult]) -> BTreeMap<String, String> {
+    let text = |value: &ParamValue| match value {
+        ParamValue::String(text) => text.clone(),
+        other => serde_json::to_string(other).unwrap_or_default(),
+    };
+    results.iter().map(|result| (result.name.clone(), text(&result.value))).collect()
+}
+
 /// Determines the outcome of a run from its final objects.
 pub fn end_of(objects: &[Object]) -> ChildRunOutcome {
     let Some(Object::PipelineRun(run)) = objects.first() else { return ChildRunOutcome::default() };
     let Some(status) = &run.status else { return ChildRunOutcome::default() };
     let condition = status.conditions.first().cloned().unwrap_or_default();
-    let text = |value: &ParamValue| match value {
-        ParamValue::String(text) => text.clone(),
-        other => serde_json::to_string(other).unwrap_or_default(),
-    };
     ChildRunOutcome {
         has_succeeded: condition.status == "True",
         reason: condition.reason,
         message: condition.message,
-        results: status.results.iter().map(|it| (it.name.clone(), text(&it.value))).collect(),
+        results: format_results(&status.results),
     }
 }

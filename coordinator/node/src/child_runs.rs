@@ -91,7 +91,12 @@ impl NodeRuns {
             if run.ended_at.is_some() {
                 let objects =
                     handle.run_objects(id)?.map(|found| found.objects).unwrap_or_default();
-                let end = children::end_of(&objects);
+                let mut end = children::end_of(&objects);
+                if end.results.values().any(|text| text.contains("***"))
+                    && let Some(results) = handle.reveal_results(id)?
+                {
+                    end.results = results;
+                }
                 // If a run could not start, its summary contains more information than its objects.
                 let has_reason = !end.reason.is_empty();
                 child.end = Some(match has_reason {

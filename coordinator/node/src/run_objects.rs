@@ -1,7 +1,10 @@
 //! Access to the objects of runs, and search for the run that contains an object with a certain
 //! name.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
+use tenon_common::children;
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Result, codes};
@@ -65,6 +68,18 @@ impl Handle {
         }
         let content = document(&member.events, at, DocumentKind::Objects)?;
         Ok(Some((record, RunObjectsSource::Stored(content))))
+    }
+
+    /// Returns the results of an ended nested run with their secret values, or `None` if its parent
+    /// must not get these values. Blocks the thread.
+    pub(crate) fn reveal_results(&self, run: RunId) -> Result<Option<BTreeMap<String, String>>> {
+        let Some((record, RunObjectsSource::Stored(stored))) = self.read_objects(run)? else {
+            return Ok(None);
+        };
+        let Some(parent) = record.origin().parent() else { return Ok(None) };
+        let objects = history::objects_from_json(&stored)?;
+        let (of_child, of_parent) = (self.submission(run)?.1, self.submission(parent)?.1);
+        Ok(children::reveal_results(&objects, &of_child, &of_parent))
     }
 
     /// Returns the Kubernetes objects of a run, or `None` if the run does not exist. Blocks the

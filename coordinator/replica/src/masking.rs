@@ -181,6 +181,14 @@ impl SecretValues {
 
     /// Replaces the placeholders in a JSON text with the secret values.
     pub(crate) fn reveal_in_json(&self, json: String) -> Result<String, TooManySecrets> {
+        self.reveal_selected(json, |_| true)
+    }
+
+    fn reveal_selected(
+        &self,
+        json: String,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Result<String, TooManySecrets> {
         if !json.contains(PLACEHOLDER_START) {
             return Ok(json);
         }
@@ -190,8 +198,9 @@ impl SecretValues {
             if bytes > MAX_REVEALED_BYTES {
                 return None;
             }
-            let quoted = Value::from(self.value(key)?).to_string();
-            bytes += quoted.len();
+            let value = self.value(key)?;
+            bytes += value.len();
+            let quoted = Value::from(is_selected(&value).then_some(value)?).to_string();
             Some(quoted[1..quoted.len() - 1].to_owned())
         });
         if bytes > MAX_REVEALED_BYTES { Err(TooManySecrets) } else { Ok(revealed) }
@@ -211,6 +220,16 @@ pub struct TooManySecrets;
 /// Replaces the placeholders in a stored JSON text with the secret values of the run.
 pub fn reveal_in_json(json: String, values: Vec<String>) -> Result<String, TooManySecrets> {
     SecretValues::new(values).reveal_in_json(json)
+}
+
+/// Replaces only the placeholders of those secret values that `public` contains.
+pub fn reveal_public_values(
+    json: String,
+    values: Vec<String>,
+    public: &str,
+) -> Result<String, TooManySecrets> {
+    SecretValues::new(values)
+        .reveal_selected(json, limit_comparisons(|value| public.contains(value)))
 }
 
 /// Wraps a search through the conditions of a run, so that it runs only once for each value, and for

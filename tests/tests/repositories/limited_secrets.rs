@@ -231,3 +231,29 @@ fn a_rerun_cannot_keep_a_result_whose_secret_was_limited_since() {
     let response = world.client.ask("POST", &path, headers, r#"{"fromFailed": true}"#).json();
     assert_eq!(response["code"], "conflict/repository-secrets");
 }
+
+#[test]
+fn a_nested_run_can_compare_and_return_a_result_with_a_secret() {
+    let world = World::start();
+    let echo = json!({"name": "echo",
+        "when": [{"input": "$(params.token)", "operator": "in", "values": [VALUE]}],
+        "taskSpec": {"results": [{"name": "token"}], "steps": [
+            {"image": "busybox", "script": "printf %s $(params.token) > $(results.token.path)"}]}});
+    let inner = json!({"pipelineSpec": {"params": [{"name": "token"}], "tasks": [echo],
+        "results": [{"name": "token", "value": "$(tasks.echo.results.token)"}]}});
+    let nested = json!({"name": "nested",
+        "params": [{"name": "token", "value": "$(tasks.write.results.token)"}],
+        "taskSpec": {"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": inner}});
+    let read = json!({"name": "read",
+        "params": [{"name": "token", "value": "$(tasks.nested.results.token)"}],
+        "taskSpec": {"params": [{"name": "token"}], "steps": [
+            {"image": "busybox", "script": "token='$(params.token)'; echo \"got ${#token} bytes\""}]}});
+    let file = pipeline_run(&json!({"tasks": [write_secret(), nested, read]}));
+    world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
+    set_secret(&world, "deploy:token", &[]);
+
+    let run = start(&world, &[]);
+
+    assert_eq!(world.ended(&run)["status"], "succeeded");
+    assert!(world.log(&run).contains("got 10 bytes"), "{}", world.log(&run));
+}
