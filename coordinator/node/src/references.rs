@@ -32,6 +32,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Handle;
 use super::membership::to_wall_clock;
 use super::origins::trusted_origin;
+use super::repositories::secrets::check_no_placeholders;
 use crate::{StoredObjectReader, blocking};
 
 /// The timeout for fetching all remote references of a run.
@@ -290,6 +291,13 @@ impl Handle {
             Some(draft) => self.complete_run(*draft, &held.submission).await,
             None => Err(Fault::internal("the stored documents of the run are missing")),
         };
+        // A remote Pipeline can refer to Tasks of the repository that were not checked before.
+        let outcome = outcome.and_then(|complete| {
+            if origin.has_repository() {
+                check_no_placeholders(&complete.submission)?;
+            }
+            Ok(complete)
+        });
         let outcome = match outcome {
             Ok(mut complete) => {
                 // The draft only contains the files, without the data that the coordinator has added.
