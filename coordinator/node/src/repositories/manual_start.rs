@@ -24,7 +24,7 @@ use super::git_slots::GitSlot;
 use super::outcome::shorten;
 use super::pipeline_params::describe_pipelines;
 use super::run_metadata::commit_details;
-use super::selection::{format_diagnostic, select_runs};
+use super::selection::{SelectedRun, format_diagnostic, select_runs};
 use super::submit::RunTrigger;
 use crate::{Handle, StartedRun};
 
@@ -82,6 +82,23 @@ impl RepositoryRevision {
     /// Returns the full name of the branch or tag.
     pub fn git_ref(&self) -> String {
         self.push.full_ref()
+    }
+
+    fn to_trigger<'a>(
+        &'a self,
+        delivery: &'a Delivery,
+        annotation_event: &'a TriggerEvent,
+        request: &'a StartRequest,
+    ) -> RunTrigger<'a> {
+        RunTrigger {
+            repository: &self.repository,
+            delivery,
+            event: &self.push,
+            annotation_event,
+            checkout: &self.checkout,
+            main_branch: self.main_branch.as_deref(),
+            request: Some(request),
+        }
     }
 
     /// Returns the ID of the commit and the first line of its message.
@@ -249,6 +266,32 @@ impl Handle {
         revision: &RepositoryRevision,
         request: &StartRequest,
     ) -> Result<StartedRun> {
+        let (selected, event, files) = self.expand_revision(revision, request).await?;
+        let delivery = Delivery::default();
+        let trigger = revision.to_trigger(&delivery, &event, request);
+        self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
+    }
+
+    /// Fails if the starter may not set the params of a request. Starts no run.
+    pub async fn check_params_of_submitter(
+        &self,
+        revision: &RepositoryRevision,
+        request: &StartRequest,
+    ) -> Result<()> {
+        if request.has_params_of_submitter() {
+            let (_, event, files) = self.expand_revision(revision, request).await?;
+            let delivery = Delivery::default();
+            self.prepare_files(&revision.to_trigger(&delivery, &event, request), &files).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the requested PipelineRun, the event for its template variables, and its expanded files.
+    async fn expand_revision(
+        &self,
+        revision: &RepositoryRevision,
+        request: &StartRequest,
+    ) -> Result<(SelectedRun, TriggerEvent, Vec<Source>)> {
         let name = revision.check_request(request)?;
         if request.has_params_of_submitter() {
             // Older coordinators would give the run all rights of its branch.
@@ -266,20 +309,13 @@ impl Handle {
         let delivery = &Delivery::default();
         let annotation_event =
             to_complete_annotation_event(repository, delivery, event, sources, checkout).await;
-        let trigger = RunTrigger {
-            repository,
-            delivery,
-            event,
-            annotation_event: &annotation_event.map_err(&unreadable)?,
-            checkout,
-            main_branch: revision.main_branch.as_deref(),
-            request: Some(request),
-        };
+        let annotation_event = annotation_event.map_err(&unreadable)?;
+        let trigger = revision.to_trigger(delivery, &annotation_event, request);
         let files =
             block_in_place(|| self.expand_files(&trigger, &selected)).map_err(&unreadable)?;
         let files = files.map_err(|errors| {
             invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
         })?;
-        self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
+        Ok((selected, annotation_event, files))
     }
 }

@@ -95,22 +95,7 @@ impl Handle {
         details: CommitDetails,
     ) -> Result<StartedRun, Fault> {
         let RunTrigger { repository, delivery, event, .. } = *trigger;
-        // The files only contain this run. Errors in objects that it does not use are ignored.
-        let request =
-            RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
-        let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
-        let request = RunRequest { repository: Some(run_repository(trigger)), params, ..request };
-        let secrets = self.secrets_for_event(repository, trigger.event).await?;
-        let has_secrets = !secrets.of_repository.is_empty();
-        let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
-        // Remote Tasks are fetched later, and can refer to any Secret of the repository.
-        if let Some(request) = trigger.request
-            && ((has_secrets && prepared.submission.to_resolve)
-                || prepared.materials.secrets.values().any(is_of_repository)
-                || (repository.token.is_some() && prepared.can_select_secret(GIT_SECRET_NAME)))
-        {
-            request.check_may_reach_credentials()?;
-        }
+        let mut prepared = self.prepare_files(trigger, sources).await?;
         let origin = verified_origin(trigger, &selected_run.name);
         self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
@@ -119,6 +104,32 @@ impl Handle {
         let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
         let key = trigger.request.map_or(Some(key), |request| request.key.clone());
         self.submit_run(Box::new(prepared), origin, key, false, super::change_deadline()).await
+    }
+
+    /// Prepares the run in `sources`. Fails if its starter may not set its params.
+    pub(super) async fn prepare_files(
+        &self,
+        trigger: &RunTrigger<'_>,
+        sources: &[Source],
+    ) -> Result<PreparedRun, Fault> {
+        let repository = trigger.repository;
+        // The files only contain this run. Errors in objects that it does not use are ignored.
+        let request =
+            RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
+        let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
+        let request = RunRequest { repository: Some(run_repository(trigger)), params, ..request };
+        let secrets = self.secrets_for_event(repository, trigger.event).await?;
+        let has_secrets = !secrets.of_repository.is_empty();
+        let prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
+        // Remote Tasks are fetched later, and can refer to any Secret of the repository.
+        if let Some(request) = trigger.request
+            && ((has_secrets && prepared.submission.to_resolve)
+                || prepared.materials.secrets.values().any(is_of_repository)
+                || (repository.token.is_some() && prepared.can_select_secret(GIT_SECRET_NAME)))
+        {
+            request.check_may_reach_credentials()?;
+        }
+        Ok(prepared)
     }
 
     /// Replaces the template variables in the files, and adds the Tasks and Pipelines that

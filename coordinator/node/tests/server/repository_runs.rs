@@ -112,6 +112,9 @@ async fn only_operators_set_params_for_a_run_with_a_secret_of_its_repository() {
         let response = shop.post(client, "/v1/repositories/app/runs", request).await;
         assert_eq!(response["code"].as_str(), code, "{client}: {response}");
     }
+    let schedule =
+        json!({"cron": "0 3 * * *", "repository": "app", "gitRef": "topic", "params": params});
+    assert_eq!(shop.post('S', "/v1/schedules", schedule).await["code"], "denied/params");
     shop.secured.server.stop().await;
 }
 

@@ -170,7 +170,7 @@ impl Api {
         let fetch = self.node.fetch_revision(&repository, &request.git_ref);
         let revision = self.before_deadline(context, fetch).await?;
         let is_operator = context.caller.is_operator_of(&repository.namespace);
-        let pipeline = revision.check_request(&StartRequest {
+        let start = StartRequest {
             pipeline: request.pipeline.clone(),
             params: request
                 .params
@@ -180,7 +180,10 @@ impl Api {
             is_operator,
             starter: Starter::default(),
             key: None,
-        })?;
+        };
+        let pipeline = revision.check_request(&start)?;
+        self.before_deadline(context, self.node.check_params_of_submitter(&revision, &start))
+            .await?;
         request.namespace = repository.namespace;
         request.origin =
             format!("{pipeline} in {} of the repository {}", revision.git_ref(), repository.name);
