@@ -179,6 +179,9 @@ impl Event {
             let user = if server.ends_with("/scm") { owner.strip_prefix('~')? } else { owner };
             let is_author = user.eq_ignore_ascii_case(&self.author_name);
             // On GitLab, a subgroup can have the name of a user.
+            if !self.source_project.is_empty() && server.split_once("://")?.1.contains('/') {
+                return None;
+            }
             Some(is_author && self.target_url.strip_prefix(server)?.starts_with('/'))
         };
         let is_same_repository = !self.source_url.is_empty() && !self.is_from_fork();

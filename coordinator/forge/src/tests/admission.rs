@@ -167,6 +167,21 @@ fn a_bitbucket_workspace_or_project_with_the_name_of_the_author_proves_nothing()
 }
 
 #[test]
+fn a_gitlab_subgroup_with_the_name_of_the_author_proves_nothing() {
+    for (owner, starts) in [("acme/ann", false), ("ann", true)] {
+        let opening = Event {
+            is_opening: true,
+            author_name: "ann".to_owned(),
+            source_project: "7".to_owned(),
+            source_url: format!("https://git.test/{owner}/app"),
+            target_url: "https://git.test/acme/app".to_owned(),
+            ..push(FIRST)
+        };
+        assert_eq!(Fork::default().starts(&opening, UserTrust::Trusted), starts, "{owner}");
+    }
+}
+
+#[test]
 fn a_review_applies_to_its_own_commit() {
     let review = Review { approved: true, commit: FIRST.to_owned(), ..Review::default() };
     let reviewed = |commit| Event { review: Some(review.clone()), ..push(commit) };
