@@ -34,6 +34,7 @@ struct ChildRunsState {
 
 struct StartedRun {
     id: RunId,
+    materials: RunMaterials,
     finished: oneshot::Receiver<FinishedRun>,
     end: Option<ChildRunOutcome>,
 }
@@ -66,7 +67,12 @@ impl ChildRunControl for LocalRuns {
         if started.end.is_none() {
             started.end = match started.finished.try_recv() {
                 Ok(finished) => {
-                    let end = children::end_of(&finished.objects);
+                    let mut end = children::end_of(&finished.objects);
+                    // A local child run only has Secrets that its parent also has.
+                    let (stored, materials) = (finished.stored_run.as_slice(), &started.materials);
+                    if let Some(results) = children::reveal_results(stored, materials, materials) {
+                        end.results = results;
+                    }
                     let FinishedRun { outcome, .. } = finished;
                     Some(match end.reason.is_empty() {
                         true => ChildRunOutcome {
@@ -110,10 +116,11 @@ impl ChildRunControl for LocalRuns {
         };
         self.child_runs.register_parent(&prepared);
         self.child_runs.state().drafts.insert(name.clone(), prepared.clone());
+        let materials = prepared.materials.clone();
         let RunHandle { run_id, finished } = self.runner.submit(prepared).await?;
         let mut state = self.child_runs.state();
         state.drafts.remove(&name);
-        state.children.insert(name, StartedRun { id: run_id, finished, end: None });
+        state.children.insert(name, StartedRun { id: run_id, materials, finished, end: None });
         Ok(Ok(ChildRun { id: run_id.to_string(), end: None }))
     }
 

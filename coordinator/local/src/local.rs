@@ -86,6 +86,8 @@ pub struct FinishedRun {
     pub outcome: RunOutcome,
     /// The run object, followed by its TaskRuns and CustomRuns. Each has its final status.
     pub objects: Vec<Object>,
+    /// The run object with placeholders for secret values, instead of `***`.
+    pub(crate) stored_run: Option<Object>,
 }
 
 /// An accepted run, with a channel for its outcome.
@@ -388,9 +390,10 @@ impl RunSubmitter {
 /// Sends the outcome of an ended run to the caller that submitted the run.
 fn send_outcome(outcome_senders: &OutcomeSenders, ends: &watch::Sender<u64>, retired: RetiredRun) {
     if let Some(done) = lock(outcome_senders).remove(&retired.run) {
+        let stored_run = retired.objects.first().cloned();
         let objects = tenon_replica::history::shown(retired.objects);
         // The receiver may have been dropped.
-        let _ = done.send(FinishedRun { outcome: retired.outcome, objects });
+        let _ = done.send(FinishedRun { outcome: retired.outcome, objects, stored_run });
     }
     ends.send_modify(|ends| *ends += 1);
 }
