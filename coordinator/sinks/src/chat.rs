@@ -172,7 +172,11 @@ impl TextStyle {
 /// Wraps lines in a backtick code block. Zero-width spaces are inserted so that the content cannot
 /// close the block or mention users.
 fn code_block(lines: &str) -> String {
-    let lines = lines.replace("```", "`\u{200b}`\u{200b}`").replace('@', "@\u{200b}");
+    let mut lines = lines.replace('@', "@\u{200b}");
+    // One replacement leaves three of five consecutive backticks together.
+    while lines.contains("```") {
+        lines = lines.replace("```", "`\u{200b}`\u{200b}`");
+    }
     format!("\n```\n{lines}\n```")
 }
 
@@ -199,4 +203,16 @@ fn escape_markdown(text: &str) -> String {
         }
     }
     plain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_number_of_backticks_closes_a_code_block() {
+        for count in 1..12 {
+            assert_eq!(code_block(&"`".repeat(count)).matches("```").count(), 2, "{count}");
+        }
+    }
 }
