@@ -233,10 +233,19 @@ fn a_rerun_cannot_keep_a_result_whose_secret_was_limited_since() {
 }
 
 #[test]
-fn a_nested_run_can_compare_and_return_a_result_with_a_secret() {
+fn a_nested_run_can_compare_a_result_with_a_secret() {
+    pass_secret_through_nested_run("in", VALUE);
+}
+
+#[test]
+fn a_nested_run_can_return_a_result_with_a_secret() {
+    pass_secret_through_nested_run("notin", "none");
+}
+
+fn pass_secret_through_nested_run(operator: &str, compared: &str) {
     let world = World::start();
     let echo = json!({"name": "echo",
-        "when": [{"input": "$(params.token)", "operator": "in", "values": [VALUE]}],
+        "when": [{"input": "$(params.token)", "operator": operator, "values": [compared]}],
         "taskSpec": {"results": [{"name": "token"}], "steps": [
             {"image": "busybox", "script": "printf %s $(params.token) > $(results.token.path)"}]}});
     let inner = json!({"pipelineSpec": {"params": [{"name": "token"}], "tasks": [echo],
