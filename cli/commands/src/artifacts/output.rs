@@ -14,12 +14,14 @@ pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
         return "no artifacts\n".to_owned();
     }
     let to_row = |artifact: &Artifact| {
-        let coverage = artifact.coverage.map(|it| it.covered as f64 * 100.0 / it.total as f64);
         [
             artifact.name.clone(),
             artifact.files.to_string(),
             if artifact.problem.is_some() { "-".to_owned() } else { format_size(artifact.bytes) },
-            coverage.map(|percent| format!("{percent:.1}%")).unwrap_or_default(),
+            artifact
+                .coverage
+                .map(|lines| format_coverage(lines.covered as f64, lines.total as f64))
+                .unwrap_or_default(),
             artifact.expires_at.chars().take(DATE_LENGTH).collect(),
             if shows_run { artifact.run_name.clone() } else { String::new() },
             artifact.task.clone(),
@@ -32,6 +34,11 @@ pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
         text += &format!("{}\n", describe_problem(artifact));
     }
     text
+}
+
+/// Formats a share as a percentage. It is rounded down, so that incomplete coverage is never 100%.
+fn format_coverage(covered: f64, total: f64) -> String {
+    format!("{:.1}%", (covered * 1000.0 / total).floor() / 10.0)
 }
 
 /// Explains why an artifact has no files. Control characters are replaced, because the message can
@@ -68,4 +75,15 @@ pub fn format_limits(storage: &ArtifactStorage) -> String {
 /// Formats a number with a noun in singular or plural.
 pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn coverage_is_rounded_down_as_on_the_web_page() {
+        assert_eq!(format_coverage(2.0, 3.0), "66.6%");
+        assert_eq!(format_coverage(9_999.0, 10_000.0), "99.9%");
+    }
 }
