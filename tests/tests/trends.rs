@@ -105,6 +105,11 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
     };
     assert_eq!(broken(""), [r#""shop" "main""#]);
     assert_eq!(broken("&allBranches=true"), [r#""blog" "draft""#, r#""shop" "main""#]);
+    let experiment = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: try}\n\
+        spec: {taskSpec: {steps: [{image: busybox, script: 'false'}]}}\n";
+    fleet.run(experiment, &[]).expect(5);
+    assert_eq!(broken(""), [r#""shop" "main""#]);
+    assert_eq!(broken("&allBranches=true").len(), 3);
     let tests = fleet.json(&["tests", "list", "--repository", "shop"]);
     assert_eq!([&tests[0]["state"], &tests[0]["branch"]], ["broken", "main"]);
 

@@ -84,13 +84,13 @@ impl Api {
             let run = self.read(&context, id, move |node: &Handle| node.get_run(id)).await?;
             found.only = Some(pipeline_key(&run));
         }
-        let mut view = self
+        let mut found = self
             .visit_recent_runs(wanted.namespace, &context, found, PipelineCollector::add)
-            .await?
-            .finish();
+            .await?;
         if !wanted.all_branches && wanted.run.is_empty() {
-            view.pipelines.retain(|pipeline| pipeline.main_branch);
+            found.retain_main_branches();
         }
+        let mut view = found.finish();
         if wanted.broken {
             view.pipelines.retain(|pipeline| !pipeline.broken_since.is_empty());
         }
@@ -108,7 +108,7 @@ pub struct PipelineFilter {
     /// Whether only broken Pipelines match. A Pipeline is broken if the latest run to end has
     /// failed.
     pub broken: bool,
-    /// Whether all branches and pull requests match. By default, only main branches match.
+    /// Whether all branches, pull requests and manual runs match. By default, only main branches match.
     pub all_branches: bool,
 }
 
@@ -131,6 +131,8 @@ struct CollectedPipeline {
     /// Whether a successful run was found. Failures of older runs then do not matter, because the
     /// Pipeline has worked since.
     is_mended: bool,
+    /// Whether a schedule has started one of the runs.
+    is_scheduled: bool,
 }
 
 impl PipelineCollector {
@@ -154,6 +156,7 @@ impl PipelineCollector {
                 duration_ms: run.duration_ms,
             });
         }
+        seen.is_scheduled |= run.origin.as_ref().is_some_and(|origin| origin.kind == "schedule");
         add_duration(&mut seen.durations, run);
         match run.status.as_str() {
             "succeeded" => seen.is_mended = true,
@@ -167,6 +170,16 @@ impl PipelineCollector {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
+    }
+
+    /// Keeps the Pipelines of main branches and schedules. Other runs without a repository are
+    /// usually experiments, so they only count if no repository has runs.
+    fn retain_main_branches(&mut self) {
+        let has_repositories = self.seen.keys().any(|key| !key.repository.is_empty());
+        self.seen.retain(|key, seen| {
+            let is_experiment = has_repositories && key.repository.is_empty() && !seen.is_scheduled;
+            seen.view.main_branch && !is_experiment
+        });
     }
 
     fn finish(self) -> PipelinesView {
