@@ -256,7 +256,9 @@ impl Handle {
         if let Some(explanation) = explanation.as_mut().filter(|_| waiting.is_empty()) {
             complete(explanation)?;
         }
-        Ok(Some(api_types::to_api_explanation(&record, explanation, &waiting)))
+        let mut response = api_types::to_api_explanation(&record, explanation, &waiting);
+        self.correct_deadlines(run, &mut response.tasks)?;
+        Ok(Some(response))
     }
 }
 

@@ -57,6 +57,10 @@ pub fn describe_starter(run: &Run) -> String {
     match &*origin.kind {
         "schedule" => format!("schedule {}", origin.name),
         "parent-run" => format!("run {}", origin.name),
+        // Polling does not reveal who has pushed, and anybody can write any author into a commit.
+        "push" if origin.name.is_empty() && !run.author.is_empty() => {
+            format!("a push (commit author: {})", run.author)
+        }
         _ => origin.name.clone(),
     }
 }
