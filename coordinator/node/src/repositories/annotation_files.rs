@@ -20,7 +20,7 @@ use crate::Handle;
 use crate::references::FetchedReferences;
 
 /// The timeout for fetching all Tasks and Pipelines of a run.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
+pub const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of attempts to fetch files from an unresponsive server. With the backoff for
 /// webhook deliveries, the attempts span about 17 minutes.
 const MAX_ATTEMPTS: u32 = 8;
@@ -31,6 +31,8 @@ const MAX_FILES: usize = 256;
 pub struct AnnotationFiles<'a> {
     handle: &'a Handle,
     trigger: &'a RunTrigger<'a>,
+    /// The timeout for fetching public files.
+    timeout: Duration,
     /// The number of files that were requested so far.
     count: Cell<usize>,
     /// The total size of the files that were read so far, in bytes.
@@ -69,8 +71,12 @@ impl FileProvider for AnnotationFiles<'_> {
 }
 
 impl<'a> AnnotationFiles<'a> {
-    pub fn new(handle: &'a Handle, trigger: &'a RunTrigger<'a>) -> AnnotationFiles<'a> {
-        AnnotationFiles { handle, trigger, count: Cell::new(0), bytes: Cell::new(0) }
+    pub fn new(
+        handle: &'a Handle,
+        trigger: &'a RunTrigger<'a>,
+        timeout: Duration,
+    ) -> AnnotationFiles<'a> {
+        AnnotationFiles { handle, trigger, timeout, count: Cell::new(0), bytes: Cell::new(0) }
     }
 
     /// Counts a file before it is read. Fails if the run has exceeded one of its limits.
@@ -145,7 +151,7 @@ impl<'a> AnnotationFiles<'a> {
         let keys: Vec<String> = wanted.iter().map(Reference::key).collect();
         let RunTrigger { repository, event, .. } = *self.trigger;
         let secret_access = find_secret_access(repository, event);
-        let deadline = Instant::now() + FETCH_TIMEOUT;
+        let deadline = Instant::now() + self.timeout;
         let fetched = self.handle.fetch_references(
             wanted,
             &[],

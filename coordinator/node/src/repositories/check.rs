@@ -15,6 +15,7 @@ use super::StepError;
 use super::checkout::{Checkout, Revision};
 use super::forge_checks::check_forge;
 use super::forge_requests::with_token;
+use super::git_commands::run_with_credentials;
 use super::outcome::shorten;
 use super::secrets::SecretReference;
 use super::selection::{NO_TRIGGERS, select_runs};
@@ -24,6 +25,10 @@ use crate::Handle;
 /// The message for a repository without pipeline files.
 const NO_PIPELINE_FILES: &str = "the default branch has no directory .tekton, which must contain \
     the PipelineRuns; run `tenon init` in a clone, and push the files that it writes";
+
+/// The message for a repository that can be read, but has no commits on its default branch.
+const NO_COMMITS: &str = "the default branch has no commits yet; run `tenon init` in your project, \
+    and push it";
 
 /// The maximum number of missing Secrets and keys that are reported.
 const MAX_MISSING_SECRETS: usize = 100;
@@ -61,6 +66,14 @@ pub fn unchecked(what: &str, message: impl Into<String>) -> RepositoryCheck {
 }
 
 impl Inspection {
+    /// Replaces the successful check of the files with their problems, if there are any.
+    fn add_file_problems(&mut self, problems: Vec<RepositoryCheck>) {
+        let position = self.checks.iter().position(|check| check.what == "files");
+        if let Some(position) = position.filter(|_| !problems.is_empty()) {
+            self.checks.splice(position..=position, problems);
+        }
+    }
+
     /// Checks that the pipeline files are valid, and that an event starts one of their runs.
     fn check_files(&mut self, repository: &Repository, files: &[Source], branch: &str) {
         let event = TriggerEvent {
@@ -109,10 +122,16 @@ impl Handle {
             }
         };
         match self.fetch_main_branch(repository).await {
+            Err(StepError::Permanent(_)) if self.is_empty_repository(repository).await => {
+                inspection.checks.push(check("git", true, "the repository can be read"));
+                inspection.checks.push(check("files", false, NO_COMMITS));
+            }
             Err(error) => inspection.checks.push(check("git", false, error.to_string())),
             Ok((checkout, branch)) => {
                 let message = format!("the latest commit is \"{}\"", checkout.title);
                 inspection.checks.push(check("git", true, message));
+                let heads = branch.iter().map(|branch| (branch.clone(), checkout.commit.clone()));
+                inspection.latest_push = compare_refs(&BTreeMap::new(), &heads.collect()).pop();
                 let files = checkout.read_pipeline_files().await;
                 match &files {
                     Err(error) => inspection.checks.push(check("files", false, error.to_string())),
@@ -125,12 +144,18 @@ impl Handle {
                     Ok(files) => {
                         let branch = branch.as_deref().unwrap_or("main");
                         block_in_place(|| inspection.check_files(repository, files, branch));
+                        let is_loaded = inspection
+                            .checks
+                            .iter()
+                            .all(|check| check.good || check.what != "files");
+                        if let Some(push) = inspection.latest_push.as_ref().filter(|_| is_loaded) {
+                            let problems = self.try_runs(repository, &checkout, push, files).await;
+                            inspection.add_file_problems(problems);
+                        }
                     }
                 }
                 let files = files.as_deref().unwrap_or_default();
                 inspection.checks.extend(self.check_secrets(repository, files).await?);
-                let heads = branch.map(|branch| (branch, checkout.commit)).into_iter().collect();
-                inspection.latest_push = compare_refs(&BTreeMap::new(), &heads).pop();
             }
         }
         inspection.checks.extend(check_forge(&client, repository, options.probes_statuses).await);
@@ -146,6 +171,14 @@ impl Handle {
         let branch = checkout.find_default_branch().await?;
         let branch = branch.and_then(|branch| parse_ref_name(&format!("refs/heads/{branch}")));
         Ok((checkout, branch))
+    }
+
+    /// Returns whether a repository can be read, but its default branch has no commits.
+    async fn is_empty_repository(&self, repository: &Repository) -> bool {
+        let Ok(mut git) = self.configure_git(repository).await else { return false };
+        let list = ["ls-remote", "--quiet", "--", &repository.url, "HEAD"];
+        let output = run_with_credentials(&mut git, repository, &self.checkout_dir(), &list).await;
+        output.is_ok_and(|output| output.status.success() && output.stdout.is_empty())
     }
 
     /// Returns a failed check for each Secret or key that the files need but that is not stored.

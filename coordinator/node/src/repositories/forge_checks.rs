@@ -5,20 +5,22 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenon_fault::Result;
 use tenon_forge::{
-    ApiCall, Forge, Repository, RepositoryApi, build_detection_calls, build_status_probe_call,
-    build_team_members_call, build_token_rights_call, find_missing_token_rights, is_response_of,
-    lacks_write_access,
+    ApiCall, CallOutcome, Forge, Repository, RepositoryApi, build_detection_calls,
+    build_status_probe_call, build_team_members_call, build_token_rights_call,
+    find_missing_token_rights, is_response_of, lacks_write_access,
 };
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_webclient::Client;
 
 use super::StepError;
 use super::check::{check, unchecked};
-use super::forge_requests::{fetch_writing_teams, send, send_query, send_required};
+use super::forge_requests::{fetch_writing_teams, read_outcome, send, send_query};
 use crate::Handle;
 
 /// The timeout for the requests that detect the type of a forge.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The message for a token with which the forge refuses to authenticate the cluster.
+const UNKNOWN_TOKEN: &str = "the forge does not accept the token; it may be mistyped or expired";
 
 impl Handle {
     /// Returns the stored type of a repository's forge, or else asks the server. `None` if the server
@@ -61,7 +63,17 @@ pub async fn check_forge(
                        --token-file FILE";
         return vec![check("forge", false, message)];
     }
-    let statuses = match can_set_statuses(client, &api, probes_statuses).await {
+    let description = match send_query(client, api.build_repository_call()).await {
+        Ok(response) => response,
+        Err(error) => return vec![check("forge", false, error.to_string())],
+    };
+    if let CallOutcome::Refused(why) = read_outcome(&description) {
+        let mut checks = vec![check("forge", false, why)];
+        checks.extend((description.status == 401).then(|| check("token", false, UNKNOWN_TOKEN)));
+        return checks;
+    }
+    let statuses = match can_set_statuses(client, &api, &description.text(), probes_statuses).await
+    {
         Ok(true) => check("forge", true, format!("{} accepts the token", api.forge)),
         Ok(false) => {
             let message = "the token cannot set commit statuses; give the token and its user \
@@ -85,13 +97,15 @@ pub async fn check_forge(
     vec![statuses, comments]
 }
 
+/// Returns whether the token can set commit statuses. `description` is the forge's description of
+/// the repository.
 async fn can_set_statuses(
     client: &Client,
     api: &RepositoryApi<'_>,
+    description: &str,
     probes_statuses: bool,
 ) -> Result<bool, StepError> {
-    let description = send_required(client, api.build_repository_call()).await?;
-    if lacks_write_access(api, &description.text()) {
+    if lacks_write_access(api, description) {
         return Ok(false);
     }
     match build_status_probe_call(api).filter(|_| probes_statuses) {

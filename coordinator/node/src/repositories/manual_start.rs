@@ -18,6 +18,7 @@ use tokio::task::block_in_place;
 
 use super::StepError;
 use super::annotation_event::to_complete_annotation_event;
+use super::annotation_files::FETCH_TIMEOUT;
 use super::checkout::{Checkout, Revision};
 use super::forge_requests::with_token;
 use super::git_slots::GitSlot;
@@ -279,9 +280,10 @@ impl Handle {
         request: &StartRequest,
     ) -> Result<()> {
         if request.has_params_of_submitter() {
-            let (_, event, files) = self.expand_revision(revision, request).await?;
+            let (selected, event, files) = self.expand_revision(revision, request).await?;
             let delivery = Delivery::default();
-            self.prepare_files(&revision.to_trigger(&delivery, &event, request), &files).await?;
+            let trigger = revision.to_trigger(&delivery, &event, request);
+            self.prepare_files(&trigger, &selected, &files).await?;
         }
         Ok(())
     }
@@ -311,8 +313,8 @@ impl Handle {
             to_complete_annotation_event(repository, delivery, event, sources, checkout).await;
         let annotation_event = annotation_event.map_err(&unreadable)?;
         let trigger = revision.to_trigger(delivery, &annotation_event, request);
-        let files =
-            block_in_place(|| self.expand_files(&trigger, &selected)).map_err(&unreadable)?;
+        let files = block_in_place(|| self.expand_files(&trigger, &selected, FETCH_TIMEOUT))
+            .map_err(&unreadable)?;
         let files = files.map_err(|errors| {
             invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
         })?;

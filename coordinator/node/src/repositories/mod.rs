@@ -45,6 +45,7 @@ mod suggested_pipeline;
 mod superseded_runs;
 #[cfg(test)]
 mod tests;
+mod trial_start;
 mod verified_origin;
 mod webhook_setup;
 

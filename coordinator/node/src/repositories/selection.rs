@@ -22,6 +22,8 @@ use super::path_filters::PathFilters;
 const MAX_DEFINED_RUNS: usize = 1_000;
 /// The total size in bytes up to which pipeline files need little memory when they are parsed.
 const SMALL_FILE_BYTES: usize = 128 << 10;
+/// The maximum number of characters of a CEL expression in a message.
+const MAX_EXPRESSION_CHARS: usize = 200;
 /// The message for pipeline files that no event can start.
 pub const NO_TRIGGERS: &str = "no PipelineRun in .tekton waits for an event; add one with the \
     annotations pipelinesascode.tekton.dev/on-event and on-target-branch, as `tenon init` does";
@@ -34,6 +36,11 @@ struct PipelineFiles {
 }
 
 impl PipelineFiles {
+    fn load(sources: &[Source], flags: &FeatureFlags) -> Arc<PipelineFiles> {
+        let loaded = load(sources, flags);
+        Arc::new(PipelineFiles { sources: sources.to_vec(), loaded, shared: OnceLock::new() })
+    }
+
     /// Returns the files without any PipelineRuns. Removing them parses the files, so it is done once.
     fn shared_sources(&self) -> &[Source] {
         self.shared.get_or_init(|| only(&self.sources, &self.loaded, &[]).0)
@@ -72,6 +79,20 @@ pub fn may_be_large(sources: &[Source]) -> bool {
 }
 
 impl SelectedRun {
+    fn new(files: &Arc<PipelineFiles>, position: usize) -> SelectedRun {
+        let run = &files.loaded.bundle.documents[position];
+        let annotations = annotations(run);
+        let keep = annotation(annotations, "max-keep-runs");
+        SelectedRun {
+            name: run_name(run).to_owned(),
+            files: Arc::clone(files),
+            position,
+            cancels: annotation(annotations, "cancel-in-progress") == Some("true"),
+            keep: keep.and_then(|count| count.trim().parse().ok()),
+            annotations: annotations.clone(),
+        }
+    }
+
     /// Returns whether annotations add Tasks or a Pipeline from other files.
     pub fn adds_files(&self) -> bool {
         let mut names =
@@ -124,11 +145,7 @@ pub fn select_runs(
     event: &TriggerEvent,
     named: Option<&str>,
 ) -> Result<Selection, StepError> {
-    let files = Arc::new(PipelineFiles {
-        sources: sources.to_vec(),
-        loaded: load(sources, flags),
-        shared: OnceLock::new(),
-    });
+    let files = PipelineFiles::load(sources, flags);
     let loaded = &files.loaded;
     let count = loaded.bundle.documents.iter().filter(|document| is_run(document)).count();
     if count > MAX_DEFINED_RUNS {
@@ -172,15 +189,7 @@ pub fn select_runs(
             None => answer(annotations, event),
         };
         match answer {
-            Ok(TriggerDecision::Starts) => selection.runs.push(SelectedRun {
-                name: name.to_owned(),
-                files: Arc::clone(&files),
-                position,
-                cancels: annotation(annotations, "cancel-in-progress") == Some("true"),
-                keep: annotation(annotations, "max-keep-runs")
-                    .and_then(|it| it.trim().parse().ok()),
-                annotations: annotations.clone(),
-            }),
+            Ok(TriggerDecision::Starts) => selection.runs.push(SelectedRun::new(&files, position)),
             Ok(TriggerDecision::Lacks(key)) => {
                 selection.findings.push(waits(format!(
                     "it needs the annotation {PIPELINES_AS_CODE_PREFIX}{key} to start"
@@ -190,7 +199,9 @@ pub fn select_runs(
                 if path_filters.are_only_obstacle(annotations) {
                     selection.skipped.push(name.to_owned());
                 }
-                selection.findings.push(waits(why));
+                selection
+                    .findings
+                    .push(waits(describe_expression(annotations, event).unwrap_or(why)));
             }
             Err(wrong) => {
                 let found = wrong.locate(run, Severity::Error);
@@ -200,6 +211,31 @@ pub fn select_runs(
     }
     selection.findings.extend(find_unknown_annotations(documents));
     Ok(selection)
+}
+
+/// Selects all PipelineRuns of the files, regardless of their triggers.
+pub fn select_all_runs(sources: &[Source]) -> Vec<SelectedRun> {
+    let files = PipelineFiles::load(sources, &FeatureFlags::default());
+    let runs = files.loaded.bundle.documents.iter().enumerate().filter(|(_, run)| is_run(run));
+    runs.map(|(position, _)| SelectedRun::new(&files, position)).collect()
+}
+
+/// Describes an event and the CEL expression that is false for it. Returns `None` if no expression
+/// decides about the run.
+fn describe_expression(
+    annotations: &BTreeMap<String, String>,
+    event: &TriggerEvent,
+) -> Option<String> {
+    annotation(annotations, "on-cel-expression").filter(|_| event.comment.is_none())?;
+    let expression = waits_for(annotations)?;
+    let (kind, branch) = (event.kind.as_str(), &event.target_branch);
+    let uses_files = ["files.", "pathChanged"].iter().any(|word| expression.contains(word));
+    let files = if uses_files { " with these changed files" } else { "" };
+    let ellipsis = if expression.chars().count() > MAX_EXPRESSION_CHARS { "…" } else { "" };
+    Some(format!(
+        "its on-cel-expression is not true for event {kind:?} and target_branch {branch:?}{files}: \
+         {expression:.MAX_EXPRESSION_CHARS$}{ellipsis}"
+    ))
 }
 
 fn annotation<'a>(annotations: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {

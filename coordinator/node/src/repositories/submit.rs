@@ -1,6 +1,7 @@
 //! Submits a selected PipelineRun from a repository's files.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tenon_engine::{RunObject, VerifiedOrigin};
 use tenon_fault::{Fault, codes};
@@ -13,9 +14,11 @@ use tenon_intake::as_code::{
     self, AnnotationResolver, PlaceholderFiller, PlaceholderValues, access_to_git, is_run,
 };
 use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunRequest};
+use tenon_proto::control::v1::Detail;
 use tenon_replica::command::IdempotencyKey;
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
+use tenon_tekton::codes::VALIDATE_FEATURE_FLAG;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::load::{Bundle, Diagnostic, PIPELINES_AS_CODE_PREFIX, Source, load};
@@ -24,7 +27,7 @@ use tenon_tekton::object::Object;
 use tenon_tekton::references;
 
 use super::StepError;
-use super::annotation_files::AnnotationFiles;
+use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT};
 use super::checkout::Checkout;
 use super::manual_start::StartRequest;
 use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
@@ -64,7 +67,9 @@ impl Handle {
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
     ) -> Result<Result<StartedRun, Vec<TriggerResult>>, StepError> {
-        let written = tokio::task::block_in_place(|| self.expand_files(trigger, selected_run))?;
+        let written = tokio::task::block_in_place(|| {
+            self.expand_files(trigger, selected_run, FETCH_TIMEOUT)
+        })?;
         let sources = match written {
             Ok(sources) => sources,
             Err(findings) => return Ok(Err(findings)),
@@ -78,12 +83,13 @@ impl Handle {
             }
             started => started,
         };
-        started.map(Ok).or_else(|fault| match fault.code().split('/').next() {
-            Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict" | "denied") => {
+        match started {
+            Ok(started) => Ok(Ok(started)),
+            Err(fault) if is_rejection(&fault) => {
                 Ok(Err(explain_rejection(&selected_run.name, &fault)))
             }
-            _ => Err(StepError::Temporary(fault.to_string())),
-        })
+            Err(fault) => Err(StepError::Temporary(fault.to_string())),
+        }
     }
 
     /// Submits the run in `sources`, whose template variables must already be replaced.
@@ -95,9 +101,7 @@ impl Handle {
         details: CommitDetails,
     ) -> Result<StartedRun, Fault> {
         let RunTrigger { repository, delivery, event, .. } = *trigger;
-        let mut prepared = self.prepare_files(trigger, sources).await?;
-        let origin = verified_origin(trigger, &selected_run.name);
-        self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
+        let (mut prepared, origin) = self.prepare_files(trigger, selected_run, sources).await?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         check_no_placeholders(&prepared.submission)?;
         let key = delivery.idempotency_key(repository, event, &selected_run.name);
@@ -106,12 +110,14 @@ impl Handle {
         self.submit_run(Box::new(prepared), origin, key, false, super::change_deadline()).await
     }
 
-    /// Prepares the run in `sources`. Fails if its starter may not set its params.
+    /// Validates the run in `sources`, and adds its Secrets and metadata. Stores nothing.
+    /// Also fails if the starter may not set the params.
     pub(super) async fn prepare_files(
         &self,
         trigger: &RunTrigger<'_>,
+        selected_run: &SelectedRun,
         sources: &[Source],
-    ) -> Result<PreparedRun, Fault> {
+    ) -> Result<(PreparedRun, VerifiedOrigin), Fault> {
         let repository = trigger.repository;
         // The files only contain this run. Errors in objects that it does not use are ignored.
         let request =
@@ -120,7 +126,7 @@ impl Handle {
         let request = RunRequest { repository: Some(run_repository(trigger)), params, ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let has_secrets = !secrets.of_repository.is_empty();
-        let prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
+        let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
         // Remote Tasks are fetched later, and can refer to any Secret of the repository.
         if let Some(request) = trigger.request
             && ((has_secrets && prepared.submission.to_resolve)
@@ -129,7 +135,9 @@ impl Handle {
         {
             request.check_may_reach_credentials()?;
         }
-        Ok(prepared)
+        let origin = verified_origin(trigger, &selected_run.name);
+        self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
+        Ok((prepared, origin))
     }
 
     /// Replaces the template variables in the files, and adds the Tasks and Pipelines that
@@ -138,6 +146,7 @@ impl Handle {
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
+        fetch_timeout: Duration,
     ) -> Result<Result<Vec<Source>, Vec<TriggerResult>>, StepError> {
         let flags = FeatureFlags::default();
         let RunTrigger { repository, .. } = *trigger;
@@ -149,7 +158,7 @@ impl Handle {
         let fill = |source: &Source| filler.fill(source);
         let sources: Vec<Source> = selected_run.sources().iter().map(fill).collect();
         let bundle = load(&sources, &flags).bundle;
-        let library = AnnotationFiles::new(self, trigger);
+        let library = AnnotationFiles::new(self, trigger, fetch_timeout);
         let finder = AnnotationResolver { flags: &flags, library: &library, fill: &fill };
         let found = finder.find(&bundle).map_err(StepError::Temporary)?;
         let mut wrong: Vec<TriggerResult> = found
@@ -276,18 +285,29 @@ fn failed_result(name: &str, why: impl Into<String>) -> TriggerResult {
     TriggerResult { name: name.to_owned(), why: why.into(), failed: true, run: None }
 }
 
+/// Returns whether an error means that the cluster refuses a run, so that a retry cannot succeed.
+pub fn is_rejection(fault: &Fault) -> bool {
+    matches!(
+        fault.code().split('/').next(),
+        Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict" | "denied")
+    )
+}
+
 /// Converts a run's rejection error into trigger results that point to the file and line.
-fn explain_rejection(name: &str, fault: &Fault) -> Vec<TriggerResult> {
+pub fn explain_rejection(name: &str, fault: &Fault) -> Vec<TriggerResult> {
     let details = fault.0.details.iter().filter(|it| it.severity == "error" && !it.file.is_empty());
     let help = |hint: &str| if hint.is_empty() { String::new() } else { format!("; {hint}") };
-    let found: Vec<TriggerResult> = details
-        .map(|it| {
-            failed_result(
-                name,
-                format!("{}:{}: {}{}", it.file, it.line, it.message, help(&it.hint)),
-            )
-        })
-        .collect();
+    let explain = |detail: &Detail| {
+        let Detail { file, line, message, .. } = detail;
+        let hint = match &*detail.code {
+            VALIDATE_FEATURE_FLAG => {
+                "the runs of a repository cannot set flags, so remove the field"
+            }
+            _ => &detail.hint,
+        };
+        failed_result(name, format!("{file}:{line}: {message}{}", help(hint)))
+    };
+    let found: Vec<TriggerResult> = details.map(explain).collect();
     match found.is_empty() {
         true => vec![failed_result(name, format!("{}{}", fault.0.message, help(&fault.0.hint)))],
         false => found,

@@ -135,3 +135,17 @@ fn long_names_have_different_labels() {
     assert!(labels.iter().all(|label| label.len() <= 63), "{labels:?}");
     assert_eq!(run_name_label("build"), "build");
 }
+
+#[test]
+fn a_false_expression_is_shown_with_the_event_and_the_branch() {
+    let annotation = "    pipelinesascode.tekton.dev/on-cel-expression: |\n      \
+        event == 'push' && target_branch in ['main']\n      || event == 'pull_request'\n";
+    let sources = [source(".tekton/ci.yaml", run("ci", annotation))];
+    let event = as_code::TriggerEvent::new(TriggerKind::Push, "topic");
+    let selection = select_runs(&sources, &FeatureFlags::default(), &event, None).unwrap();
+    assert_eq!(
+        selection.findings[0].why,
+        "its on-cel-expression is not true for event \"push\" and target_branch \"topic\": \
+         event == 'push' && target_branch in ['main'] || event == 'pull_request'"
+    );
+}
