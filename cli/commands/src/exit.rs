@@ -90,6 +90,21 @@ impl Failure {
         self.hint = Some(hint.to_string());
         self
     }
+
+    /// Wraps the message and the hint at the width of the terminal. In a pipe or a file, they stay
+    /// unchanged.
+    pub fn wrapped(self) -> Failure {
+        let columns = crate::terminal::stderr_wrap_columns();
+        if columns == usize::MAX {
+            return self;
+        }
+        let wrap = |prefix: &str, text: &str| {
+            let wrapped = crate::terminal::wrap_after(prefix, text, prefix.len(), columns);
+            wrapped[prefix.len()..].trim_end().to_owned()
+        };
+        let hint = self.hint.as_deref().map(|hint| wrap("  hint: ", hint));
+        Failure { message: wrap("error: ", &self.message), hint, ..self }
+    }
 }
 
 /// Returns whether an error message says that a disk is full.

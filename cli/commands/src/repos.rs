@@ -1,6 +1,7 @@
 //! The command `tenon repos`: manages the Git repositories whose pushes and pull requests start
 //! runs on a cluster.
 
+mod access;
 mod connect;
 pub mod start;
 
@@ -13,12 +14,13 @@ use tenon_proto::control::v1::{
     ListDeliveriesRequest, ListRepositoriesRequest, RemoveRepositoryRequest, RepeatDeliveryRequest,
     Repository, RepositoryCheck, TestRepositoryRequest,
 };
-use tenon_reporter::pretty::{escape_controls, wrap};
+use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{Output, ReposAddArgs, ReposCommand, ReposDeliveriesArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
+use crate::terminal::wrap_after;
 use crate::{input, reviews, terminal};
 
 /// The output of `tenon repos add` for programs.
@@ -67,7 +69,7 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
             let name = args.name.clone();
             let repository = client.get_repository(GetRepositoryRequest { name }).await?;
             terminal::print_data(&create_hook(&repository))?;
-            terminal::note(
+            terminal::wrapped_note(
                 "save this script as hooks/post-receive of the repository on its server, make it executable, and write the webhook's secret to hooks/tenon-secret",
             );
         }
@@ -123,7 +125,11 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             .map(|file| read_file("--app-key-file", file))
             .transpose()?,
     };
-    let added = client.add_repository(request).await?;
+    let added = if connect::requires_access(args) {
+        access::add_accessible_repository(client, request).await?
+    } else {
+        client.add_repository(request).await?
+    };
     let repository = added.repository.clone().unwrap_or_default();
     if args.output == Output::Pretty {
         let mut text = format_repository(&repository);
@@ -137,6 +143,9 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
     let repository = connection.and_then(|done| done.repository.clone()).unwrap_or(repository);
     let is_set_up = connection.is_some_and(|done| done.webhook_instructions.is_empty());
     connect::print_notes(&repository, args, !added.secret.is_empty(), is_set_up);
+    if let Some(problem) = connection.and_then(|done| access::find_problem(&done.checks)) {
+        terminal::wrapped_note(&format!("the repository was added, but does not work: {problem}"));
+    }
     let report = AddReport { repository: &repository, secret: &added.secret, connection };
     print_output(args.output, &report, String::new)?;
     match connected {
@@ -147,7 +156,7 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         Err(failure) if args.webhook || args.start => Err(failure),
         // For example, the cluster has an earlier release.
         Err(failure) => {
-            terminal::note(&format!(
+            terminal::wrapped_note(&format!(
                 "the repository was added, but not connected: {}; check it with `tenon repos test {}`",
                 failure.message, repository.name
             ));
@@ -203,7 +212,7 @@ async fn show_deliveries(client: &Client, args: &ReposDeliveriesArgs) -> Result<
         });
     }
     let all = client.list_deliveries(ListDeliveriesRequest { repository }).await?.deliveries;
-    print_output(args.output, &all, || format_deliveries(&all))
+    print_output(args.output, &all, || format_deliveries(&all, terminal::size().columns))
 }
 
 /// Formats the results of the checks of a repository, followed by the commands that fix problems.
@@ -211,9 +220,7 @@ async fn show_deliveries(client: &Client, args: &ReposDeliveriesArgs) -> Result<
 fn format_checks(checks: &[RepositoryCheck], columns: usize) -> String {
     let row = |what: &str, state: &str, message: &str| {
         let start = format!("{what:<10}{state:<9}");
-        let lines = wrap(&message.replace('\n', " "), columns.saturating_sub(start.len()).max(20));
-        let separator = format!("\n{}", " ".repeat(start.len()));
-        format!("{start}{}\n", lines.join(&separator))
+        wrap_after(&start, &message.replace('\n', " "), start.len(), columns)
     };
     let mut text = row("WHAT", "STATE", "FOUND");
     for check in checks {
@@ -238,9 +245,14 @@ fn format_repositories(all: &[Repository]) -> String {
     if all.is_empty() {
         return "there are no repositories yet: add one with `tenon repos add URL`\n".to_owned();
     }
-    let row =
-        |it: &Repository| [it.name.clone(), it.namespace.clone(), it.forge.clone(), it.url.clone()];
-    format_table(&["NAME", "NAMESPACE", "FORGE", "URL"], &all.iter().map(row).collect::<Vec<_>>())
+    // The table omits a column without values.
+    let private = if all.iter().any(|repository| repository.public) { "no" } else { "" };
+    let row = |repository: &Repository| {
+        let Repository { name, namespace, forge, url, public, .. } = repository;
+        [&**name, namespace, forge, if *public { "yes" } else { private }, url].map(str::to_owned)
+    };
+    let heading = ["NAME", "NAMESPACE", "FORGE", "PUBLIC", "URL"];
+    format_table(&heading, &all.iter().map(row).collect::<Vec<_>>())
 }
 
 fn format_repository(it: &Repository) -> String {
@@ -268,25 +280,29 @@ fn format_repository(it: &Repository) -> String {
 }
 
 /// Formats a list of webhook deliveries, each followed by the results of the runs it triggered.
-fn format_deliveries(all: &[Delivery]) -> String {
+fn format_deliveries(all: &[Delivery], columns: usize) -> String {
     if all.is_empty() {
         return "there are no deliveries yet: push a commit, or run `tenon repos test NAME`\n"
             .to_owned();
     }
+    // Further lines of a message are indented more, so that text from a pull request cannot look
+    // like another delivery or run.
+    let format_detail = |message: &str| wrap_after("  ", message.trim_end(), 4, columns);
     let mut text = String::new();
     for it in all {
         let short: String = it.id.chars().take(13).collect();
-        text.push_str(&format!(
-            "{}  {short}  {}  {}  {}\n",
-            it.received_at,
-            it.repository,
-            escape_controls(&it.what),
-            it.state
-        ));
+        // A terminal has no room for the complete time.
+        let time = if columns == usize::MAX {
+            it.received_at.clone()
+        } else {
+            reviews::format_time_ago(&it.received_at)
+        };
+        let subject = format!("{}  {}  {}", it.repository, escape_controls(&it.what), it.state);
+        text.push_str(&wrap_after(&format!("{time}  {short}  "), &subject, 4, columns));
         if it.missed {
-            text.push_str(
-                "  no webhook has reported this push: see the webhook's page on the forge for the reason\n",
-            );
+            text.push_str(&format_detail(
+                "no webhook has reported this push: see the webhook's page on the forge for the reason",
+            ));
         }
         if !it.message.is_empty() {
             text.push_str(&format_detail(&it.message));
@@ -298,7 +314,8 @@ fn format_deliveries(all: &[Delivery]) -> String {
                 (true, _) => String::new(),
             };
             let name = escape_controls(&run.name);
-            text.push_str(&format_detail(&format!("{name}  {state}{}", run.message)));
+            let result = format!("{state}{}", run.message);
+            text.push_str(&wrap_after(&format!("  {name}  "), result.trim_end(), 4, columns));
         }
         // All runs often have the same error, which is only printed once.
         let mut refused: Vec<_> = it.statuses.iter().filter(|it| !it.message.is_empty()).collect();
@@ -311,12 +328,6 @@ fn format_deliveries(all: &[Delivery]) -> String {
         }
     }
     text
-}
-
-/// Indents a message below its delivery. Further lines are indented more, so that text from a pull
-/// request cannot look like another delivery or run.
-fn format_detail(message: &str) -> String {
-    format!("  {}\n", message.trim_end().replace('\n', "\n    "))
 }
 
 /// Returns the script of a Git hook that notifies the cluster of each push. It delays the user's
@@ -359,5 +370,24 @@ mod tests {
             ["forge     failed   the token cannot set", "                   commit statuses"]
         );
         assert_eq!(format_checks(&checks, usize::MAX).lines().count(), 2);
+    }
+
+    #[test]
+    fn deliveries_fit_the_terminal_and_indent_further_lines() {
+        let message = format!("{}\nci  run 1", "a long reason ".repeat(10));
+        let what = format!("push to {}", "x".repeat(60));
+        let deliveries = [Delivery { what, message, missed: true, ..Delivery::default() }];
+        let text = format_deliveries(&deliveries, 80);
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        assert!(text.ends_with("\n    ci  run 1\n"), "{text}");
+        assert_eq!(format_deliveries(&deliveries, usize::MAX).lines().count(), 4);
+    }
+
+    #[test]
+    fn the_list_shows_which_repositories_are_public() {
+        let repository = |public| Repository { public, ..Repository::default() };
+        assert!(!format_repositories(&[repository(false)]).contains("PUBLIC"));
+        let text = format_repositories(&[repository(false), repository(true)]);
+        assert!(text.contains("PUBLIC") && text.ends_with("\nno\nyes\n"), "{text}");
     }
 }

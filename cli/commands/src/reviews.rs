@@ -54,7 +54,9 @@ fn format_item(item: &WaitingItem) -> String {
             format!("tenon runs approve {run_id} --task {task}"),
         ),
     };
-    let mut text = format!("{}  ({})\n", escape_controls(&subject), format_time_ago(&item.since));
+    let columns = terminal::size().columns;
+    let heading = format!("{}  ({})", escape_controls(&subject), format_time_ago(&item.since));
+    let mut text = terminal::wrap_after("", &heading, 4, columns);
     let url = item.pull_request.as_ref().map_or("", |request| &request.url);
     let commit = format!("{:.12} {}", item.commit, item.commit_title);
     for (name, value) in [
@@ -69,7 +71,15 @@ fn format_item(item: &WaitingItem) -> String {
         if item.refusal.is_empty() { ("command", &command) } else { ("note", &item.refusal) },
     ] {
         if !value.is_empty() {
-            text.push_str(&format!("  {name:<11}{}\n", escape_controls(value)));
+            // A line break would prevent copying the command.
+            let columns = if name == "command" { usize::MAX } else { columns };
+            let start = format!("  {name:<11}");
+            text.push_str(&terminal::wrap_after(
+                &start,
+                &escape_controls(value),
+                start.len(),
+                columns,
+            ));
         }
     }
     text
@@ -118,7 +128,10 @@ pub async fn list_contributors(
     let all = client.list_contributors(request).await?.contributors;
     print_output(args.output, &all, || {
         if all.is_empty() {
-            return "there are no approved contributors: approve one with `tenon repos approve --always`\n".to_owned();
+            return terminal::indent_text(
+                "there are no approved contributors: approve one with `tenon repos approve --always`",
+                0,
+            );
         }
         let row = |it: &Contributor| {
             [&it.repository, &it.name, &it.id, &it.approved_by, &format_time_ago(&it.approved_at)]

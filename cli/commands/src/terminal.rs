@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tenon_engine::Time;
 use tenon_reporter::pretty::{
-    DEFAULT_COLUMNS, Size, Style, TerminalText, is_terminal_control, truncate, wrap,
+    DEFAULT_COLUMNS, Size, Style, TerminalText, is_terminal_control, truncate, width, wrap,
 };
 
 use crate::exit::{Exit, Failure};
@@ -88,6 +88,27 @@ pub fn indent_text(text: &str, indent: usize) -> String {
     };
     let blanks = " ".repeat(indent);
     wrap(text, columns).into_iter().map(|line| format!("{blanks}{line}\n")).collect()
+}
+
+/// Appends a text to `start`, and wraps it at `columns`. All further lines are indented by `indent`
+/// spaces. A line that fits keeps its spacing.
+pub fn wrap_after(start: &str, text: &str, indent: usize, columns: usize) -> String {
+    let blanks = " ".repeat(indent);
+    let available = |prefix: &str| columns.saturating_sub(width(prefix)).max(20);
+    let mut wrapped = String::new();
+    for (number, line) in text.split('\n').enumerate() {
+        let prefix = if number == 0 { start } else { &blanks };
+        if width(line) <= available(prefix) {
+            wrapped.push_str(&format!("{prefix}{line}\n"));
+            continue;
+        }
+        let mut parts = wrap(line, available(prefix)).into_iter();
+        wrapped.push_str(&format!("{prefix}{}\n", parts.next().unwrap_or_default()));
+        for part in wrap(&parts.collect::<Vec<_>>().join(" "), available(&blanks)) {
+            wrapped.push_str(&format!("{blanks}{part}\n"));
+        }
+    }
+    wrapped
 }
 
 /// Returns the current time.
@@ -206,6 +227,11 @@ pub fn prompt(text: &str) {
 /// Prints a note for the user to stderr, with the prefix `tenon:`.
 pub fn note(text: &str) {
     remark(&format!("tenon: {text}"));
+}
+
+/// Like [`note`], but wraps the text at the width of the terminal.
+pub fn wrapped_note(text: &str) {
+    prompt(&wrap_after("tenon: ", text, 2, stderr_wrap_columns()));
 }
 
 /// Prints a line to stderr, without a prefix.

@@ -254,10 +254,14 @@ fn each_forge_gets_one_webhook_and_the_status_of_the_first_run() {
         assert!(requests.iter().all(|sent| sent.method == "GET" || sent.path.contains(".git/")));
         assert_eq!(fleet.json(&["repos", "deliveries", dialect.forge]), json!([]));
 
+        let expired = forge.add_command(&fleet, "expired", &["--webhook"]).spawn().unwrap();
+        let refusal = tenon_tests::finish(expired).expect(3).stderr;
+        assert_contains(&refusal, &["has the new settings", "does not accept the token"]);
+        assert_contains(&forge.add(&fleet, "expired", &[]), &["Bad credentials", "does not work"]);
+
         for (token, problem) in [
             ("writer", "webhooks need"),
             ("reader", "cannot set commit statuses"),
-            ("expired", "Bad credentials"),
             ("limited", "status 429"),
         ] {
             let report = forge.add(&fleet, token, &["--webhook"]);
@@ -276,6 +280,70 @@ fn each_forge_gets_one_webhook_and_the_status_of_the_first_run() {
         assert_eq!(fleet.json(&["repos", "show", dialect.forge])["forge"], dialect.forge);
     }
     assert_eq!(fleet.json(&["runs", "list"]).as_array().unwrap().len(), 4);
+}
+
+#[test]
+fn on_a_terminal_only_a_repository_that_the_cluster_can_access_is_added() {
+    let fleet = Fleet::start(1);
+    let forge = Forge::start(&fleet, GITHUB);
+    let assert_refused = |token: &str, reason: &str| {
+        let mut terminal = Terminal::start(forge.add_command(&fleet, token, &[]));
+        let output = terminal.until("URL and token");
+        terminal.finish().expect(3);
+        assert!(output.lines().all(|line| line.len() <= 80), "{output}");
+        let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_contains(&words, &["the repository github was not added", reason]);
+        assert_eq!((fleet.json(&["repos", "list"]), forge.webhooks().len()), (json!([]), 1));
+    };
+    assert_refused("admin", "git cannot read");
+
+    git(fleet.tenon.dir(), &["init", "--quiet", "--initial-branch=main", "served/o/app.git"]);
+    assert_refused("expired", "does not accept the token");
+    assert_contains(&forge.add(&fleet, "admin", &["--webhook"]), &["has no commits yet"]);
+    assert_eq!(forge.webhooks().len(), 2);
+}
+
+#[test]
+fn the_check_of_the_files_refuses_what_a_start_refuses() {
+    let fleet = Fleet::start(1);
+    let forge = Forge::start(&fleet, GITHUB);
+    let with_enum = PIPELINE.replace("{name: commit}", "{name: commit, enum: [a, b]}");
+    push_files(&fleet, &[(".tekton/run.yaml", RUN), (".tekton/pipeline.yaml", &with_enum)]);
+    forge.add(&fleet, "admin", &["--poll", "0"]);
+    assert_contains(&fleet.ask(&["repos", "start", "github"]).stderr, &["enable-param-enum"]);
+    let tested = fleet.ask(&["repos", "test", "github"]).expect(3).stdout;
+    let error = "failed   build cannot start: .tekton/pipeline.yaml:4";
+    assert_contains(&tested, &[error, "enable-param-enum", "cannot set flags"]);
+
+    // This task has a valid name only in the run of a pull request.
+    let for_request = PIPELINE.replace("name: say", "name: 'say-{{ pull_request_number }}'");
+    push_files(&fleet, &[(".tekton/pipeline.yaml", &for_request)]);
+    let tested = fleet.ask(&["repos", "test", "github"]).expect(0).stdout;
+    assert_contains(&tested, &["unknown  build may be unable to start"]);
+    assert_eq!(fleet.json(&["runs", "list"]), json!([]));
+}
+
+#[test]
+fn an_approval_of_a_push_without_a_webhook_names_the_author_and_the_real_deadline() {
+    let fleet = Fleet::start(1);
+    let forge = Forge::start(&fleet, GITHUB);
+    let gate = "  - name: gate
+    taskRef: {apiVersion: tenon.dev/v1, kind: Approval}
+    params: [{name: deadline, value: 24h}]
+";
+    let pipeline = format!("{PIPELINE}{gate}");
+    push_files(&fleet, &[(".tekton/run.yaml", RUN), (".tekton/pipeline.yaml", &pipeline)]);
+    forge.add(&fleet, "admin", &["--start"]);
+    let (mut item, mut shown) = (Value::Null, String::new());
+    wait_until("the approval to wait", || {
+        item = fleet.json(&["waiting"]).get(0).cloned().unwrap_or_default();
+        shown = fleet.ask(&["runs", "show", "latest"]).stdout;
+        item["expiresAt"].as_str().is_some_and(|time| !time.is_empty())
+            && shown.contains("deadline")
+    });
+    assert_eq!(item["startedBy"], "a push (commit author: Ann)");
+    let deadline = format!("the deadline is {}, because of", item["expiresAt"].as_str().unwrap());
+    assert_contains(&shown, &[&deadline]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use tenon_client::Client;
 use tenon_proto::control::v1::{ConnectRepositoryRequest, ConnectRepositoryResponse, Repository};
 use tenon_reporter::pretty::wrap;
 
+use super::access::find_problem;
 use super::{format_checks, format_deliveries};
 use crate::args::{Output, ReposAddArgs};
 use crate::exit::Failure;
@@ -16,6 +17,21 @@ use crate::terminal;
 /// The timeout for a request during which the cluster contacts a repository's server.
 pub const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
+fn is_interactive(args: &ReposAddArgs) -> bool {
+    terminal::can_ask() && args.output == Output::Pretty
+}
+
+/// Returns whether the command must fail if the cluster cannot access the repository. Scripts for
+/// earlier releases, which lack these options, may add a repository before it exists.
+pub fn requires_access(args: &ReposAddArgs) -> bool {
+    is_interactive(args)
+        || args.webhook
+        || args.no_webhook
+        || args.start
+        || args.public
+        || args.private
+}
+
 /// Connects a repository that was just added, and describes the result.
 pub async fn connect(
     client: &Client,
@@ -23,7 +39,7 @@ pub async fn connect(
     args: &ReposAddArgs,
 ) -> Result<ConnectRepositoryResponse, Failure> {
     let client = client.with_time(SERVER_TIMEOUT, SERVER_TIMEOUT);
-    let is_interactive = terminal::can_ask() && args.output == Output::Pretty;
+    let is_interactive = is_interactive(args);
     let request = ConnectRepositoryRequest {
         name: name.to_owned(),
         create_webhook: args.webhook || is_interactive && !args.no_webhook,
@@ -42,12 +58,12 @@ pub async fn connect(
         );
     }
     terminal::prompt(&format!("\n{}", format_checks(&response.checks, columns)));
-    if !response.webhook_instructions.is_empty() {
+    if !response.webhook_instructions.is_empty() && find_problem(&response.checks).is_none() {
         print_paragraph(&response.webhook_instructions);
     }
     if response.offers_first_run {
         if !is_interactive {
-            terminal::note("to start the first run now, repeat the command with --start");
+            terminal::wrapped_note("to start the first run now, repeat the command with --start");
         } else if confirm("\nStart the first run, for the latest commit of the main branch?") {
             let start =
                 ConnectRepositoryRequest { create_webhook: false, start_run: true, ..request };
@@ -55,10 +71,13 @@ pub async fn connect(
         }
     }
     if let Some(delivery) = &response.delivery {
-        terminal::prompt(&format!("\n{}", format_deliveries(std::slice::from_ref(delivery))));
+        terminal::prompt(&format!(
+            "\n{}",
+            format_deliveries(std::slice::from_ref(delivery), columns)
+        ));
     }
     if let Some(run) = find_started_run(&response) {
-        terminal::note(&format!("follow the run with `tenon logs --follow {run}`"));
+        terminal::wrapped_note(&format!("follow the run with `tenon logs --follow {run}`"));
     }
     Ok(response)
 }
@@ -80,12 +99,16 @@ pub fn print_notes(
     let has_web_address = !repository.api.is_empty() || repository.url.starts_with("http");
     let is_plain = repository.forge == "git" || repository.forge.is_empty() && !has_web_address;
     if shows_secret && (is_plain || !is_set_up) {
-        terminal::note("store the secret of the webhook now, because it is not shown again");
+        terminal::wrapped_note(
+            "store the secret of the webhook now, because it is not shown again",
+        );
     } else if !is_set_up && !is_plain && args.secret_file.is_none() {
-        terminal::note("if the secret of the webhook is lost, set a new one with --secret-file");
+        terminal::wrapped_note(
+            "if the secret of the webhook is lost, set a new one with --secret-file",
+        );
     }
     if is_plain && args.poll.is_none() {
-        terminal::note(&format!(
+        terminal::wrapped_note(&format!(
             "a plain Git server does not report pushes: install the hook from `tenon repos hook {name}`, or check for new commits more often with --poll 10s"
         ));
     }
