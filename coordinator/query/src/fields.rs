@@ -5,9 +5,12 @@ use serde::de::IntoDeserializer;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 use tenon_engine::{Kind, RunId, Time};
 use tenon_fault::{Fault, Result, codes};
+use tenon_tekton::names::is_subdomain;
 
 /// Maximum length of an idempotency key in bytes.
 const MAX_KEY_LENGTH: usize = 128;
+/// Maximum length of a key of a Secret in bytes, as in Kubernetes.
+const MAX_SECRET_KEY_BYTES: usize = 253;
 
 /// Parses the ID of a run.
 pub fn run_id(text: &str) -> Result<RunId> {
@@ -60,6 +63,33 @@ fn is_label(text: &str) -> bool {
         && text.bytes().all(is_allowed)
         && !text.starts_with('-')
         && !text.ends_with('-')
+}
+
+/// Validates the name of a Secret. The error omits the name, because it may be a misplaced value.
+pub fn secret_name(name: &str) -> Result<()> {
+    if is_subdomain(name) {
+        return Ok(());
+    }
+    Err(Fault::new(codes::INVALID_SECRET_NAME, "the name of the Secret is invalid")
+        .hint(
+            "use lower-case letters, digits, dashes and dots; the first and last character must \
+             be a letter or digit",
+        )
+        .field("name"))
+}
+
+/// Validates a key of a Secret. The error omits the key, because it may be a misplaced value.
+pub fn secret_key(key: &str) -> Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_file_name = !key.is_empty() && key != "." && !key.starts_with("..");
+    if is_file_name && key.len() <= MAX_SECRET_KEY_BYTES && key.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Fault::new(codes::INVALID_SECRET_KEY, "the key of the Secret is invalid")
+        .hint(format!(
+            "use 1 to {MAX_SECRET_KEY_BYTES} letters, digits, dashes, underscores and dots"
+        ))
+        .field("key"))
 }
 
 /// Parses a time in the format of RFC 3339. `field` is the name of the field for the error message.

@@ -19,7 +19,6 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_replica::replica::{ObjectKey, StoredObject};
-use tenon_tekton::names::is_subdomain;
 use tenon_trust::Role;
 
 use crate::api::{Api, RequestContext};
@@ -30,8 +29,6 @@ use crate::triggers::repositories::as_operator;
 const SECRET: &str = "Secret";
 /// The maximum size of a value in bytes. Kubernetes has the same limit for a whole Secret.
 const MAX_VALUE_BYTES: usize = 1 << 20;
-/// The maximum length of a key in bytes, as in Kubernetes.
-const MAX_KEY_BYTES: usize = 253;
 /// The maximum number of patterns and approvers in the limits of a Secret.
 const MAX_LIMIT_ENTRIES: usize = 100;
 /// The maximum length of such a pattern or approver in bytes.
@@ -87,8 +84,8 @@ impl Api {
         mut context: RequestContext,
     ) -> Result<SecretSummary> {
         let SetSecretRequest { namespace, repository, name, key, .. } = &request;
-        check_name(name)?;
-        check_key(key)?;
+        fields::secret_name(name)?;
+        fields::secret_key(key)?;
         let value = encode_value(&request)?;
         if !repository.is_empty() {
             context.caller = as_operator(&context.caller)?;
@@ -112,7 +109,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<SecretSummary> {
         let LimitSecretRequest { repository, name, limits, create } = request;
-        check_name(&name)?;
+        fields::secret_name(&name)?;
         let limits = check_limits(limits)?;
         if repository.is_empty() {
             let message = "only the Secrets of a repository can be limited, because every submitter can read those of a namespace";
@@ -145,9 +142,9 @@ impl Api {
         context: RequestContext,
     ) -> Result<RemoveSecretResponse> {
         let RemoveSecretRequest { namespace, repository, name, key } = &request;
-        check_name(name)?;
+        fields::secret_name(name)?;
         if !key.is_empty() {
-            check_key(key)?;
+            fields::secret_key(key)?;
         }
         let owner = self.find_secret_owner(namespace, repository, &context).await?;
         context.caller.add_audit_detail(format!("Secret {name}"));
@@ -342,31 +339,6 @@ fn check_mutable(secret: &Value, name: &str) -> Result<()> {
     }
     Err(Fault::new(codes::CONFLICT_IMMUTABLE, format!("the Secret {name} is immutable"))
         .hint("remove the whole Secret, and then set its keys again"))
-}
-
-/// Checks the name of a Secret. The error omits the name, because it may be a misplaced value.
-fn check_name(name: &str) -> Result<()> {
-    if is_subdomain(name) {
-        return Ok(());
-    }
-    Err(Fault::new(codes::INVALID_SECRET_NAME, "the name of the Secret is invalid")
-        .hint(
-            "use lower-case letters, digits, dashes and dots; the first and last character must \
-             be a letter or digit",
-        )
-        .field("name"))
-}
-
-/// Checks a key of a Secret. The error omits the key, because it may be a misplaced value.
-fn check_key(key: &str) -> Result<()> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    let is_file_name = !key.is_empty() && key != "." && !key.starts_with("..");
-    if is_file_name && key.len() <= MAX_KEY_BYTES && key.bytes().all(is_allowed) {
-        return Ok(());
-    }
-    Err(Fault::new(codes::INVALID_SECRET_KEY, "the key of the Secret is invalid")
-        .hint(format!("use 1 to {MAX_KEY_BYTES} letters, digits, dashes, underscores and dots"))
-        .field("key"))
 }
 
 /// Checks the value in a request, and returns it in Base64.

@@ -83,10 +83,26 @@ fn only_runs_for_the_named_branches_and_tags_get_a_secret() {
     let limit = ["secrets", "limit", "deploy", "--repository", "app"];
     world.fleet.ask(&[&limit[..], &["--branch", "main", "--tag", "v*"]].concat()).expect(0);
     assert_got(&world, &rerun(&world, &early, &json!({})), &[("t", false)]);
-    // A command with an empty value fails, and does not change the limits.
+    // A command with invalid input fails, and neither changes limits nor creates a Secret.
     world.fleet.tenon.file("empty", "");
-    let set = ["secrets", "set", "deploy:token", "--repository", "app", "--from-file", "empty"];
-    world.fleet.ask(&[&set[..], &["--branch", "*"]].concat()).expect(2);
+    world.fleet.tenon.file("large", &"x".repeat(1 << 20));
+    for key in ["full:a", "full:b"] {
+        let set = ["secrets", "set", key, "--repository", "app", "--from-file", "large"];
+        world.fleet.ask(&set).expect(0);
+    }
+    let before = world.fleet.json(&["secrets", "list"]);
+    for args in [
+        &["deploy:token", "--from-file", "empty"][..],
+        &["deploy:to/ken", "--from-file", "value"],
+        &["deploy:token", "--from-file", "value", "--namespace", "other"],
+        &["new:to/ken", "--from-file", "value"],
+        &["full:c", "--from-file", "large"],
+    ] {
+        let set = ["secrets", "set", "--repository", "app", "--branch", "*"];
+        world.fleet.ask(&[&set[..], args].concat()).expect(2);
+        assert_eq!(world.fleet.json(&["secrets", "list"]), before, "{args:?}");
+    }
+    world.fleet.ask(&["secrets", "remove", "full", "--repository", "app"]).expect(0);
     // The limits also apply to a value that replaces the last key.
     world.fleet.ask(&["secrets", "remove", "deploy:token", "--repository", "app"]).expect(0);
     set_secret(&world, "deploy:token", &[]);

@@ -4,10 +4,12 @@ mod value;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use tenon_client::Client;
 use tenon_proto::control::v1::{
     LimitSecretRequest, ListSecretsRequest, RemoveSecretRequest, SecretLimits, SecretSummary,
     SetSecretRequest,
 };
+use tenon_query::fields;
 
 use crate::args::{
     SecretLimitArgs, SecretsCommand, SecretsLimitArgs, SecretsListArgs, SecretsRemoveArgs,
@@ -17,7 +19,7 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
 use crate::reviews::format_time_ago;
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// Executes a subcommand of `tenon secrets`.
 pub fn secrets(command: &SecretsCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -44,6 +46,9 @@ fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Usage, "the key of the Secret is missing")
             .hint("specify the Secret as NAME:KEY, for example deploy:token"));
     };
+    fields::secret_name(name).and_then(|()| fields::secret_key(key)).map_err(|fault| {
+        Failure::new(Exit::Usage, &fault.0.message).code(fault.code()).hint(&fault.0.hint)
+    })?;
     let request = SetSecretRequest {
         namespace: args.owner.namespace.clone().unwrap_or_default(),
         repository: args.owner.repository.clone().unwrap_or_default(),
@@ -52,23 +57,49 @@ fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
         value: String::new(),
         value_base64: STANDARD.encode(value::read_value(args)?),
     };
-    let secret = with_cluster(server, async |remote| {
-        // The limits come first, so that no run gets the value without them. The cluster refuses
-        // an empty value, so the limits must not change in that case.
-        let limits = to_limits(&args.limits);
-        if limits.is_some() && !request.value_base64.is_empty() {
-            let (repository, name) = (request.repository.clone(), request.name.clone());
-            remote
-                .client
-                .limit_secret(LimitSecretRequest { repository, name, limits, create: true })
-                .await?;
-        }
-        Ok(remote.client.set_secret(request).await?)
+    // The cluster refuses an empty value, so the limits must not change in that case.
+    let limits = to_limits(&args.limits).filter(|_| !request.value_base64.is_empty());
+    let secret = with_cluster(server, async |remote| match limits {
+        Some(limits) => set_with_limits(&remote.client, request, limits).await,
+        None => Ok(remote.client.set_secret(request).await?),
     })?;
     print_output(args.output, &secret, || match &*secret.repository {
         "" => format!("stored {name}:{key} for the namespace {}\n", secret.namespace),
         repository => format!("stored {name}:{key} for the repository {repository}\n"),
     })
+}
+
+/// Sets the limits of a Secret, and then its value. In this order, no run gets the value without the
+/// limits, even if the cluster does not support them.
+async fn set_with_limits(
+    client: &Client,
+    request: SetSecretRequest,
+    limits: SecretLimits,
+) -> Result<SecretSummary, Failure> {
+    let SetSecretRequest { namespace, repository, name, .. } = request.clone();
+    // This request also checks that the repository belongs to the namespace.
+    let list = ListSecretsRequest { namespace, repository: repository.clone() };
+    let mut secrets = client.list_secrets(list).await?.secrets.into_iter();
+    let previous = secrets.find(|secret| secret.repository == repository && secret.name == name);
+    let limit = |limits| LimitSecretRequest {
+        repository: repository.clone(),
+        name: name.clone(),
+        limits: Some(limits),
+        create: true,
+    };
+    client.limit_secret(limit(limits)).await?;
+    let error = match client.set_secret(request).await {
+        Ok(secret) => return Ok(secret),
+        Err(error) => error,
+    };
+    // After other errors, the value may have been stored, and must keep its new limits.
+    match previous.filter(|_| error.code() == codes::TOO_LARGE_OBJECT) {
+        Some(previous) => {
+            _ = client.limit_secret(limit(previous.limits.unwrap_or_default())).await?;
+        }
+        None => terminal::wrapped_note(&format!("the Secret {name} already has the new limits")),
+    }
+    Err(error.into())
 }
 
 fn limit_secret(args: &SecretsLimitArgs, server: &str) -> Result<(), Failure> {

@@ -28,7 +28,7 @@ pub fn read_value(args: &SecretsSetArgs) -> Result<Vec<u8>, Failure> {
         (None, None) if io::stdin().is_terminal() => ("the terminal", prompt(&args.secret)),
         (None, None) => ("stdin", read_limited(io::stdin()).map(trim_single_line)),
     };
-    value.map_err(|error| {
+    value.and_then(check_size).map_err(|error| {
         Failure::new(Exit::Usage, format!("cannot read the value from {source}: {error}"))
     })
 }
@@ -42,10 +42,14 @@ fn read_variable(name: &str) -> io::Result<Vec<u8>> {
 fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
     let mut value = Vec::new();
     source.take(MAX_VALUE_BYTES as u64 + 1).read_to_end(&mut value)?;
-    match value.len() > MAX_VALUE_BYTES {
-        true => Err(io::Error::other("the value is larger than 1 MiB")),
-        false => Ok(value),
+    check_size(value)
+}
+
+fn check_size(value: Vec<u8>) -> io::Result<Vec<u8>> {
+    if value.len() > MAX_VALUE_BYTES {
+        return Err(io::Error::other("the value is larger than 1 MiB"));
     }
+    Ok(value)
 }
 
 /// Removes the line break after a single line of text. Values with several lines, such as private
