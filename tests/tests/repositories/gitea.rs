@@ -1,12 +1,15 @@
 //! Goes from a private repository on the real Gitea to its commit statuses, as a company would. All
 //! rights come from teams: `ann` and `bob` may push, and `eve` may only read.
+//!
+//! `tenon init` writes the project's pipeline. The agent runs steps on the host, because containers
+//! cannot reach Gitea's loopback address.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
-use tenon_tests::{CommandOutput, wait_until};
+use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
 
 use super::git;
 use super::gitea_server::Gitea;
@@ -20,35 +23,21 @@ const DOCS: &str = "Pipelines as Code CI / docs";
 const RELEASE: &str = "Pipelines as Code CI / release";
 const DEPLOY: &str = "Pipelines as Code CI / deploy";
 
-const CI_RUN: &str = r#"apiVersion: tekton.dev/v1
-kind: PipelineRun
-metadata:
-  name: ci
-  annotations:
-    pipelinesascode.tekton.dev/on-event: "[push, pull_request]"
-    pipelinesascode.tekton.dev/on-target-branch: "[main]"
-spec:
-  workspaces: [{name: auth, secret: {secretName: "{{ git_auth_secret }}"}}]
-  pipelineSpec:
-    workspaces: [{name: auth}]
-    tasks:
-    - name: test
-      workspaces: [{name: auth}]
-      taskSpec:
-        workspaces: [{name: auth}]
-        steps:
-        - name: test
-          image: busybox
-          script: |
-            #!/bin/sh
-            set -eu
-            export HOME="$PWD"
-            cp "$(workspaces.auth.path)/.git-credentials" "$(workspaces.auth.path)/.gitconfig" .
-            git init --quiet source && cd source
-            git fetch --quiet "{{ repo_url }}" "{{ revision }}"
-            git checkout --quiet FETCH_HEAD
-            sh test.sh
-"#;
+/// The workflow with which the project was tested before, and which `tenon init` imports.
+const WORKFLOW: &str = "\
+on:
+  push: {branches: [main]}
+  pull_request:
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    container: busybox
+    steps:
+    - uses: actions/checkout@v4
+    - run: sh test.sh
+";
+const PROGRAM: &str = "echo \"Hello, $1\"\n";
+const TEST: &str = "test \"$(sh greet.sh Ann)\" = 'Hello, Ann' && echo 'the greeting is correct'\n";
 
 /// A release that only succeeds if it gets the Secret `deploy` after its approval, and not before.
 const DEPLOY_RUN: &str = r#"apiVersion: tekton.dev/v1
@@ -78,11 +67,6 @@ spec:
           env: [{name: TOKEN, valueFrom: {secretKeyRef: {name: deploy, key: token}}}]
           script: test -n "$TOKEN"
 "#;
-
-/// Adds the pipeline that runs `test.sh` for pushes and pull requests, with the status [`CI`].
-fn add_pipeline(company: &Company) {
-    company.write(".tekton/ci.yaml", CI_RUN);
-}
 
 /// Returns a PipelineRun that does nothing. `@` stands for the prefix of its annotations.
 fn empty_run(name: &str, annotations: &str) -> String {
@@ -154,10 +138,14 @@ impl Company {
         self.gitea.call(user, &request, &json!({"body": text}));
     }
 
+    fn combined_status(&self, commit: &str) -> Value {
+        let request = format!("GET /repos/acme/app/commits/{commit}/status");
+        self.gitea.call("olga", &request, &Value::Null)
+    }
+
     /// Returns the current status with this name, or null.
     fn status(&self, commit: &str, name: &str) -> Value {
-        let request = format!("GET /repos/acme/app/commits/{commit}/status");
-        let combined = self.gitea.call("olga", &request, &Value::Null);
+        let combined = self.combined_status(commit);
         let mut all = combined["statuses"].as_array().into_iter().flatten();
         all.find(|status| status["context"] == name).cloned().unwrap_or_default()
     }
@@ -200,6 +188,8 @@ impl Drop for Company {
 #[test]
 fn a_company_goes_from_a_private_repository_to_green_commits() {
     let company = Company::start();
+    a_member_creates_the_pipeline_with_init(&company);
+    a_wrong_url_or_token_adds_nothing(&company);
     one_command_makes_the_main_branch_green(&company);
     a_second_command_keeps_one_webhook(&company);
     a_push_and_a_tag_become_green(&company);
@@ -209,10 +199,38 @@ fn a_company_goes_from_a_private_repository_to_green_commits() {
     missing_scopes_of_a_token_are_reported(&company);
 }
 
+fn a_member_creates_the_pipeline_with_init(company: &Company) {
+    company.write("greet.sh", PROGRAM);
+    company.write("test.sh", TEST);
+    company.write(".github/workflows/ci.yml", WORKFLOW);
+    company.push("ann", "acme/app", "main");
+
+    let laptop = Tenon::docker();
+    let tenon = |command: &str| {
+        finish(laptop.command(&[command]).current_dir(&company.work).spawn().unwrap()).expect(0)
+    };
+    tenon("init");
+    let output = tenon("run").stdout;
+    assert!(output.contains("the greeting is correct"), "{output}");
+    // Gitea's own Actions would give each commit a status that stays pending.
+    std::fs::remove_dir_all(company.work.join(".github")).unwrap();
+}
+
+fn a_wrong_url_or_token_adds_nothing(company: &Company) {
+    let token = company.gitea.create_token("ann", &["write:repository"]);
+    for (name, token, reason) in
+        [("apq", &*token, "check the URL"), ("app", "mistyped", "does not accept the token")]
+    {
+        company.fleet.tenon.file("token", token);
+        let url = format!("{}/acme/{name}.git", company.gitea.url);
+        let add = ["repos", "add", &url, "--token-file", "token", "--webhook"];
+        let error = company.fleet.ask(&add).expect(3).stderr;
+        assert!(error.contains("was not added") && error.contains(reason), "{error}");
+    }
+    assert_eq!(company.fleet.json(&["repos", "list"]), json!([]));
+}
+
 fn one_command_makes_the_main_branch_green(company: &Company) {
-    company.write("Makefile", "test:\n\tsh test.sh\n");
-    company.write("test.sh", "true\n");
-    add_pipeline(company);
     let docs = "@on-event: pull_request, @on-target-branch: main, @on-path-change: 'docs/**'";
     company.write(".tekton/docs.yaml", &empty_run("docs", docs));
     let release = "@on-event: push, @on-target-branch: 'refs/tags/*'";
@@ -251,6 +269,9 @@ fn a_second_command_keeps_one_webhook(company: &Company) {
 fn a_push_and_a_tag_become_green(company: &Company) {
     let commit = company.push("ann", "acme/app", "main");
     company.wait_for(&commit, CI, "success");
+    assert_eq!(company.combined_status(&commit)["state"], "success");
+    let log = company.fleet.ask(&["logs", "latest"]).expect(0).stdout;
+    assert!(log.contains("the greeting is correct"), "{log}");
     let url = company.gitea.push_url("ann", "acme/app");
     git(&company.work, &["push", "--quiet", &url, "HEAD:refs/tags/v1"]);
     company.wait_for(&commit, RELEASE, "success");
@@ -283,7 +304,7 @@ fn a_member_repeats_a_red_run_and_merges(company: &Company) {
 
 fn a_fork_needs_the_approval_of_a_member(company: &Company) {
     company.gitea.call("eve", "POST /repos/acme/app/forks", &json!({}));
-    company.write("test.sh", "true\n");
+    company.write("test.sh", TEST);
     company.write("idea.txt", "first");
     let commit = company.push("eve", "eve/app", "idea");
     let number = company.open_pull_request("eve", "eve:idea");
