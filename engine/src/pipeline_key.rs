@@ -2,7 +2,12 @@
 
 use std::fmt;
 
-use crate::VerifiedOrigin;
+use tenon_tekton::budget::Budget;
+
+use crate::command::RunObject;
+use crate::event::pipeline_name;
+use crate::resolved::pipeline_run_reference;
+use crate::{Submission, VerifiedOrigin};
 
 /// Identifies a pipeline. Two runs belong to the same pipeline if their keys are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,6 +47,33 @@ impl PipelineKey {
             (None, Some(tag)) => format!("tag {tag}"),
             (None, None) => self.branch.clone(),
         }
+    }
+}
+
+impl Submission {
+    /// Returns the [`PipelineKey::name`] that the run will have after its start. Returns `None` if it
+    /// depends on a remote Pipeline that was not fetched yet.
+    pub fn pipeline_name(&self) -> Option<&str> {
+        if let Some(name) = self.origin.as_ref().and_then(|origin| origin.pipeline_in_repository())
+        {
+            return Some(name);
+        }
+        let pipeline = match &self.run {
+            RunObject::PipelineRun(run) => match &run.spec.pipeline_ref {
+                Some(reference) if reference.resolver.is_empty() => {
+                    self.pipelines.get(&reference.name)
+                }
+                Some(_) if self.to_resolve => return None,
+                Some(reference) => {
+                    let reference = pipeline_run_reference(run, reference, &Budget::default());
+                    self.pipelines.get(&reference.key())
+                }
+                None => None,
+            },
+            RunObject::TaskRun(_) => None,
+        };
+        let own_name = pipeline.map(|pipeline| pipeline.metadata.name.as_str());
+        Some(pipeline_name(own_name, self.run.name()))
     }
 }
 

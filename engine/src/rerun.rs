@@ -14,10 +14,23 @@ use tenon_tekton::v1::{PipelineRun, TaskRun, TaskRunResult};
 
 use crate::claims::Claim;
 use crate::command::{RunObject, Submission};
-use crate::{RunId, codes};
+use crate::{Event, Kind, RunId, codes};
 
 /// Tekton's label with the name of the PipelineTask that a TaskRun belongs to.
 const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
+
+/// The text before the run ID in the message of a kept task's event.
+pub(crate) const KEPT_MESSAGE_PREFIX: &str = "succeeded in run ";
+
+impl Event {
+    /// If the event reports that a rerun keeps a task, returns the run in which the task succeeded.
+    pub fn kept_from(&self) -> Option<RunId> {
+        if self.kind != Kind::TaskSkip || self.reason.as_deref() != Some(codes::RERUN_KEPT) {
+            return None;
+        }
+        self.message.as_deref()?.strip_prefix(KEPT_MESSAGE_PREFIX)?.parse().ok()
+    }
+}
 
 /// The earlier run that a rerun repeats, and the tasks that do not have to run again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -90,6 +90,9 @@ pub struct TaskCounts {
     /// Cancelled tasks, which are also included in `failed`.
     #[serde(default)]
     pub cancelled: u32,
+    /// Tasks that a rerun keeps from an earlier run, which are also included in `skipped`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reused: u32,
 }
 
 /// The summary of a run, which is the content of `run.json`.
@@ -161,9 +164,8 @@ pub struct Summary {
     pub last_seq: u64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 impl Summary {
@@ -234,7 +236,10 @@ impl Summary {
                     }
                 }
             }
-            Kind::TaskSkip => self.tasks.skipped += 1,
+            Kind::TaskSkip => {
+                self.tasks.skipped += 1;
+                self.tasks.reused += u32::from(event.kept_from().is_some());
+            }
             Kind::RunEnd => {
                 self.ended = Some(event.time);
                 self.status = event.status.map_or(RunStatus::Failed, RunStatus::from);

@@ -268,6 +268,8 @@ fn a_run_of_this_machine_runs_again_from_what_failed() {
     let second = tenon.tenon(&["runs", "show", "-o", "json"]).expect(0).stdout;
     let second: serde_json::Value = serde_json::from_str(&second).unwrap();
     assert_eq!(second["rerunOf"], first[0]["id"]);
+    let counts = ["succeeded", "reused", "skipped"].map(|key| second["tasks"][key].clone());
+    assert_eq!(counts, [4, 1, 0]);
 
     let refused = tenon.tenon(&["runs", "rerun", "latest", "--from-failed", "-f", "moved.yaml"]);
     assert!(refused.expect(2).stderr.contains("rerun/succeeded"));

@@ -1,13 +1,18 @@
 // Benchmarks the web page in Chromium against a local cluster. Run it with `cargo xtask bench web`. Each result is
 // printed as one line of JSON. Times are measured from a user action until its result is visible.
 
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
+import path from 'node:path';
+import { parseArgs } from 'node:util';
 
 import { PAGE_MODULES } from '../../web/page/pages.js';
 import { LogFeed, World, pipelineRunYaml, waitUntil } from './world.js';
 
-const quick = process.argv.includes('--quick');
+const { quick, only } = parseArgs({ options: { quick: { type: 'boolean' }, only: { type: 'string', multiple: true } } }).values;
 const [RUNS, LINES, SECONDS, MINUTES] = quick ? [500, 100_000, 5, 0.5] : [10_000, 1_000_000, 30, 5];
+const [REPOSITORIES, REPOSITORY_RUNS] = quick ? [10, 500] : [200, 100_000];
 const LINES_PER_SECOND = 10_000;
 
 const printResult = (name, value, unit, goal, rival) => console.log(JSON.stringify({
@@ -53,7 +58,7 @@ async function benchFirstPaint(world) {
     return median(times);
   };
   const blankTime = await measureFirstPaint(`http://127.0.0.1:${blank.address().port}`);
-  printResult('first paint of the list of runs', await measureFirstPaint(world.server), 'ms', Math.max(100, blankTime + 30), ['a blank page', blankTime]);
+  printResult('first paint of the first page', await measureFirstPaint(world.server), 'ms', Math.max(100, blankTime + 30), ['a blank page', blankTime]);
   blank.close();
   const page = await openDirect(world, '/');
   const lazyModules = Object.values(PAGE_MODULES).flat();
@@ -63,7 +68,7 @@ async function benchFirstPaint(world) {
     .filter((entry) => !entry.name.includes('/v1/')).map((entry) => [entry.name, entry.encodedBodySize])));
   const kilobytes = (urls) => urls.reduce((sum, url) => sum + sizes.get(url), 0) / 1000;
   const isLazy = (url) => lazyModules.some((file) => url.endsWith(`/${file}`));
-  printResult('files for the list of runs', kilobytes([...sizes.keys()].filter((url) => !isLazy(url))), 'kB', 60);
+  printResult('files for the first page', kilobytes([...sizes.keys()].filter((url) => !isLazy(url))), 'kB', 60);
   printResult('files for all pages', kilobytes([...sizes.keys()]), 'kB', 150);
   await closePages(world);
 }
@@ -83,7 +88,7 @@ async function benchRunList(world) {
     const page = await openDirect(world, '/queue');
     times.push(await measureTime(async () => {
       await page.getByRole('link', { name: 'Runs' }).click();
-      await waitUntil(page, () => document.querySelectorAll('.runs li').length > 20);
+      await waitUntil(page, () => document.querySelectorAll('[data-run]').length > 20);
     }));
     if (round < 4) await closePages(world);
     else {
@@ -194,8 +199,8 @@ async function benchManyTabs(world) {
   const first = await openDirect(world, `/runs/${id}`);
   for (let tab = 2; tab < 8; tab += 1) await openDirect(world, `/runs/${id}`, { beside: first });
   printResult('the list in an eighth tab', await measureTime(async () => {
-    const eighth = await openDirect(world, '/', { beside: first });
-    await eighth.locator('.runs li').first().waitFor();
+    const eighth = await openDirect(world, '/runs', { beside: first });
+    await eighth.locator('[data-run]').first().waitFor();
   }), 'ms', 1000);
   feed.end();
   await closePages(world);
@@ -222,13 +227,98 @@ async function benchWall(world) {
   printResult(`heap of the wall after ${MINUTES} minutes of runs, relative to the start`, (await measureHeap(page)) / before, '×', 1.1);
 }
 
-const world = await World.start();
-try {
-  for (const benchmark of [benchFirstPaint, benchManyTasks, benchLongLog, benchFastLog, benchManyTabs, benchRunList, benchWall]) {
-    console.error(`==> ${benchmark.name}`);
-    await benchmark(world);
+/** Calls `action` for each number below `count`, with `parallel` calls at a time. */
+async function repeatInParallel(count, parallel, action) {
+  let next = 0;
+  await Promise.all(Array.from({ length: parallel }, async () => { while (next < count) await action(next++); }));
+}
+
+/** Creates a Git repository with the pipelines `ci` and `docs`. Their only task is skipped, so their runs need no agent. */
+function createGitRepository(directory) {
+  const git = (...args) => execFileSync('git', ['-c', 'user.name=Ann', '-c', 'user.email=ann@test', ...args], {
+    cwd: directory, env: { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null' },
+  });
+  mkdirSync(path.join(directory, '.tekton'), { recursive: true });
+  const never = '      when: [{input: a, operator: in, values: [b]}]\n';
+  for (const name of ['ci', 'docs']) {
+    writeFileSync(path.join(directory, `.tekton/${name}.yaml`), pipelineRunYaml(name, [['build', [['build', 'true']], never]]));
   }
-  for (const problem of await world.closePages()) console.error(problem);
-} finally {
-  await world.end();
+  git('init', '--quiet', '--initial-branch=main');
+  git('add', '--all');
+  git('commit', '--quiet', '--message=Round the prices in the basket');
+  git('branch', 'fix/basket');
+  git('tag', 'v1.0');
+}
+
+/**
+ * Adds the repositories and their runs through the API. Four runs of each repository start from its files. All others are
+ * reruns, which have the same verified origin but need no Git fetch.
+ */
+async function addRepositories(world, names) {
+  const directory = path.join(world.dir, 'source');
+  createGitRepository(directory);
+  const post = async (address, body) => (await world.request(address, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })).json();
+  const originals = [];
+  await repeatInParallel(names.length, 2, async (index) => {
+    await post('/v1/repositories', { url: `file://${directory}`, name: names[index], namespace: 'web', forge: 'git', poll: '0' });
+    for (const [gitRef, pipeline] of [['main', 'ci'], ['main', 'docs'], ['fix/basket', 'ci'], ['v1.0', 'ci']]) {
+      const { id } = await post(`/v1/repositories/${names[index]}/runs`, { gitRef, pipeline });
+      originals.push((await world.waitForRun(id)).id);
+    }
+  });
+  await repeatInParallel(REPOSITORY_RUNS - originals.length, 16, async (index) => {
+    await post(`/v1/runs/${originals[index % originals.length]}/rerun`, {});
+    if ((index + 1) % 10_000 === 0) console.error(`    ${index + 1} reruns`);
+  });
+}
+
+/** Measures the time from the navigation until a page shows its rows, in a new browser context with an empty cache. */
+async function benchRepositories(world) {
+  const names = Array.from({ length: REPOSITORIES }, (_, index) => `service-${index}`);
+  await addRepositories(world, names);
+  const measureRows = async (addressOf, selector, count) => {
+    const times = [];
+    for (let round = 0; round < 9; round += 1) {
+      const page = await openDirect(world, '/healthz');
+      await page.addInitScript(([selector, count]) => {
+        new MutationObserver((_, observer) => {
+          if (document.querySelectorAll(selector).length < count) return;
+          observer.disconnect();
+          // The timer fires after the browser has drawn the next frame.
+          requestAnimationFrame(() => setTimeout(() => { globalThis.shownAt = performance.now(); }));
+        }).observe(document, { childList: true, subtree: true });
+      }, [selector, count]);
+      await page.goto(world.server + addressOf(round));
+      times.push(await (await waitUntil(page, () => globalThis.shownAt)).jsonValue());
+      await closePages(world);
+    }
+    return median(times);
+  };
+  const label = `${REPOSITORIES} repositories, ${REPOSITORY_RUNS} runs`;
+  printResult(`${label}: the first page`, await measureRows(() => '/', '[data-repository]', 10), 'ms', 500);
+  printResult(`${label}: the page of a repository`, await measureRows((round) => `/repositories/${names[round]}`, '[data-run]', 10), 'ms', 500);
+}
+
+/** The benchmarks by name. Each group has its own cluster, so that the runs of one do not affect the other. */
+const GROUPS = [
+  { 'first-paint': benchFirstPaint, tasks: benchManyTasks, 'long-log': benchLongLog, 'fast-log': benchFastLog, tabs: benchManyTabs, runs: benchRunList, wall: benchWall },
+  { repositories: benchRepositories },
+];
+
+const known = GROUPS.flatMap(Object.keys);
+const unknown = only?.find((name) => !known.includes(name));
+if (unknown) throw new Error(`unknown measurement ${unknown}; use ${known.join(', ')}`);
+for (const group of GROUPS) {
+  const selected = Object.entries(group).filter(([name]) => only?.includes(name) ?? true);
+  if (selected.length === 0) continue;
+  const world = await World.start();
+  try {
+    for (const [name, benchmark] of selected) {
+      console.error(`==> ${name}`);
+      await benchmark(world);
+    }
+    for (const problem of await world.closePages()) console.error(problem);
+  } finally {
+    await world.end();
+  }
 }

@@ -120,7 +120,7 @@ fn join_message(message: &str, text: &str) -> String {
     match (message.is_empty(), text.is_empty()) {
         (true, _) => text.to_owned(),
         (_, true) => message.to_owned(),
-        _ if text.starts_with(message) => text.to_owned(),
+        _ if text.contains(message) => text.to_owned(),
         _ => format!("{message}\n{text}"),
     }
 }
@@ -219,6 +219,11 @@ at line 7</error><system-out>noise</system-out></testcase>
             (
                 "<failure message='1 != 2'><![CDATA[1 != 2\nat a.js:3]]></failure>",
                 "1 != 2\nat a.js:3",
+            ),
+            // Maven Surefire and Gradle put the type of the exception before the message.
+            (
+                "<failure message='1 != 2'>AssertionError: 1 != 2\n\tat A.b(A.java:3)</failure>",
+                "AssertionError: 1 != 2\n\tat A.b(A.java:3)",
             ),
             ("<error>boom</error><failure message='more'>even more</failure>", "boom"),
         ] {

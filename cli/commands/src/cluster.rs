@@ -271,6 +271,7 @@ mod tests {
             matched,
             active: id != 3,
             progress: "replicate".into(),
+            unreachable: id == 3,
         };
         let status = ClusterStatus {
             cluster_id: "01JD0000000000000000000000".into(),

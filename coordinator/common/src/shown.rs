@@ -43,11 +43,12 @@ pub fn summary_with_origin(
         ended_at: summary.ended.map(|ended| ended.to_string()),
         duration_ms: summary.duration_ms(),
         tasks: Some(TaskCounts {
-            succeeded: summary.tasks.succeeded,
+            succeeded: summary.tasks.succeeded.saturating_add(summary.tasks.reused),
             failed: summary.tasks.failed,
-            skipped: summary.tasks.skipped,
+            skipped: summary.tasks.skipped.saturating_sub(summary.tasks.reused),
             running: summary.tasks.running,
             cancelled: summary.tasks.cancelled,
+            reused: summary.tasks.reused,
         }),
         labels: labels.clone(),
         main_branch: origin.is_reported_by_default(),
@@ -57,6 +58,13 @@ pub fn summary_with_origin(
         pull_request_url: commit.pull_request_url,
         commit: origin.commit.clone(),
         commit_title: commit.title,
+        commit_url: origin.commit_url.clone(),
+        number: origin.number,
+        pipeline_name: origin
+            .pipeline_in_repository()
+            .unwrap_or(summary.pipeline_name())
+            .to_owned(),
+        needs_approval: false,
         author: if commit.author.is_empty() { origin.actor.clone() } else { commit.author },
         origin: Some(RunOrigin {
             kind: origin.starter.kind.as_str().to_owned(),
@@ -89,6 +97,7 @@ fn task_tests((task, tests): (&String, &TestSummary)) -> TaskTests {
         line: it.line,
         message: it.message.clone(),
         flaky: it.flaky,
+        known_flaky: false,
     };
     TaskTests {
         task: task.clone(),

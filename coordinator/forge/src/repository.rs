@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address::{remove_credentials, to_web_url};
 use crate::api::RepositoryApi;
 use crate::app::App;
 use crate::forge::Forge;
@@ -105,6 +106,26 @@ impl Repository {
         Some(if self.app.is_some() { api.for_github_app() } else { api })
     }
 
+    /// Returns the URL of a commit's web page, or `None` if the Git server has no such pages.
+    /// `forge` is the fallback if no forge type is stored.
+    pub fn commit_url(&self, forge: Option<Forge>, commit: &str) -> Option<String> {
+        let page = remove_credentials(&to_web_url(&self.url));
+        if !page.starts_with("https://") && !page.starts_with("http://") {
+            return None;
+        }
+        match self.forge.or(forge)? {
+            Forge::GitHub | Forge::Gitea => Some(format!("{page}/commit/{commit}")),
+            Forge::GitLab => Some(format!("{page}/-/commit/{commit}")),
+            Forge::Bitbucket => Some(format!("{page}/commits/{commit}")),
+            Forge::BitbucketServer => {
+                let (server, path) = page.rsplit_once("/scm/")?;
+                let (project, name) = path.split_once('/')?;
+                Some(format!("{server}/projects/{project}/repos/{name}/commits/{commit}"))
+            }
+            Forge::Git => None,
+        }
+    }
+
     /// Returns the commit status name for the PipelineRun `run`. If `run` is `None`, returns the
     /// name of the overall status, which is used for a pending approval, for example.
     pub fn commit_status_name(&self, run: Option<&str>) -> String {
@@ -129,5 +150,30 @@ impl Repository {
             _ => "git",
         };
         Some((user.to_owned(), token.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_forge_has_its_own_address_for_a_commit() {
+        for (forge, url, expected) in [
+            (Forge::GitHub, "git@host:o/r.git", Some("https://host/o/r/commit/c1")),
+            (Forge::Gitea, "http://me:pw@host:3000/o/r", Some("http://host:3000/o/r/commit/c1")),
+            (Forge::GitLab, "https://host/a/b/r.git", Some("https://host/a/b/r/-/commit/c1")),
+            (Forge::Bitbucket, "https://host/o/r", Some("https://host/o/r/commits/c1")),
+            (
+                Forge::BitbucketServer,
+                "https://host/scm/P/r.git",
+                Some("https://host/projects/P/repos/r/commits/c1"),
+            ),
+            (Forge::Git, "https://host/r", None),
+            (Forge::GitLab, "file:///srv/r", None),
+        ] {
+            let repository = Repository { url: url.to_owned(), ..Repository::default() };
+            assert_eq!(repository.commit_url(Some(forge), "c1").as_deref(), expected, "{url}");
+        }
     }
 }

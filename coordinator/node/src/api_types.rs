@@ -81,7 +81,12 @@ pub(crate) fn role_name(status: &Status) -> &'static str {
 }
 
 /// Converts a member of the cluster to the type that the API returns.
-pub(crate) fn to_api_member(id: u64, known: Member, status: &Status) -> WireMember {
+pub(crate) fn to_api_member(
+    id: u64,
+    known: Member,
+    status: &Status,
+    unreachable: bool,
+) -> WireMember {
     let configuration = &status.conf_state;
     let votes = configuration.voters.contains(&id);
     let voted = configuration.voters_outgoing.contains(&id);
@@ -106,5 +111,6 @@ pub(crate) fn to_api_member(id: u64, known: Member, status: &Status) -> WireMemb
         matched: peer.map_or(0, |peer| peer.matched),
         active: peer.is_some_and(|peer| peer.recent_active || peer.id == status.id),
         progress: progress.to_owned(),
+        unreachable,
     }
 }

@@ -1,20 +1,30 @@
 //! Finds the Approval tasks that wait for an answer, and checks whether an answer would count.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use tenon_builtin::approval::ApprovalConditions;
-use tenon_engine::custom::Decision;
+use tenon_engine::custom::{CustomKind, Decision};
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
-use tenon_proto::control::v1::TaskExplanation;
+use tenon_proto::control::v1::{Run, TaskExplanation};
 use tenon_replica::Coordinator;
+use tenon_tekton::pipelinerun::TENON_API_VERSION;
+use tenon_tekton::v1::CustomRun;
 
 use crate::Handle;
 use crate::membership::stopping_error;
 
+/// Maximum number of Approval tasks that a search in all runs returns.
+const MAX_APPROVALS: usize = 2000;
+/// Tekton's label with the name of the PipelineTask to which a CustomRun belongs.
+const PIPELINE_TASK_LABEL: &str = "tekton.dev/pipelineTask";
+
 /// An Approval task that waits for an answer.
 pub struct PendingApproval {
+    pub namespace: String,
+    /// The name of the PipelineTask. All combinations of a matrix have the same one.
+    pub task: String,
     /// The name of the CustomRun.
     pub name: String,
     /// The time at which the task fails, because of its deadline or a timeout.
@@ -25,6 +35,17 @@ pub struct PendingApproval {
 }
 
 impl PendingApproval {
+    /// Returns `None` if the CustomRun is not a valid Approval task.
+    fn new(object: CustomRun, started: Time, timeout: Option<Time>) -> Option<PendingApproval> {
+        let conditions = ApprovalConditions::from_custom_run(&json!(object))?;
+        let deadline = conditions.deadline().map(|deadline| deadline.to_time(started));
+        let expires = deadline.into_iter().chain(timeout).min().map(Time::clamp_to_valid);
+        let metadata = object.metadata;
+        let task = metadata.labels.get(PIPELINE_TASK_LABEL).unwrap_or(&metadata.name).clone();
+        let (namespace, name) = (metadata.namespace, metadata.name);
+        Some(PendingApproval { namespace, task, name, expires, deadline, conditions })
+    }
+
     /// Fails if the answer of a person with these roles would not count at the time `now`.
     pub fn check_answer(&self, name: &str, roles: &[String], now: Time) -> Result<()> {
         if !self.conditions.admits(name, roles) {
@@ -90,13 +111,58 @@ impl Handle {
             tasks.map(|task| (task.object.clone(), task.started, task.timeout)).collect::<Vec<_>>()
         };
         let tasks = self.query_blocking(look).ok_or_else(stopping_error)?.into_iter();
-        let approvals = tasks.map(|(object, started, timeout)| {
-            let conditions = ApprovalConditions::from_custom_run(&json!(object))?;
-            let deadline = conditions.deadline().map(|deadline| deadline.to_time(started));
-            let expires = deadline.into_iter().chain(timeout).min().map(Time::clamp_to_valid);
-            Some(PendingApproval { name: object.metadata.name, expires, deadline, conditions })
+        let approvals =
+            tasks.map(|(object, started, timeout)| PendingApproval::new(object, started, timeout));
+        Ok(approvals.collect())
+    }
+
+    /// Returns the waiting Approval tasks of all runs in the selected namespaces, beginning with the
+    /// oldest run. Blocks the thread.
+    pub fn find_all_pending_approvals(
+        &self,
+        is_selected: impl Fn(&str) -> bool + Send + 'static,
+    ) -> Result<Vec<(RunId, PendingApproval)>> {
+        let look = move |coordinator: &Coordinator| {
+            let engine = coordinator.replica().engine();
+            let tasks = engine.runs().flat_map(|run| {
+                engine.undecided_tasks(run, "").into_iter().map(move |task| (run, task))
+            });
+            tasks
+                .filter(|(_, task)| {
+                    is_selected(&task.object.metadata.namespace) && is_approval(task.object)
+                })
+                .take(MAX_APPROVALS)
+                .map(|(run, task)| (run, task.object.clone(), task.started, task.timeout))
+                .collect::<Vec<_>>()
+        };
+        let tasks = self.query_blocking(look).ok_or_else(stopping_error)?.into_iter();
+        let approvals = tasks.filter_map(|(run, object, started, timeout)| {
+            Some((run, PendingApproval::new(object, started, timeout)?))
         });
         Ok(approvals.collect())
+    }
+
+    /// Sets `needs_approval` in the runs that have a waiting Approval task. Blocks the thread.
+    pub fn mark_pending_approvals<'a>(&self, runs: impl IntoIterator<Item = &'a mut Run>) {
+        let running = runs.into_iter().filter(|run| run.status == "running");
+        let running: Vec<(RunId, &mut Run)> =
+            running.filter_map(|run| Some((run.id.parse().ok()?, run))).collect();
+        if running.is_empty() {
+            return;
+        }
+        let mut ids: BTreeSet<RunId> = running.iter().map(|(id, _)| *id).collect();
+        let look = move |coordinator: &Coordinator| {
+            let engine = coordinator.replica().engine();
+            ids.retain(|id| {
+                engine.undecided_tasks(*id, "").iter().any(|task| is_approval(task.object))
+            });
+            ids
+        };
+        // A coordinator that is stopping can still return the runs themselves.
+        let Some(waiting) = self.query_blocking(look) else { return };
+        for (id, run) in running {
+            run.needs_approval = waiting.contains(&id);
+        }
     }
 
     /// Fails if a decision would count for none of the CustomRuns of a task. Blocks the thread.
@@ -112,4 +178,9 @@ impl Handle {
         }
         result
     }
+}
+
+fn is_approval(object: &CustomRun) -> bool {
+    let kind = CustomKind::of(object);
+    kind.api_version == TENON_API_VERSION && kind.kind == "Approval"
 }

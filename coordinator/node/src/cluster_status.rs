@@ -58,7 +58,9 @@ impl Handle {
         let members = member.members.borrow().clone();
         let members: Vec<Member> = members
             .into_iter()
-            .map(|(id, known)| api_types::to_api_member(id, known, &raft))
+            .map(|(id, known)| {
+                api_types::to_api_member(id, known, &raft, member.is_unreachable(id))
+            })
             .collect();
         ClusterStatus {
             cluster_id: member.identity.cluster.clone(),

@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenon_consensus::Role;
 use tenon_proto::control::v1::StatusRequest;
-use tenon_replica::command::{ARTIFACTS, GENERATION, ORIGINS, PREPARING};
+use tenon_replica::Coordinator;
+use tenon_replica::command::{ARTIFACTS, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS};
 use tenon_replica::coordinator::RequestError;
 use tokio::time::timeout;
 
@@ -57,9 +58,10 @@ impl Handle {
             return Ok(());
         }
         // Members that already support this generation are not asked again. Every submission needs
-        // `ORIGINS`, and must not wait for a member that is known to be down.
+        // `ORIGINS` and `RUN_NUMBERS`, and must not wait for a member that is known to be down.
+        let is_for_submission = [ORIGINS, RUN_NUMBERS].contains(&generation);
         let is_skipped = |id| {
-            member.supports(id, generation) || (generation == ORIGINS && member.is_unreachable(id))
+            member.supports(id, generation) || (is_for_submission && member.is_unreachable(id))
         };
         let responses = self.ask_generations(member, |id| !is_skipped(id)).await;
         for (id, name, supported) in responses {
@@ -69,6 +71,25 @@ impl Handle {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether new runs get numbers.
+    ///
+    /// The first number needs a response from every member. Otherwise, an ordinary submission could
+    /// prevent an older member that is only down for a moment from starting again.
+    pub(crate) async fn can_number_runs(&self, member: &MemberNode) -> Result<bool, RequestError> {
+        match self.check_generation(member, RUN_NUMBERS).await {
+            Ok(()) => {}
+            Err(RequestError::OldMember(_)) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+        let ids: Vec<u64> = member.members.borrow().keys().copied().collect();
+        let is_new = |id: u64| id == member.identity.node || member.supports(id, RUN_NUMBERS);
+        if ids.into_iter().all(is_new) {
+            return Ok(true);
+        }
+        let has_begun = |coordinator: &Coordinator| coordinator.replica().has_numbered_runs().ok();
+        Ok(self.query(has_begun).await.flatten() == Some(true))
     }
 
     /// Returns the lowest generation among the reachable members.
@@ -113,7 +134,8 @@ impl Handle {
 }
 
 impl MemberNode {
-    fn is_unreachable(&self, other: u64) -> bool {
+    /// Returns whether the member `other` has not answered the latest request for its status.
+    pub(crate) fn is_unreachable(&self, other: u64) -> bool {
         self.unreachable.lock().unwrap_or_else(PoisonError::into_inner).contains(&other)
     }
 

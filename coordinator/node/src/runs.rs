@@ -6,7 +6,7 @@ use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_proto::control::v1::{ExplainRunResponse, Run};
-use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit};
+use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumbered};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
@@ -76,7 +76,7 @@ impl Handle {
     async fn start(
         &self,
         mut prepared: PreparedRun,
-        origin: VerifiedOrigin,
+        mut origin: VerifiedOrigin,
         key: Option<IdempotencyKey>,
         only: bool,
         deadline: Instant,
@@ -87,12 +87,22 @@ impl Handle {
         secrets::check_placeholders_are_valid(&prepared, &values)?;
         check_secret_size(&prepared)?;
         let member = self.require_member()?;
+        let is_numbered = self.can_number_runs(&member).await?;
+        if !is_numbered {
+            // An older coordinator would store the origin without this field.
+            origin.commit_url.clear();
+        }
         self.attach_origin(&member, &mut prepared, origin).await?;
         self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;
         let mut submit = Submit::new(now(), prepared, key, self.options().key.as_ref())?;
         submit.only = only;
-        let reply = self.request(Command::from(submit).into(), to_wall_clock(deadline)).await?;
+        let command = if is_numbered {
+            Command::from(SubmitNumbered { time: submit.time, submit })
+        } else {
+            Command::from(submit)
+        };
+        let reply = self.request(command.into(), to_wall_clock(deadline)).await?;
         let Reply::Submitted { run, existing } = reply.into_result()? else {
             return Err(Fault::internal("unexpected response to the submission"));
         };

@@ -469,6 +469,7 @@ async fn a_backup_can_be_restored() {
     find_leader(&restored).await;
     assert_eq!(restored[0].get(&format!("/v1/runs/{id}")).await.json()["status"], "cancelled");
     assert_eq!(restored[0].get(&format!("/v1/runs/{id}/events")).await.body, events.body);
-    restored[0].submit().await;
+    let next = restored[0].submit().await;
+    assert_eq!(restored[0].get(&format!("/v1/runs/{next}")).await.json()["number"], 2);
     stop(&mut restored).await;
 }

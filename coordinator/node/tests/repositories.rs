@@ -395,3 +395,32 @@ async fn a_missed_schedule_starts_one_run() {
     assert_eq!(runs, if again == first { 1 } else { 2 });
     stop(&mut nodes).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_request_is_counted_while_it_waits_and_is_listed_once_it_has_a_run() {
+    let forge = TestForge::start().await;
+    let repository = Repository::new(&[(".tekton/request.yaml", &run("check", &ON_REQUEST))]);
+    let commit = repository.git(&["rev-parse", "HEAD"]);
+    let mut nodes = cluster_with(1, with_key).await;
+    let (node, _duties) = (&nodes[0], process_repositories(&nodes));
+    add(node, "app", &repository, &forge).await;
+    tell(&node.url, "app", "d1", &request(&commit, 7, "open", true)).await;
+    let count = async || node.get("/v1/waiting/count").await.json();
+    let held = json!({"count": 1, "approvals": 0, "pullRequests": 1});
+    wait_until("the held pull request", async || (count().await == held).then_some(())).await;
+
+    let approval = json!({"repository": "app", "number": 7, "commit": commit, "approved": true});
+    assert_eq!(node.post("/v1/reviews", approval).await.status, 200);
+    let summary = wait_until("the run of the pull request", async || {
+        let summary = node.get("/v1/repositories/app/summary").await.json();
+        (summary["pullRequests"][0]["pullRequest"] == 7).then_some(summary)
+    })
+    .await;
+    assert_eq!(summary["pullRequests"][0]["runs"][0]["number"], 1);
+    assert_eq!(
+        (&summary["branches"], &summary["repository"]["pipelines"]),
+        (&json!([]), &json!([]))
+    );
+    assert_eq!(count().await["count"], 0);
+    stop(&mut nodes).await;
+}

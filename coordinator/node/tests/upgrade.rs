@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 use tenon_proto::control::v1::cluster_server::{Cluster, ClusterServer};
 use tenon_proto::control::v1::{
     AddMemberRequest, AuditRequest, AuditResponse, BackupChunk, BackupRequest, ClusterStatus,
-    InitRequest, ProbeRequest, ProbeResponse, RemoveMemberRequest, StatusRequest, TransferRequest,
+    InitRequest, Member, ProbeRequest, ProbeResponse, RemoveMemberRequest, StatusRequest,
+    TransferRequest,
 };
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -80,7 +81,7 @@ async fn new_commands_are_rejected_until_all_members_are_upgraded() {
         assert!(refused.text().contains(&nodes[behind].name), "{}", refused.text());
         let run = node.submit().await;
         node.post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
-        node.wait_for_run_status(&run, "cancelled").await;
+        assert_eq!(node.wait_for_run_status(&run, "cancelled").await["number"], Value::Null);
         let kept = node.ask("DELETE", &format!("/v1/runs/{run}?force=true"), &Value::Null).await;
         assert_eq!(kept.fault(), (409, "conflict/old-member".to_owned()));
     }
@@ -93,5 +94,30 @@ async fn new_commands_are_rejected_until_all_members_are_upgraded() {
         })
         .await;
     }
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn numbers_continue_on_all_members_while_one_does_not_answer() {
+    let mut nodes = cluster(3).await;
+    let next_number = async |node: &TestNode| {
+        let run = node.submit().await;
+        node.get(&format!("/v1/runs/{run}")).await.json()["number"].as_u64()
+    };
+    let leader = find_leader(&nodes).await;
+    let (follower, stopped) = ((leader + 1) % 3, (leader + 2) % 3);
+    // The first number needs an answer from every member.
+    let first = wait_until("a number", async || next_number(&nodes[leader]).await).await;
+    assert_eq!(first, 1);
+    nodes[stopped].stop().await;
+    assert_eq!(next_number(&nodes[follower]).await, Some(2));
+    wait_until("the follower to report the stopped member", async || {
+        let members = nodes[follower].handle().status().await.members;
+        let is_right = |member: &Member| member.unreachable == (member.name == nodes[stopped].name);
+        members.iter().all(is_right).then_some(())
+    })
+    .await;
+    nodes[stopped].restart().await;
+    assert_eq!(next_number(&nodes[stopped]).await, Some(3));
     stop(&mut nodes).await;
 }

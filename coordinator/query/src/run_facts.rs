@@ -83,6 +83,9 @@ pub struct RunFacts {
     pub key: PipelineKey,
     /// Whether the run is for the main branch of its repository.
     pub is_main_branch: bool,
+    /// Whether the run's verified origin names a PipelineRun in the files of a repository. False for
+    /// manual and nested runs, and if the repository is only known from labels.
+    pub is_from_repository: bool,
     /// The status as a number; see [`status_number`].
     pub status: i32,
     /// The reason of the condition `Succeeded`.
@@ -137,6 +140,10 @@ impl RunFacts {
             pipeline: if run.kind == "PipelineRun" { run.pipeline.clone() } else { String::new() },
             key: crate::pipeline_key(run),
             is_main_branch: run.main_branch,
+            is_from_repository: run
+                .origin
+                .as_ref()
+                .is_some_and(|origin| origin.kind != "unknown" && !origin.pipeline.is_empty()),
             status: status_number(&run.status),
             reason: reason.to_owned(),
             started: time(&run.started_at).unwrap_or(created(id)),

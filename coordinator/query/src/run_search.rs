@@ -13,6 +13,7 @@ const SENDER_LABEL: &str = "pipelinesascode.tekton.dev/sender";
 #[derive(Clone, Debug)]
 pub(crate) struct RunSearch {
     repository: String,
+    pipeline_name: String,
     branch: String,
     pull_request: Option<u64>,
     /// The beginning of the commit ID, in lower case.
@@ -41,6 +42,7 @@ impl RunSearch {
         let branch = request.branch.strip_prefix("refs/heads/").unwrap_or(&request.branch);
         Ok(RunSearch {
             repository: request.repository.clone(),
+            pipeline_name: request.pipeline_name.clone(),
             branch: branch.to_owned(),
             pull_request: request.pull_request,
             commit: request.commit.to_lowercase(),
@@ -52,6 +54,7 @@ impl RunSearch {
     /// Returns whether a run meets all conditions.
     pub(crate) fn matches(&self, run: &Run) -> bool {
         (self.repository.is_empty() || self.repository == run.repository)
+            && (self.pipeline_name.is_empty() || self.pipeline_name == run.pipeline_name)
             && self.matches_branch(run)
             && self.pull_request.is_none_or(|number| run.pull_request == Some(number))
             && run.commit.starts_with(&self.commit)

@@ -91,6 +91,11 @@ impl RunQuery {
         Some(self.request.namespace.as_str()).filter(|name| !name.is_empty())
     }
 
+    /// The repository of the requested runs, or `None` for all runs.
+    pub fn repository(&self) -> Option<&str> {
+        Some(self.request.repository.as_str()).filter(|name| !name.is_empty())
+    }
+
     /// Whether a run matches all conditions of the request except [`RunQuery::filter`].
     pub fn admits(&self, run: &Run) -> bool {
         let request = &self.request;

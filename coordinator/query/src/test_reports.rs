@@ -146,6 +146,46 @@ impl TestHistory {
     }
 }
 
+/// Finds the tests that are flaky in a pipeline, on its own branch or on the main branch. Other
+/// branches and pull requests cannot make a test flaky.
+pub struct FlakyTestSearch {
+    pipeline: PipelineKey,
+    history: TestHistory,
+}
+
+impl FlakyTestSearch {
+    /// Starts a search for the pipeline of a run. Returns `None` if no test of the run has failed.
+    pub fn new(run: &Run) -> Option<FlakyTestSearch> {
+        let has_failed = run.tests.as_ref()?.tasks.iter().any(|task| task.failed > 0);
+        has_failed.then(|| FlakyTestSearch {
+            pipeline: pipeline_key(run),
+            history: TestHistory::default(),
+        })
+    }
+
+    /// Adds a run of the same namespace. Runs must be added in reverse chronological order.
+    pub fn add(&mut self, run: &Run) {
+        if run.tests.is_none() || run.repository != self.pipeline.repository {
+            return;
+        }
+        let key = pipeline_key(run);
+        if key == self.pipeline || (run.main_branch && key.name == self.pipeline.name) {
+            self.history.add(run);
+        }
+    }
+
+    /// Sets `known_flaky` in the failed tests of a run.
+    pub fn mark(self, run: &mut Run) {
+        let tests = self.history.told().tests.into_iter().filter(|test| test.state == "flaky");
+        let flaky: BTreeSet<(String, String)> = tests.map(|test| (test.task, test.name)).collect();
+        for task in run.tests.iter_mut().flat_map(|tests| &mut tests.tasks) {
+            for failure in task.failures.iter_mut().filter(|failure| !failure.flaky) {
+                failure.known_flaky = flaky.contains(&(task.task.clone(), failure.name.clone()));
+            }
+        }
+    }
+}
+
 impl Report {
     fn of(run: &Run, tests: &TaskTests) -> Report {
         let named = tests.failures.iter().filter(|failure| !failure.flaky).count();
@@ -251,6 +291,29 @@ mod tests {
         assert_eq!(evaluate_runs(&["", "~a", ""]), ["a flaky 1 0/3"]);
         assert_eq!(evaluate_runs(&["a"]), ["a broken 0 1/1"]);
         assert!(evaluate_runs(&["", ""]).is_empty());
+    }
+
+    #[test]
+    fn a_failure_is_known_to_be_flaky_from_its_own_branch_or_the_main_branch() {
+        let run = |branch: &str, names: &[&str], flaky: bool| {
+            let case =
+                |name: &&str| TestCase { name: (*name).to_owned(), flaky, ..TestCase::default() };
+            let failures = names.iter().map(case).collect();
+            let failed = if flaky { 0 } else { names.len() as u32 };
+            let tasks = vec![TaskTests { failed, failures, ..TaskTests::default() }];
+            let (branch, main_branch) = (branch.to_owned(), branch == "main");
+            Run { branch, main_branch, tests: Some(RunTests { tasks }), ..Run::default() }
+        };
+        let mut failed = run("fix", &["a", "b", "c", "d"], false);
+        let mut search = FlakyTestSearch::new(&failed).unwrap();
+        search.add(&failed);
+        for (branch, test) in [("main", "a"), ("fix", "b"), ("other", "c")] {
+            search.add(&run(branch, &[test], true));
+        }
+        search.mark(&mut failed);
+        let failures = &failed.tests.unwrap().tasks[0].failures;
+        let marks: Vec<bool> = failures.iter().map(|failure| failure.known_flaky).collect();
+        assert_eq!(marks, [true, true, false, false]);
     }
 
     #[test]

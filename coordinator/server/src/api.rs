@@ -2,7 +2,6 @@
 //! and the permissions.
 
 use std::borrow::Cow;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +14,10 @@ use tenon_node::{Handle, RerunOptions, StoredObjectReader, blocking};
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, Detail, ExplainRunRequest, ExplainRunResponse,
     GetRunObjectsRequest, GetRunRequest, ListRunWorkspacesRequest, ListRunWorkspacesResponse,
-    ListRunsRequest, ListRunsResponse, ReleaseRunRequest, RemoveRunRequest, RerunRunRequest,
-    RerunRunResponse, Run, RunObjects, SubmitRequest, SubmitResponse,
+    ReleaseRunRequest, RemoveRunRequest, RerunRunRequest, RerunRunResponse, Run, RunObjects,
+    SubmitRequest, SubmitResponse,
 };
 use tenon_query::fields;
-use tenon_query::runs::RunQuery;
 use tenon_replica::command::{Cancel, Command, Decide, Release};
 use tenon_replica::metrics::Metrics;
 use tokio::sync::watch;
@@ -33,7 +31,6 @@ use super::logs::LogIndexCache;
 use super::results::SearchIndex;
 use super::snapshot_access::parse_snapshots;
 use crate::agents::shells::Shells;
-use crate::events::subscription::newest_seq;
 use crate::runs::submission::{create_idempotency_key, prepare_run};
 use crate::statistics::recent_runs::RecentRuns;
 
@@ -185,42 +182,18 @@ impl Api {
 
     pub async fn get_run(&self, request: GetRunRequest, context: RequestContext) -> Result<Run> {
         let run = fields::run_id(&request.id)?;
-        let mut run = self.read(&context, run, move |node| node.get_run(run)).await?;
+        let read = move |node: &Handle| {
+            let mut found = node.get_run(run)?;
+            node.mark_pending_approvals(&mut found);
+            Ok(found)
+        };
+        let mut run = self.read(&context, run, read).await?;
         if context.caller.public_repository.is_some() {
             crate::runs::public::redact_run(&mut run);
+        } else {
+            self.mark_flaky_tests(&mut run, &context).await?;
         }
         Ok(run)
-    }
-
-    /// Returns one page of the list of runs.
-    pub async fn list_runs(
-        &self,
-        request: ListRunsRequest,
-        context: RequestContext,
-    ) -> Result<ListRunsResponse> {
-        if let Some(repository) = context.caller.public_repository.clone() {
-            return self.list_public_runs(request, repository, &context).await;
-        }
-        if !request.namespace.is_empty() {
-            context.caller.check_namespace(&request.namespace)?;
-        }
-        let query = RunQuery::new(request)?;
-        if !query.filter().is_empty() {
-            return self.list_filtered(query, context).await;
-        }
-        self.barrier(&context).await?;
-        let node = self.node.clone();
-        // A filter with few matches can take long. After three quarters of the time, the response
-        // contains the runs found so far, and a token for the next page.
-        let until = context.deadline - context.deadline.duration_since(Instant::now()) / 4;
-        let caller = context.caller.clone();
-        let read = move || -> Result<ListRunsResponse> {
-            // The position in the event stream is read before the runs. A client that continues
-            // from there may see a change twice, but never misses one.
-            let last_seq = newest_seq(&node.events())?;
-            Ok(ListRunsResponse { last_seq, ..read_page(&node, &query, &caller, until)? })
-        };
-        self.before_deadline(&context, blocking(read)).await
     }
 
     /// Cancels a run.
@@ -333,7 +306,11 @@ impl Api {
         context: RequestContext,
     ) -> Result<ExplainRunResponse> {
         let run = fields::run_id(&request.id)?;
-        let explain = move |node: &Handle| node.explain_run_with_holders(run);
+        let explain = move |node: &Handle| {
+            let mut found = node.explain_run_with_holders(run)?;
+            node.mark_pending_approvals(found.as_mut().and_then(|found| found.run.as_mut()));
+            Ok(found)
+        };
         self.read(&context, run, explain).await
     }
 
@@ -456,36 +433,4 @@ impl Api {
 pub fn stopping_error() -> Fault {
     Fault::new(codes::UNAVAILABLE_STOPPING, "this coordinator is stopping")
         .hint("send the request to another coordinator")
-}
-
-fn read_page(
-    node: &Handle,
-    query: &RunQuery,
-    caller: &Caller,
-    until: Instant,
-) -> Result<ListRunsResponse> {
-    let mut runs: Vec<Run> = Vec::new();
-    let mut last = None;
-    let (mut more, mut bytes) = (false, 0);
-    node.visit_runs(query.before, &mut |run| {
-        if query.ends_before(&run) {
-            return ControlFlow::Break(());
-        }
-        let is_full = runs.len() == query.page || bytes >= MAX_PAGE_BYTES;
-        if is_full || last.is_some() && Instant::now() >= until {
-            more = true;
-            return ControlFlow::Break(());
-        }
-        last = run.id.parse().ok();
-        if query.admits(&run) && caller.can_access(&run.namespace) {
-            bytes += run.encoded_len();
-            runs.push(run);
-        }
-        ControlFlow::Continue(())
-    })?;
-    let next_page_token = match last {
-        Some(last) if more => query.token(last),
-        _ => String::new(),
-    };
-    Ok(ListRunsResponse { runs, next_page_token, last_seq: 0 })
 }

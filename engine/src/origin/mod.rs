@@ -65,6 +65,13 @@ pub struct VerifiedOrigin {
     /// The name of the PipelineRun in the repository's files.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pipeline: String,
+    /// The URL of the commit's web page. Empty if the Git server has none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit_url: String,
+    /// The number of the run among the runs of its pipeline. Coordinators assign it when they apply
+    /// the submission. `None` for local runs and for the runs of older releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
 }
 
 /// Who or what started a run.
@@ -132,13 +139,14 @@ impl VerifiedOrigin {
     #[must_use]
     pub fn for_nested_run(&self, parent: RunId) -> VerifiedOrigin {
         let starter = Starter::new(StarterKind::ParentRun, parent.to_string());
-        VerifiedOrigin { starter, is_nested: true, ..self.clone() }
+        VerifiedOrigin { starter, is_nested: true, number: None, ..self.clone() }
     }
 
     /// Returns the origin of an unchanged rerun that the user `by` starts.
     #[must_use]
     pub fn for_rerun(&self, by: &str) -> VerifiedOrigin {
-        VerifiedOrigin { starter: Starter::new(StarterKind::Rerun, by), ..self.clone() }
+        let starter = Starter::new(StarterKind::Rerun, by);
+        VerifiedOrigin { starter, number: None, ..self.clone() }
     }
 
     /// Returns the origin of a rerun with other files, which is a manual run. The definition of a

@@ -290,7 +290,7 @@ fn skip_event_details(
     rest: Option<&'static str>,
 ) -> Option<(Status, String, Option<String>)> {
     if let Some(kept) = &state.kept {
-        let message = format!("succeeded in run {}", kept.ran_in);
+        let message = format!("{}{}", crate::rerun::KEPT_MESSAGE_PREFIX, kept.ran_in);
         return Some((Status::Skipped, codes::RERUN_KEPT.to_owned(), Some(message)));
     }
     if let Some(skip) = state.skip {

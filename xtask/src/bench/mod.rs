@@ -30,7 +30,8 @@ Suites:
     --only NAME    Only this measurement; can be repeated (control-plane and fleet)
   planning       The placement of tasks on agents, without a cluster
   web            The web page in Chromium
-    --quick        Measure for a shorter time
+    --quick        Measure for a shorter time, and with less data
+    --only NAME    Only this measurement, such as `repositories`; can be repeated
   workspace      Saving and restoring a workspace, compared with `tar | zstd`
 ";
 

@@ -1,6 +1,6 @@
 //! Formats artifacts, their storage and their limits for the terminal.
 
-use tenon_proto::control::v1::{Artifact, ArtifactStorage, NamespaceArtifacts};
+use tenon_proto::control::v1::{Artifact, ArtifactStorage, LineCoverage, NamespaceArtifacts};
 use tenon_reporter::pretty::format_size;
 
 use crate::inspect::format_table;
@@ -18,10 +18,7 @@ pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
             artifact.name.clone(),
             artifact.files.to_string(),
             if artifact.problem.is_some() { "-".to_owned() } else { format_size(artifact.bytes) },
-            artifact
-                .coverage
-                .map(|lines| format_coverage(lines.covered as f64, lines.total as f64))
-                .unwrap_or_default(),
+            artifact.coverage.map(format_coverage).unwrap_or_default(),
             artifact.expires_at.chars().take(DATE_LENGTH).collect(),
             if shows_run { artifact.run_name.clone() } else { String::new() },
             artifact.task.clone(),
@@ -36,9 +33,11 @@ pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
     text
 }
 
-/// Formats a share as a percentage. It is rounded down, so that incomplete coverage is never 100%.
-fn format_coverage(covered: f64, total: f64) -> String {
-    format!("{:.1}%", (covered * 1000.0 / total).floor() / 10.0)
+/// Formats a coverage as a percentage. It is rounded down, as on the web page, so that an incomplete
+/// coverage never appears as 100%.
+fn format_coverage(coverage: LineCoverage) -> String {
+    let permille = (coverage.covered as f64 * 1000.0 / coverage.total as f64).floor();
+    format!("{:.1}%", permille / 10.0)
 }
 
 /// Explains why an artifact has no files. Control characters are replaced, because the message can
@@ -82,8 +81,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coverage_is_rounded_down_as_on_the_web_page() {
-        assert_eq!(format_coverage(2.0, 3.0), "66.6%");
-        assert_eq!(format_coverage(9_999.0, 10_000.0), "99.9%");
+    fn a_coverage_is_rounded_down() {
+        let format = |covered, total| format_coverage(LineCoverage { covered, total });
+        assert_eq!(
+            [format(2, 3), format(9999, 10_000), format(7, 7)],
+            ["66.6%", "99.9%", "100.0%"]
+        );
     }
 }

@@ -17,12 +17,13 @@ use crate::terminal;
 const DEFAULT_ROWS: usize = 20;
 /// The number of characters of a commit ID that the table shows.
 const SHORT_COMMIT_LENGTH: usize = 7;
-const HEADING: [&str; 11] = [
+const HEADING: [&str; 12] = [
     "ID", "STATUS", "STARTED", "TOOK", "TASKS", "PROJECT", "REPO", "BRANCH", "COMMIT", "AUTHOR",
-    "NAME",
+    "NUMBER", "NAME",
 ];
 /// The columns for the repository, branch, commit and author.
 const ORIGIN_COLUMNS: Range<usize> = 6..10;
+const NUMBER_COLUMN: usize = 10;
 
 type Row = [String; HEADING.len()];
 
@@ -96,7 +97,8 @@ fn parse_time_option(option: &str, value: Option<&str>) -> Result<String, Failur
 }
 
 /// Formats the table for a terminal with a width of `columns`. If the table is too wide, the
-/// repository, branch, commit and author of each run move to a second line.
+/// repository, branch, commit, author and number of each run move to a second line. A number alone
+/// gets no second line.
 fn format_rows(mut rows: Vec<Row>, columns: usize) -> String {
     let column_width = |at: usize| {
         let widest = rows.iter().map(|row| width(&row[at])).max().filter(|widest| *widest > 0);
@@ -107,7 +109,13 @@ fn format_rows(mut rows: Vec<Row>, columns: usize) -> String {
     }
     let take_origin = |row: &mut Row| {
         let cells = row[ORIGIN_COLUMNS].iter_mut().map(std::mem::take);
-        cells.filter(|cell| !cell.is_empty()).collect::<Vec<_>>().join("  ")
+        let origin = cells.filter(|cell| !cell.is_empty()).collect::<Vec<_>>().join("  ");
+        let number = std::mem::take(&mut row[NUMBER_COLUMN]);
+        if origin.is_empty() || number.is_empty() {
+            origin
+        } else {
+            format!("run {number}  {origin}")
+        }
     };
     let origins: Vec<String> = rows.iter_mut().map(take_origin).collect();
     let mut text = String::new();
@@ -139,6 +147,7 @@ fn format_row(run: &Run, project: Option<String>) -> Row {
         branch,
         run.commit.chars().take(SHORT_COMMIT_LENGTH).collect(),
         run.author.clone(),
+        run.number.map(|number| number.to_string()).unwrap_or_default(),
         run.name.clone(),
     ]
 }
@@ -199,13 +208,17 @@ mod tests {
             repository: "shop".to_owned(),
             branch: "fix/cart".to_owned(),
             pull_request: Some(7),
+            number: Some(12),
             commit: "3f2a1bc99".to_owned(),
             author: "Ann\u{1b}Lee".to_owned(),
             ..Run::default()
         };
         let table = |columns| format_rows(vec![format_row(&run, None)], columns);
-        assert_eq!(table(80).lines().nth(2), Some(r"  shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee"));
+        assert_eq!(
+            table(80).lines().nth(2),
+            Some(r"  run 12  shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee")
+        );
         assert_eq!(table(200).lines().count(), 2);
-        assert!(table(200).contains(r"shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee"));
+        assert!(table(200).contains(r"shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee  12"));
     }
 }

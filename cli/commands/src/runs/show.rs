@@ -37,7 +37,9 @@ pub fn execute_show(runs: &dyn RunSource, args: &RunsShowArgs) -> Result<Exit, F
 
 fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
     let head = format!("{} {}/{}  {}  {}\n", run.kind, run.namespace, run.name, run.id, run.status);
-    let head = head + &format_activity(&runs.activity(run)?);
+    let number =
+        run.number.map(|number| format!("run {number} of pipeline {}\n", run.pipeline_name));
+    let head = head + &number.unwrap_or_default() + &format_activity(&runs.activity(run)?);
     let usage = format_usage(run.usage.unwrap_or_default());
     // Events do not contain the tasks that are still waiting.
     if is_in_progress(run) {

@@ -282,14 +282,19 @@ impl RepositoryWorker {
         .await?;
         let (verdict, text) = match found {
             None => (CommitState::Cancelled, "the run was deleted".to_owned()),
-            Some(run) => match &*run.status {
-                "pending" | "running" => {
-                    (CommitState::Running, "the run is in progress".to_owned())
+            Some(run) => {
+                // A forge would turn `#12` into a link to an issue.
+                let name =
+                    run.number.map_or("the run".to_owned(), |number| format!("run {number}"));
+                match &*run.status {
+                    "pending" | "running" => {
+                        (CommitState::Running, format!("{name} is in progress"))
+                    }
+                    "succeeded" => (CommitState::Succeeded, format!("{name} was successful")),
+                    "cancelled" => (CommitState::Cancelled, format!("{name} was cancelled")),
+                    _ => (CommitState::Failed, report.describe_failure(run.message)),
                 }
-                "succeeded" => (CommitState::Succeeded, "the run was successful".to_owned()),
-                "cancelled" => (CommitState::Cancelled, "the run was cancelled".to_owned()),
-                _ => (CommitState::Failed, report.describe_failure(run.message)),
-            },
+            }
         };
         Ok(ExpectedStatus { verdict, text, page, waits_for_person: false })
     }

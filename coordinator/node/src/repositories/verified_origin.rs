@@ -42,6 +42,8 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter),
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
+        commit_url: repository.commit_url(delivery.forge, &checkout.commit).unwrap_or_default(),
+        number: None,
     };
     origin.is_main_branch = match trigger.main_branch {
         Some(name) => origin.git_ref == format!("refs/heads/{name}"),

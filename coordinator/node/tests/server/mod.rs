@@ -13,6 +13,7 @@ mod openapi;
 mod permissions;
 mod removed_runs;
 mod repository_runs;
+mod repository_summaries;
 mod results;
 mod secrets;
 mod session;

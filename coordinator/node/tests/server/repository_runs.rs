@@ -9,7 +9,7 @@ use crate::support::agent::{TestAgent, hello};
 use crate::support::forge::Repository;
 use crate::support::{TASK_RUN, wait_until};
 
-const RELEASE: &str = "apiVersion: tekton.dev/v1
+pub const RELEASE: &str = "apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: release}
 spec:
@@ -23,13 +23,13 @@ spec:
 ";
 
 /// A server with the repositories `app` and `other` in the namespace `shop`.
-struct Shop {
-    secured: Secured,
-    repository: Repository,
+pub struct Shop {
+    pub secured: Secured,
+    pub repository: Repository,
 }
 
 impl Shop {
-    async fn start() -> Shop {
+    pub async fn start() -> Shop {
         let repository = Repository::new(&[(".tekton/release.yaml", RELEASE)]);
         repository.git(&["branch", "topic"]);
         repository.git(&["tag", "v1"]);
@@ -40,18 +40,18 @@ impl Shop {
         shop
     }
 
-    async fn add_repository(&self, name: &str, is_public: bool) {
+    pub async fn add_repository(&self, name: &str, is_public: bool) {
         let request = json!({"url": self.repository.url(), "name": name, "namespace": "shop",
             "poll": "0", "public": is_public});
         let added = self.post('O', "/v1/repositories", request).await;
         assert_eq!(added["repository"]["public"], is_public, "{added}");
     }
 
-    async fn get(&self, client: char, path: &str) -> (u16, Value) {
+    pub async fn get(&self, client: char, path: &str) -> (u16, Value) {
         self.secured.send(&self.secured.callers[&client], "GET", path, &Value::Null).await
     }
 
-    async fn post(&self, client: char, path: &str, body: Value) -> Value {
+    pub async fn post(&self, client: char, path: &str, body: Value) -> Value {
         self.secured.send(&self.secured.callers[&client], "POST", path, &body).await.1
     }
 

@@ -2,14 +2,19 @@
 
 mod columns;
 mod pipelines;
+mod repositories;
 mod select;
 mod texts;
 
+use std::collections::HashMap;
+
 use pipelines::PipelineColumns;
+use repositories::RepositoryRuns;
 use tenon_engine::RunId;
 
 use crate::run_facts::RunFacts;
 pub use pipelines::{EndedRun, IndexedPipeline, RunResult};
+pub use repositories::{MainPipeline, RecentPipelines, RepositoryActivity, RepositoryScope};
 pub use select::{CandidateRun, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder};
 use texts::InternedTexts;
 
@@ -30,6 +35,8 @@ pub struct Index {
     rows: Vec<Row>,
     texts: InternedTexts,
     removed: usize,
+    /// The runs of each repository, by its interned name.
+    repositories: HashMap<u32, RepositoryRuns>,
 }
 
 #[derive(Debug)]
@@ -55,6 +62,7 @@ struct Row {
     are_labels_known: bool,
     is_pipeline_run: bool,
     is_main_branch: bool,
+    is_from_repository: bool,
     is_removed: bool,
 }
 
@@ -81,21 +89,25 @@ impl Index {
         self.rows.sort_by_key(|row| row.run);
         self.rows.dedup_by_key(|row| row.run);
         self.rows.shrink_to_fit();
+        self.rebuild_repositories();
     }
 
     /// Adds or updates a run.
     pub fn put(&mut self, facts: &RunFacts) {
         let row = self.row(facts);
-        match self.rows.last().is_none_or(|last| last.run < row.run) {
-            true => self.rows.push(row),
-            false => match self.find(row.run) {
-                Ok(at) => {
-                    self.removed -= usize::from(self.rows[at].is_removed);
-                    self.rows[at] = row;
-                }
-                Err(at) => self.rows.insert(at, row),
-            },
-        }
+        let at = match self.find(row.run) {
+            Ok(at) => {
+                self.remove_from_repository(at);
+                self.removed -= usize::from(self.rows[at].is_removed);
+                self.rows[at] = row;
+                at
+            }
+            Err(at) => {
+                self.rows.insert(at, row);
+                at
+            }
+        };
+        self.add_to_repository(at);
     }
 
     fn row(&mut self, facts: &RunFacts) -> Row {
@@ -125,6 +137,7 @@ impl Index {
             are_labels_known,
             is_pipeline_run: facts.kind == "PipelineRun",
             is_main_branch: facts.is_main_branch,
+            is_from_repository: facts.is_from_repository,
             is_removed: false,
         }
     }
@@ -132,6 +145,7 @@ impl Index {
     /// Removes a run.
     pub fn remove(&mut self, run: RunId) {
         let Ok(at) = self.find(run) else { return };
+        self.remove_from_repository(at);
         let row = &mut self.rows[at];
         if !std::mem::replace(&mut row.is_removed, true) {
             (row.name, row.labels) = (Box::default(), Box::default());
@@ -192,6 +206,7 @@ impl Index {
             }
         }
         self.removed = 0;
+        self.rebuild_repositories();
     }
 }
 

@@ -13,8 +13,8 @@ use crate::run_facts::status_number;
 /// The interned parts of a run's [`PipelineKey`]. The namespace is a separate column of the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PipelineColumns {
-    name: u32,
-    repository: u32,
+    pub name: u32,
+    pub repository: u32,
     branch: u32,
     /// The number of the pull request as an interned string, which is empty for other runs.
     pull_request: u32,
@@ -37,7 +37,7 @@ impl PipelineColumns {
         [&mut self.name, &mut self.repository, &mut self.branch, &mut self.pull_request]
     }
 
-    fn to_key(self, namespace: u32, texts: &InternedTexts) -> PipelineKey {
+    pub fn to_key(self, namespace: u32, texts: &InternedTexts) -> PipelineKey {
         PipelineKey {
             namespace: texts.get(namespace).to_owned(),
             repository: texts.get(self.repository).to_owned(),
@@ -120,7 +120,7 @@ impl Index {
     }
 }
 
-fn to_ended_run(row: &Row) -> EndedRun {
+pub(super) fn to_ended_run(row: &Row) -> EndedRun {
     let result = match i32::from(row.status) {
         status if status == status_number("succeeded") => RunResult::Succeeded,
         status if status == status_number("cancelled") => RunResult::Cancelled,

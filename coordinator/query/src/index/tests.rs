@@ -26,6 +26,7 @@ fn facts(number: u64) -> RunFacts {
     RunFacts {
         key: tenon_engine::PipelineKey::default(),
         is_main_branch: true,
+        is_from_repository: false,
         run,
         result: if number < 40 { uid.clone() } else { event },
         uid,

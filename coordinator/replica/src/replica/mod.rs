@@ -39,6 +39,9 @@ mod record;
 mod reply;
 #[cfg(test)]
 mod retain_tests;
+#[cfg(test)]
+mod run_number_tests;
+mod run_numbers;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -149,7 +152,7 @@ pub struct Replica {
     trust: TrustView,
     store: Arc<dyn Store>,
     recorder: Recorder,
-    /// The stored idempotency keys, names of runs, and objects.
+    /// The stored idempotency keys, names and counters of runs, and objects.
     values: Overlay,
     names: RunNames,
     artifacts: ArtifactIndex,

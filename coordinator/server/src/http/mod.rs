@@ -38,7 +38,7 @@ use super::access::{AuditOutcome, Caller, is_open_method, sensitive_data};
 use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
-use super::runs::public::{PublicTarget, is_public_route};
+use super::runs::public::{LIST_SUMMARIES_ROUTE, PublicTarget, is_public_route};
 use super::{deadline, kubernetes};
 pub use openapi::generate_openapi_document;
 pub use pages::percent_encode;
@@ -211,9 +211,15 @@ async fn find_public_reader(
     if !is_public_route(route.id) || reads_everything() {
         return Ok(None);
     }
-    let target = match path.get("id") {
-        Some(id) => id.parse().ok().map(PublicTarget::Run),
-        None => {
+    if route.id == LIST_SUMMARIES_ROUTE {
+        // The handler selects the repositories by the caller's own roles, even if it has none.
+        let has_no_role = caller.for_method(route.permission).is_err();
+        return Ok((has_no_role && api.has_public_repositories().await?).then(|| caller.clone()));
+    }
+    let target = match (path.get("id"), path.get("name")) {
+        (Some(id), _) => id.parse().ok().map(PublicTarget::Run),
+        (None, Some(name)) => Some(PublicTarget::Repository(name.clone())),
+        (None, None) => {
             Parameters::parse(&parts.uri)?.optional("repository")?.map(PublicTarget::Repository)
         }
     };

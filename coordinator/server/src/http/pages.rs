@@ -24,6 +24,23 @@ pub async fn queue(call: ApiCall) -> Result<Response> {
     Ok(json(&call.api.queue(call.context).await?))
 }
 
+/// Handles `GET /v1/waiting/count`.
+pub async fn waiting_count(call: ApiCall) -> Result<Response> {
+    Ok(json(&call.api.count_waiting(call.context).await?))
+}
+
+/// Handles `GET /v1/repository-summaries`.
+pub async fn repository_summaries(mut call: ApiCall) -> Result<Response> {
+    let after = call.query.text("pageToken")?;
+    Ok(json(&call.api.list_repository_summaries(&after, call.context).await?))
+}
+
+/// Handles `GET /v1/repositories/{name}/summary`.
+pub async fn repository_summary(mut call: ApiCall) -> Result<Response> {
+    let name = call.path.remove("name").unwrap_or_default();
+    Ok(json(&call.api.get_repository_summary(&name, call.context).await?))
+}
+
 /// Handles `GET /v1/pipelines`.
 pub async fn pipelines(mut call: ApiCall) -> Result<Response> {
     let wanted = PipelineFilter {

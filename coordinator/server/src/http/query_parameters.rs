@@ -158,6 +158,10 @@ pub const PIPELINES: &[Parameter] = &[
     flag("allBranches", "Also other branches than the main branch, and pull requests"),
 ];
 
+/// Query parameters of `GET /v1/repository-summaries`.
+pub const REPOSITORY_SUMMARIES: &[Parameter] =
+    &[text("pageToken", "The nextPageToken of the previous page")];
+
 /// Query parameters of `GET /v1/trends`.
 pub const TRENDS: &[Parameter] = &[
     text("pipeline", "Name of the pipeline"),

@@ -236,7 +236,10 @@ impl Api {
 
     /// Collects the last use of each token from all coordinators. Also returns the names of the
     /// coordinators that did not respond.
-    async fn token_uses(&self, deadline: Instant) -> (BTreeMap<String, TokenUse>, Vec<String>) {
+    pub(crate) async fn token_uses(
+        &self,
+        deadline: Instant,
+    ) -> (BTreeMap<String, TokenUse>, Vec<String>) {
         let own = self.audit.as_ref().map(|audit| audit.uses().all()).unwrap_or_default();
         // Earlier releases ignore `token_uses` and return log entries. The limit keeps their
         // response small.

@@ -79,6 +79,9 @@ pub struct TaskView {
     /// An explanation of why the task does not run, or has not started yet.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub why: String,
+    /// The ID of the earlier run in which the task succeeded, if this run is a rerun that reuses it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reused_from: Option<String>,
     /// The TaskRuns of the task: one for each combination of the matrix, or a single one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<TaskRunView>,
@@ -187,6 +190,8 @@ impl Api {
         (view.held, view.tasks) = (states.held, states.tasks);
         if context.caller.public_repository.is_some() {
             crate::runs::public::redact_tasks(&mut view);
+        } else {
+            self.mark_flaky_tests(&mut view.run, &context).await?;
         }
         Ok(view)
     }

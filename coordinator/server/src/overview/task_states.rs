@@ -49,6 +49,9 @@ impl TaskStates {
             _ => {}
         }
         let (task, task_run) = (self.task(&text(&event.task)), text(&event.task_run));
+        if let Some(earlier) = event.kept_from() {
+            task.reused_from = Some(earlier.to_string());
+        }
         if event.kind == Kind::TaskSkip && task_run.is_empty() {
             (task.status, task.why) = (status_name(event), text(&event.reason));
             return;
@@ -242,6 +245,18 @@ mod tests {
         assert_eq!(attempts, want);
         let step = &unit.runs[0].attempts[1].steps[0];
         assert_eq!((step.status.as_str(), step.exit_code), ("failed", Some(101)));
+    }
+
+    #[test]
+    fn a_reused_task_names_the_run_in_which_it_succeeded() {
+        let earlier = "01HF7YAT00000000000000000A";
+        let kept = r#""task":"build","status":"skipped","reason":"rerun/kept""#;
+        let mut states = TaskStates::default();
+        states.apply(&event(
+            "task-skip",
+            &format!(r#"{kept},"message":"succeeded in run {earlier}""#),
+        ));
+        assert_eq!(states.tasks[0].reused_from.as_deref(), Some(earlier));
     }
 
     #[test]

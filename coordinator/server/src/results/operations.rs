@@ -207,7 +207,8 @@ impl Api {
                 let run = node.get_run(run)?.filter(|run| query.admits(run));
                 Ok(run.map(|run| (0, run)).into_iter().collect())
             };
-            let page = search.page(after, query.page, &mut read)?;
+            let mut page = search.page(after, query.page, &mut read)?;
+            node.mark_pending_approvals(&mut page.items);
             let next_page_token = page.last.map(|(last, _)| query.token(last.run));
             let next_page_token = next_page_token.unwrap_or_default();
             Ok(ListRunsResponse { runs: page.items, next_page_token, last_seq })

@@ -1,12 +1,16 @@
-//! The search index of all runs. The first request creates it.
+//! The search index of all runs. It is created by the first request, or as soon as the cluster has a
+//! repository, because the first web page then needs it.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use serde::de::IgnoredAny;
 use tenon_engine::RunId;
 use tenon_fault::Result;
-use tenon_node::{Handle, blocking};
+use tenon_node::object_keys::REPOSITORY;
+use tenon_node::{Handle, blocking, stored};
 use tenon_proto::control::v1::Run;
 use tenon_query::{Index, RunFacts};
 use tenon_replica::replica::{ChangedSubject, Children};
@@ -17,6 +21,8 @@ use tokio_util::sync::CancellationToken;
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 /// The total size of labels, in bytes, above which a batch of runs is added to the search index.
 const MAX_BATCH_LABEL_BYTES: usize = 8 << 20;
+/// The number of a repository's run IDs that are read while the search index is locked once.
+const REPOSITORY_BATCH_RUNS: usize = 256;
 
 /// The search index of all runs, shared by all requests.
 #[derive(Default)]
@@ -33,15 +39,15 @@ struct IndexState {
 }
 
 impl SearchIndex {
-    /// Updates the search index at regular intervals, after the first request has created it.
-    /// Returns when `shutdown` is cancelled.
+    /// Updates the search index at regular intervals, once it is needed. Returns when `shutdown` is
+    /// cancelled.
     pub async fn follow(self: Arc<SearchIndex>, node: Handle, shutdown: CancellationToken) {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 () = tokio::time::sleep(UPDATE_INTERVAL) => {}
             }
-            if self.version().is_some()
+            if (self.is_created() || has_repositories(&node).await)
                 && let Err(error) = self.catch_up(&node).await
             {
                 tracing::warn!(%error, "cannot update the search index of runs");
@@ -71,7 +77,29 @@ impl SearchIndex {
         }
     }
 
-    /// Returns whether the search index exists. The first request creates it.
+    /// Like [`Handle::visit_runs`], but only reads the runs of one repository. The caller must update
+    /// the index with [`SearchIndex::catch_up`] before. Blocks the thread.
+    pub fn visit_repository(
+        &self,
+        node: &Handle,
+        repository: &str,
+        mut before: Option<RunId>,
+        visit: &mut dyn FnMut(Run) -> ControlFlow<()>,
+    ) -> Result<()> {
+        loop {
+            let batch = self
+                .read(|index| index.runs_of_repository(repository, before, REPOSITORY_BATCH_RUNS));
+            let Some(oldest) = batch.last() else { return Ok(()) };
+            before = Some(*oldest);
+            for id in batch {
+                if node.get_run(id)?.is_some_and(|run| visit(run).is_break()) {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Returns whether the search index exists.
     pub fn is_created(&self) -> bool {
         self.version().is_some()
     }
@@ -134,6 +162,11 @@ impl SearchIndex {
         }
         known.version = version.unwrap_or(known.version);
     }
+}
+
+async fn has_repositories(node: &Handle) -> bool {
+    let repositories = stored::all::<IgnoredAny>(node.clone(), REPOSITORY, None).await;
+    repositories.is_ok_and(|repositories| !repositories.is_empty())
 }
 
 fn facts_with_children(run: &Run, children: Option<Children>) -> Option<RunFacts> {

@@ -1,5 +1,6 @@
-//! Submits runs, and lists those that wait.
+//! Submits and lists runs.
 
+mod list;
 pub(crate) mod manual_runs;
 pub(crate) mod old_page_tokens;
 pub(crate) mod public;
@@ -7,3 +8,4 @@ pub(crate) mod queue;
 pub(crate) mod resolved;
 pub(crate) mod run_activity;
 pub(crate) mod submission;
+pub(crate) mod waiting_count;

@@ -10,7 +10,7 @@ use prost::Message as _;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Repository, hide_approver_addresses};
-use tenon_node::object_keys::repository_key;
+use tenon_node::object_keys::{REPOSITORY, repository_key};
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ListRunsRequest, ListRunsResponse, Run};
 use tenon_query::runs::RunQuery;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::access::Caller;
 use crate::api::{Api, MAX_PAGE_BYTES, RequestContext};
 use crate::overview::RunTasks;
+use crate::results::SearchIndex;
 
 /// A repository whose runs anybody can read.
 #[derive(Debug)]
@@ -33,14 +34,18 @@ pub struct PublicRepository {
 /// The object that a request to a public route reads.
 pub enum PublicTarget {
     Run(RunId),
-    /// The list of runs of the repository with this name.
+    /// The summary or the list of runs of the repository with this name.
     Repository(String),
 }
+
+/// The ID of the HTTP route that lists all repositories whose runs the caller can read.
+pub const LIST_SUMMARIES_ROUTE: &str = "listRepositorySummaries";
 
 /// Returns whether the HTTP route with this ID serves the runs of public repositories. Event streams
 /// are not included, because their sequence numbers count the events of all runs.
 pub fn is_public_route(id: &str) -> bool {
     ["listRuns", "getRun", "getRunTasks", "readLog", "markLog", "searchLogs"].contains(&id)
+        || [LIST_SUMMARIES_ROUTE, "getRepositorySummary"].contains(&id)
 }
 
 impl PublicRepository {
@@ -60,6 +65,12 @@ impl PublicRepository {
 }
 
 impl Api {
+    /// Returns whether any repository is public. This causes no work on other coordinators.
+    pub(crate) async fn has_public_repositories(&self) -> Result<bool> {
+        let repositories = self.read_all::<Repository>(REPOSITORY, None).await?;
+        Ok(repositories.iter().any(|repository| repository.is_public))
+    }
+
     /// Returns the public repository through which a caller can read `target`. Returns `None` if there
     /// is none, or if the caller's own role allows more.
     pub(crate) async fn find_public_repository(
@@ -124,11 +135,11 @@ impl Api {
         }
         let query = RunQuery::new(request)?;
         let until = context.deadline - context.deadline.duration_since(Instant::now()) / 4;
-        let node = self.node.clone();
-        self.before_deadline(
-            context,
-            blocking(move || read_page(&node, &query, &repository, until)),
-        )
+        // The check of the repository has already waited for all earlier writes.
+        let context = RequestContext { stale: true, ..context.clone() };
+        self.read_history(&context, move |node, index| {
+            read_page(node, index, &query, &repository, until)
+        })
         .await
     }
 }
@@ -136,13 +147,14 @@ impl Api {
 /// Reads a page of public runs. Its page token never refers to another run.
 fn read_page(
     node: &Handle,
+    index: &SearchIndex,
     query: &RunQuery,
     repository: &PublicRepository,
     until: Instant,
 ) -> Result<ListRunsResponse> {
     let mut runs: Vec<Run> = Vec::new();
     let (mut last, mut has_more, mut bytes) = (None, false, 0);
-    node.visit_runs(query.before, &mut |mut run| {
+    index.visit_repository(node, &repository.name, query.before, &mut |mut run| {
         if query.ends_before(&run) || repository.is_newer_than(&run) {
             return ControlFlow::Break(());
         }
@@ -163,6 +175,7 @@ fn read_page(
         }
         ControlFlow::Continue(())
     })?;
+    node.mark_pending_approvals(&mut runs);
     let next_page_token =
         if has_more { query.token(last.ok_or_else(Fault::deadline)?) } else { String::new() };
     Ok(ListRunsResponse { runs, next_page_token, last_seq: 0 })

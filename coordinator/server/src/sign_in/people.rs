@@ -27,9 +27,15 @@ impl Api {
         context: RequestContext,
     ) -> Result<ListPeopleResponse> {
         self.barrier(&context).await?;
+        let (uses, _) = self.token_uses(context.deadline).await;
         let trust = self.node.trust().borrow().clone();
-        let mut people: Vec<_> =
-            trust.people.iter().map(|(id, person)| describe_person(&trust, id, person)).collect();
+        let describe = |(id, person): (&String, &Person)| {
+            let own_uses = trust.tokens_of(id).filter_map(|(token, _)| uses.get(token));
+            // All times have the same format, so the greatest text is the latest time.
+            let last_seen_at = own_uses.map(|used| &used.at).max().cloned();
+            wire::Person { last_seen_at, ..describe_person(&trust, id, person) }
+        };
+        let mut people: Vec<_> = trust.people.iter().map(describe).collect();
         people.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(ListPeopleResponse { people })
     }
@@ -181,5 +187,6 @@ fn describe_person(trust: &Trust, id: &str, person: &Person) -> wire::Person {
         refreshed_at: Time(person.refreshed).to_string(),
         sessions: count(ApiToken::is_sign_in_session),
         personal_tokens: count(ApiToken::is_personal),
+        last_seen_at: None,
     }
 }

@@ -10,7 +10,7 @@ use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
-use tenon_query::test_reports::{TestHistory, TestsView};
+use tenon_query::test_reports::{FlakyTestSearch, TestHistory, TestsView};
 use tenon_replica::replica::ChangedSubject;
 use tokio::time::Instant;
 
@@ -111,6 +111,23 @@ impl Api {
             Ok(found)
         });
         self.before_deadline(context, work).await
+    }
+
+    /// Marks the failed tests of a run that the newest runs show to be flaky.
+    pub(crate) async fn mark_flaky_tests(
+        &self,
+        run: &mut Run,
+        context: &RequestContext,
+    ) -> Result<()> {
+        let Some(search) = FlakyTestSearch::new(run) else { return Ok(()) };
+        let add = |search: &mut FlakyTestSearch, other: &Run| {
+            search.add(other);
+            ControlFlow::Continue(())
+        };
+        // Reading the run has already waited for all earlier writes.
+        let context = RequestContext { stale: true, ..context.clone() };
+        self.visit_recent_runs(run.namespace.clone(), &context, search, add).await?.mark(run);
+        Ok(())
     }
 
     /// Returns the tests that have failed in the newest runs.

@@ -23,7 +23,7 @@ use crate::api::{Api, RequestContext};
 /// commits.
 const MIN_POLL_INTERVAL_MS: i64 = 1_000;
 
-fn no_such_repository(name: &str) -> Fault {
+pub fn no_such_repository(name: &str) -> Fault {
     Fault::new(codes::NOT_FOUND_REPOSITORY, format!("repository {name:?} does not exist"))
         .hint("`tenon repos list` lists all repositories, and `tenon repos add` adds one")
         .field("name")

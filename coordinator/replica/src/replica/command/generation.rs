@@ -6,7 +6,7 @@
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`super::Command::generation`].
-pub const GENERATION: u32 = 12;
+pub const GENERATION: u32 = 13;
 
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -57,3 +57,6 @@ pub const LIMITED_LOGINS: u32 = 11;
 /// The version of the Raft command set whose leaders know limited Secrets, and schedules that follow
 /// a repository.
 pub const REPOSITORY_RULES: u32 = 12;
+
+/// The version of the Raft command set that introduced the numbers of runs.
+pub const RUN_NUMBERS: u32 = 13;

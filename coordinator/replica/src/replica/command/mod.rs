@@ -29,6 +29,7 @@ mod resolve;
 mod retain;
 mod save_claims;
 mod submit;
+mod submit_numbered;
 #[cfg(test)]
 mod tests;
 
@@ -72,6 +73,7 @@ commands! {
         Retain(retain::Retain) since 5,
         SaveClaims(save_claims::SaveClaims) since ELASTIC_AGENTS,
         Submit(submit::Submit) since 0,
+        SubmitNumbered(submit_numbered::SubmitNumbered) since RUN_NUMBERS,
         Trust(change_trust::ChangeTrust) since 0,
     }
     inline {
@@ -241,7 +243,10 @@ impl Command {
     /// adds new work or data.
     pub fn needs_disk_space(&self) -> bool {
         match self {
-            Command::Submit(_) | Command::Resolve(_) | Command::Release(_) => true,
+            Command::Submit(_)
+            | Command::SubmitNumbered(_)
+            | Command::Resolve(_)
+            | Command::Release(_) => true,
             Command::ChangeObject(ChangeObject { expected, change, content, .. }) => {
                 let is_put = matches!(change, ObjectChange::Put { .. });
                 is_put && (*expected == 0 || content.len() > MAX_SMALL_CHANGE_BYTES)
@@ -274,9 +279,9 @@ impl Command {
     /// JSON text of the command.
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
-            Command::Submit(Submit { sealed, .. }) | Command::Resolve(Resolve { sealed, .. }) => {
-                sealed
-            }
+            Command::Submit(Submit { sealed, .. })
+            | Command::SubmitNumbered(SubmitNumbered { submit: Submit { sealed, .. }, .. })
+            | Command::Resolve(Resolve { sealed, .. }) => sealed,
             Command::ChangeObject(ChangeObject { content, .. }) => content,
             Command::Report { report: Report::Output { chunk, .. }, .. } => chunk,
             Command::Probe { payload, .. } => payload,
@@ -289,7 +294,9 @@ impl Command {
 
     pub(crate) fn set_bytes(&mut self, bytes: Vec<u8>) {
         match self {
-            Command::Submit(Submit { sealed, .. }) | Command::Resolve(Resolve { sealed, .. }) => {
+            Command::Submit(Submit { sealed, .. })
+            | Command::SubmitNumbered(SubmitNumbered { submit: Submit { sealed, .. }, .. })
+            | Command::Resolve(Resolve { sealed, .. }) => {
                 *sealed = bytes;
             }
             Command::ChangeObject(ChangeObject { content, .. }) => *content = bytes,

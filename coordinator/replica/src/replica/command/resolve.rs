@@ -42,11 +42,21 @@ impl ReplicatedCommand for Resolve {
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
         let ApplyContext { replica, index, time, effects, .. } = context;
-        let Resolve { submission, sealed, .. } = self;
+        let Resolve { mut submission, sealed, .. } = self;
         let run = submission.run_id;
         if replica.engine.is_resolving(run) {
+            // The name of a remote Pipeline, and thereby the run's counter, is only known now.
+            let lacks_number =
+                submission.origin.as_ref().is_some_and(|origin| origin.number.is_none());
+            let is_numbered_now = lacks_number && replica.has_numbered_runs()?;
+            if is_numbered_now {
+                replica.assign_run_number(&mut submission)?;
+            }
             let at = replica.recorder.resolved(&submission, &sealed)?;
             if let Some(recent) = replica.index.recent().get_mut(&run) {
+                if is_numbered_now {
+                    recent.record.stored_origin.clone_from(&submission.origin);
+                }
                 recent.record.resolved = at;
                 recent.sealed = sealed.into();
             }

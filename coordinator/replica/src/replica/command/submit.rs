@@ -101,6 +101,13 @@ impl ReplicatedCommand for Submit {
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        self.add_run(context, false)
+    }
+}
+
+impl Submit {
+    /// Adds the run to the state, unless it exists or is refused. Only a new run uses up a number.
+    pub(super) fn add_run(self, context: ApplyContext<'_>, is_numbered: bool) -> Result<Reply> {
         let ApplyContext { replica, index, time, effects, .. } = context;
         let Submit { mut submission, sealed, key, only, .. } = self;
         let run = submission.run_id;
@@ -139,6 +146,9 @@ impl ReplicatedCommand for Submit {
         }
         if bugs::is_on(bugs::Bug::DropAcknowledged) && index.is_multiple_of(4) {
             return Ok(Reply::Submitted { run, existing: false });
+        }
+        if is_numbered {
+            replica.assign_run_number(&mut submission)?;
         }
         let record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,

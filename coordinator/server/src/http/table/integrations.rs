@@ -1,12 +1,36 @@
-//! The HTTP routes for schedules and webhooks.
+//! The HTTP routes for schedules, webhooks and the summaries of repositories.
 
 use tenon_proto::control::v1::{AddScheduleRequest, Delivery, Schedule};
 
-use super::{POST, ResponseContent, Route, handler, schema};
-use crate::http::{repositories, schedules};
+use super::{GET, POST, ResponseContent, Route, handler, schema};
+use crate::http::query_parameters::REPOSITORY_SUMMARIES;
+use crate::http::{pages, repositories, schedules};
+use crate::runs::public::LIST_SUMMARIES_ROUTE;
+use crate::statistics::repositories::{RepositoryDetails, RepositorySummaries};
 
 pub fn routes() -> &'static [Route] {
     &[
+        Route {
+            path: "/v1/repository-summaries",
+            id: LIST_SUMMARIES_ROUTE,
+            permission: "tenon.control.v1.Control/ListRuns",
+            description: "Lists repositories with the newest run of each pipeline on their main \
+                          branch; includes public repositories",
+            parameters: REPOSITORY_SUMMARIES,
+            response: ResponseContent::Json(schema::<RepositorySummaries>),
+            handler: handler!(pages::repository_summaries),
+            ..GET
+        },
+        Route {
+            path: "/v1/repositories/{name}/summary",
+            id: "getRepositorySummary",
+            permission: "tenon.control.v1.Control/ListRuns",
+            description: "Returns the recent branches, tags and pull requests of a repository, \
+                          with their newest runs",
+            response: ResponseContent::Json(schema::<RepositoryDetails>),
+            handler: handler!(pages::repository_summary),
+            ..GET
+        },
         Route {
             path: "/v1/schedules",
             id: "addSchedule",

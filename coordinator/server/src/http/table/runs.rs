@@ -13,6 +13,7 @@ use crate::http::query_parameters::{
 use crate::http::{events, logs, pages, runs};
 use crate::overview::RunTasks;
 use crate::runs::queue::QueueView;
+use crate::runs::waiting_count::WaitingCount;
 use crate::statistics::pipelines::PipelinesView;
 use crate::storage::files::FilesView;
 
@@ -133,6 +134,15 @@ pub fn routes() -> &'static [Route] {
                           decision of a person, or for other runs",
             response: ResponseContent::Json(schema::<QueueView>),
             handler: handler!(pages::queue),
+            ..GET
+        },
+        Route {
+            path: "/v1/waiting/count",
+            id: "countWaiting",
+            permission: "tenon.control.v1.Reviews/ListWaiting",
+            description: "Counts the Approval tasks and pull requests that the caller can decide",
+            response: ResponseContent::Json(schema::<WaitingCount>),
+            handler: handler!(pages::waiting_count),
             ..GET
         },
         Route {

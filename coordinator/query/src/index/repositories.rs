@@ -1,0 +1,268 @@
+//! Finds the runs of one repository, without reading the rows of all others.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Bound;
+
+use tenon_engine::{RunId, Time};
+
+use super::columns::text_number;
+use super::pipelines::to_ended_run;
+use super::{Index, IndexedPipeline, Row, RunResult};
+use crate::run_facts::created;
+
+/// Maximum number of a repository's newest runs that are searched for branches and pull requests.
+const MAX_RECENT_RUNS: usize = 10_000;
+/// Maximum number of runs that are searched for the latest result, or for the latest change.
+const MAX_LATEST_RUNS: usize = 100;
+
+/// The runs of a repository.
+#[derive(Debug, Default)]
+pub(super) struct RepositoryRuns {
+    /// All runs, including nested runs and those whose repository is only known from labels.
+    all: BTreeSet<RunId>,
+    /// The runs that have not ended.
+    active: BTreeSet<RunId>,
+    /// The verified runs of the main branch, by the interned namespace and name of their pipeline.
+    main_branch: HashMap<(u32, u32), BTreeSet<RunId>>,
+}
+
+/// Selects the runs whose verified origin names a repository.
+#[derive(Clone, Copy, Debug)]
+pub struct RepositoryScope<'a> {
+    pub name: &'a str,
+    /// The namespace of the runs. Another namespace may have had a repository with the same name.
+    pub namespace: &'a str,
+    /// The time at which the oldest selected run was accepted.
+    pub since: Time,
+}
+
+/// The current state of a repository.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct RepositoryActivity {
+    /// The number of runs that have not ended.
+    pub running: usize,
+    /// The time at which a run last started or ended.
+    pub last_change: Option<Time>,
+    /// The pipelines of the main branch. The one with the newest run comes first.
+    pub pipelines: Vec<MainPipeline>,
+}
+
+/// A pipeline of a main branch.
+#[derive(Debug, PartialEq, Eq)]
+pub struct MainPipeline {
+    pub name: String,
+    pub newest_run: RunId,
+    /// The result of the newest run that has succeeded or failed.
+    pub last_result: Option<RunResult>,
+}
+
+/// The pipelines of a repository's newest runs, on all branches, tags and pull requests.
+#[derive(Debug, Default)]
+pub struct RecentPipelines {
+    /// Each pipeline with its newest run. The one with the newest run comes first.
+    pub pipelines: Vec<(IndexedPipeline, RunId)>,
+    /// Whether the repository has older runs that were not searched.
+    pub has_older_runs: bool,
+}
+
+impl Index {
+    /// Returns up to `limit` runs of a repository that are older than `before`, newest first. Like the
+    /// list of runs, the result includes old runs whose repository is only known from labels.
+    pub fn runs_of_repository(
+        &self,
+        name: &str,
+        before: Option<RunId>,
+        limit: usize,
+    ) -> Vec<RunId> {
+        let Some(runs) = self.find_repository(name) else { return Vec::new() };
+        let end = before.map_or(Bound::Unbounded, Bound::Excluded);
+        runs.all.range((Bound::Unbounded, end)).rev().take(limit).copied().collect()
+    }
+
+    /// Returns the state of a repository, with at most `max_pipelines` pipelines.
+    pub fn repository_activity(
+        &self,
+        scope: RepositoryScope<'_>,
+        max_pipelines: usize,
+    ) -> RepositoryActivity {
+        let Some(runs) = self.find_repository(scope.name) else {
+            return RepositoryActivity::default();
+        };
+        let namespace = text_number(&self.texts, scope.namespace);
+        let own = runs.main_branch.iter().filter(|((own, _), _)| *own == namespace);
+        let mut pipelines: Vec<(&Row, &BTreeSet<RunId>)> = own
+            .filter_map(|(_, runs)| Some((self.newest_in_scope(runs, scope).next()?, runs)))
+            .collect();
+        pipelines.sort_unstable_by_key(|(newest, _)| Reverse(newest.run));
+        let describe = |(newest, runs): (&Row, &BTreeSet<RunId>)| MainPipeline {
+            name: self.texts.get(newest.key.name).to_owned(),
+            newest_run: newest.run,
+            last_result: self
+                .newest_in_scope(runs, scope)
+                .take(MAX_LATEST_RUNS)
+                .filter(|row| row.ended != i64::MAX)
+                .map(|row| to_ended_run(row).result)
+                .find(|result| *result != RunResult::Cancelled),
+        };
+        let latest = self.newest_in_scope(&runs.all, scope).take(MAX_LATEST_RUNS);
+        RepositoryActivity {
+            running: self.newest_in_scope(&runs.active, scope).count(),
+            last_change: latest.map(Row::updated).max(),
+            pipelines: pipelines.into_iter().take(max_pipelines).map(describe).collect(),
+        }
+    }
+
+    /// Returns the pipelines of a repository's newest runs.
+    pub fn recent_pipelines(&self, scope: RepositoryScope<'_>) -> RecentPipelines {
+        let Some(runs) = self.find_repository(scope.name) else {
+            return RecentPipelines::default();
+        };
+        let mut seen = HashSet::new();
+        let newest = self.newest_in_scope(&runs.all, scope).filter(|row| seen.insert(row.key));
+        let describe = |row: &Row| {
+            let key = row.key.to_key(row.namespace, &self.texts);
+            (IndexedPipeline { key, is_main_branch: row.is_main_branch }, row.run)
+        };
+        RecentPipelines {
+            pipelines: newest.map(describe).collect(),
+            has_older_runs: runs.all.len() > MAX_RECENT_RUNS,
+        }
+    }
+
+    /// Returns the rows of the newest of `runs` that are in the scope, newest first.
+    fn newest_in_scope<'a>(
+        &'a self,
+        runs: &'a BTreeSet<RunId>,
+        scope: RepositoryScope<'_>,
+    ) -> impl Iterator<Item = &'a Row> + use<'a> {
+        let (namespace, since) = (text_number(&self.texts, scope.namespace), scope.since);
+        runs.iter()
+            .rev()
+            .take(MAX_RECENT_RUNS)
+            .take_while(move |run| created(**run) >= since)
+            .filter_map(|run| self.rows.get(self.find(*run).ok()?))
+            .filter(move |row| row.is_from_repository && row.namespace == namespace)
+    }
+
+    fn find_repository(&self, name: &str) -> Option<&RepositoryRuns> {
+        self.repositories.get(&self.texts.find(name)?)
+    }
+
+    /// Adds the row at the position `at` to the runs of its repository, if it has one.
+    pub(super) fn add_to_repository(&mut self, at: usize) {
+        let row = &self.rows[at];
+        if row.is_removed || self.texts.get(row.key.repository).is_empty() {
+            return;
+        }
+        let runs = self.repositories.entry(row.key.repository).or_default();
+        runs.all.insert(row.run);
+        if row.ended == i64::MAX {
+            runs.active.insert(row.run);
+        }
+        if row.is_from_repository && row.is_main_branch {
+            runs.main_branch.entry((row.namespace, row.key.name)).or_default().insert(row.run);
+        }
+    }
+
+    /// Removes the row at the position `at` from the runs of its repository. Sets that become empty
+    /// stay until the index is compacted.
+    pub(super) fn remove_from_repository(&mut self, at: usize) {
+        let row = &self.rows[at];
+        let Some(runs) = self.repositories.get_mut(&row.key.repository) else { return };
+        runs.all.remove(&row.run);
+        runs.active.remove(&row.run);
+        if let Some(pipeline) = runs.main_branch.get_mut(&(row.namespace, row.key.name)) {
+            pipeline.remove(&row.run);
+        }
+    }
+
+    pub(super) fn rebuild_repositories(&mut self) {
+        self.repositories.clear();
+        (0..self.rows.len()).for_each(|at| self.add_to_repository(at));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_proto::control::v1::{Run, RunOrigin};
+
+    use super::*;
+    use crate::RunFacts;
+
+    const SHOP: RepositoryScope<'static> =
+        RepositoryScope { name: "shop", namespace: "team", since: Time(0) };
+
+    fn id(number: u64) -> RunId {
+        RunId(ulid::Ulid::from_parts(number, 0))
+    }
+
+    /// Returns a run of the pipeline `ci` that a push to the main branch of `shop` has started.
+    fn push(number: u64, status: &str) -> Run {
+        let origin =
+            RunOrigin { kind: "push".into(), pipeline: "ci".into(), ..RunOrigin::default() };
+        Run {
+            id: id(number).to_string(),
+            namespace: "team".to_owned(),
+            repository: "shop".to_owned(),
+            branch: "main".to_owned(),
+            main_branch: true,
+            status: status.to_owned(),
+            ended_at: (status != "running").then(|| Time(number as i64 + 1).to_string()),
+            origin: Some(origin),
+            ..Run::default()
+        }
+    }
+
+    fn put(index: &mut Index, run: &Run) {
+        index.put(&RunFacts::of(run).unwrap());
+    }
+
+    fn state(index: &Index) -> (usize, RunId, Option<RunResult>) {
+        let activity = index.repository_activity(SHOP, 10);
+        let [ci] = &activity.pipelines[..] else { panic!("{activity:?}") };
+        (activity.running, ci.newest_run, ci.last_result)
+    }
+
+    #[test]
+    fn the_state_of_a_main_branch_follows_its_runs() {
+        let mut index = Index::default();
+        for run in [push(3, "running"), push(2, "cancelled"), push(1, "failed")] {
+            index.load(&RunFacts::of(&run).unwrap());
+        }
+        index.sort();
+        assert_eq!(state(&index), (1, id(3), Some(RunResult::Failed)));
+        put(&mut index, &push(3, "succeeded"));
+        assert_eq!(state(&index), (0, id(3), Some(RunResult::Succeeded)));
+        assert_eq!(index.repository_activity(SHOP, 10).last_change, Some(Time(4)));
+        index.remove(id(3));
+        assert_eq!(state(&index), (0, id(2), Some(RunResult::Failed)));
+        index.compact();
+        assert_eq!(state(&index), (0, id(2), Some(RunResult::Failed)));
+        assert_eq!(index.runs_of_repository("shop", None, 10), [id(2), id(1)]);
+        assert_eq!(index.runs_of_repository("shop", Some(id(2)), 10), [id(1)]);
+    }
+
+    #[test]
+    fn only_verified_runs_of_the_repository_and_its_namespace_count() {
+        let mut index = Index::default();
+        let labelled =
+            RunOrigin { kind: "unknown".into(), pipeline: "ci".into(), ..RunOrigin::default() };
+        let nested = RunOrigin { kind: "parent-run".into(), ..RunOrigin::default() };
+        for run in [
+            push(1, "succeeded"),
+            Run { pull_request: Some(7), main_branch: false, ..push(2, "failed") },
+            Run { origin: Some(labelled), ..push(3, "running") },
+            Run { origin: Some(nested), ..push(4, "failed") },
+            Run { namespace: "other".into(), ..push(5, "running") },
+            Run { repository: "blog".into(), ..push(6, "running") },
+        ] {
+            put(&mut index, &run);
+        }
+        assert_eq!(state(&index), (0, id(1), Some(RunResult::Succeeded)));
+        let recent = index.recent_pipelines(SHOP).pipelines;
+        assert_eq!(recent.iter().map(|(_, run)| *run).collect::<Vec<_>>(), [id(2), id(1)]);
+        let added_later = RepositoryScope { since: Time(3), ..SHOP };
+        assert_eq!(index.repository_activity(added_later, 10), RepositoryActivity::default());
+    }
+}

@@ -1,0 +1,284 @@
+//! Summaries of repositories: the newest runs of their branches, tags and pull requests.
+//!
+//! Only runs with a verified origin are used. The search index selects them, so that a request reads
+//! only the runs in its response.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use tenon_engine::{RunId, Time};
+use tenon_fault::Result;
+use tenon_forge::Repository;
+use tenon_node::Handle;
+use tenon_node::object_keys::REPOSITORY;
+use tenon_proto::control::v1::Run;
+use tenon_query::index::{IndexedPipeline, RepositoryScope, RunResult};
+
+use crate::access::Caller;
+use crate::api::{Api, RequestContext};
+use crate::results::SearchIndex;
+use crate::runs::public::redact_run;
+use crate::triggers::repositories::no_such_repository;
+
+/// Maximum number of repositories on a page.
+const PAGE_SIZE: usize = 500;
+/// Maximum number of pipelines for each entry in a list of repositories, branches or pull requests.
+const MAX_LISTED_PIPELINES: usize = 20;
+/// Maximum number of pipelines in the details of one repository.
+const MAX_PIPELINES: usize = 100;
+/// Maximum number of branches, of tags and of pull requests in the details of a repository.
+const MAX_REFS: usize = 50;
+
+/// A page of the list of repositories.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RepositorySummaries {
+    /// The repositories, sorted by name.
+    pub repositories: Vec<RepositorySummary>,
+    /// The token for the next page. Empty on the last page.
+    pub next_page_token: String,
+}
+
+/// A repository with the state of its main branch.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RepositorySummary {
+    pub name: String,
+    pub namespace: String,
+    /// Whether anybody can read the runs of the repository.
+    pub public: bool,
+    /// Whether the caller has a role in the namespace. Others see the repository because it is public.
+    pub is_member: bool,
+    /// The number of runs that have not ended, on all branches, tags and pull requests.
+    pub running: usize,
+    /// The time at which a run last started or ended (RFC 3339). Missing if there is no run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_activity_at: Option<String>,
+    /// The pipelines of the main branch that ran most recently, sorted by name.
+    pub pipelines: Vec<PipelineSummary>,
+}
+
+/// A pipeline of a main branch.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PipelineSummary {
+    /// The name of the PipelineRun in the repository's files.
+    pub name: String,
+    /// The newest run, without its labels, tests and message.
+    pub run: Run,
+    /// The result of the newest ended run that was not cancelled: `succeeded` or `failed`. Empty if
+    /// there is no such run.
+    pub last_result: String,
+}
+
+/// A repository with its recent branches, tags and pull requests.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RepositoryDetails {
+    pub repository: RepositorySummary,
+    /// The names of the pipelines that ran recently on any branch, tag or pull request, sorted.
+    pub pipeline_names: BTreeSet<String>,
+    /// The main branch, followed by the branches with the newest runs.
+    pub branches: Vec<RefSummary>,
+    /// The tags with the newest runs.
+    pub tags: Vec<RefSummary>,
+    /// The pull requests with the newest runs.
+    pub pull_requests: Vec<RefSummary>,
+    /// Whether older branches, tags, pull requests or pipelines may be missing.
+    pub more: bool,
+}
+
+/// A branch, tag or pull request with its newest runs.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RefSummary {
+    /// The name of the branch or tag, or of the pull request's source branch.
+    pub name: String,
+    /// The number of the pull request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_request: Option<u64>,
+    /// Whether this is the main branch of the repository.
+    pub main_branch: bool,
+    /// The newest run of each pipeline, newest first, without labels, tests and message.
+    pub runs: Vec<Run>,
+}
+
+impl Api {
+    /// Lists the repositories of the caller's namespaces, and all public ones. The page begins after
+    /// the name `after`.
+    pub async fn list_repository_summaries(
+        &self,
+        after: &str,
+        context: RequestContext,
+    ) -> Result<RepositorySummaries> {
+        self.barrier(&context).await?;
+        let mut repositories = self.read_all::<Repository>(REPOSITORY, None).await?;
+        let caller = context.caller.clone();
+        repositories
+            .retain(|repository| *repository.name > *after && is_visible(repository, &caller));
+        repositories.sort_by(|one, other| one.name.cmp(&other.name));
+        let next_page_token = if repositories.len() > PAGE_SIZE {
+            repositories[PAGE_SIZE - 1].name.clone()
+        } else {
+            String::new()
+        };
+        let read = move |node: &Handle, index: &SearchIndex| {
+            let summarize = |repository| {
+                RepositoryReader::new(node, index, repository, &caller)
+                    .summarize(MAX_LISTED_PIPELINES)
+            };
+            let mut repositories =
+                repositories.iter().take(PAGE_SIZE).map(summarize).collect::<Result<Vec<_>>>()?;
+            let pipelines = repositories.iter_mut().flat_map(|summary| &mut summary.pipelines);
+            node.mark_pending_approvals(pipelines.map(|pipeline| &mut pipeline.run));
+            Ok(RepositorySummaries { repositories, next_page_token })
+        };
+        self.read_history(&RequestContext { stale: true, ..context }, read).await
+    }
+
+    /// Returns a repository with its recent branches, tags and pull requests.
+    pub async fn get_repository_summary(
+        &self,
+        name: &str,
+        context: RequestContext,
+    ) -> Result<RepositoryDetails> {
+        let (repository, _) = self.find_repository(name, &context).await?;
+        let caller = context.caller.clone();
+        if !is_visible(&repository, &caller) {
+            return Err(no_such_repository(name));
+        }
+        let read = move |node: &Handle, index: &SearchIndex| {
+            RepositoryReader::new(node, index, &repository, &caller).read_details()
+        };
+        self.read_history(&RequestContext { stale: true, ..context }, read).await
+    }
+}
+
+fn is_visible(repository: &Repository, caller: &Caller) -> bool {
+    repository.is_public || caller.is_viewer_of(&repository.namespace)
+}
+
+/// Reads the runs of one repository as a caller may see them. The methods block the thread.
+struct RepositoryReader<'a> {
+    node: &'a Handle,
+    index: &'a SearchIndex,
+    repository: &'a Repository,
+    is_member: bool,
+}
+
+impl<'a> RepositoryReader<'a> {
+    fn new(
+        node: &'a Handle,
+        index: &'a SearchIndex,
+        repository: &'a Repository,
+        caller: &Caller,
+    ) -> Self {
+        RepositoryReader {
+            node,
+            index,
+            repository,
+            is_member: caller.is_viewer_of(&repository.namespace),
+        }
+    }
+
+    fn scope(&self) -> RepositoryScope<'a> {
+        let Repository { name, namespace, created_ms, .. } = self.repository;
+        // Older runs belong to a removed repository with the same name, which may have been private.
+        let since = Time(if self.is_member { 0 } else { *created_ms });
+        RepositoryScope { name, namespace, since }
+    }
+
+    /// Returns a run without its large fields, or `None` if it was just deleted.
+    fn read_run(&self, id: RunId) -> Result<Option<Run>> {
+        let Some(mut run) = self.node.get_run(id)? else { return Ok(None) };
+        if !self.is_member {
+            redact_run(&mut run);
+        }
+        Ok(Some(Run { labels: BTreeMap::new(), tests: None, message: String::new(), ..run }))
+    }
+
+    fn summarize(&self, max_pipelines: usize) -> Result<RepositorySummary> {
+        let activity =
+            self.index.read(|index| index.repository_activity(self.scope(), max_pipelines));
+        let mut pipelines = Vec::new();
+        for pipeline in activity.pipelines {
+            let Some(run) = self.read_run(pipeline.newest_run)? else { continue };
+            let last_result = match pipeline.last_result {
+                Some(RunResult::Succeeded) => "succeeded",
+                Some(RunResult::Failed) => "failed",
+                Some(RunResult::Cancelled) | None => "",
+            };
+            pipelines.push(PipelineSummary {
+                name: pipeline.name,
+                run,
+                last_result: last_result.to_owned(),
+            });
+        }
+        pipelines.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(RepositorySummary {
+            name: self.repository.name.clone(),
+            namespace: self.repository.namespace.clone(),
+            public: self.repository.is_public,
+            is_member: self.is_member,
+            running: activity.running,
+            last_activity_at: activity.last_change.map(|time| time.to_string()),
+            pipelines,
+        })
+    }
+
+    fn read_details(&self) -> Result<RepositoryDetails> {
+        let recent = self.index.read(|index| index.recent_pipelines(self.scope()));
+        let mut details = RepositoryDetails {
+            repository: self.summarize(MAX_PIPELINES)?,
+            more: recent.has_older_runs,
+            ..RepositoryDetails::default()
+        };
+        // The main branch comes first, so that busy other branches cannot displace it.
+        let main = recent.pipelines.iter().find(|(pipeline, _)| pipeline.is_main_branch);
+        details.branches.extend(main.map(|(pipeline, _)| RefSummary {
+            name: pipeline.key.branch.clone(),
+            main_branch: true,
+            ..RefSummary::default()
+        }));
+        for (pipeline, run) in recent.pipelines {
+            match details.find_entry_with_room(&pipeline) {
+                Some(entry) => entry.runs.extend(self.read_run(run)?),
+                None => details.more = true,
+            }
+            if details.pipeline_names.len() < MAX_PIPELINES {
+                details.pipeline_names.insert(pipeline.key.name);
+            }
+        }
+        let RepositoryDetails { repository, branches, tags, pull_requests, .. } = &mut details;
+        for list in [&mut *branches, &mut *tags, &mut *pull_requests] {
+            list.retain(|entry| !entry.runs.is_empty());
+        }
+        let entries = branches.iter_mut().chain(tags).chain(pull_requests);
+        let main_runs = repository.pipelines.iter_mut().map(|pipeline| &mut pipeline.run);
+        self.node
+            .mark_pending_approvals(entries.flat_map(|entry| &mut entry.runs).chain(main_runs));
+        Ok(details)
+    }
+}
+
+impl RepositoryDetails {
+    /// Returns the entry for the branch, tag or pull request of a pipeline, and adds it if necessary.
+    /// Returns `None` if the list or the entry is full.
+    fn find_entry_with_room(&mut self, pipeline: &IndexedPipeline) -> Option<&mut RefSummary> {
+        let (branch, pull_request) = (pipeline.key.branch.as_str(), pipeline.key.pull_request);
+        let (list, name) = match (pull_request, branch.strip_prefix("refs/tags/")) {
+            (Some(_), _) => (&mut self.pull_requests, branch),
+            (None, Some(tag)) => (&mut self.tags, tag),
+            (None, None) => (&mut self.branches, branch),
+        };
+        let is_same = |entry: &RefSummary| {
+            entry.pull_request == pull_request && (pull_request.is_some() || entry.name == name)
+        };
+        if list.len() < MAX_REFS && !list.iter().any(is_same) {
+            list.push(RefSummary { name: name.to_owned(), pull_request, ..RefSummary::default() });
+        }
+        let entry = list.iter_mut().find(|entry| is_same(entry))?;
+        (entry.runs.len() < MAX_LISTED_PIPELINES).then_some(entry)
+    }
+}
