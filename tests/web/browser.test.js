@@ -39,8 +39,9 @@ afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout:
 
 describe('the web page', { concurrency: false }, () => {
   browserTest('leads from the list of runs to the error line on a phone', async () => {
+    // Without repositories, the first page is the list of runs.
     const page = await world.open('/', { width: 360 });
-    await page.getByRole('link', { name: /Failed.*broken/ }).click();
+    await page.getByRole('link', { name: /Failed.*fix basket.*broken #1.*unit failed/ }).click();
     const line = page.locator('.excerpt .is-error', { hasText: 'panicked at src/basket.rs:42' });
     await line.waitFor();
     for (const locator of [line, page.getByText('exited with code 101'), page.getByText('unit › test'), page.getByText('fix basket')]) {
@@ -60,7 +61,7 @@ describe('the web page', { concurrency: false }, () => {
     assert.match(page.url(), /\/unit\/test#L3003$/);
     await page.goBack();
     await page.goBack();
-    await page.getByRole('link', { name: /Failed.*broken/ }).waitFor();
+    await page.getByRole('link', { name: /Failed.*fix basket.*broken #1.*unit failed/ }).waitFor();
   });
 
   browserTest('opens a long log at the linked line and renders only part of it', async () => {
@@ -154,12 +155,12 @@ describe('the web page', { concurrency: false }, () => {
   });
 
   browserTest('treats a silent connection as lost and links to other coordinators', async () => {
-    const page = await world.open('/', { expected: [/ERR_/, /request to/] });
+    const page = await world.open('/runs', { expected: [/ERR_/, /request to/] });
     await page.clock.install();
     // The page must have received the addresses of the coordinators before the connection freezes.
     await page.goto('about:blank');
     const cluster = page.waitForResponse('**/v1/cluster');
-    await page.goto(`${world.relay.url}/`);
+    await page.goto(`${world.relay.url}/runs`);
     await (await cluster).finished();
     await page.locator('.live.is-live').waitFor();
     world.relay.freeze();
@@ -169,13 +170,13 @@ describe('the web page', { concurrency: false }, () => {
     // After ten seconds, the banner links to the other addresses of the cluster.
     await page.clock.fastForward(11_000);
     await page.getByRole('link', { name: new URL(world.server).host }).click();
-    await page.waitForURL(`${world.server}/`);
+    await page.waitForURL(`${world.server}/runs`);
     await page.locator('.live.is-live').waitFor();
     world.relay.reconnect();
   });
 
   browserTest('prefetches the other pages, so that navigation works while disconnected', async () => {
-    const page = await world.open('/', { expected: [/ERR_/] });
+    const page = await world.open('/runs', { expected: [/ERR_/] });
     // Each module is requested twice: once to download it, and once, from the cache, to import it.
     await waitUntil(page, (files) => files.every((file) => performance.getEntriesByType('resource')
       .some((entry) => entry.name.endsWith(`/${file}`) && entry.initiatorType !== 'fetch')), Object.values(PAGE_MODULES).flat());
@@ -213,7 +214,7 @@ describe('the web page', { concurrency: false }, () => {
     await world.waitForRun(id);
     const page = await world.open(`/runs/${id}`);
     await page.locator('.row', { hasText: '<script>alert(3)</script>' }).waitFor();
-    await page.locator('.title', { hasText: markup }).waitFor();
+    await page.locator('h1', { hasText: markup }).waitFor();
     await page.getByText('Params, results and files').click();
     await page.locator('dd', { hasText: markup }).waitFor();
     assert.equal(await page.locator('main img, main script, a[href^="javascript:"]').count(), 0);
@@ -226,10 +227,11 @@ describe('the web page', { concurrency: false }, () => {
     const id = await world.submitRun(pipelineRunYaml('patient', [['fit', [['fit', 'echo fitted']]]]));
     const page = await world.open(`/runs/${id}`);
     await page.getByText('is cordoned').first().waitFor();
-    await page.getByRole('link', { name: /Queue/ }).click();
+    await page.getByRole('link', { name: 'Cluster' }).click();
+    await page.getByRole('link', { name: 'Queue' }).click();
     await page.getByRole('link', { name: /patient › fit/ }).waitFor();
-    await page.getByRole('link', { name: /Agents/ }).click();
-    await page.getByRole('link', { name: /a1/ }).click();
+    await page.getByRole('link', { name: 'Agents', exact: true }).click();
+    await page.getByRole('link', { name: /^a1/ }).click();
     await page.getByRole('button', { name: 'Uncordon' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Uncordon' }).click();
     await world.waitForRun(id);
@@ -251,13 +253,17 @@ spec:
       runAfter: [go-live]
       taskSpec: {steps: [{name: deploy, image: busybox, script: "echo deployed"}]}
 `);
-    const page = await world.open('/queue');
-    await page.getByText('Put 1.4 into production?').waitFor();
-    await page.getByRole('link', { name: /release/ }).click();
+    const page = await world.open('/runs');
+    await page.getByRole('link', { name: /Needs approval.*release/ }).waitFor();
+    await page.getByRole('link', { name: 'Inbox 1' }).click();
+    await page.getByRole('link', { name: /release.* › go-live/ }).click();
+    await page.getByRole('heading', { name: /Needs approval/ }).waitFor();
+    await page.getByText('go-live needs approval: Put 1.4 into production?').waitFor();
     await page.getByRole('button', { name: 'Approve' }).click();
     await page.getByLabel(/Comment/).fill('looks good');
     await page.getByRole('dialog').getByRole('button', { name: 'Approve' }).click();
     await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
+    await page.getByRole('link', { name: 'Inbox', exact: true }).waitFor();
     assert.equal((await world.waitForRun(id)).status, 'succeeded');
   });
 
@@ -294,6 +300,7 @@ spec:
     await world.waitForRun(id);
     const page = await world.open(`/runs/${id}`);
     await page.getByText('1 of 2 tests failed').waitFor();
+    await page.getByRole('navigation').getByRole('link', { name: 'Runs' }).click();
     await page.getByRole('link', { name: 'Tests' }).click();
     await page.getByRole('link', { name: /adds up/ }).click();
     await page.getByRole('heading', { name: /Failed.*tested/ }).waitFor();
@@ -302,7 +309,7 @@ spec:
   browserTest('shows the next run of a schedule and pauses the schedule', async () => {
     const schedule = { cron: '0 3 * * *', name: 'nightly', namespace: 'web', files: [{ text: pipelineRunYaml('night', [['clean', [['clean', 'true']]]]) }] };
     await world.request('/v1/schedules', { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(schedule) });
-    const page = await world.open('/triggers');
+    const page = await world.open('/schedules');
     await page.getByText(/next .*:00/).waitFor();
     await page.getByRole('button', { name: 'Pause' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Pause' }).click();
@@ -312,7 +319,7 @@ spec:
 
   browserTest('finds and reruns a failed run with shortcuts, which can be disabled', async () => {
     const page = await world.open('/?q=broken');
-    await page.getByRole('link', { name: /broken/ }).last().waitFor();
+    await page.locator('[data-run]').waitFor();
     await page.keyboard.press('j');
     await page.keyboard.press('Enter');
     await page.getByRole('heading', { name: /Failed/ }).waitFor();
@@ -324,6 +331,8 @@ spec:
     await page.keyboard.press('Enter');
     await waitUntil(page, (before) => !location.pathname.includes(before), runs.failed);
     await page.getByText('an earlier run').waitFor();
+    await page.getByRole('link', { name: /lint Succeeded in the earlier run/ }).click();
+    assert.equal(await page.getByRole('link', { name: 'Open its log in that run' }).getAttribute('href'), `/runs/${runs.failed}/lint/-`);
 
     await page.keyboard.press('?');
     await page.getByLabel(/Enable single-key shortcuts/).uncheck();
@@ -339,7 +348,7 @@ spec:
     await Promise.all([[360, 'light'], [1440, 'dark']].map(async ([width, scheme]) => {
       const page = await world.open('/', { width, scheme });
       const context = page.context();
-      for (const address of ['/', `/runs/${runs.failed}`, `/runs/${runs.failed}/unit/test`, `/runs/${runs.failed}?view=graph`, '/queue', '/agents', '/agents/a1', '/cluster', '/wall', '/tests', '/triggers', '/signin']) {
+      for (const address of ['/runs', `/runs/${runs.failed}`, `/runs/${runs.failed}/unit/test`, `/runs/${runs.failed}?view=graph`, '/queue', '/agents', '/agents/a1', '/cluster', '/wall', '/tests', '/schedules', '/signin']) {
         await page.goto(world.relay.url + address);
         await page.locator('main h1, main h2').first().waitFor({ state: 'attached' });
         if (address.includes('/unit/')) await page.locator('.row').first().waitFor();
@@ -380,7 +389,7 @@ describe('a secured cluster', { concurrency: false }, () => {
     const page = await world.open('/', { base: server, expected: [/401/, /403/] });
     await page.getByLabel('Token').fill(created.token);
     await page.keyboard.press('Enter');
-    await page.getByRole('link', { name: /hello/ }).first().click();
+    await page.locator('[data-run] > a').click();
     const cancel = page.getByRole('button', { name: 'Cancel' });
     await cancel.waitFor();
     assert.ok(await cancel.isDisabled());
@@ -427,9 +436,9 @@ describe('a secured cluster', { concurrency: false }, () => {
     assert.notEqual(delayedResponses.length, 0);
     isSigningIn = true;
     await page.keyboard.press('Enter');
-    await page.getByText('No runs yet').waitFor();
+    await page.getByText('No repositories yet').waitFor();
     await Promise.all(delayedResponses.map((respond) => respond()));
-    await page.getByRole('link', { name: 'Agents' }).click();
+    await page.getByRole('link', { name: 'Cluster' }).click();
     await page.getByText('No agents yet').waitFor();
   });
 });

@@ -164,7 +164,7 @@ describe('the web page under load', { concurrency: false }, () => {
       document.dispatchEvent(new Event('visibilitychange'));
     });
     await tabs[0].clock.runFor(11_000);
-    const eighth = await world.open('/', { beside: tabs[0] });
+    const eighth = await world.open('/runs', { beside: tabs[0] });
     await eighth.getByRole('link', { name: /Running.*watched/ }).waitFor();
     feed.printLines(11, 11);
     await tabs[3].locator('.row', { hasText: 'line 11' }).waitFor();

@@ -39,8 +39,8 @@ afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout:
 
 describe('the origin of a run', { concurrency: false }, () => {
   browserTest('is shown on a phone, with a link to the pull request', async () => {
-    const page = await world.open('/', { width: 360 });
-    const row = page.getByRole('link', { name: `shop fix/cart · ${shortCommit} · Ann Lee` });
+    const page = await world.open('/runs', { width: 360 });
+    const row = page.getByRole('link', { name: `Round prices shop build #1 · fix/cart · ${shortCommit} · Ann Lee` });
     await row.waitFor();
     assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
     await page.getByText('PR #8').waitFor();
@@ -48,6 +48,7 @@ describe('the origin of a run', { concurrency: false }, () => {
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page must not scroll horizontally');
 
     await row.click();
+    await page.getByRole('heading', { name: 'Succeeded Round prices' }).waitFor();
     await page.getByText('fix/cart into main').waitFor();
     assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
     await page.getByRole('link', { name: 'shop', exact: true }).click();
@@ -55,7 +56,7 @@ describe('the origin of a run', { concurrency: false }, () => {
   });
 
   browserTest('keeps the search text if the page is redrawn before the search starts', async () => {
-    const page = await world.open('/');
+    const page = await world.open('/runs');
     await page.getByLabel('Search runs').evaluate((input) => {
       input.value = 'chen';
       input.dispatchEvent(new Event('input', { bubbles: true }));
@@ -65,7 +66,7 @@ describe('the origin of a run', { concurrency: false }, () => {
   });
 
   browserTest('can be searched and filtered', async () => {
-    const page = await world.open('/');
+    const page = await world.open('/runs');
     for (const [words, found] of [['blog', [runs.forged, runs.blog]], [shortCommit, [runs.request]], ['chen POST', [runs.blog]], ['', [runs.request, runs.forged, runs.blog]]]) {
       await page.getByLabel('Search runs').fill(words);
       await waitForList(page, found);

@@ -1,4 +1,4 @@
-// Tests how the queue page shows quotas and the tasks that wait for them.
+// Tests how the web page shows quotas and the tasks that wait for them.
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before } from 'node:test';
@@ -21,10 +21,11 @@ browserTest('the queue page shows which run uses the quota that a task waits for
     const page = await world.open('/queue', { width });
     const waiting = page.getByRole('region', { name: 'Waiting for a quota' });
     await waiting.getByText('namespace web uses 1 task of its quota of 1 task; used by first').waitFor();
-    const quotas = page.getByRole('region', { name: 'Quotas' });
-    await quotas.getByText('Used by first (1 task)').waitFor();
-    await quotas.getByText('uses 100% of its quota for unfinished runs').waitFor();
     assert.equal(await page.getByRole('region', { name: 'Waiting for an agent' }).count(), 0);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= width);
+    await page.getByRole('link', { name: 'Quotas' }).click();
+    await page.getByText('Used by first (1 task)').waitFor();
+    await page.getByText('uses 100% of its quota for unfinished runs').waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= width);
   }
 

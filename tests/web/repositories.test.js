@@ -36,11 +36,12 @@ afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout:
 
 describe('an operator on a phone', { concurrency: false }, () => {
   browserTest('adds a repository, learns why nothing starts, and opens the first run', async () => {
-    const page = await world.open('/triggers', { width: 360, expected: [/status of 400/] });
+    const page = await world.open('/', { width: 360, expected: [/status of 400/] });
+    await page.getByRole('link', { name: 'Connect a repository' }).click();
     const add = async (url) => {
       await page.getByLabel('URL', { exact: true }).fill(url);
       await page.getByLabel('Namespace').fill('web');
-      await page.getByRole('button', { name: 'Add', exact: true }).click();
+      await page.getByRole('button', { name: 'Connect', exact: true }).click();
     };
     await add('ftp://example.test/shop');
     await page.getByText('Git does not support this URL').waitFor();
@@ -53,10 +54,14 @@ describe('an operator on a phone', { concurrency: false }, () => {
     assert.deepEqual(await page.evaluate(async () => (await globalThis.axe.run()).violations.map((violation) => `${violation.id}: ${violation.nodes[0].html}`)), []);
 
     await add(commitFile('.tekton/ci.yaml', runFor('release')));
-    await page.locator('.table').getByText('ci: it waits for the branch release').waitFor();
+    await page.getByText('ci: it waits for the branch release').first().waitFor();
+    await page.getByRole('link', { name: 'Open the repository' }).click();
+    await page.getByRole('link', { name: 'See why a push started nothing' }).click();
+    await page.getByRole('region', { name: 'Webhook deliveries' }).getByText('ci: it waits for the branch release').waitFor();
     await page.getByRole('button', { name: 'Check' }).click();
-    await page.locator('.entries').getByText('not every push to main starts a run').waitFor();
+    await page.getByRole('region', { name: 'Connection' }).getByText('not every push to main starts a run').waitFor();
 
+    await page.goto(`${world.relay.url}/connect`);
     await add(commitFile('.tekton/ci.yaml', runFor('main')));
     await page.getByRole('link', { name: 'Open the run' }).click();
     await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
@@ -71,8 +76,7 @@ spec:
     params: [{name: whom, default: world}]
     tasks: [{name: greet, taskSpec: {steps: [{name: say, image: busybox, script: 'echo hello $(params.whom)'}]}}]
 `);
-    const page = await world.open('/triggers', { width: 360 });
-    await page.getByRole('button', { name: 'Start a pipeline' }).click();
+    const page = await world.open('/repositories/shop/pipelines', { width: 360 });
     await page.getByRole('combobox', { name: 'Pipeline' }).selectOption('greet');
     await page.getByLabel('whom').fill('Ann');
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');
@@ -99,16 +103,23 @@ spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1
     await page.getByRole('link', { name: 'Sign in' }).waitFor();
     await page.getByRole('button', { name: 'Clear filters' }).click();
     await page.getByRole('link', { name: /gate/ }).click();
-    await page.getByRole('heading', { name: /Running/ }).waitFor();
+    await page.getByRole('heading', { name: /Needs approval/ }).waitFor();
     // This is the link of the commit status while the run waits for an approval.
     await page.goto(`${server}/waiting?run=${run}`);
-    await page.getByRole('heading', { name: /Running/ }).waitFor();
+    await page.getByRole('heading', { name: /Needs approval/ }).waitFor();
     assert.equal(await page.getByRole('button', { name: /Approve|Cancel/ }).count(), 0);
     await tenon(admin, 'runs', 'cancel', run);
     await page.getByRole('heading', { name: /Cancelled/ }).waitFor();
 
     await page.getByRole('link', { name: 'Tenon' }).click();
-    await page.getByRole('heading', { name: 'Sign in' }).waitFor();
+    await page.locator('[data-repository=shop] > a').click();
+    await page.locator(`[data-run="${run}"]`).waitFor();
+    assert.deepEqual(await page.getByRole('navigation', { name: 'Repository' }).getByRole('link').allInnerTexts(), ['Runs', 'Branches', 'Pull requests']);
+    await page.getByRole('link', { name: 'Branches' }).click();
+    await page.getByRole('link', { name: 'gate #1' }).click();
+    await page.getByRole('heading', { name: /Cancelled/ }).waitFor();
+    await page.goto(`${server}/repositories/shop/settings`);
+    await page.getByRole('heading', { name: 'Sign in to Tenon' }).waitFor();
 
     await page.goBack();
     await page.getByRole('link', { name: 'Sign in' }).click();

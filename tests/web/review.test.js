@@ -1,4 +1,4 @@
-// Tests the pages "Waiting for a person" and "Secrets", and the approvals on a run's page, at the width of a phone.
+// Tests the inbox, the page "Secrets", and the approvals on a run's page, at the width of a phone.
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -79,6 +79,7 @@ describe('a reviewer on a phone', { concurrency: false }, () => {
     }, { 'x-gitlab-event': 'Merge Request Hook', 'x-gitlab-token': WEBHOOK_SECRET });
     const page = await world.open('/waiting?repository=app&request=7', PHONE);
     await page.getByText(HOSTILE_TITLE).waitFor();
+    await page.getByRole('link', { name: 'Inbox 1' }).waitFor();
     await assertUsable(page);
     await page.getByRole('button', { name: 'Approve' }).click();
     await page.getByLabel('Always approve eve').check();
@@ -89,15 +90,16 @@ describe('a reviewer on a phone', { concurrency: false }, () => {
     await page.getByRole('button', { name: 'Release' }).click();
     await confirm(page, 'Release');
     await page.getByText('Deploy v2?').waitFor();
-    await page.getByRole('button', { name: 'Withdraw' }).click();
-    await confirm(page, 'Withdraw');
-    await page.getByText('Approved contributors').waitFor({ state: 'detached' });
+    const settings = await world.open('/repositories/app/settings', PHONE);
+    await settings.getByRole('button', { name: 'Withdraw' }).click();
+    await confirm(settings, 'Withdraw');
+    await settings.getByText('Approved contributors').waitFor({ state: 'detached' });
     const runUrl = await page.getByRole('link', { name: /go-live/ }).getAttribute('href');
     const runPage = await world.open(runUrl, PHONE);
     await runPage.getByText(/anybody approved pull request 7 at commit \w{7}.*only docs/).waitFor();
     await page.getByRole('button', { name: 'Approve' }).click();
     await confirm(page, 'Approve', 'ship it');
-    await page.getByText('Nothing is waiting for a person').waitFor();
+    await page.getByText('Nothing needs approval').waitFor();
 
     await runPage.getByText(/anybody approved task go-live.*ship it/).waitFor();
     await runPage.getByRole('button', { name: 'Rerun' }).click();

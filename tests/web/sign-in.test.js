@@ -278,7 +278,9 @@ describe('single sign-on', { concurrency: false }, () => {
 
   browserTest('lets an administrator end the access of a person, and protects the emergency token', async () => {
     await cluster.setGroups('fay', ['ci-admins']);
-    const { shell } = await cluster.login('fay');
+    const { shell, page } = await cluster.login('fay');
+    await page.goto(`${cluster.url}/people`);
+    await page.getByRole('listitem').filter({ hasText: /fay@example.com · admin.*Groups: ci-admins/ }).waitFor();
     const script = await cluster.personalToken(shell, '--role', 'admin');
     const emergencyId = cluster.admin.env.TENON_TOKEN.split('_')[1];
     assert.match(await shell.error('tokens', 'revoke', emergencyId), /conflict\/last-admin-token/);
@@ -298,7 +300,7 @@ describe('single sign-on', { concurrency: false }, () => {
     const page = await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage();
     await page.route('**/v1/sign-in/providers', (route) => route.abort(), { times: 1 });
     await page.goto(cluster.url);
-    await page.getByRole('button', { name: 'Continue with Acme' }).waitFor({ timeout: TIMEOUT });
+    await page.locator('button:focus', { hasText: 'Continue with Acme' }).waitFor({ timeout: TIMEOUT });
   });
 
   browserTest('tolerates a provider whose clock is 60 seconds off, but not 5 minutes', async () => {

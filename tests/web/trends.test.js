@@ -45,7 +45,7 @@ afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout:
 
 describe('trends and comparisons', { concurrency: false }, () => {
   browserTest('only the failed main branch is listed as failing', async () => {
-    const page = await world.open('/');
+    const page = await world.open('/runs');
     const failing = page.getByRole('region', { name: 'Failing pipelines' }).getByRole('link');
     await failing.first().waitFor();
     assert.match(await failing.innerText(), /ci web \/ shop \/ main/);
@@ -53,6 +53,9 @@ describe('trends and comparisons', { concurrency: false }, () => {
     await page.getByText('1 failing · 1 OK').waitFor();
     await page.getByRole('link', { name: 'Show all branches' }).click();
     await page.getByText('2 failing · 1 OK').waitFor();
+    await page.getByRole('link', { name: /^shop ci · main failing/ }).waitFor();
+    await page.getByRole('link', { name: 'Tenon' }).click();
+    await page.getByText('2 repositories, 1 failing').waitFor();
   });
 
   browserTest('the wall leads to the trends, where a badge can be added and removed', async () => {
@@ -75,6 +78,7 @@ describe('trends and comparisons', { concurrency: false }, () => {
     await page.getByRole('link', { name: 'Compare' }).click();
     await page.getByRole('row', { name: /unit Succeeded .* Failed/ }).waitFor();
     await page.getByRole('cell', { name: COMMIT_TITLE }).waitFor();
+    await page.getByRole('row', { name: /ci #1 .* ci #2/ }).waitFor();
     assert.ok(await fitsIntoWindow(page));
     assert.deepEqual(await findAccessibilityViolations(page), []);
   });

@@ -4,6 +4,7 @@ import { post } from './api.js';
 import { activeDialog, showToast } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
 import { formatBranch } from './origin.js';
+import { runLabel } from './pipeline.js';
 import { buildPath, navigate } from './route.js';
 
 /** @typedef {import('./api.js').Run} Run */
@@ -12,7 +13,7 @@ import { buildPath, navigate } from './route.js';
 export const createIdempotencyKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
 /** @param {Run} run */
-const qualifiedName = (run) => `${sanitize(run.namespace)} / ${sanitize(run.name)}`;
+export const qualifiedName = (run) => `${sanitize(run.repository || run.namespace)} / ${runLabel(run)}`;
 
 /** @param {Run} run */
 export function confirmRerun(run) {
@@ -65,10 +66,10 @@ export function confirmRelease(run) {
   });
 }
 
-/** @param {Pick<Run, 'id' | 'name' | 'namespace'>} run @param {string} task @param {boolean} approved @param {string} [prompt] */
+/** @param {Run} run @param {string} task @param {boolean} approved @param {string} [prompt] */
 export function confirmDecision(run, task, approved, prompt) {
   activeDialog.set({
-    title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${sanitize(run.namespace)} / ${sanitize(run.name)}?`,
+    title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${qualifiedName(run)}?`,
     description: prompt && sanitize(prompt),
     input: 'Comment (optional)',
     confirmLabel: approved ? 'Approve' : 'Reject',

@@ -3,7 +3,7 @@
 import { html, useEffect } from './base.js';
 import { post, request } from './api.js';
 import { RelativeTime } from './clocks.js';
-import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi } from './components.js';
+import { ActionButton, DenialReasons, ErrorNotice, Loading, NotFound, activeDialog, currentUser, showToast, useApi } from './components.js';
 import { formatBytes, pluralize, sanitize } from './format.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusIcon } from './states.js';
@@ -58,13 +58,17 @@ function AgentRow({ agent }) {
 
 /** @param {{ name: string }} props */
 function AgentDetails({ name }) {
-  const { data, error, reload } = useApi(`/v1/agents/${encodeURIComponent(name)}`, { interval: 3000 });
+  const user = currentUser.use();
+  // The list of agents is open to the members of a team, but does not contain the tasks.
+  const isReduced = Boolean(user?.mayNot.getAgent);
+  const apiPath = buildPath('v1', 'agents', name);
+  const { data, error, reload } = useApi(user ? (isReduced ? '/v1/agents' : apiPath) : '', { interval: 3000 });
   useEffect(() => { document.title = `${sanitize(name)} · Tenon`; }, [name]);
   if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
-  /** @type {Agent} */
-  const agent = data;
+  /** @type {Agent | undefined} */
+  const agent = isReduced ? data.agents.find((/** @type {Agent} */ candidate) => candidate.name === name) : data;
+  if (!agent) return html`<${NotFound} text="There is no agent named ${sanitize(name)}." />`;
   const [label, iconStatus] = describeState(agent.state);
-  const apiPath = `/v1/agents/${encodeURIComponent(name)}`;
   const taskSummary = agent.running ? `${pluralize(agent.running, 'task')} ${agent.running === 1 ? 'is' : 'are'} running on this agent.` : 'No tasks are running on this agent.';
   const createHandler = (/** @type {string} */ operation) => async () => { await post(`${apiPath}/${operation}`); reload(); showToast(`Agent ${operation}ed`); };
   const drain = () => activeDialog.set({
@@ -92,20 +96,19 @@ function AgentDetails({ name }) {
     ['Version', agent.software],
     ...Object.entries(agent.labels),
   ].filter(Boolean);
-  return html`<p><a class="back" href="/agents">Agents</a></p>
-    <h1><${StatusIcon} status=${iconStatus} /> ${sanitize(agent.name)} <span class="muted">${label}</span></h1>
+  return html`<h1><${StatusIcon} status=${iconStatus} /> ${sanitize(agent.name)} <span class="muted">${label}</span></h1>
     ${agent.notReadyBecause && html`<div class="notice is-bad"><p>${sanitize(agent.notReadyBecause)}</p></div>`}
-    <p class="buttons start">
+    ${!isReduced && html`<p class="buttons start">
       ${canCordon && html`<${ActionButton} for="cordonAgent" onClick=${() => activeDialog.set({ title: `Cordon ${sanitize(name)}?`, description: `${taskSummary} The agent will finish running tasks, but will not accept new ones.`, confirmLabel: 'Cordon', onConfirm: createHandler('cordon') })}>Cordon<//>
         <${ActionButton} for="drainAgent" onClick=${drain}>Drain<//>`}
       ${['cordoned', 'draining', 'drained'].includes(agent.state) && html`<${ActionButton} for="uncordonAgent" kind="strong" onClick=${() => activeDialog.set({ title: `Uncordon ${sanitize(name)}?`, description: 'The agent will accept new tasks again.', confirmLabel: 'Uncordon', onConfirm: createHandler('uncordon') })}>Uncordon<//>`}
       ${['down', 'stopped', 'drained'].includes(agent.state) && html`<${ActionButton} for="removeAgent" onClick=${remove}>Remove<//>`}
       <${DenialReasons} operations=${['drainAgent']} />
-    </p>
+    </p>`}
     <h2>Running tasks</h2>
     ${agent.attempts.length
       ? html`<ul class="table">${agent.attempts.map((attempt) => html`<li><a href=${buildPath('runs', attempt.runId, attempt.taskRun, '-')}><${StatusIcon} status="running" /><span class="name">${sanitize(attempt.taskRun)}</span><span class="muted wide">attempt ${attempt.attempt}</span></a></li>`)}</ul>`
-      : html`<p class="muted">No tasks are running on this agent.</p>`}
+      : html`<p class="muted">${taskSummary}</p>`}
     <h2>Details</h2>
     <dl class="values">${details.map((detail) => html`<div><dt>${sanitize(/** @type {any} */ (detail)[0])}</dt><dd>${sanitize(/** @type {any} */ (detail)[1])}</dd></div>`)}</dl>
     ${['down', 'stopped'].includes(agent.state) && html`<p class="muted">Last seen <${RelativeTime} time=${agent.seenAt} /></p>`}`;

@@ -23,6 +23,8 @@ const STREAM_IDLE_TIMEOUT = 35_000;
 const HIDDEN_GRACE_PERIOD = 10_000;
 /** Polling interval for tabs that must not keep a connection open, in milliseconds. */
 export const POLL_INTERVAL = 2000;
+/** The options of a request during which the cluster contacts the server of a repository. */
+export const SERVER_REQUEST = { headers: { 'request-timeout': '60s' }, timeout: 65_000 };
 const IDLE_TIMEOUT_CODE = 'page/silent';
 /** Initial delay before an event stream reconnects, in milliseconds. It doubles after each failure. */
 const MIN_BACKOFF = 500;

@@ -5,6 +5,7 @@ import { html, useEffect, useRef, useState } from './base.js';
 import { buildQuery, request } from './api.js';
 import { ActionButton, ErrorNotice, Loading, activeDialog, useApi } from './components.js';
 import { formatCount, formatExactTime, pluralize, sanitize } from './format.js';
+import { formatRevision, runLabel } from './pipeline.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
@@ -14,6 +15,8 @@ import { buildPath, currentRoute, navigate } from './route.js';
 const POLL_INTERVAL = 5000;
 /** Maximum number of artifacts on the page of a run. A link leads to the complete list. */
 const MAX_RUN_ARTIFACTS = 50;
+/** Number of artifacts on each page of the list. The run of each one is fetched separately. */
+const PAGE_SIZE = 30;
 /** Number of files of an artifact that are listed until the user chooses to show all. */
 const INITIAL_FILE_COUNT = 200;
 const DAY = 86_400_000;
@@ -70,16 +73,28 @@ function ArtifactRow({ artifact, onRemove }) {
   return html`<li>
     <p>${artifact.problem ? html`<b>${name}</b>` : html`<a class="download" href="${apiPath}/download" download title="Download ${name}">${name}</a>`}
       ${artifact.page && html`<a href="${apiPath}/view" target="_blank" rel="noopener noreferrer" aria-label="Open report ${name}">Open report</a>`}
-      ${onRemove && html`<${ActionButton} for="removeArtifact" onClick=${onRemove}>Remove<//>`}</p>
+      ${onRemove && html`<${ActionButton} for="removeArtifact" namespace=${artifact.namespace} onClick=${onRemove}>Remove<//>`}</p>
     ${artifact.coverage && html`<${Coverage} coverage=${artifact.coverage} />`}
     ${artifact.problem && html`<p class="problem">Not saved: ${sanitize(artifact.problem)}</p>`}
     <p class="muted">
-      ${onRemove && html`<a href=${buildPath('runs', artifact.run)}>${sanitize(artifact.namespace)} / ${sanitize(artifact.runName)}</a>`}
+      ${onRemove && html`<${ArtifactSource} artifact=${artifact} />`}
       <span>task ${sanitize(artifact.task)}</span>
       ${!artifact.problem && html`<span>${formatSize(artifact.bytes)}</span><span title=${formatExactTime(artifact.expiresAt)}>${describeExpiry(artifact)}</span>`}</p>
     ${!artifact.problem && html`<details class="files" onToggle=${(/** @type {any} */ event) => setShowsFiles(event.target.open)}>
       <summary>${pluralize(artifact.files, 'file')}</summary>${showsFiles && html`<${ArtifactFiles} apiPath=${apiPath} />`}</details>`}
   </li>`;
+}
+
+/**
+ * Links to the run that has saved an artifact, and names its repository and branch.
+ * @param {{ artifact: Artifact }} props
+ */
+function ArtifactSource({ artifact }) {
+  /** @type {Schemas['Run'] | undefined} */
+  const run = useApi(buildPath('v1', 'runs', artifact.run)).data;
+  const revision = run && formatRevision(run);
+  return html`<a href=${buildPath('runs', artifact.run)}>${sanitize(run?.repository || artifact.namespace)} / ${runLabel(run ?? { name: artifact.runName })}</a>
+    ${revision && html`<span>${revision}</span>`}`;
 }
 
 /** @param {{ coverage: Schemas['LineCoverage'] }} props */
@@ -134,7 +149,7 @@ function StorageUsage({ storage }) {
 export default function ArtifactsPage() {
   const { query } = currentRoute.use();
   const [namespace, run, name, pageToken] = ['namespace', 'run', 'name', 'pageToken'].map((key) => query.get(key) ?? '');
-  const list = useApi(`/v1/artifacts${buildQuery({ namespace, run, name, pageToken })}`);
+  const list = useApi(`/v1/artifacts${buildQuery({ namespace, run, name, pageToken, pageSize: PAGE_SIZE })}`);
   const storage = useApi('/v1/artifact-storage');
   useEffect(() => { document.title = 'Artifacts · Tenon'; }, []);
   const search = (/** @type {any} */ event) => {

@@ -9,18 +9,19 @@ import { StatusIcon } from './states.js';
 
 export default function ClusterPage() {
   const { data, error, reload } = useApi('/v1/cluster', { interval: 3000 });
-  useEffect(() => { document.title = 'Cluster · Tenon'; }, []);
+  useEffect(() => { document.title = 'Coordinators · Tenon'; }, []);
   if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {ClusterStatus} */
   const cluster = data;
   const isHttpUrl = (/** @type {string} */ url) => /^https?:/.test(url);
-  return html`<h1>Cluster</h1>
+  return html`<h1>Coordinators</h1>
     ${!cluster.ready && html`<div class="notice is-bad"><p>This coordinator is not ready: ${sanitize(cluster.notReadyBecause)}</p></div>`}
-    <ul class="table">${cluster.members.map((member) => html`<li key=${member.id}><a href=${isHttpUrl(member.url) ? `${member.url}/cluster` : '/cluster'} rel="noopener">
-      <${StatusIcon} status=${member.id === cluster.leader || member.active || cluster.role !== 'leader' ? 'succeeded' : 'lost'} />
+    <ul class="table">${cluster.members.map((member) => html`<li key=${member.id}><a href=${isHttpUrl(member.url) && !member.unreachable ? `${member.url}/cluster` : undefined} rel="noopener">
+      <${StatusIcon} status=${member.unreachable ? 'lost' : 'succeeded'} />
       <span class="name">${sanitize(member.name)}</span>
-      <span class="muted wide">${member.id === cluster.leader ? 'leader' : member.role}${member.id === cluster.node ? ', serves this page' : ''}</span>
+      <span class="muted wide">${member.id === cluster.leader ? 'leader' : member.role}${member.id === cluster.node ? ', serves this page' : ''}${member.unreachable && ', does not answer'}</span>
       <span class="when">${sanitize(member.url)}</span></a></li>`)}</ul>
+    <h2>Details</h2>
     <dl class="values">${[['Active runs', formatCount(cluster.activeRuns)], ['Connected agents', formatCount(cluster.agents.length)], ['Events', formatCount(cluster.lastSeq)], ['Version', cluster.software]]
       .map(([name, value]) => html`<div><dt>${name}</dt><dd>${sanitize(value)}</dd></div>`)}</dl>`;
 }

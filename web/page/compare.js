@@ -4,6 +4,7 @@ import { html, useEffect } from './base.js';
 import { buildQuery } from './api.js';
 import { ErrorNotice, Loading, useApi } from './components.js';
 import { formatClockTime, formatDuration, formatDurationChange, sanitize } from './format.js';
+import { formatRevision, runLabel } from './pipeline.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusBadge, statusLabel } from './states.js';
 
@@ -11,6 +12,8 @@ import { StatusBadge, statusLabel } from './states.js';
 
 /** Number of characters that are shown of a commit hash. */
 const COMMIT_LENGTH = 10;
+/** Number of recent runs from which the user can choose the baseline. */
+const MAX_BASELINES = 30;
 
 /** @param {Schemas['ValueComparison']} value */
 function shortenCommit(value) {
@@ -23,14 +26,14 @@ export default function ComparePage() {
   const [run, baseline] = [query.get('run') ?? '', query.get('baseline') ?? ''];
   useEffect(() => { document.title = 'Compare runs · Tenon'; }, []);
   return html`<h1>Compare runs</h1>
-    ${run ? html`<${Comparison} run=${run} baseline=${baseline} />` : html`<div class="notice"><p><a href="/">Open a run</a>, and then choose Compare.</p></div>`}`;
+    ${run ? html`<${Comparison} run=${run} baseline=${baseline} />` : html`<div class="notice"><p><a href="/runs">Open a run</a>, and then choose Compare.</p></div>`}`;
 }
 
 /** @param {{ run: string, baseline: string }} props */
 function Comparison({ run, baseline }) {
   const { data, error, reload } = useApi(`${buildPath('v1', 'runs', run, 'comparison')}${buildQuery({ baseline })}`);
-  const picker = html`<${BaselinePicker} run=${run} baseline=${data?.baseline.id ?? baseline} />`;
-  if (error?.code === 'not-found/baseline') return html`${picker}<div class="notice"><p>This pipeline has no earlier successful run to compare with.</p></div>`;
+  const picker = html`<${BaselinePicker} run=${run} baseline=${data?.baseline.id ?? baseline} label=${data ? runLabel(data.baseline) : ''} />`;
+  if (error?.code === 'not-found/baseline') return html`${picker}<div class="notice"><p>This pipeline has no earlier successful run to compare with. <a href=${buildPath('runs', run)}>Back to the run</a></p></div>`;
   if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Schemas['RunComparison']} */
   const comparison = data;
@@ -38,7 +41,7 @@ function Comparison({ run, baseline }) {
   return html`${picker}
     <${Section} title="Runs" column="Property">
       <tr><th scope="row">run</th>${[comparison.baseline, comparison.run].map((side) => html`<td>
-        <a href=${buildPath('runs', side.id)}>${sanitize(side.name)}</a> <small class="muted">${formatClockTime(side.createdAt)}</small></td>`)}</tr>
+        <a href=${buildPath('runs', side.id)}>${runLabel(side)}</a> <small class="muted">${formatClockTime(side.createdAt)}</small></td>`)}</tr>
       <${StatusRow} name="status" before=${comparison.baseline} after=${comparison.run} />
       ${comparison.source.map((value) => html`<${ValueRow} value=${shortenCommit(value)} />`)}
     <//>
@@ -52,17 +55,20 @@ function Comparison({ run, baseline }) {
 
 /**
  * Lets the user choose the baseline from the newest runs of the same pipeline.
- * @param {{ run: string, baseline: string }} props
+ * @param {{ run: string, baseline: string, label: string }} props `label` names the baseline
  */
-function BaselinePicker({ run, baseline }) {
-  const { data } = useApi(`/v1/pipelines${buildQuery({ run })}`);
-  /** @type {Schemas['Outcome'][]} */
-  const others = (data?.pipelines[0]?.runs ?? []).filter((/** @type {Schemas['Outcome']} */ other) => other.id !== run);
+function BaselinePicker({ run, baseline, label }) {
+  /** @type {Schemas['Run'] | undefined} */
+  const own = useApi(buildPath('v1', 'runs', run)).data;
+  const filters = own && buildQuery({ namespace: own.namespace, repository: own.repository, pipelineName: own.pipelineName, pageSize: MAX_BASELINES });
+  /** @type {Schemas['Run'][]} */
+  const runs = useApi(filters ? `/v1/runs${filters}` : '').data?.runs ?? [];
+  const others = runs.filter((other) => other.id !== run && other.repository === own?.repository);
   if (!others.length) return null;
   const choose = (/** @type {any} */ event) => navigate(`/compare${buildQuery({ run, baseline: event.target.value })}`);
   return html`<label class="baseline">Compare with <select value=${baseline} onChange=${choose}>
-    ${!others.some((other) => other.id === baseline) && html`<option value=${baseline}>${baseline ? `Run ${sanitize(baseline.slice(-6))}` : 'Choose a run'}</option>`}
-    ${others.map((other) => html`<option key=${other.id} value=${other.id}>${formatClockTime(other.createdAt)} · ${statusLabel(other.status)} · ${other.id.slice(-6)}</option>`)}
+    ${!others.some((other) => other.id === baseline) && html`<option value=${baseline}>${label || 'Choose a run'}</option>`}
+    ${others.map((other) => html`<option key=${other.id} value=${other.id}>${[runLabel(other), formatRevision(other), statusLabel(other.status), formatClockTime(other.createdAt)].filter(Boolean).join(' · ')}</option>`)}
   </select></label>`;
 }
 

@@ -3,6 +3,8 @@
 
 import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
 import { get, getShared, isSignedOut, toApiError } from './api.js';
+import { sanitize } from './format.js';
+import { useShortcuts } from './keys.js';
 
 /** @typedef {import('./api.js').ApiError} ApiError */
 /** @typedef {import('api').components['schemas']['WhoAmIResponse']} User */
@@ -10,14 +12,86 @@ import { get, getShared, isSignedOut, toApiError } from './api.js';
 /** The signed-in user, including the operations that the user's role does not permit. */
 export const currentUser = createStore(/** @type {User | undefined} */ (undefined));
 
+/** The roles that can apply to single namespaces, from the weakest to the strongest. */
+const ROLES = ['viewer', 'submitter', 'operator', 'admin'];
+/** The page's operations in a namespace that need the role `operator`. The others need `submitter`. */
+const OPERATOR_OPERATIONS = [
+  'addRepository', 'connectRepository', 'testRepository', 'removeRepository', 'withdrawContributor', 'limitSecret', 'removeSecret',
+  'addBadge', 'removeBadge', 'removeArtifact',
+];
+
 /**
  * Returns a function that gives the reason why the user may not perform an operation, or '' if it is permitted.
+ * @param {string} [namespace] the namespace of the changed object, in which the user can have a weaker role
  * @returns {(operation: string) => string}
  */
-export function useDenialReason() {
-  const mayNot = currentUser.use()?.mayNot;
-  return (operation) => mayNot?.[operation] ?? '';
+export function useDenialReason(namespace) {
+  const user = currentUser.use();
+  return (operation) => {
+    const reason = user?.mayNot[operation] ?? '';
+    if (reason || !namespace || !user?.grants.length) return reason;
+    const required = OPERATOR_OPERATIONS.includes(operation) ? 'operator' : 'submitter';
+    const grants = user.grants.filter(({ namespaces }) => !namespaces.length || namespaces.includes(namespace));
+    const isPermitted = grants.some(({ role }) => ROLES.indexOf(role) >= ROLES.indexOf(required));
+    return isPermitted ? '' : `this requires the role ${required} in the namespace ${sanitize(namespace)}`;
+  };
 }
+
+/**
+ * Sets the title of the browser tab. An empty title leaves it unchanged.
+ * @param {string} title
+ */
+export function useTitle(title) {
+  useEffect(() => {
+    if (title) document.title = `${sanitize(title)} · Tenon`;
+  }, [title]);
+}
+
+/** The attributes of a field for names and URLs, which browsers must not complete or correct. */
+export const PLAIN_TEXT = { autocomplete: 'off', autocapitalize: 'none', spellcheck: false };
+
+/**
+ * A row of links to related pages. On a narrow screen, it scrolls sideways to the current link.
+ * @param {{ label: string, links: { href: string, label: string, isCurrent: boolean }[] }} props
+ */
+export function Tabs({ label, links }) {
+  const row = useRef(/** @type {HTMLElement | null} */ (null));
+  useEffect(() => {
+    const current = /** @type {HTMLElement | null | undefined} */ (row.current?.querySelector('[aria-current]'));
+    if (row.current && current) row.current.scrollLeft = current.offsetLeft - (row.current.clientWidth - current.offsetWidth) / 2;
+  }, [links.find((link) => link.isCurrent)?.href]);
+  return html`<nav class="tabs" ref=${row} aria-label=${label}>${links.map((link) => html`
+    <a key=${link.href} href=${link.href} aria-current=${link.isCurrent ? 'page' : undefined}>${link.label}</a>`)}</nav>`;
+}
+
+/**
+ * A field that filters a list while the user types.
+ * @param {{ label: string, value: string, onInput: (text: string) => void }} props
+ */
+export function SearchField({ label, value, onInput }) {
+  const input = useRef(/** @type {HTMLInputElement | null} */ (null));
+  useShortcuts([{ keys: '/', description: 'Search', action: () => input.current?.focus() }]);
+  return html`<div class="filters" role="search"><input ref=${input} name="q" type="search" placeholder=${label} aria-label=${label} value=${value} ...${PLAIN_TEXT}
+    onInput=${(/** @type {any} */ event) => onInput(event.target.value)} /></div>`;
+}
+
+/**
+ * Shows a command or token with a button that copies it.
+ * @param {{ text: string }} props
+ */
+export const Command = ({ text }) => html`<p class="command"><code>${text}</code><button onClick=${() => copyToClipboard(text)}>Copy</button></p>`;
+
+/** @param {{ text?: string, children?: any }} props */
+export function NotFound({ text = 'There is no page at this address.', children }) {
+  useTitle('Not found');
+  return html`<h1>Not found</h1><div class="notice"><p>${text}</p>${children}<p><a href="/">Go to the first page</a></p></div>`;
+}
+
+/**
+ * Stands in for the data of `useApi`: shows the error if the request has failed, and otherwise a placeholder.
+ * @param {{ error?: ApiError, reload?: () => void }} props
+ */
+export const Pending = ({ error, reload }) => (error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`);
 
 /**
  * A placeholder for content that is loading. It shows grey bars after a short delay, and a message after three seconds.
@@ -58,7 +132,7 @@ const responseCache = new Map();
 isSignedOut.watch(() => responseCache.clear());
 
 /**
- * Fetches JSON from the API when the component mounts and whenever `path` changes.
+ * Fetches JSON from the API when the component mounts and whenever `path` changes. An empty path sends no request.
  * @template T
  * @param {string} path
  * @param {{ interval?: number }} [options] `interval` enables polling while the tab is visible, in milliseconds
@@ -69,6 +143,7 @@ export function useApi(path, { interval } = {}) {
   const [reloadCount, setReloadCount] = useState(0);
   // A layout effect sends the request before the first paint, so the response arrives one frame earlier.
   useLayoutEffect(() => {
+    if (!path) return undefined;
     const controller = new AbortController();
     /** @type {ReturnType<typeof setTimeout> | undefined} */
     let timer;
@@ -96,25 +171,25 @@ export function useApi(path, { interval } = {}) {
       clearTimeout(timer);
     };
   }, [path, reloadCount]);
-  return { data: responseCache.get(path), ...(state.path === path ? state : {}), reload: () => setReloadCount(reloadCount + 1) };
+  return { data: responseCache.get(path), ...(state.path === path ? state : {}), reload: () => setReloadCount((count) => count + 1) };
 }
 
 /**
  * A button for an API operation. If the user's role does not permit the operation, the button is disabled and its
  * tooltip gives the reason. `refusal` is a reason that only applies to this button.
- * @param {{ for: string, onClick: () => void, children?: any, kind?: string, busy?: boolean, refusal?: string }} props
+ * @param {{ for: string, onClick: () => void, children?: any, kind?: string, busy?: boolean, refusal?: string, namespace?: string }} props
  */
-export function ActionButton({ for: operation, onClick, children, kind = '', busy = false, refusal = '' }) {
-  const denialReason = useDenialReason()(operation) || refusal;
+export function ActionButton({ for: operation, onClick, children, kind = '', busy = false, refusal = '', namespace }) {
+  const denialReason = useDenialReason(namespace)(operation) || refusal;
   return html`<button class=${kind} disabled=${Boolean(denialReason) || busy} title=${denialReason || undefined} onClick=${onClick}>${children}</button>`;
 }
 
 /**
  * Lists the reasons why the user may not perform the given operations, without duplicates.
- * @param {{ operations: string[] }} props
+ * @param {{ operations: string[], namespace?: string }} props
  */
-export function DenialReasons({ operations }) {
-  const reasons = [...new Set(operations.map(useDenialReason()).filter(Boolean))];
+export function DenialReasons({ operations, namespace }) {
+  const reasons = [...new Set(operations.map(useDenialReason(namespace)).filter(Boolean))];
   return reasons.length ? html`<p class="muted reasons">${reasons.join(' · ')}</p>` : null;
 }
 
@@ -155,6 +230,7 @@ export function showToast(text) {
  * @property {any} [description]
  * @property {Choice[]} [choices]
  * @property {string} [input] the label of an optional text field
+ * @property {boolean} [isSecret] whether the text field hides its content
  * @property {string} confirmLabel the label of the submit button
  * @property {boolean} [isDestructive]
  * @property {(choice: string, text: string) => Promise<void>} onConfirm
@@ -190,7 +266,7 @@ export function ConfirmationDialog({ confirmation }) {
       ${confirmation.choices && html`<fieldset><legend class="visually-hidden">Options</legend>${confirmation.choices.map((choice, index) => html`
         <label class="choice"><input type="radio" name="choice" value=${choice.value} defaultChecked=${index === 0} />
           <span>${choice.label}${choice.description && html`<small>${choice.description}</small>`}</span></label>`)}</fieldset>`}
-      ${confirmation.input && html`<label class="field">${confirmation.input}<input name="text" autocomplete="off" /></label>`}
+      ${confirmation.input && html`<label class="field">${confirmation.input}<input name="text" type=${confirmation.isSecret ? 'password' : 'text'} required=${confirmation.isSecret} autocomplete="off" /></label>`}
       ${error && html`<${ErrorNotice} error=${error} />`}
       <p class="buttons">
         <button type="button" onClick=${close}>Close</button>

@@ -69,5 +69,5 @@ function RunReason({ view }) {
   const waiting = run.status === 'running' ? runs.filter(({ taskRun }) => taskRun.status === 'waiting') : [];
   if (!waiting.length || runs.some(({ taskRun }) => taskRun.status === 'running')) return null;
   return html`<div class="notice is-wait"><p><b>${sanitize(waiting[0].task.name)}</b> is waiting${waiting[0].taskRun.why ? `: ${sanitize(waiting[0].taskRun.why)}` : ' for an agent.'}</p>
-    <p><a href="/agents">View the agents</a></p></div>`;
+    ${!view.isPublic && html`<p><a href="/agents">View the agents</a></p>`}</div>`;
 }

@@ -108,6 +108,12 @@ const INVISIBLE_CHARACTERS = /[\u0000-\u001f\u007f-\u009f\u061c\u200b\u200e\u200
 export const sanitize = (text) => String(text ?? '').replace(INVISIBLE_CHARACTERS, (character) => (character === '\n' || character === '\t' ? ' ' : '\ufffd'));
 
 /**
+ * Like `sanitize`, but keeps line breaks.
+ * @param {string} text
+ */
+export const sanitizeLines = (text) => text.split(/\r?\n/).map(sanitize).join('\n');
+
+/**
  * Shortens the server's explanation of a wait. Removes the executor name, the approval instructions and the queue
  * position.
  * @param {string} reason

@@ -2,7 +2,8 @@
 
 import { html, useEffect, useLayoutEffect, useState } from './base.js';
 import { request } from './api.js';
-import { Loading } from './components.js';
+import { Loading, NotFound } from './components.js';
+import { HomePage } from './home.js';
 import { PAGE_MODULES } from './pages.js';
 import { RunListPage } from './runs.js';
 import { SignInPage } from './signin.js';
@@ -14,7 +15,7 @@ export const PREFETCH_DELAY = 500;
  * The components of the loaded pages, by page name. The pages that users see first are imported statically.
  * @type {Record<string, any>}
  */
-const loadedPages = { runs: RunListPage, signin: SignInPage };
+const loadedPages = { repositories: HomePage, runs: RunListPage, signin: SignInPage, missing: NotFound };
 
 /**
  * Imports the modules of a page and adds its component to `loadedPages`. Does nothing if the page is already loaded.
@@ -41,9 +42,10 @@ function prefetchPages() {
 
 /**
  * Renders the page with the given name, and loads it first if necessary. Use the name as the component's key.
+ * Further props are passed to the page.
  * @param {{ name: string }} props
  */
-export function Page({ name }) {
+export function Page({ name, ...props }) {
   const [loadState, setLoadState] = useState('loading');
   const component = loadedPages[name];
   useLayoutEffect(() => {
@@ -52,7 +54,7 @@ export function Page({ name }) {
   useEffect(() => {
     if (component) setTimeout(prefetchPages, PREFETCH_DELAY);
   }, [component]);
-  if (component) return html`<${component} />`;
+  if (component) return html`<${component} ...${props} />`;
   if (loadState !== 'failed') return html`<${Loading} />`;
   return html`<div class="notice is-bad" role="alert">
     <p><b>This page could not be loaded.</b> The coordinator may be unreachable, or it may have been upgraded.</p>

@@ -3,69 +3,13 @@
 
 import { html, render, useEffect, useState } from './base.js';
 import { buildQuery, connection, get, isSignedOut, reconnectNow } from './api.js';
-import { ConfirmationDialog, Loading, activeDialog, currentUser, toastMessage, useApi, waitingItems } from './components.js';
-import { formatClockTime, sanitize } from './format.js';
+import { ConfirmationDialog, Loading, activeDialog, currentUser, toastMessage } from './components.js';
+import { formatClockTime } from './format.js';
 import { activeShortcuts, shortcutsSetting, useShortcuts } from './keys.js';
 import { PREFETCH_DELAY, Page, loadPage } from './loader.js';
+import { ClusterWarning, DESTINATIONS, Header, PublicHeader, SIGN_IN_HASH, SectionTabs } from './navigation.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { prefetchRuns } from './runs.js';
-import { describeRoles, signOut } from './signin.js';
-
-const NAVIGATION_LINKS = [
-  { page: '', href: '/', label: 'Runs', keys: 'g r' },
-  { page: 'waiting', href: '/waiting', label: 'Waiting', keys: 'g p' },
-  { page: 'queue', href: '/queue', label: 'Queue', keys: 'g q' },
-  { page: 'agents', href: '/agents', label: 'Agents', keys: 'g a' },
-  { page: 'wall', href: '/wall', label: 'Wall', keys: 'g w', isSecondary: true },
-  // On narrow screens, secondary links move into the menu.
-  { page: 'tests', href: '/tests', label: 'Tests', keys: 'g t', isSecondary: true },
-  { page: 'artifacts', href: '/artifacts', label: 'Artifacts', keys: 'g f', isSecondary: true },
-  { page: 'triggers', href: '/triggers', label: 'Triggers', keys: 'g s', isSecondary: true },
-  { page: 'secrets', href: '/secrets', label: 'Secrets', keys: 'g k', isSecondary: true },
-];
-
-/** Returns the badges for the navigation links: the queue length and the number of unhealthy agents. */
-function useBadges() {
-  const waiting = useApi('/v1/queue', { interval: 15_000 }).data?.waiting;
-  const agents = useApi('/v1/agents', { interval: 15_000 }).data;
-  const unhealthy = agents?.agents.filter((/** @type {any} */ agent) => ['down', 'not-ready'].includes(agent.state)).length;
-  useEffect(() => {
-    if (waiting?.length || waitingItems.get().length) waitingItems.set(waiting ?? []);
-  }, [waiting]);
-  return { queue: waiting?.length, agents: unhealthy ? `${unhealthy}!` : '' };
-}
-
-const Brand = () => html`<a class="brand" href="/" aria-label="Tenon"><svg viewBox="0 0 16 16" aria-hidden="true"><path d="M2 2h12v4h-4v8H6V6H2z" /></svg><span>Tenon</span></a>`;
-
-/** The fragment that shows the sign-in form instead of a public page. The user returns to that page afterwards. */
-const SIGN_IN_HASH = '#signin';
-
-/** The header for a reader of a public repository who is not signed in. */
-const PublicHeader = () => html`<header><${Brand} /><nav aria-label="Pages"><a href=${SIGN_IN_HASH}>Sign in</a></nav></header>`;
-
-/** @param {{ page: string }} props */
-function Header({ page }) {
-  const badges = useBadges();
-  const user = currentUser.use();
-  const isAnonymous = user && !user.name;
-  return html`<header>
-    <${Brand} />
-    <nav aria-label="Pages">${NAVIGATION_LINKS.map((link) => html`
-      <a class=${link.isSecondary ? 'secondary' : undefined} href=${link.href} aria-current=${(page === 'runs' ? '' : page) === link.page ? 'page' : undefined}>
-        ${link.label}${badges[/** @type {'queue'} */ (link.page)] ? html` <b>${badges[/** @type {'queue'} */ (link.page)]}</b>` : ''}</a>`)}
-    </nav>
-    <details class="menu">
-      <summary><span class="who">${isAnonymous ? 'Anonymous' : sanitize(user?.name.replace(/, browser$/, '') ?? '')}</span><span class="visually-hidden"> menu</span></summary>
-      <div>
-        <p>${isAnonymous ? 'Authentication is disabled. Everyone who can open this page has full access.' : user ? `Signed in as ${sanitize(user.name)} with ${describeRoles(user)}.` : 'You are not signed in.'}</p>
-        ${NAVIGATION_LINKS.filter((link) => link.isSecondary).map((link) => html`<a class="secondary" href=${link.href}>${link.label}</a>`)}
-        <a href="/cluster">Cluster</a>
-        <button onClick=${showShortcuts}>Keyboard shortcuts</button>
-        ${user?.name && html`<button onClick=${signOut}>Sign out</button>`}
-      </div>
-    </details>
-  </header>`;
-}
 
 /** Shows a banner while the event stream is disconnected. The page keeps showing the last data that it received. */
 function ConnectionBanner() {
@@ -109,8 +53,21 @@ function ShortcutsDialog() {
   </dialog>`;
 }
 
-/** @param {import('./route.js').Route} route */
-const pageName = ({ page, parts }) => (page === 'runs' && parts.length ? 'run' : page || 'runs');
+/** The tabs of a public repository that a visitor can open without signing in. */
+const PUBLIC_TABS = ['', 'branches', 'pull-requests'];
+/** The pages without further parts in their path. */
+const TOP_PAGES = [...DESTINATIONS.map(({ page }) => page), 'compare', 'connect', 'signin'];
+
+/**
+ * Returns the name of the page that a route shows.
+ * @param {import('./route.js').Route} route
+ */
+function pageName({ page, parts }) {
+  if (!parts.length) return page === '' ? 'repositories' : TOP_PAGES.includes(page) ? page : 'missing';
+  if (page === 'runs' && parts.length <= 3) return 'run';
+  if (page === 'repositories' && parts.length <= 2) return 'repository';
+  return page === 'agents' && parts.length === 1 ? 'agents' : 'missing';
+}
 
 /**
  * Returns whether a visitor who is not signed in can see a route, because it shows the runs of a public repository.
@@ -120,12 +77,14 @@ const pageName = ({ page, parts }) => (page === 'runs' && parts.length ? 'run' :
  */
 function useIsPublic(route, signedOut) {
   const repository = route.query.get('repository');
-  // The commit status of a run that waits for an approval links to the page "Waiting", which is not public.
-  const waitingRun = route.page === 'waiting' && route.query.get('run');
+  // The commit status of a run that waits for an approval links to the inbox, which is not public.
+  const waitingRun = route.page === 'inbox' && route.query.get('run');
   const paths = {
     run: buildPath('v1', 'runs', route.parts[0]),
     runs: repository && `/v1/runs${buildQuery({ repository, pageSize: 1 })}`,
-    waiting: waitingRun && buildPath('v1', 'runs', waitingRun),
+    repositories: '/v1/repository-summaries',
+    repository: PUBLIC_TABS.includes(route.parts[1] ?? '') && buildPath('v1', 'repositories', route.parts[0], 'summary'),
+    inbox: waitingRun && buildPath('v1', 'runs', waitingRun),
   };
   const path = signedOut && route.hash !== SIGN_IN_HASH && paths[/** @type {'run'} */ (pageName(route))];
   const [answer, setAnswer] = useState({ path: '', isPublic: false });
@@ -139,13 +98,24 @@ function useIsPublic(route, signedOut) {
     if (path) get(path).then(() => true, () => false).then(accept);
     return () => { isCurrent = false; };
   }, [path, waitingRun]);
-  if (!path) return false;
+  if (!path) return signedOut && route.hash !== SIGN_IN_HASH && pageName(route) === 'missing';
   return answer.path === path && !(waitingRun && answer.isPublic) ? answer.isPublic : undefined;
+}
+
+/**
+ * Opens the page above the current one, such as the run of a log.
+ * @param {import('./route.js').Route} route
+ * @param {boolean} signedOut
+ */
+function navigateUp(route, signedOut) {
+  const { page, parts } = route;
+  if (pageName(route) === 'missing' || page === 'wall') navigate('/');
+  else if (parts.length > 1) navigate(buildPath(page, parts[0]));
+  else if (parts.length) navigate(signedOut ? '/' : `/${page}`);
 }
 
 function App() {
   const route = currentRoute.use();
-  const { page, parts } = route;
   const signedOut = isSignedOut.use();
   const dialogContent = activeDialog.use();
   const message = toastMessage.use();
@@ -156,20 +126,21 @@ function App() {
     get('/v1/cluster', { priority: 'low' }).then((cluster) => { coordinatorUrls = cluster.members.map((/** @type {any} */ member) => member.url); }, () => {});
   }, [signedOut]);
   useShortcuts([
-    ...NAVIGATION_LINKS.map((link) => ({ keys: link.keys, description: link.label, action: () => navigate(link.href) })),
+    ...DESTINATIONS.flatMap(({ page: target, label, keys }) => (keys && !signedOut ? { keys, description: label, action: () => navigate(`/${target}`) } : [])),
     { keys: '?', description: 'Show shortcuts', action: showShortcuts },
-    { keys: 'Escape', description: 'Go back or close', action: () => parts.length && navigate(page === 'runs' && parts.length > 1 ? buildPath('runs', parts[0]) : `/${page === 'runs' ? '' : page}`) },
+    { keys: 'Escape', description: 'Go back or close', action: () => navigateUp(route, signedOut) },
   ]);
   const isPublic = useIsPublic(route, signedOut);
   if (isPublic === undefined) return html`<main><${Loading} /></main>`;
   const name = signedOut && !isPublic ? 'signin' : pageName(route);
   const dialog = dialogContent && ('keys' in dialogContent ? html`<${ShortcutsDialog} />` : html`<${ConfirmationDialog} confirmation=${dialogContent} />`);
-  if (name === 'wall') return html`<${ConnectionBanner} /><main class="is-wall"><${Page} name="wall" /></main>${dialog}`;
+  if (name === 'wall') return html`<${ConnectionBanner} /><${ClusterWarning} /><main class="is-wall"><${Page} name="wall" /></main>${dialog}`;
   return html`
     <a class="skip" href="#main">Skip to content</a>
-    ${name !== 'signin' && html`<${isPublic ? PublicHeader : Header} page=${page || 'runs'} />`}
+    ${name !== 'signin' && html`<${isPublic ? PublicHeader : Header} page=${route.page || 'repositories'} showShortcuts=${showShortcuts} />`}
     <${ConnectionBanner} />
-    <main id="main" tabindex="-1" class="is-${name}"><${Page} key=${name} name=${name} /></main>
+    ${!signedOut && html`<${ClusterWarning} />`}
+    <main id="main" tabindex="-1" class="is-${name}">${!signedOut && html`<${SectionTabs} page=${name} />`}<${Page} key="${name} ${signedOut}" name=${name} /></main>
     ${dialog}
     <p class="toast ${message ? 'is-visible' : ''}" role="status">${message}</p>`;
 }

@@ -1,8 +1,8 @@
 // Shows where a run comes from: its repository, branch, commit, author and pull request.
 
 import { html } from './base.js';
-import { buildQuery } from './api.js';
 import { sanitize } from './format.js';
+import { repositoryUrl, runLabel } from './pipeline.js';
 
 /** @typedef {import('./api.js').Run} Run */
 
@@ -13,25 +13,22 @@ const SHORT_COMMIT_LENGTH = 7;
 /** @param {string} branch */
 export const formatBranch = (branch) => sanitize(branch.replace(/^refs\/(tags|heads)\//, (_, kind) => (kind === 'tags' ? 'tag ' : '')));
 
-/** @param {Run} run */
-export const hasOrigin = (run) => Boolean(run.repository || run.branch || run.commit || run.pullRequest);
-
 /**
  * Links to a page of the Git server. Only the text is shown if the URL does not use HTTP or HTTPS.
  * @param {{ url?: string, label?: string, children: unknown }} props
  */
-function ExternalLink({ url = '', label, children }) {
+export function ExternalLink({ url = '', label, children }) {
   if (!/^https?:\/\//.test(url)) return children;
   return html`<a href=${url} aria-label=${label} rel="noopener noreferrer" target="_blank">${children}</a>`;
 }
 
 /**
- * Shows the repository, branch, commit and author in a row of the list of runs.
- * @param {{ run: Run }} props
+ * Shows the repository or namespace, the number, branch, commit and author in a row of the list of runs.
+ * @param {{ run: Run, showsRepository: boolean }} props
  */
-export function OriginLine({ run }) {
-  const parts = [formatBranch(run.branch ?? ''), sanitize(run.commit?.slice(0, SHORT_COMMIT_LENGTH)), sanitize(run.author)];
-  return html`<span class="origin muted">${run.repository && html`<b>${sanitize(run.repository)}</b> `}${parts.filter(Boolean).join(' · ')}</span>`;
+export function OriginLine({ run, showsRepository }) {
+  const parts = [runLabel(run), formatBranch(run.branch ?? ''), sanitize(run.commit?.slice(0, SHORT_COMMIT_LENGTH)), sanitize(run.author)];
+  return html`<span class="origin muted">${showsRepository && html`<b>${sanitize(run.repository || run.namespace)}</b> `}${parts.filter(Boolean).join(' · ')}</span>`;
 }
 
 /**
@@ -43,7 +40,7 @@ export function PullRequestLink({ run }) {
 }
 
 /**
- * Shows the origin in the header of a run's page. The repository links to the list of its runs.
+ * Shows the origin in the header of a run's page. The repository links to its page.
  * @param {{ run: Run, annotations: Record<string, string> }} props
  */
 export function OriginFacts({ run, annotations }) {
@@ -53,9 +50,11 @@ export function OriginFacts({ run, annotations }) {
   const starter = run.origin?.name && { person: '', token: '', schedule: 'the schedule ' }[run.origin.kind]?.concat(run.origin.name);
   const targetBranch = run.pullRequest ? annotation('branch') : '';
   // For a pull request, the annotation `sha-url` contains the URL of the request instead of the commit.
-  const [commitUrl, requestUrl] = run.pullRequest ? ['', run.pullRequestUrl || annotation('sha-url')] : [annotation('sha-url'), ''];
+  const commitUrl = run.commitUrl || (run.pullRequest ? '' : annotation('sha-url'));
+  const requestUrl = run.pullRequestUrl || annotation('sha-url');
   return html`
-    ${run.repository && html`<span><a href="/${buildQuery({ repository: run.repository })}">${sanitize(run.repository)}</a></span>`}
+    <span>${run.repository ? html`<a href=${repositoryUrl(run.repository)}>${sanitize(run.repository)}</a>` : sanitize(run.namespace)}</span>
+    <span><b>${runLabel(run)}</b></span>
     ${run.pullRequest ? html`<span><${ExternalLink} url=${requestUrl}>Pull request ${run.pullRequest}<//></span>` : null}
     ${run.branch && html`<span>${formatBranch(run.branch)}${targetBranch && ` into ${sanitize(targetBranch)}`}</span>`}
     ${commit && html`<span><${ExternalLink} url=${commitUrl}>${sanitize(commit)}<//></span>`}

@@ -1,7 +1,7 @@
 // Lists the JavaScript modules of the pages that are loaded on demand.
 
 /**
- * The modules that each page needs in addition to those that index.html preloads. The first module has the page's
+ * The modules that each page or tab needs in addition to those that index.html preloads. The first module has the
  * component as its default export. The others are its dependencies, which are listed so that the browser can request
  * them in parallel. A test compares these lists with the import statements.
  * @type {Record<string, string[]>}
@@ -11,15 +11,24 @@ export const PAGE_MODULES = {
     'run.js', 'actions.js', 'activity.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
     'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js',
   ],
-  queue: ['queue.js', 'actions.js'],
-  agents: ['agents.js'],
-  artifacts: ['artifacts.js'],
-  wall: ['wall.js'],
+  repository: ['repository.js'],
+  refs: ['refs.js'],
+  start: ['start.js', 'actions.js', 'refs.js'],
+  settings: ['settings.js', 'connect.js', 'contributors.js', 'secrets.js'],
+  connect: ['connect.js'],
+  inbox: ['inbox.js', 'actions.js'],
   trends: ['trends.js', 'chart.js'],
   compare: ['compare.js'],
   tests: ['tests.js'],
-  triggers: ['triggers.js', 'actions.js', 'repositories.js', 'start.js'],
-  waiting: ['waiting.js', 'actions.js'],
-  secrets: ['secrets.js'],
+  artifacts: ['artifacts.js'],
+  schedules: ['schedules.js'],
+  wall: ['wall.js'],
+  agents: ['agents.js'],
+  queue: ['queue.js'],
+  quotas: ['quotas.js'],
   cluster: ['cluster.js'],
+  secrets: ['secrets.js'],
+  people: ['people.js'],
+  tokens: ['tokens.js'],
+  audit: ['audit.js'],
 };

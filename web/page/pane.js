@@ -8,6 +8,7 @@ import { formatCount, pluralize, sanitize } from './format.js';
 import { useShortcuts } from './keys.js';
 import { searchLogs } from './lines.js';
 import { LogViewer, TIMESTAMP_MODES, parseLineRange } from './log.js';
+import { runLabel } from './pipeline.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusBadge, StatusIcon, isFinished } from './states.js';
 import { notStartedReason } from './tasklist.js';
@@ -30,18 +31,19 @@ export function LogPane({ view, selection }) {
   const attempts = [...new Set((run?.attempts ?? []).map((/** @type {any} */ entry) => entry.attempt))];
   return html`<section class="pane" aria-label="Log">
     <div class="bar">
-      <a class="back" href=${buildPath('runs', view.run.id)}>${sanitize(view.run.name)}</a>
+      <a class="back" href=${buildPath('runs', view.run.id)}>${runLabel(view.run)}</a>
       <h2>${sanitize(task.name)}${task.matrix && run ? html` <span class="muted">${sanitize(matrixLabel(run))}</span>` : ''}</h2>
       ${attempts.length > 1 && html`<span class="switch">${attempts.map((option) => html`
         <a href="${taskUrl}/${encodeURIComponent(step?.name ?? '-')}?attempt=${option}" aria-current=${option === attemptNumber ? 'true' : undefined}>Attempt ${option}</a>`)}</span>`}
-      ${attempt?.agent && html`<span class="muted">on <a href=${buildPath('agents', attempt.agent)}>${sanitize(attempt.agent)}</a></span>`}
+      ${attempt?.agent && html`<span class="muted">on ${view.isPublic ? sanitize(attempt.agent) : html`<a href=${buildPath('agents', attempt.agent)}>${sanitize(attempt.agent)}</a>`}</span>`}
     </div>
     ${attempt?.steps?.length > 0 && html`<ul class="steps">${attempt.steps.map((/** @type {any} */ entry) => html`<li key=${entry.name}>
       <a href="${taskUrl}/${encodeURIComponent(entry.name)}${attemptNumber < attempts.length ? `?attempt=${attemptNumber}` : ''}" aria-current=${entry === step ? 'true' : undefined}>
         <${StatusBadge} status=${entry.status} short=${true} />${sanitize(entry.name)} ${entry.startedAt && html`<small><${Duration} from=${entry.startedAt} to=${entry.endedAt} /></small>`}</a></li>`)}</ul>`}
     ${step?.startedAt
       ? html`<${StepLog} key=${`${view.run.id} ${run.name} ${step.name} ${attemptNumber}`} view=${view} task=${task} run=${run} step=${step} attempt=${attemptNumber} />`
-      : html`<div class="why"><${StatusIcon} status=${taskStatus(task)} /><p>${sanitize(notStartedReason(view, task) || run?.why || attempt?.message || 'This task has not started yet.')}</p></div>`}
+      : html`<div class="why"><${StatusIcon} status=${taskStatus(task)} /><p>${sanitize(notStartedReason(view, task) || run?.why || attempt?.message || 'This task has not started yet.')}
+        ${task.reusedFrom && html`<br /><a href=${buildPath('runs', task.reusedFrom, task.name, '-')}>Open its log in that run</a>`}</p></div>`}
   </section>`;
 }
 

@@ -4,10 +4,37 @@ import { createStore } from './base.js';
 
 /** @typedef {{ page: string, parts: string[], query: URLSearchParams, hash: string }} Route */
 
-/** @returns {Route} */
+/**
+ * The current paths of pages that have moved. Bookmarks and commit statuses contain the old ones.
+ * @type {Record<string, string | undefined>}
+ */
+const MOVED_PATHS = { '/triggers': '/repositories', '/waiting': '/inbox' };
+/** The filters of the list of runs. With any of them, the path `/` stands for that list. */
+const RUN_FILTERS = ['q', 'status', 'ns', 'label', 'repository', 'branch', 'commit', 'author', 'from', 'to'];
+
+/**
+ * Decodes a segment of a path. A segment with an invalid escape sequence is returned unchanged.
+ * @param {string} segment
+ */
+function decodeSegment(segment) {
+  try {
+    return decodeURIComponent(segment);
+  } catch {
+    return segment;
+  }
+}
+
+/**
+ * Reads the route from the address bar, in which it replaces an old address with the current one.
+ * @returns {Route}
+ */
 function parseLocation() {
-  const [page = '', ...parts] = location.pathname.split('/').filter(Boolean).map(decodeURIComponent);
-  return { page, parts, query: new URLSearchParams(location.search), hash: location.hash };
+  const query = new URLSearchParams(location.search);
+  const isOldRunList = location.pathname === '/' && RUN_FILTERS.some((name) => query.has(name));
+  const newPath = isOldRunList ? '/runs' : MOVED_PATHS[location.pathname];
+  if (newPath) history.replaceState(history.state, '', newPath + location.search + location.hash);
+  const [page = '', ...parts] = location.pathname.split('/').filter(Boolean).map(decodeSegment);
+  return { page, parts, query, hash: location.hash };
 }
 
 export const currentRoute = createStore(parseLocation());

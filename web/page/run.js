@@ -7,15 +7,16 @@ import { RunActivity } from './activity.js';
 import { POLL_INTERVAL, buildQuery, get, getShared, isTabVisible, sleep, subscribeToEvents, toApiError } from './api.js';
 import { RunArtifacts } from './artifacts.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
-import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi } from './components.js';
+import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi, useDenialReason } from './components.js';
 import { RunSummary } from './excerpt.js';
 import { Workspaces } from './files.js';
-import { formatBytes, formatCount, formatValue, pluralize, sanitize, shortenWaitReason } from './format.js';
+import { formatBytes, formatCount, formatValue, pluralize, sanitize, sanitizeLines, shortenWaitReason } from './format.js';
 import { useShortcuts } from './keys.js';
 import { OriginFacts } from './origin.js';
 import { LogPane, logScrollState } from './pane.js';
+import { repositoryUrl, runLabel, runTitle } from './pipeline.js';
 import { buildPath, currentRoute, navigate } from './route.js';
-import { StatusBadge, isFinished, statusLabel } from './states.js';
+import { StatusBadge, isFinished, runStatus, statusLabel } from './states.js';
 import { TaskList } from './tasklist.js';
 import { EVENT_KINDS, applyEvent, defaultStep, findAttempt, findFailedStep, findTask, taskStatus, taskUrlName } from './tasks.js';
 
@@ -86,7 +87,7 @@ function useRun(id) {
     const hiddenPollTimer = setInterval(async () => {
       if (isTabVisible.get() || !view || isFinished(view.run.status)) return;
       const run = await get(`/v1/runs/${id}`).catch(() => undefined);
-      if (run) updateTab(run);
+      if (run) updateTab(run, runStatus(run));
     }, HIDDEN_POLL_INTERVAL);
     return () => {
       controller.abort();
@@ -107,10 +108,11 @@ wideScreenQuery.addEventListener('change', () => isWideScreen.set(wideScreenQuer
 /**
  * Shows the status of the run in the title and icon of the browser tab.
  * @param {Run} run
+ * @param {string} status
  */
-function updateTab(run) {
+function updateTab(run, status) {
   const tone = run.status === 'succeeded' ? 'good' : ['failed', 'timeout', 'infrafailed'].includes(run.status) ? 'bad' : 'idle';
-  document.title = `${statusLabel(run.status)}: ${sanitize(run.name)} · Tenon`;
+  document.title = `${statusLabel(status)}: ${runTitle(run)} · ${runLabel(run)} · Tenon`;
   const icon = /** @type {HTMLLinkElement | null} */ (document.querySelector('link[rel=icon]'));
   const iconUrl = icon?.href.replace(/[a-z]+\.svg$/, `${tone}.svg`);
   if (icon && iconUrl && icon.href !== iconUrl) icon.href = iconUrl;
@@ -120,7 +122,7 @@ function updateTab(run) {
 function LatestRunRedirect() {
   const [error, setError] = useState(/** @type {any} */ (undefined));
   useEffect(() => {
-    get('/v1/runs?pageSize=1').then(({ runs }) => navigate(runs.length ? buildPath('runs', runs[0].id) : '/', { replace: true }), (error) => setError(toApiError(error)));
+    get('/v1/runs?pageSize=1').then(({ runs }) => navigate(runs.length ? buildPath('runs', runs[0].id) : '/runs', { replace: true }), (error) => setError(toApiError(error)));
   }, []);
   return error ? html`<${ErrorNotice} error=${error} />` : html`<${Loading} />`;
 }
@@ -135,13 +137,13 @@ function RunLoader({ id }) {
   const { view, error, reload } = useRun(id);
   const { parts, query } = currentRoute.use();
   useEffect(() => {
-    if (view) updateTab(view.run);
+    if (view) updateTab(view.run, displayedStatus(view));
     return () => {
       const icon = /** @type {HTMLLinkElement | null} */ (document.querySelector('link[rel=icon]'));
       if (icon) icon.href = icon.href.replace(/[a-z]+\.svg$/, 'idle.svg');
     };
-  }, [view?.run.status]);
-  if (!view) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
+  }, [view?.run.id, view && displayedStatus(view)]);
+  if (!view) return error ? html`<${ErrorNotice} error=${error} reload=${reload} /><p><a href="/">Go to the first page</a></p>` : html`<${Loading} />`;
   const selection = resolveSelection(view, parts[1], parts[2], Number(query.get('attempt')) || undefined);
   return html`<${RunLayout} view=${view} selection=${selection} isExplicit=${parts.length > 1} />`;
 }
@@ -166,11 +168,12 @@ function RunLayout({ view, selection, isExplicit }) {
   const { run } = view;
   const isLive = !isFinished(run.status);
   const isMember = !view.isPublic;
+  const canChange = !useDenialReason(run.namespace)('rerunRun') && isMember;
   const isSideBySide = isWideScreen.use();
   const displayed = useDisplayedStep(view, selection, isExplicit);
   useShortcuts([
-    { keys: 'R', description: 'Rerun', action: () => isMember && !isLive && confirmRerun(run) },
-    { keys: 'X', description: 'Cancel the run', action: () => isMember && isLive && confirmCancel(run) },
+    { keys: 'R', description: 'Rerun', action: () => canChange && !isLive && confirmRerun(run) },
+    { keys: 'X', description: 'Cancel the run', action: () => canChange && isLive && confirmCancel(run) },
     { keys: 'v', description: 'Toggle timeline or graph', action: () => navigate(`${location.pathname}${currentRoute.get().query.get('view') === 'graph' ? '' : '?view=graph'}`, { replace: true }) },
   ]);
   return html`<div class="run ${isExplicit ? 'is-named' : ''}">
@@ -233,17 +236,21 @@ function TimeEstimate({ run }) {
   return usual && run.startedAt ? html`<span><${RemainingTime} from=${run.startedAt} usual=${usual} /></span>` : null;
 }
 
-const PIPELINES_AS_CODE_PREFIX = 'pipelinesascode.tekton.dev/';
+/**
+ * Returns the status to display for a run. It comes from the tasks, which the events keep up to date.
+ * @param {RunTasks} view
+ */
+function displayedStatus({ run, held, tasks }) {
+  if (run.status === 'pending' && held) return 'held';
+  return run.status === 'running' && tasks.some(isWaitingForApproval) ? 'approval' : run.status;
+}
 
 /** @param {{ view: RunTasks, isLive: boolean }} props */
 function RunHeader({ view, isLive }) {
   const { run, annotations = {} } = view;
-  const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name];
-  const status = run.status === 'pending' && view.held ? 'held' : run.status;
   return html`<div class="head">
-    <a class="back" href="/${buildQuery({ repository: view.isPublic && run.repository })}">Runs</a>
-    <h1><${StatusBadge} status=${status} /> <span class="name"><span class="muted">${sanitize(run.namespace)} / </span>${sanitize(run.name)}</span></h1>
-    ${annotation('sha-title') && html`<p class="title">${sanitize(annotation('sha-title'))}</p>`}
+    <a class="back" href=${run.repository ? repositoryUrl(run.repository) : '/runs'}>Runs</a>
+    <h1><${StatusBadge} status=${displayedStatus(view)} /> <span class="name">${runTitle(run)}</span></h1>
     <p class="muted facts">
       <${OriginFacts} run=${run} annotations=${annotations} />
       ${run.startedAt && html`<span>${isLive ? 'running for' : 'took'} <${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>`}
@@ -268,8 +275,8 @@ function FailedTests({ run }) {
   return html`<section class="failures" aria-label="Failed tests">
     <p><b>${formatCount(failed)} of ${pluralize(total, 'test')} failed</b></p>
     <ul tabindex="0">${reports.flatMap((report) => report.failures.filter((test) => !test.flaky).map((test) => html`<li>
-      <b>${sanitize(test.name)}</b> <span class="muted">${test.file ? sanitize(`${test.file}${test.line ? `:${test.line}` : ''}`) : sanitize(report.task)}</span>
-      ${test.message && html`<p>${sanitize(test.message)}</p>`}</li>`))}</ul></section>`;
+      <b>${sanitize(test.name)}</b> ${test.knownFlaky && html`<a class="tag" href="/tests?branches=all">known to be flaky</a> `}<span class="muted">${test.file ? sanitize(`${test.file}${test.line ? `:${test.line}` : ''}`) : sanitize(report.task)}</span>
+      ${test.message && html`<p>${sanitizeLines(test.message)}</p>`}</li>`))}</ul></section>`;
 }
 
 /** @param {import('./tasks.js').Task} task */
@@ -287,11 +294,11 @@ function PendingApprovals({ view }) {
     const reason = task.runs?.find((run) => run.status === 'running')?.why ?? '';
     const prompt = shortenWaitReason(reason);
     return html`<div class="notice is-wait">
-      <p><b>${sanitize(task.name)}</b> is waiting for approval${prompt ? `: ${prompt}` : '.'}</p>
+      <p><b>${sanitize(task.name)}</b> needs approval${prompt ? `: ${prompt}` : '.'}</p>
       ${item && html`<p class="muted">${describeWaitingRun(item)}${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>`}
       <p class="buttons start">
-        <${ActionButton} for="decideRun" refusal=${item?.refusal} kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt)}>Approve<//>
-        <${ActionButton} for="decideRun" refusal=${item?.refusal} onClick=${() => confirmDecision(view.run, task.name, false, prompt)}>Reject<//>
+        <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt)}>Approve<//>
+        <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} onClick=${() => confirmDecision(view.run, task.name, false, prompt)}>Reject<//>
       </p></div>`;
   });
 }
@@ -300,10 +307,10 @@ function PendingApprovals({ view }) {
 function RunActions({ run, isLive, held }) {
   const isHeld = held?.endsWith('Pending');
   return html`<div class="buttons actions">
-    ${isHeld && html`<${ActionButton} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//>`}
-    ${isLive && html`<${ActionButton} for="cancelRun" onClick=${() => confirmCancel(run)}>Cancel<//>`}
-    ${!isLive && html`<${ActionButton} for="rerunRun" onClick=${() => confirmRerun(run)}>Rerun<//>`}
-    <${DenialReasons} operations=${[isHeld ? 'releaseRun' : '', isLive ? 'cancelRun' : 'rerunRun'].filter(Boolean)} />
+    ${isHeld && html`<${ActionButton} for="releaseRun" namespace=${run.namespace} kind="strong" onClick=${() => confirmRelease(run)}>Release<//>`}
+    ${isLive && html`<${ActionButton} for="cancelRun" namespace=${run.namespace} onClick=${() => confirmCancel(run)}>Cancel<//>`}
+    ${!isLive && html`<${ActionButton} for="rerunRun" namespace=${run.namespace} onClick=${() => confirmRerun(run)}>Rerun<//>`}
+    <${DenialReasons} namespace=${run.namespace} operations=${[isHeld ? 'releaseRun' : '', isLive ? 'cancelRun' : 'rerunRun'].filter(Boolean)} />
   </div>`;
 }
 
@@ -315,6 +322,7 @@ function RunDetails({ view }) {
     typeof usage?.cpuSeconds === 'number' && ['CPU', `${usage.cpuSeconds.toFixed(1)} s`],
     typeof usage?.memoryPeakBytes === 'number' && ['Peak memory', formatBytes(usage.memoryPeakBytes)],
     run.pipeline && ['Pipeline', run.pipeline],
+    ['Name', `${run.namespace} / ${run.name}`],
     ['ID', run.id],
   ].filter(Boolean);
   const table = (/** @type {string} */ title, /** @type {any[]} */ rows) => rows.length > 0 && html`

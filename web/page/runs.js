@@ -1,19 +1,19 @@
-// The list of runs, newest first, below a summary of the failing pipelines. Only the rows near the viewport are
-// rendered.
+// The list of all runs or of a repository's runs, newest first. Only the rows near the viewport are rendered.
 
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from './base.js';
 import { buildQuery, connection, get, getShared, isSignedOut, subscribeToEvents, toApiError } from './api.js';
 import { Duration, RelativeTime } from './clocks.js';
-import { ErrorNotice, Loading, copyToClipboard, useApi, waitingItems } from './components.js';
+import { ErrorNotice, Loading, useApi, useTitle, waitingItems } from './components.js';
 import { formatCount, pluralize, sanitize, shortenWaitReason } from './format.js';
+import { NextSteps } from './home.js';
 import { useShortcuts } from './keys.js';
-import { OriginLine, PullRequestLink, hasOrigin } from './origin.js';
-import { pipelineSource } from './pipeline.js';
+import { OriginLine, PullRequestLink } from './origin.js';
+import { pipelineSource, runTitle } from './pipeline.js';
 import { buildPath, currentRoute, historyState, navigate } from './route.js';
-import { StatusBadge, StatusIcon, isFinished } from './states.js';
+import { StatusBadge, StatusIcon, isFinished, runStatus } from './states.js';
 
 /** @typedef {import('./api.js').Run} Run */
-/** @typedef {{ filters: string, runs: Run[], next: string }} RunList */
+/** @typedef {{ filters: string, runs: Run[], next: string }} LoadedRuns */
 
 /** Number of extra rows that are rendered above and below the viewport. */
 const OVERSCAN_ROWS = 20;
@@ -26,15 +26,15 @@ const PROGRESS_INTERVAL = 4000;
 
 /**
  * The most recent list, which is shown immediately when the user returns to this page.
- * @type {RunList | undefined}
+ * @type {LoadedRuns | undefined}
  */
 let cachedList;
 isSignedOut.watch(() => { cachedList = undefined; });
 
 /** The filters that the button "More filters" shows: the name in the page's URL, the label and the type of input. */
 const MORE_FILTERS = [
-  ['repository', 'Repository', 'text'], ['branch', 'Branch', 'text'], ['commit', 'Commit', 'text'], ['author', 'Author', 'text'],
-  ['from', 'From date', 'date'], ['to', 'To date', 'date'], ['ns', 'Namespace', 'text'],
+  ['repository', 'Repository', 'text'], ['branch', 'Branch', 'text'], ['pullRequest', 'Pull request', 'number'], ['pipeline', 'Pipeline', 'text'],
+  ['commit', 'Commit', 'text'], ['author', 'Author', 'text'], ['from', 'From date', 'date'], ['to', 'To date', 'date'], ['ns', 'Namespace', 'text'],
 ];
 
 /**
@@ -52,13 +52,14 @@ function startOfDay(date, daysLater) {
 /**
  * Converts the filters in the page's URL to the query string for the API.
  * @param {URLSearchParams} params
+ * @param {string} repository
  */
-function buildFilterQuery(params) {
+function buildFilterQuery(params, repository) {
   const read = (/** @type {string} */ name) => params.get(name)?.trim() ?? '';
   return buildQuery({
     status: read('status'), namespace: read('ns'), search: read('q'), labels: read('label'),
-    repository: read('repository'), branch: read('branch'), commit: read('commit'), author: read('author'),
-    since: startOfDay(read('from'), 0), until: startOfDay(read('to'), 1),
+    repository: repository || read('repository'), branch: read('branch'), pullRequest: read('pullRequest'), pipelineName: read('pipeline'),
+    commit: read('commit'), author: read('author'), since: startOfDay(read('from'), 0), until: startOfDay(read('to'), 1),
   });
 }
 
@@ -68,16 +69,16 @@ const buildListUrl = (filters, paging) => `/v1/runs${filters}${filters ? '&' : '
 /**
  * Replaces the first page of a list with a newer response. Older runs are kept if they follow the new page without a
  * gap.
- * @param {RunList} list
+ * @param {LoadedRuns} list
  * @param {{ runs: Run[], nextPageToken: string }} first
- * @returns {RunList}
+ * @returns {LoadedRuns}
  */
 function mergeFirstPage(list, { runs: fetchedRuns, nextPageToken }) {
   // Unchanged runs keep their object identity, so that their rows are not rendered again.
   const previousRuns = new Map(list.runs.slice(0, 2 * fetchedRuns.length).map((run) => [run.id, run]));
   const runs = fetchedRuns.map((run) => {
     const previous = previousRuns.get(run.id);
-    return run.lastSeq && previous?.lastSeq === run.lastSeq && previous.status === run.status ? previous : run;
+    return run.lastSeq && previous?.lastSeq === run.lastSeq && runStatus(previous) === runStatus(run) ? previous : run;
   });
   if (!nextPageToken) return { ...list, runs, next: '' };
   const lastId = runs[runs.length - 1]?.id ?? '';
@@ -107,6 +108,7 @@ function useRunList(filters) {
     /** @type {ReturnType<typeof setTimeout> | undefined} */
     let timer;
     let refreshedAt = Date.now();
+    let isPolling = false;
     const refresh = async () => {
       timer = undefined;
       refreshedAt = Date.now();
@@ -120,8 +122,9 @@ function useRunList(filters) {
         const firstPage = await getShared(buildListUrl(filters, FIRST_PAGE_QUERY));
         if (signal.aborted) return;
         setList((previous) => mergeFirstPage(previous?.filters === filters ? previous : { filters, runs: [], next: '' }, firstPage));
-        // The readers of a public repository have no event stream.
-        if (isSignedOut.get()) return;
+        // The readers of a public repository have no event stream, so they get no sequence number.
+        isPolling = !firstPage.lastSeq;
+        if (isSignedOut.get() || (isPolling && firstPage.runs.length)) return;
         // The event stream reports all changes after this response.
         unsubscribe = subscribeToEvents('/v1/events?kind=run-queued,run-start,run-end', firstPage.lastSeq, scheduleRefresh);
       } catch (error) {
@@ -131,7 +134,7 @@ function useRunList(filters) {
     load();
     const progressTimer = setInterval(() => {
       const hasRunningRuns = latestList.current?.runs.some((run) => run.status === 'running');
-      if ((hasRunningRuns || isSignedOut.get()) && document.visibilityState === 'visible') scheduleRefresh();
+      if ((hasRunningRuns || isPolling) && document.visibilityState === 'visible') scheduleRefresh();
     }, PROGRESS_INTERVAL);
     return () => {
       controller.abort();
@@ -154,24 +157,34 @@ function useRunList(filters) {
 }
 
 export function RunListPage() {
+  useTitle('Runs');
+  return html`<h1 class="visually-hidden">Runs</h1>
+    ${!isSignedOut.get() && html`<${FailingPipelines} />`}
+    <${RunList} empty=${html`<${NextSteps} text="No runs yet." />`} />`;
+}
+
+/**
+ * Shows the filters and the runs that match them.
+ * @param {{ repository?: string, empty: unknown }} props `empty` is shown if there are no runs and no filters
+ */
+export function RunList({ repository = '', empty }) {
   const { query: params } = currentRoute.use();
-  const filters = buildFilterQuery(params);
+  const filters = buildFilterQuery(params, repository);
   const { list, error, loadMore, reload } = useRunList(filters);
   // After a filter changes, the previous list stays visible until the response arrives.
   const isShown = list && (list.filters === filters || !error);
-  useEffect(() => { document.title = 'Runs · Tenon'; }, []);
   useShortcuts([
     { keys: '/', description: 'Search', action: () => /** @type {HTMLElement | null} */ (document.querySelector('input[name=q]'))?.focus() },
     { keys: 'j', description: 'Next run', action: () => moveFocus(1) },
     { keys: 'k', description: 'Previous run', action: () => moveFocus(-1) },
   ]);
+  const isFiltered = list?.filters !== buildQuery({ repository });
+  const noRuns = isFiltered ? html`<div class="notice"><p>No runs match the filters.</p><p><a href=${unfilteredUrl()}>Clear the filters</a></p></div>` : empty;
   return html`
-    <h1 class="visually-hidden">Runs</h1>
-    ${!isSignedOut.get() && html`<${FailingPipelines} />`}
-    <${Filters} params=${params} />
+    <${Filters} params=${params} repository=${repository} />
     ${error && html`<${ErrorNotice} error=${error} reload=${reload} />`}
     ${!list && !error && html`<${Loading} />`}
-    ${isShown && (list.runs.length || list.next ? html`<${RunRows} key=${list.filters} list=${list} loadMore=${loadMore} />` : html`<${EmptyList} isFiltered=${list.filters !== ''} />`)}`;
+    ${isShown && (list.runs.length || list.next ? html`<${RunRows} key=${list.filters} list=${list} loadMore=${loadMore} showsRepository=${!repository} />` : noRuns)}`;
 }
 
 /**
@@ -185,15 +198,7 @@ function moveFocus(direction) {
 }
 
 /** Returns the URL of the list without filters. A visitor who is not signed in can only list one repository. */
-const unfilteredUrl = () => `/${buildQuery({ repository: isSignedOut.get() && (currentRoute.get().query.get('repository') ?? '') })}`;
-
-/** @param {{ isFiltered: boolean }} props */
-function EmptyList({ isFiltered }) {
-  if (isFiltered) return html`<div class="notice"><p>No runs match the filters.</p><p><a href=${unfilteredUrl()}>Clear the filters</a></p></div>`;
-  const command = `tenon run --server ${location.origin} -f pipeline.yaml`;
-  return html`<div class="notice"><p>No runs yet. <a href="/triggers">Add a repository</a>, or start a run with this command:</p>
-    <p><code>${command}</code> <button onClick=${() => copyToClipboard(command)}>Copy</button></p></div>`;
-}
+const unfilteredUrl = () => location.pathname + buildQuery({ repository: isSignedOut.get() && (currentRoute.get().query.get('repository') ?? '') });
 
 function FailingPipelines() {
   const { data } = useApi('/v1/pipelines?broken=true', { interval: 10_000 });
@@ -213,20 +218,22 @@ function FailingPipelines() {
   </section>`;
 }
 
-/** @param {{ params: URLSearchParams }} props */
-function Filters({ params }) {
+/** @param {{ params: URLSearchParams, repository: string }} props */
+function Filters({ params, repository }) {
+  const moreFilters = MORE_FILTERS.filter(([name]) => !repository || !['repository', 'ns'].includes(name));
   const state = connection.use().state;
   const [isExpanded, setExpanded] = useState(false);
-  const hasMoreFilters = MORE_FILTERS.some(([name]) => params.has(name));
+  const hasMoreFilters = moreFilters.some(([name]) => params.has(name));
   const applyFilter = (/** @type {any} */ event) => {
     const next = new URLSearchParams(params);
     next.set(event.target.name, event.target.value);
     for (const [name, value] of [...next]) if (!value) next.delete(name);
-    navigate(next.size ? `/?${next}` : '/', { replace: true });
+    navigate(location.pathname + (next.size ? `?${next}` : ''), { replace: true });
   };
   // The URL gets the search text only after a delay. Until then, a redraw must not reset the field to the URL's text.
   const [typedText, setTypedText] = useState(/** @type {string | undefined} */ (undefined));
   const debounceTimer = useRef(/** @type {ReturnType<typeof setTimeout> | undefined} */ (undefined));
+  useEffect(() => () => clearTimeout(debounceTimer.current), []);
   const applyFilterDebounced = (/** @type {any} */ event) => {
     setTypedText(event.target.value);
     clearTimeout(debounceTimer.current);
@@ -237,21 +244,21 @@ function Filters({ params }) {
   };
   const statuses = [['', 'Any status'], ['failed,timeout,infrafailed', 'Failed'], ['running', 'Running'], ['pending', 'Waiting'], ['succeeded', 'Succeeded'], ['cancelled', 'Cancelled']];
   return html`<form class="filters" role="search" onSubmit=${(/** @type {Event} */ event) => event.preventDefault()}>
-    <input name="q" type="search" placeholder="Search name, branch, commit, author" aria-label="Search runs" value=${typedText ?? params.get('q') ?? ''} onInput=${applyFilterDebounced} />
+    <input name="q" type="search" placeholder="Search title, branch, commit, author" aria-label="Search runs" value=${typedText ?? params.get('q') ?? ''} onInput=${applyFilterDebounced} />
     <select name="status" aria-label="Status" value=${params.get('status') ?? ''} onChange=${applyFilter}>
       ${statuses.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
     ${!hasMoreFilters && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>More filters</button>`}
     ${hasMoreFilters && html`<button type="button" onClick=${() => navigate(unfilteredUrl())}>Clear filters</button>`}
     <span class="live is-${state}" role="status">${state === 'live' ? 'live' : ''}</span>
-    ${(isExpanded || hasMoreFilters) && html`<div class="more-filters" onFocusIn=${() => setExpanded(true)}>${MORE_FILTERS.map(([name, label, type]) => html`<label>${label}
+    ${(isExpanded || hasMoreFilters) && html`<div class="more-filters" onFocusIn=${() => setExpanded(true)}>${moreFilters.map(([name, label, type]) => html`<label>${label}
       <input name=${name} type=${type} value=${params.get(name) ?? ''} onChange=${applyFilter} autocapitalize="off" /></label>`)}</div>`}
   </form>`;
 }
 
-/** @param {{ list: RunList, loadMore: () => void }} props */
-function RunRows({ list, loadMore }) {
+/** @param {{ list: LoadedRuns, loadMore: () => void, showsRepository: boolean }} props */
+function RunRows({ list, loadMore, showsRepository }) {
   const listElement = useRef(/** @type {HTMLElement | null} */ (null));
-  const rowHeight = useRef(36);
+  const rowHeight = useRef(54);
   // The first render contains only the visible rows. The extra rows are added after the first paint.
   const [range, setRange] = useState(() => [0, Math.ceil(innerHeight / rowHeight.current)]);
   const total = list.runs.length;
@@ -308,14 +315,12 @@ function RunRows({ list, loadMore }) {
     };
   }, [list]);
 
-  // All rows must have the same height, so each row gets an additional line if any run has an origin.
-  const hasOrigins = useMemo(() => list.runs.some(hasOrigin), [list.runs]);
   const waiting = new Map(waitingItems.use().map((item) => [item.runId, item]));
   const [from, to] = [Math.min(range[0], total), Math.min(range[1], total)];
   const padding = { paddingTop: `${from * rowHeight.current}px`, paddingBottom: `${(total - to) * rowHeight.current}px` };
   return html`
-    <ol class=${hasOrigins ? 'runs has-origins' : 'runs'} ref=${listElement} style=${padding} onPointerDown=${prefetchRun} aria-label="Runs, newest first">
-      ${list.runs.slice(from, to).map((run) => html`<${RunRow} key=${run.id} run=${run} wait=${waiting.get(run.id)} />`)}
+    <ol class="runs" ref=${listElement} style=${padding} onPointerDown=${prefetchRun} aria-label="Runs, newest first">
+      ${list.runs.slice(from, to).map((run) => html`<${RunRow} key=${run.id} run=${run} wait=${waiting.get(run.id)} showsRepository=${showsRepository} />`)}
     </ol>
     <p class="muted foot">${list.next ? `${formatCount(total)} runs loaded. Scroll down to load more.` : pluralize(total, 'run')}</p>`;
 }
@@ -330,24 +335,24 @@ function prefetchRun(event) {
 }
 
 /** The status to display for a waiting run, by what the run is waiting for. */
-const WAIT_STATUSES = { approval: 'approval', release: 'held', agent: 'waiting', quota: 'waiting', runs: 'waiting' };
+const WAIT_STATUSES = { release: 'held', agent: 'waiting', quota: 'waiting', runs: 'waiting' };
 
-/** @param {{ run: Run, wait?: import('api').components['schemas']['WaitingView'] }} props */
-function RunRow({ run, wait }) {
+/** @param {{ run: Run, wait?: import('api').components['schemas']['WaitingView'], showsRepository: boolean }} props */
+function RunRow({ run, wait, showsRepository }) {
   const { succeeded = 0, failed = 0, skipped = 0, running = 0 } = run.tasks ?? {};
   // While other tasks of the run are running, the reason for a wait is only shown if the run needs an approval.
   const waitReason = wait && !isFinished(run.status) && (!running || wait.waitsFor === 'approval') ? shortenWaitReason(wait.why) : '';
-  const status = waitReason ? WAIT_STATUSES[/** @type {keyof typeof WAIT_STATUSES} */ (wait?.waitsFor)] : run.status;
+  const status = (waitReason && !run.needsApproval && WAIT_STATUSES[/** @type {keyof typeof WAIT_STATUSES} */ (wait?.waitsFor)]) || runStatus(run);
   const previous = useRef(status);
   const isChanged = previous.current !== status;
   const taskCounts = [['succeeded', succeeded], ['failed', failed], ['running', running], ['skipped', skipped]];
-  return useMemo(() => html`<li><a href=${buildPath('runs', run.id)}>
+  return useMemo(() => html`<li data-run=${run.id}><a href=${buildPath('runs', run.id)}>
     <span class=${isChanged ? 'flash is-changed' : 'flash'} key=${status}><${StatusBadge} status=${status} /></span>
-    <span class="name"><span class="muted">${sanitize(run.namespace)} / </span>${sanitize(run.name)}</span>
-    <span class="what muted">${run.failedTask && run.failedTask !== run.name && html`<b>${sanitize(run.failedTask)}</b> `}${waitReason || sanitize(run.title)}</span>
+    <span class="name">${runTitle(run)}</span>
+    <${OriginLine} run=${run} showsRepository=${showsRepository} />
+    <span class="what muted">${run.failedTask && run.failedTask !== run.name ? html`<b>${sanitize(run.failedTask)} failed</b>` : waitReason || null}</span>
     <span class="counts">${taskCounts.filter(([, taskCount]) => taskCount).map(([taskStatus, taskCount]) => html`<span><${StatusIcon} status=${taskStatus} />${taskCount}</span>`)}</span>
     <span class="took"><${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>
     <span class="when"><${RelativeTime} time=${run.createdAt} /></span>
-    ${hasOrigin(run) && html`<${OriginLine} run=${run} />`}
   </a>${run.pullRequest ? html`<${PullRequestLink} run=${run} />` : null}</li>`, [run, status, waitReason]);
 }

@@ -1,9 +1,9 @@
 // The Secrets page: lists the names and keys of the stored Secrets, and sets or removes their values. The server never
 // sends a value to the page.
 
-import { html, useEffect, useRef, useState } from './base.js';
+import { html, useRef, useState } from './base.js';
 import { buildQuery, post, request, toApiError } from './api.js';
-import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi, useDenialReason } from './components.js';
+import { ActionButton, DenialReasons, ErrorNotice, PLAIN_TEXT, Pending, activeDialog, showToast, useApi, useDenialReason, useTitle } from './components.js';
 import { sanitize } from './format.js';
 import { buildPath } from './route.js';
 
@@ -20,21 +20,29 @@ const LIMIT_FIELDS = /** @type {const} */ ([['branches', 'Branches', 'main, rele
 const describeLimits = ({ limits }) => sanitize(LIMIT_FIELDS.map(([name]) => (limits?.[name]?.length ? ` · ${name}: ${limits[name].join(', ')}` : '')).join(''));
 
 export default function SecretsPage() {
-  const { data, error, reload } = useApi('/v1/secrets', { interval: 15_000 });
-  const repositories = useApi('/v1/repositories').data?.repositories ?? [];
-  useEffect(() => { document.title = 'Secrets · Tenon'; }, []);
-  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
+  useTitle('Secrets');
+  return html`<h1>Secrets</h1><${SecretList} />`;
+}
+
+/**
+ * Lists all Secrets, or those of one repository, above the form that sets a value.
+ * @param {{ repository?: Schemas['Repository'] }} props
+ */
+export function SecretList({ repository }) {
+  const response = useApi(`/v1/secrets${buildQuery({ repository: repository?.name })}`, { interval: 15_000 });
+  const repositories = useApi(repository ? '' : '/v1/repositories').data?.repositories ?? [];
+  const isDenied = Boolean(useDenialReason(repository?.namespace)('setSecret'));
+  if (!response.data) return html`<${Pending} ...${response} />`;
   /** @type {Secret[]} */
-  const secrets = data.secrets;
-  return html`<h1>Secrets</h1>
-    <p class="muted">Stored values are never shown. To replace a value, set the same key again.</p>
-    ${!secrets.length && html`<div class="notice"><p>There are no Secrets yet.</p></div>`}
+  const secrets = response.data.secrets;
+  return html`<p class="muted">${secrets.length ? 'Stored values are never shown. To replace a value, set the same key again.' : 'There are no Secrets yet. A Secret gives tasks a password or token.'}</p>
     <ul class="entries">${secrets.flatMap((secret) => (secret.keys.length ? secret.keys : ['']).map((key) => html`
       <li key=${[secret.namespace, secret.repository, secret.name, key].join('/')}>
         <span><b>${sanitize(secret.name)}</b>${key && `:${sanitize(key)}`}<br /><span class="muted">${describeOwner(secret)}${describeLimits(secret)}</span></span>
-        <${ActionButton} for="removeSecret" onClick=${() => confirmRemoval(secret, key, reload)}>Remove<//></li>`))}</ul>
-    <${SecretForm} secrets=${secrets} repositories=${repositories} reload=${reload} />
-    <${DenialReasons} operations=${['setSecret', 'removeSecret']} />`;
+        <${ActionButton} for="removeSecret" namespace=${secret.namespace} onClick=${() => confirmRemoval(secret, key, response.reload)}>Remove<//></li>`))}</ul>
+    ${!isDenied && html`<details class="disclosure" open=${!repository}><summary>Set a value</summary>
+      <${SecretForm} secrets=${secrets} repositories=${repositories} owner=${repository} reload=${response.reload} /></details>`}
+    ${!repository && html`<${DenialReasons} operations=${['setSecret', 'removeSecret']} />`}`;
 }
 
 /** @param {Secret} secret @param {string} key @param {() => void} reload */
@@ -61,9 +69,9 @@ async function readBase64(file) {
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''));
 }
 
-/** @param {{ secrets: Secret[], repositories: Schemas['Repository'][], reload: () => void }} props */
-function SecretForm({ secrets, repositories, reload }) {
-  const [repository, setRepository] = useState('');
+/** @param {{ secrets: Secret[], repositories: Schemas['Repository'][], owner?: Schemas['Repository'], reload: () => void }} props */
+function SecretForm({ secrets, repositories, owner, reload }) {
+  const [repository, setRepository] = useState(owner?.name ?? '');
   const [name, setName] = useState('');
   const [typedLimits, setTypedLimits] = useState(/** @type {Record<string, string>} */ ({}));
   const stored = secrets.find((secret) => repository && secret.repository === repository && secret.name === name);
@@ -73,7 +81,7 @@ function SecretForm({ secrets, repositories, reload }) {
   const [error, setError] = useState(/** @type {import('./api.js').ApiError | undefined} */ (undefined));
   const valueInput = useRef(/** @type {HTMLInputElement | null} */ (null));
   const fileInput = useRef(/** @type {HTMLInputElement | null} */ (null));
-  const isDenied = Boolean(useDenialReason()('setSecret'));
+  const denialReason = useDenialReason((owner ?? repositories.find((entry) => entry.name === repository))?.namespace);
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
@@ -98,26 +106,24 @@ function SecretForm({ secrets, repositories, reload }) {
     }
     setBusy(false);
   };
-  const plainText = { autocomplete: 'off', autocapitalize: 'none', spellcheck: false };
-  return html`<form class="secret-form" onSubmit=${submit} aria-labelledby="set-secret">
-    <h2 id="set-secret">Set a value</h2>
-    <label class="field">Available to<select onChange=${(/** @type {any} */ event) => setRepository(event.target.value)}>
+  return html`<form class="form" onSubmit=${submit} aria-label="Set a value">
+    ${!owner && html`<label class="field">Available to<select onChange=${(/** @type {any} */ event) => setRepository(event.target.value)}>
       <option value="">All runs of a namespace</option>
-      ${repositories.map((entry) => html`<option key=${entry.name} value=${entry.name}>Repository ${sanitize(entry.name)}</option>`)}</select></label>
+      ${repositories.map((entry) => html`<option key=${entry.name} value=${entry.name}>Repository ${sanitize(entry.name)}</option>`)}</select></label>`}
     <div>${repository
       ? html`<p class="muted">Pull requests from forks do not get the Secrets of a repository.</p>`
-      : html`<label class="field">Namespace<input name="namespace" placeholder="default" ...${plainText} /></label>`}</div>
-    <label class="field">Secret name<input name="name" required placeholder="deploy" ...${plainText}
+      : html`<label class="field">Namespace<input name="namespace" placeholder="default" ...${PLAIN_TEXT} /></label>`}</div>
+    <label class="field">Secret name<input name="name" required placeholder="deploy" ...${PLAIN_TEXT}
       onInput=${(/** @type {any} */ event) => setName(event.target.value.trim())} /></label>
-    <label class="field">Key<input name="key" required placeholder="token" ...${plainText} /></label>
+    <label class="field">Key<input name="key" required placeholder="token" ...${PLAIN_TEXT} /></label>
     <label class="field">Value (one line)<input ref=${valueInput} type="password" autocomplete="new-password" /></label>
     <label class="field">Or a file, for several lines or binary data<input ref=${fileInput} type="file" /></label>
-    ${repository && html`<details><summary>Limit this Secret</summary>
+    ${repository && !denialReason('limitSecret') && html`<details><summary>Limit this Secret</summary>
       <p class="muted">Only runs for these branches or tags get the Secret, and only tasks after an approval by one of the approvers. If all fields are empty, its limits do not change.
         ${stored && ' To change only the limits, leave the value empty.'}</p>
-      ${LIMIT_FIELDS.map(([field, label, example]) => html`<label class="field">${label}<input name=${field} placeholder=${example} ...${plainText}
+      ${LIMIT_FIELDS.map(([field, label, example]) => html`<label class="field">${label}<input name=${field} placeholder=${example} ...${PLAIN_TEXT}
         value=${limitTexts[field]} onInput=${(/** @type {any} */ event) => setTypedLimits({ ...typedLimits, [field]: event.target.value })} /></label>`)}</details>`}
     ${error && html`<${ErrorNotice} error=${error} />`}
-    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>Save</button></p>
+    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || Boolean(denialReason('setSecret'))}>Save</button></p>
   </form>`;
 }

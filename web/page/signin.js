@@ -1,8 +1,9 @@
 // The sign-in page. It offers single sign-on and API tokens, and lets a signed-in person confirm `tenon login`.
 
-import { html, useEffect, useState } from './base.js';
+import { html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
 import { get, isSignedOut, post, request, signIn, toApiError } from './api.js';
 import { ErrorNotice, Loading, currentUser } from './components.js';
+import { sanitize } from './format.js';
 import { currentRoute, navigate } from './route.js';
 
 /** @typedef {import('./api.js').ApiError} ApiError */
@@ -28,17 +29,23 @@ export async function signOut() {
 }
 
 /**
+ * Lists roles with their namespaces, as in "operator in web; viewer".
+ * @param {Schemas['RoleGrant'][]} grants
+ */
+export const describeGrants = (grants) => sanitize(grants.map(({ role, namespaces }) => (namespaces.length ? `${role} in ${namespaces.join(', ')}` : role)).join('; '));
+
+/**
  * Describes a user's roles, as in "the roles operator in web; viewer".
  * @param {Schemas['WhoAmIResponse']} user
  */
 export function describeRoles(user) {
   const grants = user.grants?.length ? user.grants : [user];
-  const roles = grants.map(({ role, namespaces }) => (namespaces.length ? `${role} in ${namespaces.join(', ')}` : role));
-  return `the role${roles.length > 1 ? 's' : ''} ${roles.join('; ')}`;
+  return `the role${grants.length > 1 ? 's' : ''} ${describeGrants(grants)}`;
 }
 
 function SignInForm() {
-  const [providers, setProviders] = useState(/** @type {Schemas['SignInProvider'][]} */ ([]));
+  const [providers, setProviders] = useState(/** @type {Schemas['SignInProvider'][] | undefined} */ (undefined));
+  const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
   const [isBusy, setBusy] = useState(false);
   const [failedLoads, setFailedLoads] = useState(0);
@@ -47,9 +54,13 @@ function SignInForm() {
     const retry = () => setTimeout(() => setFailedLoads(failedLoads + 1), RETRY_DELAY_MS);
     get('/v1/sign-in/providers').then((list) => setProviders(list.providers), retry);
   }, [failedLoads]);
+  useLayoutEffect(() => {
+    if (!providers || form.current?.contains(document.activeElement)) return;
+    /** @type {HTMLElement | null | undefined} */ (form.current?.querySelector(providers.length ? 'button' : '[name=token]'))?.focus();
+  }, [providers]);
   const isSignInPath = location.pathname === '/signin' && !location.search;
   const openProvider = (/** @type {string} */ url) => {
-    const returnPath = isSignInPath ? '/' : location.pathname + location.search + location.hash;
+    const returnPath = isSignInPath ? '/' : location.pathname + location.search + location.hash.replace(/^#signin$/, '');
     location.assign(`${url}&return=${encodeURIComponent(returnPath)}`);
   };
   const submit = async (/** @type {SubmitEvent} */ event) => {
@@ -65,16 +76,16 @@ function SignInForm() {
     }
     setBusy(false);
   };
-  return html`<form class="signin" onSubmit=${submit}>
-    <h1>Sign in</h1>
-    <div>${providers.length
+  return html`<form class="signin" ref=${form} onSubmit=${submit}>
+    <h1>Sign in to Tenon</h1>
+    <div>${providers?.length
     ? html`<p class="buttons start">${providers.map(({ name, url }) => html`<button type="button" class="strong" onClick=${() => openProvider(url)}>Continue with ${name}</button>`)}</p>
       <h2>Or use an API token</h2>`
-    : html`<p>This cluster requires an API token. An administrator can create one with <code>tenon tokens create ann --role viewer</code></p>`}</div>
+    : providers && html`<p>This cluster requires an API token. An administrator can create one with <code>tenon tokens create ann --role viewer</code></p>`}</div>
     <input class="visually-hidden" tabindex="-1" aria-hidden="true" autocomplete="username" value="tenon" readonly />
-    <label class="field">Token<input name="token" type="password" autocomplete="current-password" required autofocus /></label>
+    <label class="field">Token<input name="token" type="password" autocomplete="current-password" required /></label>
     ${error && html`<${ErrorNotice} error=${error} />`}
-    <p class="buttons start"><button class=${providers.length ? undefined : 'strong'} disabled=${isBusy}>Sign in</button></p>
+    <p class="buttons start"><button class=${providers?.length ? undefined : 'strong'} disabled=${isBusy}>Sign in</button></p>
     <p class="muted">With a token, you stay signed in for 12 hours in this browser.</p>
   </form>`;
 }
@@ -101,7 +112,7 @@ function ConfirmLogin({ code }) {
   if (state === 'confirmed' || state === 'ended') {
     return html`<div class="signin" role="status">
       <h1>${state === 'confirmed' ? 'The command line is signed in' : 'The request was rejected'}</h1>
-      <p>You can close this tab, or <a href="/">go to the runs</a>.</p>
+      <p>You can close this tab, or <a href="/">go to the first page</a>.</p>
     </div>`;
   }
   return html`<div class="signin">

@@ -1,24 +1,37 @@
-// The form that starts a pipeline of a repository for a branch or tag, with params.
+// The tab of a repository that lists its pipelines, with the form that starts one for a branch or tag.
 
 import { html, useEffect, useState } from './base.js';
 import { createIdempotencyKey } from './actions.js';
-import { buildQuery, request, toApiError } from './api.js';
-import { ErrorNotice, Loading } from './components.js';
+import { SERVER_REQUEST, buildQuery, request, toApiError } from './api.js';
+import { ErrorNotice, Loading, currentUser, useDenialReason } from './components.js';
 import { sanitize } from './format.js';
 import { formatBranch } from './origin.js';
+import { repositoryUrl, runTitle } from './pipeline.js';
+import { RefRow } from './refs.js';
 import { buildPath, navigate } from './route.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {import('./api.js').ApiError} ApiError */
 
-/** The options of a request during which the cluster contacts the server of a repository. */
-export const SERVER_REQUEST = { headers: { 'request-timeout': '60s' }, timeout: 65_000 };
+/** @param {{ details: Schemas['RepositoryDetails'], repository: Schemas['RepositorySummary'] }} props */
+export default function PipelinesTab({ details: { pipelineNames }, repository: { name, namespace, pipelines } }) {
+  const denialReason = useDenialReason(namespace)('startRepositoryRun');
+  const user = currentUser.use();
+  const rows = pipelineNames.map((pipeline) => {
+    const run = pipelines.find((candidate) => candidate.name === pipeline)?.run;
+    return html`<${RefRow} key=${pipeline} heading=${pipeline} href=${repositoryUrl(name) + buildQuery({ pipeline })} runs=${run ? [run] : []}
+      facts=${run ? `${formatBranch(run.branch)} · ${runTitle(run)}` : 'No runs on the main branch'} />`;
+  });
+  return html`${rows.length > 0 && html`<h2>Pipelines</h2><ul class="refs">${rows}</ul>`}
+    <h2>Start a pipeline</h2>
+    ${denialReason ? html`<p class="muted">You cannot start pipelines: ${denialReason}.</p>` : user && html`<${StartForm} repository=${name} />`}`;
+}
 
 /**
  * Lets the user choose a branch or tag, and shows its pipelines.
  * @param {{ repository: string }} props
  */
-export function StartForm({ repository }) {
+function StartForm({ repository }) {
   // A new object loads the same branch again, which may have a new commit.
   const [choice, setChoice] = useState({ gitRef: '' });
   const [result, setResult] = useState(/** @type {{ revision?: Schemas['ListRepositoryPipelinesResponse'], error?: ApiError }} */ ({}));
@@ -39,7 +52,7 @@ export function StartForm({ repository }) {
   const { revision, error } = result;
   // The pipelines of the previous branch must not start while the field names another one.
   const content = revision ? html`<${PipelineForm} repository=${repository} revision=${revision} />` : error ? html`<${ErrorNotice} error=${error} />` : html`<${Loading} />`;
-  return html`<div class="secret-form start-form">
+  return html`<div class="form start-form">
     <form onSubmit=${load} aria-label="Choose a branch or tag of ${sanitize(repository)}">
       <label class="field">Branch or tag<input placeholder="the main branch" autocomplete="off" autocapitalize="none" spellcheck=${false}
         onInput=${(/** @type {any} */ event) => setTypedRef(event.target.value.trim())} /></label>

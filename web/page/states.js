@@ -55,13 +55,19 @@ export function StatusIcon({ status }) {
 
 /**
  * The icon and label of a status. With `short`, the label is only available as a tooltip and to screen readers.
- * @param {{ status: string, short?: boolean }} props
+ * @param {{ status: string, short?: boolean, label?: string }} props
  */
-export function StatusBadge({ status, short }) {
-  return html`<span class="state is-${statusTone(status)}" title=${short ? statusLabel(status) : undefined}>
-    <${StatusIcon} status=${status} /><span class=${short ? 'visually-hidden' : ''}>${statusLabel(status)}</span>
+export function StatusBadge({ status, short, label = statusLabel(status) }) {
+  return html`<span class="state is-${statusTone(status)}" title=${short ? label : undefined}>
+    <${StatusIcon} status=${status} /><span class=${short ? 'visually-hidden' : ''}>${label}</span>
   </span>`;
 }
+
+/**
+ * Returns the status to display for a run.
+ * @param {import('./api.js').Run} run
+ */
+export const runStatus = (run) => (run.needsApproval ? 'approval' : run.status);
 
 /**
  * Whether the status is final.

@@ -15,6 +15,12 @@ export const EVENT_KINDS = [
   'task-skip', 'step-start', 'step-end', 'sidecar-start', 'sidecar-end',
 ].join(',');
 
+/** The reason why a rerun skips a task that succeeded earlier. The event's message ends with the ID of that run. */
+const REUSED_REASON = 'rerun/kept';
+
+/** @param {Task} task */
+export const isReused = (task) => task.why === REUSED_REASON;
+
 /**
  * Returns the state of the run after an event. Unchanged tasks keep their object identity, so that their rows are not
  * rendered again.
@@ -40,7 +46,10 @@ export function applyEvent(view, event) {
 
 /** @param {Task} task @param {RunEvent} event @returns {Task} */
 function updateTask(task, event) {
-  if (event.kind === 'task-skip' && !event.taskRun) return { ...task, status: event.status, why: event.reason };
+  if (event.kind === 'task-skip' && !event.taskRun) {
+    const reusedFrom = event.reason === REUSED_REASON ? event.message?.split(' ').pop() : undefined;
+    return { ...task, status: event.status, why: event.reason, reusedFrom };
+  }
   const runs = task.runs ?? [];
   const index = runs.findIndex((run) => run.name === event.taskRun);
   const position = index < 0 ? runs.length : index;
@@ -103,6 +112,7 @@ const STATUS_PRECEDENCE = ['failed', 'timeout', 'infrafailed', 'running', 'appro
  * @returns {string}
  */
 export function taskStatus(task) {
+  if (isReused(task)) return 'succeeded';
   if (task.status) return task.status;
   const runs = task.runs ?? [];
   if (!runs.length) return 'waiting';

@@ -49,7 +49,7 @@ function TestRow({ test, iconStatus }) {
   return html`<li><a href=${buildPath('runs', lastFailedRun, test.task, '-')}>
     <${StatusIcon} status=${iconStatus} />
     <span class="name is-whole">${sanitize(test.name)}<small class="muted">${pipelineSource(test)} › ${sanitize(test.pipeline)} › ${sanitize(test.task)}</small></span>
-    <span class="muted wide">${sanitize(test.message)}${sourceLocation && html`<small>${sanitize(sourceLocation)}</small>`}</span>
+    <span class="muted wide">${sanitize(test.message?.split('\n')[0])}${sourceLocation && html`<small>${sanitize(sourceLocation)}</small>`}</span>
     <span class="outcomes" title="Failed in ${test.failed} of ${test.runs} runs">
       ${test.outcomes.slice(0, MAX_OUTCOMES).reverse().map((outcome) => html`<i class="is-${outcome.status}" />`)}<span class="visually-hidden">failed in ${test.failed} of ${test.runs} runs</span></span>
     <span class="when"><${RelativeTime} time=${test.since} /></span></a></li>`;

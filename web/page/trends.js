@@ -1,12 +1,15 @@
-// The trends page of a pipeline: weekly success rate, duration and waiting time, slower tasks, and the status badge.
+// The trends of a pipeline: weekly success rate, duration and waiting time, slower tasks, and the status badge. Without
+// a pipeline, the page lists those to choose from.
 
-import { html, useEffect } from './base.js';
+import { html, useState } from './base.js';
 import { buildQuery, post, request } from './api.js';
 import { WeeklyChart, formatWeek } from './chart.js';
-import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, copyToClipboard, useApi } from './components.js';
+import { ActionButton, DenialReasons, ErrorNotice, Pending, SearchField, activeDialog, copyToClipboard, useApi, useTitle } from './components.js';
 import { formatCount, formatDuration, formatDurationChange, sanitize } from './format.js';
-import { pipelineSource, trendsUrl } from './pipeline.js';
+import { NextSteps } from './home.js';
+import { pipelineSource, repositoryUrl, trendsUrl } from './pipeline.js';
 import { currentRoute } from './route.js';
+import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {Schemas['PipelineSelector']} Pipeline */
@@ -22,15 +25,55 @@ const formatPercent = (share) => `${Math.floor(share * 100 + 1e-9)}%`;
 /** @param {number | null | undefined} ms */
 const formatOptionalDuration = (ms) => (ms == null ? '–' : formatDuration(ms));
 
-export default function TrendsPage() {
-  const { data, error, reload } = useApi(`/v1/trends?${currentRoute.use().query}`);
-  useEffect(() => { document.title = 'Trends · Tenon'; }, []);
-  if (!data) return error ? html`<h1>Trends</h1><${ErrorNotice} error=${error} reload=${reload} /><p><a href="/wall">Choose a pipeline on the wall</a></p>` : html`<${Loading} />`;
+/** @param {{ repository?: Schemas['RepositorySummary'] }} props */
+export default function TrendsPage({ repository }) {
+  const { query } = currentRoute.use();
+  useTitle(repository ? '' : 'Trends');
+  if (repository) return html`<${RepositoryTrends} repository=${repository} query=${query} />`;
+  return query.has('pipeline') || query.has('run') ? html`<${Trends} query="?${query}" />` : html`<h1>Trends</h1><${PipelineList} />`;
+}
+
+/** @param {{ repository: Schemas['RepositorySummary'], query: URLSearchParams }} props */
+function RepositoryTrends({ repository: { name, namespace, pipelines }, query }) {
+  if (!pipelines.length) {
+    return html`<div class="notice"><p>Trends appear after the first run on the main branch. <a href=${repositoryUrl(name, 'pipelines')}>View the pipelines</a></p></div>`;
+  }
+  const selected = pipelines.find((pipeline) => pipeline.name === query.get('pipeline')) ?? pipelines[0];
+  const urlOf = (/** @type {string} */ pipeline) => repositoryUrl(name, 'trends') + buildQuery({ pipeline });
+  return html`${pipelines.length > 1 && html`<p class="chips">${pipelines.map((pipeline) => html`
+      <a href=${urlOf(pipeline.name)} aria-current=${pipeline === selected ? 'true' : undefined}>${sanitize(pipeline.name)}</a>`)}</p>`}
+    <${Trends} query=${buildQuery({ namespace, repository: name, pipeline: selected.name, weeks: query.get('weeks') ?? '' })} tabUrl=${urlOf(selected.name)} />`;
+}
+
+function PipelineList() {
+  const response = useApi('/v1/pipelines');
+  const [filter, setFilter] = useState('');
+  if (!response.data) return html`<${Pending} ...${response} />`;
+  /** @type {Schemas['PipelineView'][]} */
+  const pipelines = response.data.pipelines;
+  if (!pipelines.length) return html`<${NextSteps} text="Trends appear after the first run on a main branch." />`;
+  const matches = pipelines.filter((pipeline) => `${pipelineSource(pipeline)} ${pipeline.name}`.toLowerCase().includes(filter.toLowerCase()));
+  return html`<${SearchField} label="Filter by repository or pipeline" value=${filter} onInput=${setFilter} />
+    <ul class="table">${matches.map((pipeline) => html`<li key=${trendsUrl(pipeline, pipeline.name)}><a href=${trendsUrl(pipeline, pipeline.name)}>
+      <${StatusIcon} status=${pipeline.runs[0]?.status ?? 'skipped'} />
+      <span class="name">${pipeline.repository && `${sanitize(pipeline.repository)} / `}${sanitize(pipeline.name)}</span>
+      <span class="muted wide">${pipelineSource(pipeline)}</span>
+      <span class="when">${pipeline.usualMs ? `usually ${formatDuration(pipeline.usualMs)}` : ''}</span></a></li>`)}</ul>`;
+}
+
+/** @param {{ query: string, tabUrl?: string }} props `tabUrl` is the address of the repository's tab that shows the trends */
+function Trends({ query, tabUrl }) {
+  const { data, error, reload } = useApi(`/v1/trends${query}`);
+  if (!data && !tabUrl && ['invalid/ambiguous-pipeline', 'not-found/pipeline'].includes(error?.code ?? '')) {
+    return html`<h1>Trends</h1><p>This address does not identify one pipeline. Choose one from the list.</p><${PipelineList} />`;
+  }
+  if (!data) return html`<${Pending} error=${error} reload=${reload} />`;
   /** @type {{ pipeline: Pipeline, weeks: Schemas['WeekStatistics'][], tasks: Schemas['TaskTrend'][] }} */
   const { pipeline, weeks, tasks } = data;
-  const url = trendsUrl(pipeline, pipeline.name);
+  const url = tabUrl ?? trendsUrl(pipeline, pipeline.name);
+  const heading = tabUrl ? 'h2' : 'h1';
   const hasRuns = weeks.some((week) => week.succeeded + week.failed + week.cancelled > 0);
-  return html`<h1>Trends of ${sanitize(pipeline.name)}</h1>
+  return html`<${heading}>Trends of ${sanitize(pipeline.name)}<//>
     <div class="bar"><span>${pipelineSource(pipeline)}</span>
       <span class="switch" role="group" aria-label="Period">${PERIODS.map((count) => html`
         <a href="${url}&weeks=${count}" aria-current=${count === weeks.length ? 'true' : undefined}>${count} weeks</a>`)}</span></div>
@@ -104,8 +147,8 @@ function BadgeSection({ pipeline }) {
     ${badge ? html`<p><img src=${badge.path} alt="Preview of the badge" width="100" height="20" /></p>
       <p><code>${badge.markdown}</code></p>
       <div class="buttons start"><button onClick=${() => copyToClipboard(badge.markdown)}>Copy Markdown</button>
-        <${ActionButton} for="removeBadge" onClick=${confirmRemove}>Remove badge<//></div>`
+        <${ActionButton} for="removeBadge" namespace=${pipeline.namespace} onClick=${confirmRemove}>Remove badge<//></div>`
       : html`<p class="muted">A badge is a public image that shows whether the latest run succeeded.</p>
-      <div class="buttons start"><${ActionButton} for="addBadge" onClick=${confirmAdd}>Add badge<//><${DenialReasons} operations=${['addBadge']} /></div>`}
+      <div class="buttons start"><${ActionButton} for="addBadge" namespace=${pipeline.namespace} onClick=${confirmAdd}>Add badge<//><${DenialReasons} namespace=${pipeline.namespace} operations=${['addBadge']} /></div>`}
   </section>`;
 }

@@ -5,7 +5,7 @@ import { buildQuery } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ErrorNotice, Loading, useApi } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
-import { pipelineSource, trendsUrl } from './pipeline.js';
+import { formatRevision, pipelineSource, trendsUrl } from './pipeline.js';
 import { buildPath, currentRoute } from './route.js';
 import { StatusIcon } from './states.js';
 
@@ -25,13 +25,15 @@ export default function WallPage() {
   const failing = pipelines.filter((pipeline) => pipeline.brokenSince).sort((a, b) => ((a.brokenSince ?? '') < (b.brokenSince ?? '') ? 1 : -1));
   const healthy = pipelines.filter((pipeline) => !pipeline.brokenSince);
   return html`<h1 class="visually-hidden">Pipelines</h1>
+    <p><a class="back" href="/">Tenon</a></p>
     <ul class="tiles">${[...failing, ...healthy].map((pipeline) => html`<li key=${trendsUrl(pipeline, pipeline.name)} class="is-${pipeline.brokenSince ? 'bad' : 'fine'}">
       <a href=${buildPath('runs', pipeline.runs[0]?.id ?? '')}><${StatusIcon} status=${pipelineStatus(pipeline)} />
-        <span><span class="muted">${pipelineSource(pipeline)}</span><b>${sanitize(pipeline.name)}</b>
+        <span><b>${sanitize(pipeline.repository || pipeline.name)}</b>
+        <span>${[sanitize(pipeline.repository ? pipeline.name : pipeline.namespace), formatRevision(pipeline)].filter(Boolean).join(' · ')}</span>
         ${pipeline.brokenSince && html`<span>failing since ${formatClockTime(pipeline.brokenSince)}</span>`}
         ${!pipeline.brokenSince && pipeline.runs[0] && html`<small><${RelativeTime} time=${pipeline.runs[0].createdAt} /></small>`}</span></a>
       <a class="to-trends" href=${trendsUrl(pipeline, pipeline.name)} aria-label="Trends of ${sanitize(pipeline.name)} in ${pipelineSource(pipeline)}">Trends</a></li>`)}</ul>
-    ${!pipelines.length && html`<p>${filters.allBranches ? 'No runs yet.' : 'No runs on a main branch yet.'}</p>`}
+    ${!pipelines.length && html`<p>${filters.allBranches ? 'No runs yet.' : 'No runs on a main branch yet.'} <a href="/repositories">View the repositories</a></p>`}
     <p class="foot">${failing.length} failing · ${healthy.length} OK <span class="muted">${error ? `Update failed: ${error.message}` : `Updated at ${formatClockTime(new Date().toISOString())}`}</span>${' '}
       <a href="/wall${buildQuery({ ns: filters.namespace, branches: filters.allBranches ? '' : 'all' })}">${filters.allBranches ? 'Show only main branches' : 'Show all branches'}</a></p>`;
 }

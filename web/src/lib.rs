@@ -21,23 +21,34 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 16] = [
+const PAGE_ROUTES: [&str; 27] = [
     "/",
-    "/runs/{run}",
-    "/runs/{run}/{task}/{step}",
-    "/queue",
-    "/waiting",
-    "/secrets",
     "/agents",
     "/agents/{name}",
-    "/wall",
-    "/trends",
-    "/compare",
-    "/cluster",
-    "/signin",
     "/artifacts",
+    "/audit",
+    "/cluster",
+    "/compare",
+    "/connect",
+    "/inbox",
+    "/people",
+    "/queue",
+    "/quotas",
+    "/repositories",
+    "/repositories/{name}",
+    "/repositories/{name}/{tab}",
+    "/runs",
+    "/runs/{run}",
+    "/runs/{run}/{task}/{step}",
+    "/schedules",
+    "/secrets",
+    "/signin",
     "/tests",
+    "/tokens",
+    "/trends",
     "/triggers",
+    "/waiting",
+    "/wall",
 ];
 
 /// Creates the router for the web UI. If `dir` is set, files are re-read from that directory on

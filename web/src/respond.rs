@@ -56,7 +56,14 @@ pub fn index(files: &Files, address: &Uri, headers: &HeaderMap) -> Response {
 fn first_request(address: &Uri) -> Option<String> {
     let mut parts = address.path().split('/').skip(1);
     match (parts.next()?, parts.next(), address.query()) {
-        ("", None, None) => Some("/v1/runs?pageSize=100".to_owned()),
+        ("" | "repositories", None, None) => Some("/v1/repository-summaries".to_owned()),
+        ("repositories", Some(name), None) => {
+            let is_name =
+                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
+            let shows_runs = is_name && parts.next().is_none();
+            shows_runs.then(|| format!("/v1/runs?repository={name}&pageSize=100"))
+        }
+        ("runs", None, None) => Some("/v1/runs?pageSize=100".to_owned()),
         ("runs", Some(run), _) => {
             let is_id = run.len() == 26 && run.bytes().all(|byte| byte.is_ascii_alphanumeric());
             is_id.then(|| format!("/v1/runs/{run}/tasks"))

@@ -26,7 +26,9 @@ async fn all_addresses_return_the_document_and_its_files_exist() {
     assert!(policy.contains("style-src 'sha256-"), "{policy}");
     let tag = index.headers()["etag"].to_str().unwrap().to_owned();
     let index = text(index).await;
-    for page in ["/runs/latest", "/runs/latest/build/test", "/queue", "/agents/a1", "/signin"] {
+    let pages = ["/runs/latest/build/test", "/repositories/shop/trends", "/agents/a1", "/inbox"];
+    let old_pages = ["/runs/latest", "/triggers", "/waiting", "/queue", "/wall", "/signin"];
+    for page in pages.into_iter().chain(old_pages) {
         assert_eq!(text(get(page, ("accept", "text/html")).await).await, index, "{page}");
     }
     let known = get("/queue", ("if-none-match", &tag)).await;
@@ -47,7 +49,7 @@ async fn all_addresses_return_the_document_and_its_files_exist() {
 }
 
 #[tokio::test]
-async fn the_files_for_the_list_of_runs_have_at_most_60_kb() {
+async fn the_files_for_the_first_page_have_at_most_60_kb() {
     let index = text(get("/", ("accept", "text/html")).await).await;
     let mut total = 0;
     for path in index.split('"').filter(|part| part.starts_with("/page/")).chain(["/"]) {
@@ -62,7 +64,11 @@ async fn the_response_announces_the_first_request_of_the_page() {
     let run = "01KD2F7S3ZJ4G2T9Q4W8X5Y6Z7";
     let step = format!("/runs/{run}/unit/test?attempt=2");
     for (page, asks) in [
-        ("/", Some("/v1/runs?pageSize=100".to_owned())),
+        ("/", Some("/v1/repository-summaries".to_owned())),
+        ("/runs", Some("/v1/runs?pageSize=100".to_owned())),
+        ("/repositories/shop", Some("/v1/runs?repository=shop&pageSize=100".to_owned())),
+        ("/repositories/shop/settings", None),
+        ("/repositories/a%3Eb", None),
         (step.as_str(), Some(format!("/v1/runs/{run}/tasks"))),
         ("/queue", Some("/v1/queue".to_owned())),
         ("/?status=failed", None),

@@ -1,11 +1,11 @@
-// The repositories on the triggers page: the list with their checks, and the form that adds and connects a repository.
+// The page that adds and connects a repository, and the display of checks and webhook deliveries.
 
 import { html, useState } from './base.js';
-import { buildQuery, post, request, toApiError } from './api.js';
-import { ActionButton, ErrorNotice, useDenialReason } from './components.js';
-import { sanitize } from './format.js';
+import { SERVER_REQUEST, post, request, toApiError } from './api.js';
+import { DenialReasons, ErrorNotice, PLAIN_TEXT, useDenialReason, useTitle } from './components.js';
+import { sanitize, sanitizeLines } from './format.js';
+import { repositoryUrl } from './pipeline.js';
 import { buildPath } from './route.js';
-import { SERVER_REQUEST, StartForm } from './start.js';
 import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
@@ -15,7 +15,7 @@ import { StatusIcon } from './states.js';
  * Sends a request for which the cluster contacts the server of a repository, and returns the response.
  * @param {string} name @param {'connect' | 'test'} operation @param {object} body
  */
-async function askServer(name, operation, body) {
+export async function askServer(name, operation, body) {
   const options = { ...SERVER_REQUEST, method: 'POST', body };
   return (await request(buildPath('v1', 'repositories', name, operation), options)).json();
 }
@@ -37,30 +37,12 @@ export function describeDelivery(delivery) {
 }
 
 /** @param {{ checks: Schemas['RepositoryCheck'][] }} props */
-function CheckList({ checks }) {
+export function CheckList({ checks }) {
   return html`<dl class="values">${checks.map((check) => {
     const [status, label] = check.unchecked ? ['skipped', 'unknown'] : check.good ? ['succeeded', 'ok'] : ['failed', 'failed'];
     return html`<div><dt><${StatusIcon} status=${status} /> ${check.what}: ${label}</dt>
       <dd>${sanitize(check.message)}${check.command && html` <code>${sanitize(check.command)}</code>`}</dd></div>`;
   })}</dl>`;
-}
-
-/** @param {{ repository: Schemas['Repository'] }} props */
-export function RepositoryEntry({ repository }) {
-  const [result, setResult] = useState(/** @type {{ isBusy?: boolean, checks?: Schemas['RepositoryCheck'][], error?: ApiError }} */ ({}));
-  const [isStarting, setStarting] = useState(false);
-  const check = async () => {
-    setResult({ isBusy: true });
-    setResult(await askServer(repository.name, 'test', {}).catch((cause) => ({ error: toApiError(cause) })));
-  };
-  return html`<li><span><b>${sanitize(repository.namespace)} / ${sanitize(repository.name)}</b><br />
-      <span class="muted">${sanitize(repository.url)}${!repository.hasToken && ' (no token, so commit statuses are not reported)'}</span>
-      ${repository.public && html`<br /><a href="/${buildQuery({ repository: repository.name })}">Its runs and logs are public</a>`}</span>
-    <span class="buttons"><${ActionButton} for="startRepositoryRun" onClick=${() => setStarting(!isStarting)}>${isStarting ? 'Close' : 'Start a pipeline'}<//>
-      <${ActionButton} for="testRepository" busy=${result.isBusy} onClick=${check}>Check<//></span></li>
-    ${isStarting && html`<li><${StartForm} repository=${repository.name} /></li>`}
-    ${result.checks && html`<li><${CheckList} checks=${result.checks} /></li>`}
-    ${result.error && html`<li><${ErrorNotice} error=${result.error} /></li>`}`;
 }
 
 /** @param {{ connection: Schemas['ConnectRepositoryResponse'], secret: string }} props */
@@ -71,15 +53,15 @@ function ConnectionResult({ connection, secret }) {
     ${webhookInstructions && html`<p>${sanitize(webhookInstructions)}</p>`}
     ${secret && (webhookInstructions || !checks.some((check) => check.what === 'webhook')) && html`<${NewSecret} secret=${secret} />`}
     ${suggestedPipeline && html`<p>The repository has no pipeline yet. To use this one, run <code>tenon init</code> in a clone, and push the files that it writes.</p>
-      <pre>${suggestedPipeline.split('\n').map((line) => sanitize(line)).join('\n')}</pre>`}
+      <pre>${sanitizeLines(suggestedPipeline)}</pre>`}
     ${delivery && html`<p>${sanitize(delivery.what)}: ${describeDelivery(delivery)}${run && html`. <a href=${buildPath('runs', run)}>Open the run</a>`}</p>`}`;
 }
 
 /** @param {{ secret: string }} props */
 const NewSecret = ({ secret }) => html`<p>Store the secret of the webhook now, because it is not shown again: <code>${secret}</code></p>`;
 
-/** @param {{ reload: () => void }} props */
-export function RepositoryForm({ reload }) {
+export default function ConnectPage() {
+  useTitle('Connect a repository');
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
   const [added, setAdded] = useState({ name: '', secret: '' });
@@ -104,20 +86,20 @@ export function RepositoryForm({ reload }) {
       setError(toApiError(cause));
     }
     setBusy(false);
-    reload();
   };
-  const plainText = { autocomplete: 'off', autocapitalize: 'none', spellcheck: false };
-  return html`<form class="secret-form" onSubmit=${submit} aria-label="Add a repository">
-    <label class="field">URL<input name="url" required placeholder="https://github.com/acme/app" ...${plainText} /></label>
+  return html`<h1>Connect a repository</h1>
+  <form class="form" onSubmit=${submit} aria-label="Connect a repository">
+    <label class="field">URL<input name="url" required placeholder="https://github.com/acme/app" ...${PLAIN_TEXT} /></label>
     <label class="field">Access token of the Git server<input name="token" type="password" autocomplete="new-password" /></label>
-    <label class="field">Name (optional)<input name="name" placeholder="the last part of the URL" ...${plainText} /></label>
-    <label class="field">Namespace (optional)<input name="namespace" ...${plainText} /></label>
+    <label class="field">Name (optional)<input name="name" placeholder="the last part of the URL" ...${PLAIN_TEXT} /></label>
+    <label class="field">Namespace (optional)<input name="namespace" ...${PLAIN_TEXT} /></label>
     <label class="choice"><input type="checkbox" name="webhook" defaultChecked=${true} /><span>Create the webhook</span></label>
     <label class="choice"><input type="checkbox" name="start" defaultChecked=${true} /><span>Start the first run</span></label>
     <label class="choice"><input type="checkbox" name="public" /><span>Let anybody read its runs and logs</span></label>
     ${error && html`<${ErrorNotice} error=${error} />`}
-    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>${isBusy ? 'Connecting…' : 'Add'}</button></p>
+    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>${isBusy ? 'Connecting…' : 'Connect'}</button></p>
+    <${DenialReasons} operations=${['addRepository']} />
   </form>
-  <div role="status">${added.name && !isBusy && html`<div class="notice"><p><b>${sanitize(added.name)} was added.</b></p>
+  <div role="status">${added.name && !isBusy && html`<div class="notice"><p><b>${sanitize(added.name)} was added.</b> <a href=${repositoryUrl(added.name)}>Open the repository</a></p>
     ${connection ? html`<${ConnectionResult} connection=${connection} secret=${added.secret} />` : added.secret && html`<${NewSecret} secret=${added.secret} />`}</div>`}</div>`;
 }

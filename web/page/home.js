@@ -1,0 +1,103 @@
+// The first page: all repositories, with the health of their main branches and their latest activity.
+
+import { html, useEffect, useState } from './base.js';
+import { buildQuery, isSignedOut } from './api.js';
+import { RelativeTime } from './clocks.js';
+import { Command, Pending, SearchField, currentUser, useApi, useTitle } from './components.js';
+import { pluralize, sanitize } from './format.js';
+import { repositoryUrl, runTitle } from './pipeline.js';
+import { currentRoute, navigate } from './route.js';
+import { StatusBadge } from './states.js';
+
+/** @typedef {import('api').components['schemas']['RepositorySummary']} Repository */
+
+/** The interval at which the list is updated, in milliseconds. */
+const POLL_INTERVAL = 5000;
+/** The number of rows until the user chooses to show all. */
+const INITIAL_ROWS = 50;
+
+/** @param {Repository} repository */
+const failingPipelines = (repository) => repository.pipelines.filter((pipeline) => pipeline.lastResult === 'failed');
+
+/**
+ * Shows whether the latest results on the main branch of a repository are successes.
+ * @param {{ repository: Repository }} props
+ */
+export function MainBranchHealth({ repository }) {
+  if (failingPipelines(repository).length) return html`<${StatusBadge} status="failed" label="Failing" />`;
+  if (repository.pipelines.some((pipeline) => pipeline.lastResult)) return html`<${StatusBadge} status="succeeded" label="Passing" />`;
+  return html`<${StatusBadge} status="skipped" label="No result" />`;
+}
+
+/** Sorts failing repositories first, and otherwise by the latest activity. @param {Repository} a @param {Repository} b */
+const compareByUrgency = (a, b) => Math.sign(failingPipelines(b).length) - Math.sign(failingPipelines(a).length)
+  || Date.parse(b.lastActivityAt ?? '1970') - Date.parse(a.lastActivityAt ?? '1970');
+
+/** Returns whether the user may connect a repository. */
+function useCanConnect() {
+  const user = currentUser.use();
+  return Boolean(user && !user.mayNot.addRepository);
+}
+
+export function HomePage() {
+  const pageToken = currentRoute.use().query.get('pageToken') ?? '';
+  const response = useApi(`/v1/repository-summaries${buildQuery({ pageToken })}`, { interval: POLL_INTERVAL });
+  const [filter, setFilter] = useState('');
+  const [showsAll, setShowsAll] = useState(false);
+  const canConnect = useCanConnect();
+  useTitle('Repositories');
+  if (!response.data) return html`<${Pending} ...${response} />`;
+  /** @type {import('api').components['schemas']['RepositorySummaries']} */
+  const { repositories, nextPageToken } = response.data;
+  if (!repositories.length && !pageToken) return html`<${FirstSteps} />`;
+  const words = filter.toLowerCase().split(/\s+/);
+  const matches = repositories.filter(({ namespace, name }) => words.every((word) => `${namespace}/${name}`.includes(word))).sort(compareByUrgency);
+  const shown = matches.slice(0, showsAll ? undefined : INITIAL_ROWS);
+  const failingCount = matches.filter((repository) => failingPipelines(repository).length).length;
+  return html`<div class="heading"><h1>${isSignedOut.get() ? 'Public repositories' : 'Repositories'}</h1>
+      ${canConnect && html`<a class="button" href="/connect">Connect a repository</a>`}</div>
+    <${SearchField} label="Filter by name or namespace" value=${filter} onInput=${setFilter} />
+    <ul class="repositories">${shown.map((repository) => html`<${RepositoryRow} key=${repository.name} repository=${repository} />`)}</ul>
+    <p class="muted foot" role="status">${matches.length ? pluralize(matches.length, 'repository', 'repositories') : 'No repository matches the filter'}${failingCount > 0 && `, ${failingCount} failing`}</p>
+    ${shown.length < matches.length && html`<button onClick=${() => setShowsAll(true)}>Show all</button>`}
+    ${nextPageToken && html`<p class="foot"><a href="/repositories${buildQuery({ pageToken: nextPageToken })}">More repositories</a></p>`}`;
+}
+
+/** @param {{ repository: Repository }} props */
+function RepositoryRow({ repository }) {
+  const failing = failingPipelines(repository);
+  const [latest] = repository.pipelines.flatMap((pipeline) => pipeline.run ?? []).sort((a, b) => (a.id < b.id ? 1 : -1));
+  const idleText = repository.lastActivityAt ? 'No runs on the main branch' : 'No runs yet';
+  return html`<li data-repository=${repository.name}><a href=${repositoryUrl(repository.name)}>
+    <${MainBranchHealth} repository=${repository} />
+    <span class="name"><b>${sanitize(repository.name)}</b> <small class="muted">${sanitize(repository.namespace)}${repository.public && ' · public'}</small></span>
+    <span class="name what muted">${failing.length > 0 && html`<b>${sanitize(failing.map((pipeline) => pipeline.name).join(', '))} failed</b> · `}${latest ? runTitle(latest) : idleText}</span>
+    <span class="active">${repository.running > 0 && html`<${StatusBadge} status="running" label="${repository.running} in progress" />`}</span>
+    <span class="when muted">${repository.lastActivityAt && html`<${RelativeTime} time=${repository.lastActivityAt} />`}</span></a></li>`;
+}
+
+/** The page of a cluster without repositories. If the cluster has runs, the address `/` opens their list instead. */
+function FirstSteps() {
+  const isStartPage = currentRoute.use().page === '';
+  const { data, error } = useApi('/v1/runs?pageSize=1', { interval: POLL_INTERVAL });
+  const opensRuns = isStartPage && data?.runs.length > 0;
+  useEffect(() => {
+    if (opensRuns) navigate('/runs', { replace: true });
+  }, [opensRuns]);
+  if (opensRuns || !(data || error)) return html`<${Pending} />`;
+  return html`<h1>Repositories</h1><${NextSteps} text="No repositories yet." />`;
+}
+
+/**
+ * Explains how to get the first run, as far as the user's role permits.
+ * @param {{ text: string }} props
+ */
+export function NextSteps({ text }) {
+  const canConnect = useCanConnect();
+  const user = currentUser.use();
+  return html`<div class="notice">
+    <p><b>${text}</b> A connected repository starts its pipelines for each push and pull request.</p>
+    ${canConnect ? html`<p><a class="button strong" href="/connect">Connect a repository</a></p>` : user && html`<p>Ask an operator of your team to connect one.</p>`}
+    ${user && !user.mayNot.submitRun && html`<p>You can also start a run without a repository:</p><${Command} text="tenon run --server ${location.origin} -f pipeline.yaml" />`}
+  </div>`;
+}
