@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { after, afterEach, before, describe } from 'node:test';
 
-import { TIMEOUT, World, browserTest, waitUntil } from './world.js';
+import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
 
 /** @type {World} */
 let world;
@@ -38,6 +38,7 @@ before(async () => {
   failedRun = await push('shop', 'main', 1);
   await push('blog', 'main', 0);
   await push('blog', 'draft', 1);
+  await world.waitForRun(await world.submitRun(pipelineRunYaml('experiment', [['unit', [['test', 'false']]]])));
 }, { timeout: 2 * TIMEOUT });
 
 after(() => world?.end(), { timeout: TIMEOUT });
@@ -48,11 +49,11 @@ describe('trends and comparisons', { concurrency: false }, () => {
     const page = await world.open('/runs');
     const failing = page.getByRole('region', { name: 'Failing pipelines' }).getByRole('link');
     await failing.first().waitFor();
-    assert.match(await failing.innerText(), /ci web \/ shop \/ main/);
+    assert.match(await failing.innerText(), /^shop ci/);
     await page.getByRole('link', { name: 'Wall' }).click();
     await page.getByText('1 failing · 1 OK').waitFor();
     await page.getByRole('link', { name: 'Show all branches' }).click();
-    await page.getByText('2 failing · 1 OK').waitFor();
+    await page.getByText('3 failing · 1 OK').waitFor();
     await page.getByRole('link', { name: /^shop ci · main failing/ }).waitFor();
     await page.getByRole('link', { name: 'Tenon' }).click();
     await page.getByText('2 repositories, 1 failing').waitFor();

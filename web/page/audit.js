@@ -39,7 +39,7 @@ function Entries({ log: { entries, missing }, filters, isFiltered }) {
     ${!entries.length && html`<div class="notice"><p>${isFiltered ? html`No entries match. <a href="/audit">Show the newest entries</a>` : 'No entries yet. Requests that change something appear here.'}</p></div>`}
     <ul class="table">${entries.toReversed().map((entry) => html`<li><a>
       <${StatusBadge} status=${entry.outcome === 'ok' ? 'succeeded' : 'failed'} short=${true} />
-      <span class="name is-whole">${sanitize(entry.what)}<small class="muted">${sanitize([entry.about, entry.outcome !== 'ok' && entry.outcome].filter(Boolean).join(' · '))}</small></span>
+      <span class="name is-whole">${sanitize(entry.what).replace('tenon.control.v1.', '')}<small class="muted">${sanitize([entry.about, entry.outcome !== 'ok' && entry.outcome].filter(Boolean).join(' · '))}</small></span>
       <span class="wide">${sanitize(entry.who)}<small class="muted">${sanitize([entry.from && `from ${entry.from}`, `on ${entry.node}`].filter(Boolean).join(' '))}</small></span>
       <time class="when" dateTime=${entry.time} title=${entry.time}>${formatClockTime(entry.time)}</time></a></li>`)}</ul>
     ${entries.length === PAGE_SIZE && html`<p class="foot"><a href="/audit${buildQuery({ ...filters, until: entries[0].time })}">Older entries</a></p>`}`;

@@ -11,6 +11,7 @@ import { useShortcuts } from './keys.js';
 
 /** The signed-in user, including the operations that the user's role does not permit. */
 export const currentUser = createStore(/** @type {User | undefined} */ (undefined));
+isSignedOut.watch((signedOut) => signedOut && currentUser.set(undefined));
 
 /** The roles that can apply to single namespaces, from the weakest to the strongest. */
 const ROLES = ['viewer', 'submitter', 'operator', 'admin'];
@@ -51,16 +52,11 @@ export function useTitle(title) {
 export const PLAIN_TEXT = { autocomplete: 'off', autocapitalize: 'none', spellcheck: false };
 
 /**
- * A row of links to related pages. On a narrow screen, it scrolls sideways to the current link.
+ * A row of links to related pages.
  * @param {{ label: string, links: { href: string, label: string, isCurrent: boolean }[] }} props
  */
 export function Tabs({ label, links }) {
-  const row = useRef(/** @type {HTMLElement | null} */ (null));
-  useEffect(() => {
-    const current = /** @type {HTMLElement | null | undefined} */ (row.current?.querySelector('[aria-current]'));
-    if (row.current && current) row.current.scrollLeft = current.offsetLeft - (row.current.clientWidth - current.offsetWidth) / 2;
-  }, [links.find((link) => link.isCurrent)?.href]);
-  return html`<nav class="tabs" ref=${row} aria-label=${label}>${links.map((link) => html`
+  return html`<nav class="tabs" aria-label=${label}>${links.map((link) => html`
     <a key=${link.href} href=${link.href} aria-current=${link.isCurrent ? 'page' : undefined}>${link.label}</a>`)}</nav>`;
 }
 

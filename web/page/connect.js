@@ -26,7 +26,7 @@ export async function askServer(name, operation, body) {
  */
 export function describeDelivery(delivery) {
   const started = delivery.runs.filter((entry) => entry.run).map((entry) => entry.name).join(', ');
-  const reasons = delivery.runs.filter((entry) => entry.failed || !started).map((entry) => `${entry.name}: ${entry.message}`);
+  const reasons = delivery.runs.filter((entry) => entry.failed || !started).map((entry) => (entry.name === delivery.what ? entry.message : `${entry.name}: ${entry.message}`));
   const refusal = delivery.statuses.find((status) => status.message)?.message;
   // The event is already named beside the description.
   const prefix = `${delivery.what}: `;

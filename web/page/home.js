@@ -66,7 +66,7 @@ export function HomePage() {
 /** @param {{ repository: Repository }} props */
 function RepositoryRow({ repository }) {
   const failing = failingPipelines(repository);
-  const [latest] = repository.pipelines.flatMap((pipeline) => pipeline.run ?? []).sort((a, b) => (a.id < b.id ? 1 : -1));
+  const [latest] = (failing.length ? failing : repository.pipelines).flatMap((pipeline) => pipeline.run ?? []).sort((a, b) => (a.id < b.id ? 1 : -1));
   const idleText = repository.lastActivityAt ? 'No runs on the main branch' : 'No runs yet';
   return html`<li data-repository=${repository.name}><a href=${repositoryUrl(repository.name)}>
     <${MainBranchHealth} repository=${repository} />

@@ -34,8 +34,8 @@ export default function InboxPage() {
   const isFiltered = ['repository', 'request', 'run'].some((name) => query.has(name));
   const run = query.get('run');
   return html`<h1>Inbox</h1>
-    ${!items.length && html`<div class="notice"><p>${isFiltered ? `This ${run ? 'run' : 'pull request'} is not waiting for a decision.` : 'Nothing needs approval. Approval tasks and pull requests of outside contributors appear here.'}
-      ${' '}${run ? html`<a href=${buildPath('runs', run)}>Open the run</a>` : html`<a href="/runs">See what is running</a>`}</p></div>`}
+    ${!items.length && html`<div class="notice"><p>${isFiltered ? `This ${run ? 'run' : 'pull request'} is not waiting for a decision.` : 'Nothing needs approval. Approval tasks and pull requests of outside contributors appear here.'}</p>
+      <p>${run ? html`<a href=${buildPath('runs', run)}>Open the run</a>` : html`<a href="/runs">See what is running</a>`}</p></div>`}
     <ul>${items.map((item) => (item.pullRequest
       ? html`<${PullRequestCard} key=${`${item.pullRequest.repository}/${item.pullRequest.number}`} item=${item} pullRequest=${item.pullRequest} reload=${reload} />`
       : html`<${RunCard} key=${item.runId + item.task} item=${item} />`))}</ul>

@@ -42,7 +42,8 @@ export default function RepositoryPage() {
     ? details && html`<${Page} key="${name}/${tab.path}" name=${tab.page} details=${details} repository=${repository} tab=${tab.path} />`
     : html`<${RunList} key=${name} repository=${name} empty=${repository && html`<${NoRuns} repository=${repository} />`} />`;
   return html`<div class="heading"><h1>${sanitize(name)}</h1>
-      ${repository && html`<${MainBranchHealth} repository=${repository} /><span class="muted">${sanitize(repository.namespace)}${repository.public && ' · public'}</span>`}</div>
+      ${repository && html`<span class="health muted"><${MainBranchHealth} repository=${repository} /> on the main branch</span>
+        <span class="muted">Namespace ${sanitize(repository.namespace)}${repository.public && ' · public'}</span>`}</div>
     <${Tabs} label="Repository" links=${tabs.map((link) => ({ href: repositoryUrl(name, link.path), label: link.label, isCurrent: link === tab }))} />
     ${content || html`<${Pending} ...${response} />`}`;
 }

@@ -8,7 +8,7 @@ import { formatCount, pluralize, sanitize, shortenWaitReason } from './format.js
 import { NextSteps } from './home.js';
 import { useShortcuts } from './keys.js';
 import { OriginLine, PullRequestLink } from './origin.js';
-import { pipelineSource, runTitle } from './pipeline.js';
+import { runTitle } from './pipeline.js';
 import { buildPath, currentRoute, historyState, navigate } from './route.js';
 import { StatusBadge, StatusIcon, isFinished, runStatus } from './states.js';
 
@@ -200,10 +200,19 @@ function moveFocus(direction) {
 /** Returns the URL of the list without filters. A visitor who is not signed in can only list one repository. */
 const unfilteredUrl = () => location.pathname + buildQuery({ repository: isSignedOut.get() && (currentRoute.get().query.get('repository') ?? '') });
 
+/**
+ * Returns the pipelines that count as main branches. If there are repositories, manual runs do not count.
+ * @param {import('api').components['schemas']['PipelineView'][]} pipelines
+ */
+export function useMainPipelines(pipelines) {
+  const ofRepositories = pipelines.filter((pipeline) => pipeline.repository);
+  const { data } = useApi(pipelines.length && !ofRepositories.length ? '/v1/repositories' : '');
+  return !ofRepositories.length && data?.repositories.length === 0 ? pipelines : ofRepositories;
+}
+
 function FailingPipelines() {
   const { data } = useApi('/v1/pipelines?broken=true', { interval: 10_000 });
-  /** @type {import('api').components['schemas']['PipelineView'][]} */
-  const failing = [...data?.pipelines ?? []];
+  const failing = [...useMainPipelines(data?.pipelines ?? [])];
   if (!failing.length) return null;
   failing.sort((a, b) => ((a.brokenSince ?? '') < (b.brokenSince ?? '') ? 1 : -1));
   return html`<section class="broken" aria-labelledby="broken">
@@ -211,7 +220,7 @@ function FailingPipelines() {
     <ul>${failing.slice(0, 6).map((pipeline) => {
       const failed = pipeline.runs.find((run) => ['failed', 'timeout', 'infrafailed'].includes(run.status));
       return html`<li><a href=${buildPath('runs', failed?.id ?? '')}><${StatusIcon} status="failed" />
-        <span class="name">${sanitize(pipeline.name)} <span class="muted">${pipelineSource(pipeline)}</span></span>
+        <span class="name">${sanitize(pipeline.repository || pipeline.namespace)} <span class="muted">${sanitize(pipeline.name)}</span></span>
         <small><${RelativeTime} time=${pipeline.brokenSince} /></small></a></li>`;
     })}</ul>
     ${failing.length > 6 && html`<a class="rest" href="/wall">${failing.length - 6} more</a>`}

@@ -23,7 +23,6 @@ export function SignInPage() {
 /** Ends the browser's session, and opens the identity provider's sign-out page if the server names one. */
 export async function signOut() {
   const user = await request('/v1/session', { method: 'DELETE' }).then((response) => response.json()).catch(() => ({}));
-  currentUser.set(undefined);
   isSignedOut.set(true);
   if (user.signOutUrl) location.assign(user.signOutUrl);
 }
