@@ -21,6 +21,7 @@ mod schedules;
 mod sign_in;
 mod table;
 mod trends;
+mod unknown_path;
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -122,7 +123,7 @@ pub fn denied_operations(caller: &Caller) -> BTreeMap<String, String> {
 }
 
 /// Creates the router with all HTTP routes. Requests with any other path get a `not-found/path`
-/// error.
+/// error, or a page that says so.
 pub fn router(api: &Api, pages: Router) -> Router {
     let mut router = Router::new();
     for route in table::routes() {
@@ -142,8 +143,8 @@ pub fn router(api: &Api, pages: Router) -> Router {
         .with_state(api.clone())
         .merge(kubernetes::router(api))
         .merge(artifact_viewer::router(api))
-        .merge(pages)
-        .fallback(not_found)
+        .merge(pages.clone())
+        .fallback(move |request| unknown_path::respond(pages.clone(), request))
         .method_not_allowed_fallback(|request: Request| async move {
             let message = format!(
                 "method {} is not supported for {}",
@@ -228,21 +229,6 @@ async fn find_public_reader(
     let context = RequestContext { deadline, stale: false, caller: caller.clone() };
     let repository = api.find_public_repository(&target, &context).await?;
     Ok(repository.map(|repository| caller.as_reader_of(repository)))
-}
-
-async fn not_found(request: Request) -> Response {
-    let is_grpc = request
-        .headers()
-        .get(header::CONTENT_TYPE)
-        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-    if is_grpc {
-        let status = tonic::Status::unimplemented("unknown gRPC service");
-        return status.into_http();
-    }
-    let message = format!("unknown path {}", request.uri().path());
-    fault_response(
-        &Fault::new(codes::NOT_FOUND_PATH, message).hint("GET /openapi.json lists all paths"),
-    )
 }
 
 /// Converts an error to a JSON HTTP response.
