@@ -39,7 +39,7 @@ function PullRequests({ details: { pullRequests }, repository }) {
       <small class="name muted">PR #${pullRequest?.number} · ${sanitize(pullRequest?.author)}</small></span>
     <${StatusBadge} status="approval" /><span class="when muted"><${RelativeTime} time=${since} /></span></li>`);
   const rows = pullRequests.map(({ name, pullRequest, runs }) => html`
-    <${RefRow} key=${pullRequest} runs=${runs} heading=${runs[0] ? runTitle(runs[0]) : name} href=${repositoryUrl(repository.name) + buildQuery({ pullRequest })}
+    <${RefRow} key=${pullRequest} runs=${runs} heading=${runs[0] ? runTitle(runs[0]) : name} href=${repositoryUrl(repository.name) + buildQuery({ pullRequest: pullRequest ?? undefined })}
       facts=${html`<${ExternalLink} url=${runs[0]?.pullRequestUrl}>PR #${pullRequest}<//> · ${sanitize(name)}`} />`);
   return html`<h2>Recent pull requests</h2>
     ${heldRows.length + rows.length
