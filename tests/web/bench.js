@@ -12,7 +12,7 @@ import { LogFeed, World, pipelineRunYaml, waitUntil } from './world.js';
 
 const { quick, only } = parseArgs({ options: { quick: { type: 'boolean' }, only: { type: 'string', multiple: true } } }).values;
 const [RUNS, LINES, SECONDS, MINUTES] = quick ? [500, 100_000, 5, 0.5] : [10_000, 1_000_000, 30, 5];
-const [REPOSITORIES, REPOSITORY_RUNS] = quick ? [10, 500] : [200, 100_000];
+const [REPOSITORIES, REPOSITORY_RUNS] = quick ? [10, 200] : [200, 100_000];
 const LINES_PER_SECOND = 10_000;
 
 const printResult = (name, value, unit, goal, rival) => console.log(JSON.stringify({
@@ -278,8 +278,9 @@ async function benchRepositories(world) {
   await addRepositories(world, names);
   const measureRows = async (addressOf, selector, count) => {
     const times = [];
-    for (let round = 0; round < 9; round += 1) {
-      const page = await openDirect(world, '/healthz');
+    for (let round = 0; round < (quick ? 3 : 9); round += 1) {
+      // This address loads none of the page's files. The browser only misses its icon.
+      const page = await openDirect(world, '/healthz', { expected: [/status of 404/] });
       await page.addInitScript(([selector, count]) => {
         new MutationObserver((_, observer) => {
           if (document.querySelectorAll(selector).length < count) return;
