@@ -49,6 +49,21 @@ async fn the_first_step_waits_for_readiness_and_shares_the_network() {
 }
 
 #[tokio::test]
+async fn a_hook_cannot_reach_the_loopback_interface_of_the_machine() {
+    let machine = Machine::new().await;
+    let service = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    service.set_nonblocking(true).unwrap();
+    let address = json!({"host": "127.0.0.1", "port": service.local_addr().unwrap().port()});
+    machine
+        .run(json!({
+            "steps": [{"script": "true"}],
+            "sidecars": [{"script": "exec sleep 100", "lifecycle": {"postStart": {"tcpSocket": address}}}],
+        }))
+        .await;
+    assert_eq!(service.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[tokio::test]
 async fn failed_sidecar_is_reported_and_does_not_block_steps() {
     let machine = Machine::new().await;
     let ran = machine

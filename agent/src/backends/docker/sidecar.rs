@@ -57,6 +57,12 @@ impl<'a> DockerSidecar<'a> {
         }
     }
 
+    /// Returns whether the agent itself connects to `host`. It only connects to the sidecar, because
+    /// a probe could otherwise reach services of the machine that the task cannot reach.
+    fn connects_directly(&self, host: &str) -> bool {
+        !self.by_exec && host.parse::<IpAddr>() == Ok(self.address)
+    }
+
     async fn start(&self, options: CreateExecOptions<String>) -> io::Result<RunningExec> {
         let exec = self.docker.create_exec(&self.container, options).await;
         let exec = exec.map_err(io::Error::other)?;
@@ -151,9 +157,10 @@ impl SidecarAccess for DockerSidecar<'_> {
         port: u16,
         request: &'a [u8],
     ) -> BoxFuture<'a, io::Result<[u8; RESPONSE_HEAD_BYTES]>> {
-        match self.by_exec {
-            true => Box::pin(self.ask_inside(host, port, request)),
-            false => Box::pin(ask_directly(host, port, request)),
+        if self.connects_directly(host) {
+            Box::pin(ask_directly(host, port, request))
+        } else {
+            Box::pin(self.ask_inside(host, port, request))
         }
     }
 
@@ -162,9 +169,10 @@ impl SidecarAccess for DockerSidecar<'_> {
         host: &'a str,
         port: u16,
     ) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
-        match self.by_exec {
-            true => Box::pin(self.connect_inside(host, port)),
-            false => Box::pin(connect_directly(host, port)),
+        if self.connects_directly(host) {
+            Box::pin(connect_directly(host, port))
+        } else {
+            Box::pin(self.connect_inside(host, port))
         }
     }
 
