@@ -129,6 +129,11 @@ impl Images {
                 .map_err(|error| PullError::daemon(name, &error));
         }
         let reference = self.map.replace(name).unwrap_or_else(|| name.to_owned());
+        if !is_safe_in_url(&reference) {
+            return Err(PullError::Refused(format!(
+                "invalid image name {reference:?}; use the form [REGISTRY/]NAME[:TAG][@DIGEST]"
+            )));
+        }
         if let Some(image) = self.find_local(&reference, name, policy).await? {
             let allows = |configs| self.pulls.allows(&reference, &image.id, &image.names, configs);
             if policy != PullPolicy::Always {
@@ -458,9 +463,26 @@ impl From<tenon_images::Error> for PullError {
     }
 }
 
+/// Returns whether an image name can be part of a path in Docker's API. The client does not escape
+/// it, so other names could select another route of the API.
+fn is_safe_in_url(reference: &str) -> bool {
+    reference.chars().all(|c| c.is_ascii_alphanumeric() || "._-+/:@[]".contains(c))
+        && reference.split('/').all(crate::directories::is_file_name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_image_name_cannot_select_another_route_of_the_daemon() {
+        for name in ["busybox", "sha256:0a", "[::1]:5000/a_b/c-d:1.0@sha256:0a"] {
+            assert!(is_safe_in_url(name), "{name}");
+        }
+        for name in ["", "../containers/a", "a/get?", "a/get#", "%2e%2e/a", r"..\a"] {
+            assert!(!is_safe_in_url(name), "{name}");
+        }
+    }
 
     #[test]
     fn temporary_pull_errors_are_detected() {

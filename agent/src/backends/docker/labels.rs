@@ -43,7 +43,20 @@ pub fn labels(
     .collect()
 }
 
-/// Returns the name that a container of an attempt gets in Docker.
+/// Returns the name that a container of an attempt gets in Docker. Special characters are
+/// replaced, because the name becomes part of paths in Docker's API without being escaped.
 pub fn container_name(key: &str, container: &str) -> String {
-    format!("tenon-{key}-{container}")
+    let is_special = |c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.');
+    format!("tenon-{key}-{container}").replace(is_special, "_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_select_another_route_of_the_daemon() {
+        assert_eq!(container_name("a.b-1", "step-c_d"), "tenon-a.b-1-step-c_d");
+        assert_eq!(container_name("a", r"memory-\..\b?%"), "tenon-a-memory-_.._b__");
+    }
 }
