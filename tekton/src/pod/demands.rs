@@ -248,7 +248,9 @@ fn added_capabilities(capabilities: Option<&Capabilities>) -> impl Iterator<Item
 }
 
 fn is_unconfined(profile: &Value) -> bool {
-    profile["type"] == "Unconfined"
+    // AppArmor also has a profile with this name, which restricts nothing.
+    let name = profile["localhostProfile"].as_str().unwrap_or_default();
+    profile["type"] == "Unconfined" || name.contains("unconfined")
 }
 
 fn host_path(volume: &Volume) -> Option<(&str, &'static str)> {
@@ -360,6 +362,15 @@ mod tests {
                 "the volume \"r\": docker-socket (hostPath.path)",
                 "the volume \"d\": host-path=/home/me (csi.volumeAttributes.path)",
             ]
+        );
+    }
+
+    #[test]
+    fn the_apparmor_profile_named_unconfined_needs_a_permission() {
+        let profile = json!({"type": "Localhost", "localhostProfile": "unconfined"});
+        assert_eq!(
+            asked(json!({"securityContext": {"appArmorProfile": profile}})),
+            ["the pod: unconfined (podTemplate.securityContext.appArmorProfile)"]
         );
     }
 
