@@ -178,8 +178,8 @@ impl Api {
     }
 
     /// Sends a GET request to the API server without retries, and returns the response body, which
-    /// can be large.
-    pub async fn get_bytes(&self, path: &str) -> Result<Vec<u8>, ApiError> {
+    /// can have up to `limit` bytes.
+    pub async fn get_bytes(&self, path: &str, limit: usize) -> Result<Vec<u8>, ApiError> {
         let mut answer = self.open(Method::GET, path, None).await?;
         let mut bytes = Vec::new();
         loop {
@@ -189,6 +189,10 @@ impl Api {
                 Some(frame) => {
                     let frame = frame.map_err(|error| unavailable(&error.to_string()))?;
                     bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+                    if bytes.len() > limit {
+                        let message = format!("the response is larger than {} MiB", limit >> 20);
+                        return Err(ApiError::new(ApiErrorKind::Refused, message));
+                    }
                 }
             }
         }

@@ -31,6 +31,8 @@ const SECRET_PART_BYTES: usize = 512 << 10;
 /// The maximum number of archive bytes that one step prints to its log. Kubernetes nodes rotate
 /// logs at 10 MiB and serve only the newest file. The limit leaves room for base64 encoding.
 const LOG_PART_BYTES: usize = 7 << 20;
+/// The maximum size of a log that is read into memory. Only a manipulated step prints more.
+const MAX_LOG_BYTES: usize = 2 * LOG_PART_BYTES;
 /// The requested size of the volume that contains the copied directories of a run.
 const VOLUME_SIZE: &str = "10Gi";
 /// The image of the steps that pack and unpack the files. It contains a shell and tar.
@@ -294,7 +296,7 @@ async fn run_scripts(
     let log = |number: usize| {
         let pod = Resource::Pods.object_path(&place.namespace, pod);
         let path = format!("{pod}/log?container=step-files-{number}");
-        async move { api.get_bytes(&path).await }
+        async move { api.get_bytes(&path, MAX_LOG_BYTES).await }
     };
     let condition = &done["status"]["conditions"][0];
     if condition["status"] != "True" {
