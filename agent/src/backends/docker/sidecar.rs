@@ -104,6 +104,8 @@ impl<'a> DockerSidecar<'a> {
         let mut answer = Vec::new();
         while let Some(Ok(bytes)) = output.next().await {
             answer.extend_from_slice(&bytes.into_bytes());
+            // The sidecar can replace the program, so its output must be limited.
+            answer.truncate(RESPONSE_HEAD_BYTES);
         }
         let ended = self.docker.inspect_exec(&id).await.map_err(io::Error::other)?;
         if ended.exit_code != Some(0) {

@@ -4,7 +4,7 @@
 #![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -16,6 +16,9 @@ use tokio::process::{ChildStdin, Command};
 use super::launcher_files::{self, KILL_SIGNAL, error_file, exit_file};
 use crate::owner::pid_and_start;
 use crate::process::Process;
+
+/// The maximum size of a launcher's error message. Steps can write to the same stream.
+const MAX_ERROR_BYTES: u64 = 64 << 10;
 
 /// A handle of a launcher, the process that creates one container and waits for its end.
 pub struct Launcher {
@@ -79,11 +82,12 @@ impl Launcher {
         let ended = async move {
             let mut error = Vec::new();
             if let Some(stderr) = &mut stderr {
-                let _ = stderr.read_to_end(&mut error).await;
+                let _ = (&mut *stderr).take(MAX_ERROR_BYTES).read_to_end(&mut error).await;
+                let _ = tokio::io::copy(stderr, &mut tokio::io::sink()).await;
             }
             let code = child.wait().await.ok().and_then(|status| status.code());
             if let Some(file) = file {
-                error = fs::read(file).unwrap_or_default();
+                error = read_error(&file);
             }
             LauncherResult { code, error: to_text(&error) }
         };
@@ -142,9 +146,28 @@ impl Launcher {
 /// error message.
 fn read_result(exit: &Path, error: &Path) -> LauncherResult {
     let code = fs::read_to_string(exit).unwrap_or_default();
-    LauncherResult { code: code.parse().ok(), error: to_text(&fs::read(error).unwrap_or_default()) }
+    LauncherResult { code: code.parse().ok(), error: to_text(&read_error(error)) }
+}
+
+/// Returns the start of the file with a launcher's error message, or nothing if it is unreadable.
+fn read_error(path: &Path) -> Vec<u8> {
+    let mut error = Vec::new();
+    let _ = File::open(path).and_then(|file| file.take(MAX_ERROR_BYTES).read_to_end(&mut error));
+    error
 }
 
 fn to_text(error: &[u8]) -> String {
     String::from_utf8_lossy(error).trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_start_of_a_huge_error_message_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(2 * MAX_ERROR_BYTES).unwrap();
+        assert_eq!(read_error(file.path()).len() as u64, MAX_ERROR_BYTES);
+    }
 }

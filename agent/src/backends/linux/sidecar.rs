@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio::process::{Child, ChildStdin, Command};
 
 use crate::pod::{ContainerPlan, ENTRYPOINT};
@@ -73,10 +73,12 @@ impl HostSidecar<'_> {
         let (child, mut input) = self.start_entrypoint("ask", host, port).await?;
         input.write_all(&u32::try_from(request.len()).unwrap_or_default().to_le_bytes()).await?;
         input.write_all(request).await?;
-        let output = child.wait_with_output().await?;
-        match output.status.success() {
+        // The sidecar can replace the program, so its output must be limited.
+        let (mut output, mut head) = (ChildOutput(child), Vec::new());
+        (&mut output).take(RESPONSE_HEAD_BYTES as u64).read_to_end(&mut head).await?;
+        match output.0.wait().await?.success() {
             // The output is empty if the request only tests the connection.
-            true => Ok(output.stdout.try_into().unwrap_or_default()),
+            true => Ok(head.try_into().unwrap_or_default()),
             false => Err(io::ErrorKind::ConnectionRefused.into()),
         }
     }
