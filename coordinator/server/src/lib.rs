@@ -238,6 +238,7 @@ pub async fn serve(
     let tasks = Arc::new(BackgroundTasks::default());
     tasks.spawn(api.search_index.clone().follow(api.node.clone(), shutdown.clone()));
     if let Some(config) = options.sign_in {
+        tasks.spawn(sign_in::watch_rules(Arc::clone(&config)));
         tasks.spawn(sign_in::refresh_people(api.node.clone(), config));
     }
     let routes =

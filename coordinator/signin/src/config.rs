@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::RwLock;
 
 use serde::Deserialize;
 use tenon_trust::Millis;
@@ -94,7 +95,8 @@ pub struct ProviderConfig {
     /// Whether signing out of the web page also opens the provider's sign-out page.
     #[serde(default)]
     pub(crate) sign_out_at_provider: bool,
-    pub(crate) rules: Vec<Rule>,
+    /// The rules, which are replaced when the configuration file changes.
+    pub(crate) rules: RwLock<Vec<Rule>>,
 }
 
 fn default_groups_claim() -> String {
@@ -108,8 +110,12 @@ fn default_name_claim() -> String {
 impl Config {
     /// Reads and validates a configuration file in YAML format.
     pub fn read(path: &Path) -> Result<Config> {
-        let text = read_file(path)?;
-        Config::parse(&text).map_err(|why| Error::Config(format!("{}: {why}", path.display())))
+        Config::parse_file(path, &read_file(path)?)
+    }
+
+    /// Validates the content of a configuration file. `path` is only used in errors.
+    pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Config> {
+        Config::parse(text).map_err(|why| Error::Config(format!("{}: {why}", path.display())))
     }
 
     pub(crate) fn parse(text: &str) -> Result<Config, String> {
@@ -180,7 +186,7 @@ impl ProviderConfig {
         {
             return Err(format!("parameters cannot contain {name}, because Tenon sets it"));
         }
-        if self.rules.is_empty() {
+        if self.rules().is_empty() {
             return Err("rules must contain at least one rule, or nobody can sign in".to_owned());
         }
         Ok(())

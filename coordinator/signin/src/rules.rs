@@ -1,6 +1,7 @@
 //! The rules that map the groups of an identity provider to roles and namespaces.
 
 use std::collections::BTreeSet;
+use std::sync::{PoisonError, RwLockReadGuard};
 
 use regex::Regex;
 use serde::{Deserialize, Deserializer};
@@ -11,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::profile::Profile;
 
 /// A validated rule, which gives a role to the members of the matching groups.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "RuleEntry")]
 pub(crate) struct Rule {
     /// A regular expression that must match the whole name of a group.
@@ -97,17 +98,23 @@ fn is_namespace(name: &str) -> bool {
 }
 
 impl ProviderConfig {
+    /// Returns the current rules.
+    pub(crate) fn rules(&self) -> RwLockReadGuard<'_, Vec<Rule>> {
+        self.rules.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the combined grants of all rules that match a group.
     pub fn grants_for_group(&self, group: &str) -> Grants {
-        self.rules.iter().filter_map(|rule| rule.grant_for(group)).collect()
+        self.rules().iter().filter_map(|rule| rule.grant_for(group)).collect()
     }
 
     /// Returns the grants for all groups of a person. Fails if no rule matches, because there is no
     /// default role.
     pub fn grants_for(&self, profile: &Profile) -> Result<Grants> {
+        let rules = self.rules();
         let groups = profile.groups.iter();
         let grants: Grants = groups
-            .flat_map(|group| self.rules.iter().filter_map(|rule| rule.grant_for(group)))
+            .flat_map(|group| rules.iter().filter_map(|rule| rule.grant_for(group)))
             .collect();
         match grants.strongest() {
             Some(_) => Ok(grants),

@@ -16,12 +16,22 @@ use super::*;
 
 const HOUR: Millis = 3_600_000;
 
+/// Writes a configuration with one provider, which gives a role to the group `staff`.
+fn write_config(path: &std::path::Path, issuer: &str, role: &str) {
+    let rules = [json!({"group": "staff", "role": role})];
+    let providers = [json!({"name": "a", "issuer": issuer, "clientId": "t", "rules": rules})];
+    let text = json!({"refreshInterval": "1s", "providers": providers}).to_string();
+    std::fs::write(path, text).unwrap();
+}
+
 /// A coordinator with single sign-on, and its identity provider.
 struct World {
     secured: Secured,
     issuer: String,
     /// The error with which the provider responds to a refresh.
     refresh_error: watch::Sender<Option<&'static str>>,
+    /// The directory that contains `sign-in.yaml`.
+    dir: TempDir,
     _provider: JoinSet<std::io::Result<()>>,
 }
 
@@ -50,14 +60,11 @@ impl World {
 
         let dir = TempDir::new().unwrap();
         let config = dir.path().join("sign-in.yaml");
-        let rules = [json!({"group": "staff", "role": "viewer"})];
-        let providers = [json!({"name": "a", "issuer": issuer, "clientId": "t", "rules": rules})];
-        let text = json!({"refreshInterval": "1s", "providers": providers}).to_string();
-        std::fs::write(&config, text).unwrap();
+        write_config(&config, &issuer, "viewer");
         let sign_in = Some(Arc::new(SignIn::load(&config).unwrap()));
         let options = ServerOptions { sign_in, ..ServerOptions::default() };
         let secured = Secured::with_server(Server::start_with_options(options, true).await).await;
-        World { secured, issuer, refresh_error, _provider: provider }
+        World { secured, issuer, refresh_error, dir, _provider: provider }
     }
 
     /// Starts a session of one hour for Ann, whose groups were last read at `refreshed`. The record
@@ -139,4 +146,52 @@ async fn a_login_ends_with_the_session_that_has_confirmed_it() {
     let expiries: Vec<_> = trust.tokens_of("ann").map(|(_, token)| token.expires).collect();
     assert!(matches!(expiries[..], [one, other] if one == other), "{expiries:?}");
     world.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changed_rules_apply_to_a_session_without_a_restart() {
+    let world = World::start(None).await;
+    let ann = world.sign_in(now()).await;
+    assert_eq!(world.wait_for_status(&ann, 200).await["role"], "viewer");
+
+    write_config(&world.dir.path().join("sign-in.yaml"), &world.issuer, "operator");
+    wait_until("the new role", async || {
+        let (_, user) = world.secured.send(&ann, "GET", "/v1/whoami", &Value::Null).await;
+        (user["role"] == "operator").then_some(())
+    })
+    .await;
+    world.secured.server.stop().await;
+}
+
+#[test]
+fn an_unusable_configuration_keeps_the_rules_and_is_reported_once() {
+    let issuer = "https://id.example";
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("sign-in.yaml");
+    write_config(&path, issuer, "viewer");
+    let sign_in = SignIn::load(&path).unwrap();
+    let roles = || sign_in.providers[0].config().grants_for_group("staff").to_string();
+    let assert_rejected = |expected: &str| {
+        assert_eq!(sign_in.reload_rules(), Ok(false));
+        let error = sign_in.reload_rules().unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(sign_in.reload_rules(), Ok(false));
+        assert_eq!(roles(), "viewer");
+    };
+
+    write_config(&path, issuer, "owner");
+    assert_rejected("a rule cannot give the role");
+    write_config(&path, "https://other.example", "admin");
+    assert_rejected("restart the coordinator");
+    std::fs::remove_file(&path).unwrap();
+    assert_rejected("cannot read");
+
+    // A version that only one read has seen may be incomplete, so it is never applied.
+    write_config(&path, issuer, "admin");
+    assert_eq!(sign_in.reload_rules(), Ok(false));
+    write_config(&path, issuer, "operator");
+    assert_eq!(sign_in.reload_rules(), Ok(false));
+    assert_eq!(roles(), "viewer");
+    assert_eq!(sign_in.reload_rules(), Ok(true));
+    assert_eq!(roles(), "operator");
 }

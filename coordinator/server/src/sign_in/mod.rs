@@ -5,6 +5,7 @@ mod browser;
 mod command_line;
 mod people;
 mod refresh;
+mod reload;
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_signin::SignIn;
@@ -15,6 +16,7 @@ use crate::api::{Api, RequestContext};
 
 pub use browser::{ATTEMPT_SECONDS, ProviderRedirect};
 pub use refresh::refresh_people;
+pub use reload::watch_rules;
 
 /// The purpose label for encrypting refresh tokens. It must never change.
 const REFRESH_TOKEN_PURPOSE: &str = "refresh token";
