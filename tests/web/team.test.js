@@ -117,6 +117,29 @@ describe('a developer', { concurrency: false }, () => {
 });
 
 describe('an admin', { concurrency: false }, () => {
+  browserTest('sees the current pools on the page of agents, which a team member does not', async () => {
+    const { server, dir, tenon } = await world.startSecuredCluster();
+    const admin = readFileSync(path.join(dir, 'admin.token'), 'utf8').trim();
+    const openAgents = async (token) => {
+      const page = await world.open('/agents', { base: server, width: 390, expected: [/401/] });
+      await page.getByLabel('Token').fill(token);
+      await page.keyboard.press('Enter');
+      await page.getByText('No agents yet').waitFor();
+      return page;
+    };
+    for (const [pool, limit] of [['gpu', '2'], ['gpu', '4'], ['old', '1']]) await tenon(admin, 'pools', 'create', pool, '--max-agents', limit, '--label', 'zone=a');
+    await tenon(admin, 'pools', 'revoke', 'old');
+
+    const page = await openAgents(admin);
+    const rows = page.getByRole('region', { name: 'Pools' }).getByRole('listitem');
+    await rows.first().waitFor();
+    assert.match((await rows.allTextContents()).join('\n'), /^gpuzone=a · token expires .*0 of 4 agents$/);
+    await assertUsable(page);
+
+    const member = await openAgents(await tenon(admin, 'tokens', 'create', 'ann', '--role', 'operator', '--namespace', 'web'));
+    assert.equal(await member.getByRole('region', { name: 'Pools' }).count(), 0);
+  });
+
   browserTest('creates a token for a team member, who gets no admin pages, and finds its revocation in the audit log', async () => {
     const { server, dir } = await world.startSecuredCluster();
     const signIn = async (address, token) => {

@@ -5,6 +5,7 @@ import { post, request } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, NotFound, activeDialog, currentUser, showToast, useApi } from './components.js';
 import { formatBytes, pluralize, sanitize } from './format.js';
+import { PoolList } from './pools.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusIcon } from './states.js';
 
@@ -42,7 +43,8 @@ function AgentList() {
     ${agents.length
       ? html`<ul class="table">${agents.map((agent) => html`<${AgentRow} key=${agent.name} agent=${agent} />`)}</ul>
         <p class="muted foot">${pluralize(agents.length, 'agent')}, ${busy} of ${pluralize(slots, 'slot')} in use</p>`
-      : html`<div class="notice"><p>No agents yet. To start an agent, run <code>tenon agent --server ${location.origin}</code></p></div>`}`;
+      : html`<div class="notice"><p>No agents yet. To start an agent, run <code>tenon agent --server ${location.origin}</code></p></div>`}
+    <${PoolList} />`;
 }
 
 /** @param {{ agent: Agent }} props */

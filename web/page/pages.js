@@ -23,7 +23,7 @@ export const PAGE_MODULES = {
   artifacts: ['artifacts.js'],
   schedules: ['schedules.js'],
   wall: ['wall.js'],
-  agents: ['agents.js'],
+  agents: ['agents.js', 'pools.js'],
   queue: ['queue.js'],
   quotas: ['quotas.js'],
   cluster: ['cluster.js'],

@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 63] = files![
+static EMBEDDED: [Embedded; 64] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -69,6 +69,7 @@ static EMBEDDED: [Embedded; 63] = files![
     "pane.js"
     "people.js"
     "pipeline.js"
+    "pools.js"
     "queue.js"
     "quotas.js"
     "refs.js"
