@@ -132,6 +132,13 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
     assert!(get(path).unwrap().contains(">failing<"));
     fleet.run(&pipeline_run(&labels_of_push(0), 0), &[]).expect(0);
     assert!(get(path).unwrap().contains(">failing<"), "labels must not change the badge");
+    let rerun = format!("/v1/runs/{}/rerun", passed["id"].as_str().unwrap());
+    let rerun = world.client.ask("POST", &rerun, "Content-Type: application/json\r\n", "{}").json();
+    assert_eq!(world.ended(rerun["run"]["id"].as_str().unwrap())["status"], "succeeded");
+    assert!(get(path).unwrap().contains(">failing<"), "an older commit must not change the badge");
+    assert_eq!(broken(""), [r#""shop" "main""#]);
+    let summary = get_json("/v1/repositories/shop/summary");
+    assert_eq!(summary["repository"]["pipelines"][0]["lastResult"], "failed");
     push(&world, &shop, "main", 0);
     assert!(get(path).unwrap().contains(">passing<"));
     fleet.ask(&["badges", "remove", badge["id"].as_str().unwrap()]).expect(0);

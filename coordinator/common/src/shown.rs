@@ -71,6 +71,7 @@ pub fn summary_with_origin(
             name: origin.starter.name.clone(),
             git_ref: origin.git_ref.clone(),
             from_fork: origin.from_fork,
+            outdated: origin.is_outdated,
             pipeline: origin.pipeline_in_repository().unwrap_or_default().to_owned(),
         }),
         exit_code: summary.exit_code,

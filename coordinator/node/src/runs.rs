@@ -37,6 +37,8 @@ pub struct RerunOptions {
     pub workspaces: Vec<(String, String)>,
     /// The name of the person who starts the rerun.
     pub by: String,
+    /// Whether the run's pipeline has since started for another commit of the same branch or tag.
+    pub has_newer_commit: bool,
 }
 
 impl RerunOptions {
@@ -89,8 +91,9 @@ impl Handle {
         let member = self.require_member()?;
         let is_numbered = self.can_number_runs(&member).await?;
         if !is_numbered {
-            // An older coordinator would store the origin without this field.
+            // An older coordinator would store the origin without these fields.
             origin.commit_url.clear();
+            origin.is_outdated = false;
         }
         self.attach_origin(&member, &mut prepared, origin).await?;
         self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
@@ -139,7 +142,8 @@ impl Handle {
             let origin = if is_new {
                 earlier.for_changed_rerun(&again.by)
             } else {
-                earlier.for_rerun(&again.by)
+                let is_outdated = earlier.is_outdated || again.has_newer_commit;
+                VerifiedOrigin { is_outdated, ..earlier.for_rerun(&again.by) }
             };
             if submission.to_resolve {
                 let message = format!(

@@ -86,6 +86,10 @@ pub struct RunFacts {
     /// Whether the run's verified origin names a PipelineRun in the files of a repository. False for
     /// manual and nested runs, and if the repository is only known from labels.
     pub is_from_repository: bool,
+    /// Whether the run repeats another run.
+    pub is_rerun: bool,
+    /// Whether the run is a rerun of an older commit of its branch.
+    pub is_outdated: bool,
     /// The status as a number; see [`status_number`].
     pub status: i32,
     /// The reason of the condition `Succeeded`.
@@ -144,6 +148,8 @@ impl RunFacts {
                 .origin
                 .as_ref()
                 .is_some_and(|origin| origin.kind != "unknown" && !origin.pipeline.is_empty()),
+            is_rerun: run.origin.as_ref().is_some_and(|origin| origin.kind == "rerun"),
+            is_outdated: run.origin.as_ref().is_some_and(|origin| origin.outdated),
             status: status_number(&run.status),
             reason: reason.to_owned(),
             started: time(&run.started_at).unwrap_or(created(id)),

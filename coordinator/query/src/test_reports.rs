@@ -113,8 +113,11 @@ struct Report {
 pub struct TestHistory(BTreeMap<(PipelineKey, String), Vec<Report>>);
 
 impl TestHistory {
-    /// Adds the test reports of a run.
+    /// Adds the test reports of a run, unless it is a rerun of an older commit.
     pub fn add(&mut self, run: &Run) {
+        if run.origin.as_ref().is_some_and(|origin| origin.outdated) {
+            return;
+        }
         for tests in run.tests.iter().flat_map(|tests| &tests.tasks) {
             let reports = self.0.entry((pipeline_key(run), tests.task.clone())).or_default();
             if reports.len() < MAX_REPORTS {

@@ -235,7 +235,9 @@ impl Api {
         self.pass_rerun_snapshots(run, &request.workspaces, &context).await?;
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
         let (by, _) = context.caller.name_and_roles();
-        let again = RerunOptions { from_failed: request.from_failed, workspaces, by };
+        let has_newer_commit = self.has_newer_commit(run, &context).await?;
+        let again =
+            RerunOptions { from_failed: request.from_failed, workspaces, by, has_newer_commit };
         let rerun = self.node.rerun_run(run, again, once, context.deadline);
         let started = self.before_deadline(&context, rerun).await?;
         Ok(RerunRunResponse { run: Some(started.run), replayed: started.replayed })

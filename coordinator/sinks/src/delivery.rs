@@ -222,7 +222,7 @@ impl Delivery {
     }
 
     /// Returns the pipeline of an event's run. Returns `None` if the chat gets no messages about
-    /// the run's branch, or if the run was deleted and its pipeline is therefore unknown.
+    /// the run's branch, if the run repeats an older commit, or if the run was deleted.
     fn find_reported_pipeline(
         &self,
         event: &Event,
@@ -230,7 +230,7 @@ impl Delivery {
     ) -> Option<PipelineKey> {
         let origin = runs.origin(event.run_id?)?;
         let pipeline = PipelineKey::new(&origin, event.pipeline_name().unwrap_or_default());
-        self.sink.reports_origin(&origin).then_some(pipeline)
+        (!origin.is_outdated && self.sink.reports_origin(&origin)).then_some(pipeline)
     }
 
     /// Returns the next request to send, or `None` if no message is queued.

@@ -59,6 +59,10 @@ pub struct VerifiedOrigin {
     /// scripts, and this person may have no right to push to the branch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_params_of_submitter: bool,
+    /// Whether this is a rerun for a commit that its branch or tag had already left. Its result says
+    /// nothing about the current state of the branch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
     /// The login name of the user who triggered the Git event. Empty if it is unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub actor: String,

@@ -63,6 +63,8 @@ struct Row {
     is_pipeline_run: bool,
     is_main_branch: bool,
     is_from_repository: bool,
+    is_rerun: bool,
+    is_outdated: bool,
     is_removed: bool,
 }
 
@@ -138,6 +140,8 @@ impl Index {
             is_pipeline_run: facts.kind == "PipelineRun",
             is_main_branch: facts.is_main_branch,
             is_from_repository: facts.is_from_repository,
+            is_rerun: facts.is_rerun,
+            is_outdated: facts.is_outdated,
             is_removed: false,
         }
     }

@@ -105,13 +105,14 @@ impl Index {
             .collect()
     }
 
-    /// Returns the ended runs of a pipeline. The run that was submitted last comes first.
+    /// Returns the ended runs of a pipeline, without reruns of older commits. The run that was
+    /// submitted last comes first.
     pub fn ended_runs(&self, key: &PipelineKey) -> impl Iterator<Item = EndedRun> {
         let namespace = text_number(&self.texts, &key.namespace);
         let columns = PipelineColumns::new(key, |text| text_number(&self.texts, text));
         self.newest_rows()
             .filter(move |row| row.key == columns && row.namespace == namespace)
-            .filter(|row| row.ended != i64::MAX)
+            .filter(|row| row.ended != i64::MAX && !row.is_outdated)
             .map(to_ended_run)
     }
 

@@ -119,7 +119,9 @@ impl Index {
             return RecentPipelines::default();
         };
         let mut seen = HashSet::new();
-        let newest = self.newest_in_scope(&runs.all, scope).filter(|row| seen.insert(row.key));
+        let newest = self
+            .newest_in_scope(&runs.all, scope)
+            .filter(|row| !row.is_outdated && seen.insert(row.key));
         let describe = |row: &Row| {
             let key = row.key.to_key(row.namespace, &self.texts);
             (IndexedPipeline { key, is_main_branch: row.is_main_branch }, row.run)
@@ -128,6 +130,20 @@ impl Index {
             pipelines: newest.map(describe).collect(),
             has_older_runs: runs.all.len() > MAX_RECENT_RUNS,
         }
+    }
+
+    /// Returns the newest run that is later than `run`, has the same pipeline and branch, and is not a
+    /// rerun.
+    pub fn newest_start_after(&self, run: RunId) -> Option<RunId> {
+        let earlier = self.rows.get(self.find(run).ok()?)?;
+        let runs = &self.repositories.get(&earlier.key.repository)?.all;
+        let later =
+            runs.range((Bound::Excluded(run), Bound::Unbounded)).rev().take(MAX_RECENT_RUNS);
+        later
+            .filter_map(|run| self.rows.get(self.find(*run).ok()?))
+            .filter(|row| row.is_from_repository && !row.is_rerun)
+            .find(|row| row.key == earlier.key && row.namespace == earlier.namespace)
+            .map(|row| row.run)
     }
 
     /// Returns the rows of the newest of `runs` that are in the scope, newest first.
@@ -160,7 +176,7 @@ impl Index {
         if row.ended == i64::MAX {
             runs.active.insert(row.run);
         }
-        if row.is_from_repository && row.is_main_branch {
+        if row.is_from_repository && row.is_main_branch && !row.is_outdated {
             runs.main_branch.entry((row.namespace, row.key.name)).or_default().insert(row.run);
         }
     }

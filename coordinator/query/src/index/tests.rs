@@ -27,6 +27,8 @@ fn facts(number: u64) -> RunFacts {
         key: tenon_engine::PipelineKey::default(),
         is_main_branch: true,
         is_from_repository: false,
+        is_rerun: false,
+        is_outdated: false,
         run,
         result: if number < 40 { uid.clone() } else { event },
         uid,

@@ -137,6 +137,9 @@ struct CollectedPipeline {
 
 impl PipelineCollector {
     fn add(&mut self, run: &Run) -> ControlFlow<()> {
+        if run.origin.as_ref().is_some_and(|origin| origin.outdated) {
+            return ControlFlow::Continue(());
+        }
         let key = pipeline_key(run);
         if let Some(only) = self.only.as_ref().filter(|only| **only != key) {
             if differ_only_in_branch(only, &key) {

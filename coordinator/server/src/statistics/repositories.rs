@@ -10,8 +10,8 @@ use serde::Serialize;
 use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
 use tenon_forge::Repository;
-use tenon_node::Handle;
 use tenon_node::object_keys::REPOSITORY;
+use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::index::{IndexedPipeline, RepositoryScope, RunResult};
 
@@ -105,6 +105,28 @@ pub struct RefSummary {
 }
 
 impl Api {
+    /// Returns whether the pipeline of a run has since started for another commit of the same branch or
+    /// tag.
+    pub(crate) async fn has_newer_commit(
+        &self,
+        id: RunId,
+        context: &RequestContext,
+    ) -> Result<bool> {
+        let node = self.node.clone();
+        let has_ref =
+            |run: &Run| run.origin.as_ref().is_some_and(|origin| !origin.git_ref.is_empty());
+        let Some(run) = blocking(move || node.get_run(id)).await?.filter(has_ref) else {
+            return Ok(false);
+        };
+        let read = move |node: &Handle, index: &SearchIndex| {
+            let Some(newest) = index.read(|index| index.newest_start_after(id)) else {
+                return Ok(false);
+            };
+            Ok(node.get_run(newest)?.is_some_and(|newest| newest.commit != run.commit))
+        };
+        self.read_history(context, read).await
+    }
+
     /// Lists the repositories of the caller's namespaces, and all public ones. The page begins after
     /// the name `after`.
     pub async fn list_repository_summaries(
