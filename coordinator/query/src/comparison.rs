@@ -179,11 +179,18 @@ impl RunDetails {
     fn source(&self) -> [(&'static str, String); 4] {
         let key = pipeline_key(&self.run);
         let annotations = &self.run_object()["metadata"]["annotations"];
+        // Clients can write annotations, so these only count for a run without a stored origin.
+        let is_verified = self.run.origin.as_ref().is_some_and(|origin| origin.kind != "unknown");
+        let (commit, title) = if is_verified {
+            (self.run.commit.clone(), self.run.commit_title.clone())
+        } else {
+            (text(&annotations[SHA_ANNOTATION]), text(&annotations[TITLE_ANNOTATION]))
+        };
         [
             ("repository", key.repository.clone()),
             ("branch", key.describe_branch()),
-            ("commit", text(&annotations[SHA_ANNOTATION])),
-            ("title", text(&annotations[TITLE_ANNOTATION])),
+            ("commit", commit),
+            ("title", title),
         ]
     }
 
@@ -301,6 +308,7 @@ pub fn differ_only_in_branch(one: &PipelineKey, other: &PipelineKey) -> bool {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tenon_proto::control::v1::RunOrigin;
 
     use super::*;
 
@@ -319,6 +327,17 @@ mod tests {
             ..TaskOutcome::default()
         };
         RunDetails { tasks: vec![task], objects: vec![task_run], ..RunDetails::default() }
+    }
+
+    #[test]
+    fn an_annotation_cannot_replace_the_verified_commit() {
+        let origin = RunOrigin { kind: "push".to_owned(), ..RunOrigin::default() };
+        let details = RunDetails {
+            run: Run { commit: "c1".to_owned(), origin: Some(origin), ..Run::default() },
+            objects: vec![json!({"metadata": {"annotations": {SHA_ANNOTATION: "forged"}}})],
+            ..RunDetails::default()
+        };
+        assert_eq!(details.source()[2], ("commit", "c1".to_owned()));
     }
 
     #[test]
