@@ -27,11 +27,8 @@ pub async fn ensure(docker: &Docker) -> Result<String, BackendError> {
         Err(error) if error::http_status(&error) == Some(404) => {}
         Err(error) => return Err(import_error(&error::error_message(&error))),
     }
-    let options = CreateImageOptionsBuilder::default()
-        .from_src("-")
-        .repo(IMAGE_NAME)
-        .tag(ENTRYPOINT_HASH)
-        .build();
+    // Podman ignores the separate option for the tag.
+    let options = CreateImageOptionsBuilder::default().from_src("-").repo(&name).build();
     let archive = archive().map_err(|error| import_error(&error.to_string()))?;
     let body = bollard::body_full(archive.into());
     let imported: Result<Vec<_>, _> =
