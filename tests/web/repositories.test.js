@@ -104,6 +104,9 @@ spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1
     await page.getByRole('button', { name: 'Clear filters' }).click();
     await page.getByRole('link', { name: /gate/ }).click();
     await page.getByRole('heading', { name: /Needs approval/ }).waitFor();
+    // This is the link of the commit status while a pull request waits for an approval.
+    await page.goto(`${server}/waiting?repository=shop&request=7`);
+    await page.getByText('The runs of pull request 7 appear here').waitFor();
     // This is the link of the commit status while the run waits for an approval.
     await page.goto(`${server}/waiting?run=${run}`);
     await page.getByRole('heading', { name: /Needs approval/ }).waitFor();

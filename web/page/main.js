@@ -70,6 +70,18 @@ function pageName({ page, parts }) {
 }
 
 /**
+ * The commit status of a waiting run or pull request links to the inbox, which is not public. Returns the page that a
+ * visitor sees instead, and an API path that the visitor can read only if that page is public.
+ * @param {URLSearchParams} query
+ */
+function findInboxAlternative(query) {
+  const [run, repository, request] = ['run', 'repository', 'request'].map((name) => query.get(name));
+  if (run) return { url: buildPath('runs', run), apiPath: buildPath('v1', 'runs', run) };
+  if (!repository || !request) return undefined;
+  return { url: buildPath('repositories', repository, 'pull-requests') + buildQuery({ request }), apiPath: buildPath('v1', 'repositories', repository, 'summary') };
+}
+
+/**
  * Returns whether a visitor who is not signed in can see a route, because it shows the runs of a public repository.
  * Returns `undefined` until the server has answered.
  * @param {import('./route.js').Route} route
@@ -77,14 +89,14 @@ function pageName({ page, parts }) {
  */
 function useIsPublic(route, signedOut) {
   const repository = route.query.get('repository');
-  // The commit status of a run that waits for an approval links to the inbox, which is not public.
-  const waitingRun = route.page === 'inbox' && route.query.get('run');
+  const alternative = route.page === 'inbox' ? findInboxAlternative(route.query) : undefined;
+  const redirect = alternative?.url;
   const paths = {
     run: buildPath('v1', 'runs', route.parts[0]),
     runs: repository && `/v1/runs${buildQuery({ repository, pageSize: 1 })}`,
     repositories: '/v1/repository-summaries',
     repository: PUBLIC_TABS.includes(route.parts[1] ?? '') && buildPath('v1', 'repositories', route.parts[0], 'summary'),
-    inbox: waitingRun && buildPath('v1', 'runs', waitingRun),
+    inbox: alternative?.apiPath,
   };
   const path = signedOut && route.hash !== SIGN_IN_HASH && paths[/** @type {'run'} */ (pageName(route))];
   const [answer, setAnswer] = useState({ path: '', isPublic: false });
@@ -92,14 +104,14 @@ function useIsPublic(route, signedOut) {
     let isCurrent = true;
     const accept = (/** @type {boolean} */ isPublic) => {
       if (!isCurrent) return;
-      if (isPublic && waitingRun) navigate(buildPath('runs', waitingRun), { replace: true });
+      if (isPublic && redirect) navigate(redirect, { replace: true });
       setAnswer({ path: path || '', isPublic });
     };
     if (path) get(path).then(() => true, () => false).then(accept);
     return () => { isCurrent = false; };
-  }, [path, waitingRun]);
+  }, [path, redirect]);
   if (!path) return signedOut && route.hash !== SIGN_IN_HASH && pageName(route) === 'missing';
-  return answer.path === path && !(waitingRun && answer.isPublic) ? answer.isPublic : undefined;
+  return answer.path === path && !(redirect && answer.isPublic) ? answer.isPublic : undefined;
 }
 
 /**

@@ -7,7 +7,7 @@ import { useApi } from './components.js';
 import { sanitize } from './format.js';
 import { ExternalLink } from './origin.js';
 import { repositoryUrl, runLabel, runTitle } from './pipeline.js';
-import { buildPath } from './route.js';
+import { buildPath, currentRoute } from './route.js';
 import { StatusBadge, runStatus } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
@@ -41,10 +41,14 @@ function PullRequests({ details: { pullRequests }, repository }) {
   const rows = pullRequests.map(({ name, pullRequest, runs }) => html`
     <${RefRow} key=${pullRequest} runs=${runs} heading=${runs[0] ? runTitle(runs[0]) : name} href=${repositoryUrl(repository.name) + buildQuery({ pullRequest: pullRequest ?? undefined })}
       facts=${html`<${ExternalLink} url=${runs[0]?.pullRequestUrl}>PR #${pullRequest}<//> · ${sanitize(name)}`} />`);
+  // Visitors arrive from the commit status of a waiting pull request, but cannot list such pull requests.
+  const linkedNumber = Number(currentRoute.use().query.get('request'));
+  const awaitsApproval = !repository.isMember && linkedNumber > 0;
   return html`<h2>Recent pull requests</h2>
+    ${awaitsApproval && html`<div class="notice is-wait"><p>The runs of pull request ${linkedNumber} appear here after a maintainer has approved its latest commit.</p></div>`}
     ${heldRows.length + rows.length
       ? html`<ul class="refs">${heldRows}${rows}</ul>`
-      : html`<div class="notice"><p>No pull request has runs yet. Open one to start the pipelines whose <code>on-event</code> contains <code>pull_request</code>.</p></div>`}`;
+      : !awaitsApproval && html`<div class="notice"><p>No pull request has runs yet. Open one to start the pipelines whose <code>on-event</code> contains <code>pull_request</code>.</p></div>`}`;
 }
 
 /**
