@@ -25,7 +25,7 @@ export async function askServer(name, operation, body) {
  * @param {Schemas['Delivery']} delivery
  */
 export function describeDelivery(delivery) {
-  const started = delivery.runs.filter((entry) => entry.run).map((entry) => entry.name).join(', ');
+  const started = [...new Set(delivery.runs.filter((entry) => entry.run).map((entry) => entry.name))].join(', ');
   const reasons = delivery.runs.filter((entry) => entry.failed || !started).map((entry) => (entry.name === delivery.what ? entry.message : `${entry.name}: ${entry.message}`));
   const refusal = delivery.statuses.find((status) => status.message)?.message;
   // The event is already named beside the description.
@@ -49,7 +49,9 @@ export function CheckList({ checks }) {
 function ConnectionResult({ connection, secret }) {
   const { checks, delivery, suggestedPipeline, webhookInstructions } = connection;
   const run = delivery?.runs.find((entry) => entry.run)?.run;
-  return html`<${CheckList} checks=${checks} />
+  const isUnreadable = checks.some((check) => check.what === 'git' && !check.good && !check.unchecked);
+  return html`${isUnreadable && html`<p><b>Tenon cannot read it yet.</b> Check the URL and the token in the form, and connect again.</p>`}
+    <${CheckList} checks=${checks} />
     ${webhookInstructions && html`<p>${sanitize(webhookInstructions)}</p>`}
     ${secret && (webhookInstructions || !checks.some((check) => check.what === 'webhook')) && html`<${NewSecret} secret=${secret} />`}
     ${suggestedPipeline && html`<p>The repository has no pipeline yet. To use this one, run <code>tenon init</code> in a clone, and push the files that it writes.</p>
@@ -90,7 +92,8 @@ export default function ConnectPage() {
   return html`<h1>Connect a repository</h1>
   <form class="form" onSubmit=${submit} aria-label="Connect a repository">
     <label class="field">URL<input name="url" required placeholder="https://github.com/acme/app" ...${PLAIN_TEXT} /></label>
-    <label class="field">Access token of the Git server<input name="token" type="password" autocomplete="new-password" /></label>
+    <label class="field">Access token of the Git server<input name="token" type="password" autocomplete="new-password" />
+      <small class="muted">Use the token of an owner of the repository, so that Tenon can create the webhook and see who has write access.</small></label>
     <label class="field">Name (optional)<input name="name" placeholder="the last part of the URL" ...${PLAIN_TEXT} /></label>
     <label class="field">Namespace (optional)<input name="namespace" ...${PLAIN_TEXT} /></label>
     <label class="choice"><input type="checkbox" name="webhook" defaultChecked=${true} /><span>Create the webhook</span></label>

@@ -17,6 +17,8 @@ import { StatusIcon } from './states.js';
 
 /** The number of deliveries that are listed until the user chooses to show all. */
 const INITIAL_DELIVERIES = 10;
+/** The ID prefix of deliveries that Tenon creates itself, by polling or for the first run. */
+const POLLED_ID_PREFIX = 'seen-';
 
 /** @param {{ repository: Schemas['RepositorySummary'] }} props */
 export default function SettingsTab({ repository: { name, namespace } }) {
@@ -37,9 +39,10 @@ export default function SettingsTab({ repository: { name, namespace } }) {
  * Describes whether the webhook works, judging by the stored deliveries.
  * @param {Schemas['Delivery'][]} deliveries the newest first
  */
-function describeWebhook([latest]) {
-  if (!latest) return 'No delivery has arrived yet.';
-  if (latest.missed) return 'No webhook reported the latest event. Tenon found it by reading the repository.';
+function describeWebhook(deliveries) {
+  if (deliveries[0]?.missed) return 'No webhook reported the latest event. Tenon found it by reading the repository.';
+  const latest = deliveries.find((delivery) => !delivery.id.startsWith(POLLED_ID_PREFIX));
+  if (!latest) return 'No event has arrived yet. Without a webhook, pull requests start no runs.';
   return html`The latest event arrived <${RelativeTime} time=${latest.receivedAt} />.`;
 }
 
