@@ -98,6 +98,7 @@ describe('a reviewer on a phone', { concurrency: false }, () => {
     const runPage = await world.open(runUrl, PHONE);
     await runPage.getByText(/anybody approved pull request 7 at commit \w{7}.*only docs/).waitFor();
     await page.getByRole('button', { name: 'Approve' }).click();
+    await page.getByRole('dialog').getByText(commit.slice(0, 7)).waitFor();
     await confirm(page, 'Approve', 'ship it');
     await page.getByText('Nothing needs approval').waitFor();
 

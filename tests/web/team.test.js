@@ -92,6 +92,10 @@ describe('a developer', { concurrency: false }, () => {
     await confirm(page, page.getByRole('button', { name: 'Make public' }), 'Make public');
     await page.getByText('Anybody can read the runs and logs').waitFor();
     await assertUsable(page);
+    await page.getByRole('button', { name: 'Remove the repository' }).click();
+    await page.getByRole('dialog').waitFor();
+    await page.goBack();
+    await page.getByRole('dialog').waitFor({ state: 'detached' });
     const repository = await (await world.request('/v1/repositories/blog')).json();
     assert.deepEqual([repository.public, repository.namespace, repository.forge], [true, 'web', 'git']);
   });

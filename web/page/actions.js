@@ -1,5 +1,6 @@
 // Actions on a run: rerun, cancel, release, approve and reject. Each action opens a confirmation dialog.
 
+import { html } from './base.js';
 import { post } from './api.js';
 import { activeDialog, showToast } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
@@ -66,11 +67,14 @@ export function confirmRelease(run) {
   });
 }
 
-/** @param {Run} run @param {string} task @param {boolean} approved @param {string} [prompt] */
-export function confirmDecision(run, task, approved, prompt) {
+/**
+ * @param {Run} run @param {string} task @param {boolean} approved @param {string} [prompt]
+ * @param {import('api').components['schemas']['WaitingItem']} [item] names the branch, commit and person
+ */
+export function confirmDecision(run, task, approved, prompt, item) {
   activeDialog.set({
     title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${qualifiedName(run)}?`,
-    description: prompt && sanitize(prompt),
+    description: html`${prompt && html`${sanitize(prompt)}<br />`}<span class="muted">${item && describeWaitingRun(item)}</span>`,
     input: 'Comment (optional)',
     confirmLabel: approved ? 'Approve' : 'Reject',
     isDestructive: !approved,

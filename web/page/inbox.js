@@ -61,8 +61,8 @@ function RunCard({ item }) {
       <${ActionButton} namespace=${item.namespace} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//><//>`;
   }
   return html`<${Card} item=${item} heading=${heading} facts=${facts}>
-    <${ActionButton} namespace=${item.namespace} for="decideRun" refusal=${item.refusal} kind="strong" onClick=${() => confirmDecision(run, item.task, true, item.title)}>Approve<//>
-    <${ActionButton} namespace=${item.namespace} for="decideRun" refusal=${item.refusal} onClick=${() => confirmDecision(run, item.task, false, item.title)}>Reject<//><//>`;
+    <${ActionButton} namespace=${item.namespace} for="decideRun" refusal=${item.refusal} kind="strong" onClick=${() => confirmDecision(run, item.task, true, item.title, item)}>Approve<//>
+    <${ActionButton} namespace=${item.namespace} for="decideRun" refusal=${item.refusal} onClick=${() => confirmDecision(run, item.task, false, item.title, item)}>Reject<//><//>`;
 }
 
 /** @param {{ item: WaitingItem, pullRequest: PullRequest, reload: () => void }} props */

@@ -37,6 +37,9 @@ function ConnectionBanner() {
  */
 let coordinatorUrls = [];
 
+// A dialog belongs to the page that opened it, so the Back button closes it.
+addEventListener('popstate', () => activeDialog.set(undefined));
+
 const showShortcuts = () => activeDialog.set(/** @type {any} */ ({ keys: true }));
 
 function ShortcutsDialog() {

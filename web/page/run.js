@@ -297,8 +297,8 @@ function PendingApprovals({ view }) {
       <p><b>${sanitize(task.name)}</b> needs approval${prompt ? `: ${prompt}` : '.'}</p>
       ${item && html`<p class="muted">${describeWaitingRun(item)}${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>`}
       <p class="buttons start">
-        <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt)}>Approve<//>
-        <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} onClick=${() => confirmDecision(view.run, task.name, false, prompt)}>Reject<//>
+        <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt, item)}>Approve<//>
+        <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} onClick=${() => confirmDecision(view.run, task.name, false, prompt, item)}>Reject<//>
       </p></div>`;
   });
 }
