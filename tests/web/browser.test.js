@@ -393,7 +393,7 @@ describe('a secured cluster', { concurrency: false }, () => {
     const cancel = page.getByRole('button', { name: 'Cancel' });
     await cancel.waitFor();
     assert.ok(await cancel.isDisabled());
-    await page.getByText('it requires the role submitter').waitFor();
+    await page.getByText('you need the role submitter').waitFor();
     const [, run] = /runs\/(\w+)/.exec(page.url());
     const send = (id) => fetch(`/v1/runs/${id}/cancel`, { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' }).then((item) => item.status);
     assert.equal(await page.evaluate(send, run), 403);

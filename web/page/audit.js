@@ -10,6 +10,8 @@ import { StatusBadge } from './states.js';
 /** @typedef {import('api').components['schemas']} Schemas */
 
 const PAGE_SIZE = 100;
+/** The port of a client behind a reverse proxy is recorded as 0. */
+const UNKNOWN_PORT = /:0$/;
 
 export default function AuditPage() {
   const { query } = currentRoute.use();
@@ -40,7 +42,7 @@ function Entries({ log: { entries, missing }, filters, isFiltered }) {
     <ul class="table">${entries.toReversed().map((entry) => html`<li><a>
       <${StatusBadge} status=${entry.outcome === 'ok' ? 'succeeded' : 'failed'} short=${true} />
       <span class="name is-whole">${sanitize(entry.what).replace('tenon.control.v1.', '')}<small class="muted">${sanitize([entry.about, entry.outcome !== 'ok' && entry.outcome].filter(Boolean).join(' · '))}</small></span>
-      <span class="wide">${sanitize(entry.who)}<small class="muted">${sanitize([entry.from && `from ${entry.from}`, `on ${entry.node}`].filter(Boolean).join(' '))}</small></span>
+      <span class="wide">${sanitize(entry.who)}<small class="muted">${sanitize([entry.from && `from ${entry.from.replace(UNKNOWN_PORT, '')}`, `on ${entry.node}`].filter(Boolean).join(' '))}</small></span>
       <time class="when" dateTime=${entry.time} title=${entry.time}>${formatClockTime(entry.time)}</time></a></li>`)}</ul>
     ${entries.length === PAGE_SIZE && html`<p class="foot"><a href="/audit${buildQuery({ ...filters, until: entries[0].time })}">Older entries</a></p>`}`;
 }

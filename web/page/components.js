@@ -29,12 +29,13 @@ const OPERATOR_OPERATIONS = [
 export function useDenialReason(namespace) {
   const user = currentUser.use();
   return (operation) => {
-    const reason = user?.mayNot[operation] ?? '';
+    // The server's message names the user and the ID of the session's token, which would only distract here.
+    const reason = user?.mayNot[operation]?.replace(/^.*: it requires the role/, 'you need the role') ?? '';
     if (reason || !namespace || !user?.grants.length) return reason;
     const required = OPERATOR_OPERATIONS.includes(operation) ? 'operator' : 'submitter';
     const grants = user.grants.filter(({ namespaces }) => !namespaces.length || namespaces.includes(namespace));
     const isPermitted = grants.some(({ role }) => ROLES.indexOf(role) >= ROLES.indexOf(required));
-    return isPermitted ? '' : `this requires the role ${required} in the namespace ${sanitize(namespace)}`;
+    return isPermitted ? '' : `you need the role ${required} in the namespace ${sanitize(namespace)}`;
   };
 }
 
@@ -186,7 +187,7 @@ export function ActionButton({ for: operation, onClick, children, kind = '', bus
  */
 export function DenialReasons({ operations, namespace }) {
   const reasons = [...new Set(operations.map(useDenialReason(namespace)).filter(Boolean))];
-  return reasons.length ? html`<p class="muted reasons">${reasons.join(' · ')}</p>` : null;
+  return reasons.length ? html`<p class="muted reasons">Some actions are disabled: ${reasons.join('; ')}.</p>` : null;
 }
 
 /**

@@ -31,6 +31,7 @@ export default function TestsPage() {
   return html`<h1>Tests</h1>
     ${otherCount > 0 && html`<p>${showsAllBranches ? html`<a href="/tests">Show only main branches</a>`
       : html`This page shows the main branches. <a href="/tests?branches=all">Also show ${pluralize(otherCount, 'test')} from other branches and pull requests</a>`}</p>`}
+    ${otherCount > 0 && !tests.length && html`<div class="notice"><p>No tests have failed recently on a main branch.</p></div>`}
     ${!allTests.length && html`<div class="notice"><p>No tests have failed recently. To see the failed tests of a Task here, set its annotation${' '}
       <code>tenon.dev/test-reports</code> to the location of its test reports.</p></div>`}
     ${SECTIONS.map((section) => {
