@@ -109,7 +109,8 @@ fn a_pull_request_of_a_stranger_waits_until_its_latest_commit_is_approved() {
     tenon(&["repos", "approve", "app", "7", &second[..12], "-m", "only docs"]).expect(0);
     assert!(waiting_commits(&world).is_empty());
     let run = wait_for_run(&world, "app", &held);
-    wait_for_status(&world, &second, "approved by anybody: only docs");
+    let link = wait_for_status(&world, &second, "approved by anybody: only docs");
+    assert!(link.ends_with("/repositories/app"), "{link}");
     world.ended(&run);
     let shown = tenon(&["runs", "show", &run]).expect(0).stdout;
     assert!(

@@ -257,7 +257,11 @@ impl RepositoryWorker {
                 (CommitState::Held, Some(number)) => {
                     format!("{base}/waiting?repository={}&request={number}", repository.name)
                 }
-                _ => base,
+                // Forges shorten the text. The settings show all of it, but are never public.
+                (CommitState::Failed, _) if !repository.is_public => {
+                    format!("{base}/repositories/{}/settings", repository.name)
+                }
+                _ => format!("{base}/repositories/{}", repository.name),
             };
             return Ok(ExpectedStatus { verdict, text, page, waits_for_person: false });
         };
