@@ -236,7 +236,7 @@ fn the_name_of_a_sidecar_cannot_select_a_directory() {
     for name in ["x/../../other", "other.volumes"] {
         let sidecar = json!({"name": name, "image": "busybox", "script": "true"});
         let spec = json!({"taskSpec": {"sidecars": [sidecar], "steps": [step("true", &[])]}});
-        let output = tenon.run(&task_run(&spec), &["-o", "json"]).expect(1);
+        let output = tenon.run(&task_run(&spec), &["-o", "json"]).expect(5);
         assert!(output.stdout.contains("is not a valid name of a step or sidecar"), "{output:?}");
     }
 }
