@@ -1,6 +1,7 @@
 //! Tests `tenon repos add` against servers that follow the API documentation of GitHub, GitLab and
 //! both Bitbuckets, and the explanations when nothing starts.
 
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
@@ -347,15 +348,30 @@ fn an_approval_of_a_push_without_a_webhook_names_the_author_and_the_real_deadlin
 }
 
 #[test]
-fn files_that_exhaust_the_generator_get_no_suggested_pipeline() {
+fn files_above_the_size_limit_get_no_suggested_pipeline() {
     let fleet = Fleet::start(1);
     let forge = Forge::start(&fleet, GITHUB);
-    // Each prerequisite is searched in all lines.
-    let makefile = format!("test:{}\n{}", " a".repeat(200_000), "b:\n".repeat(200_000));
-    push_files(&fleet, &[("Makefile", makefile.as_str())]);
+    let comment = format!("# {}\n", "x".repeat(1_000_000));
+    for number in 0..9 {
+        fleet.tenon.file(&format!("served/o/app.git/.github/workflows/{number}.yml"), &comment);
+    }
+    push_files(&fleet, &[("Makefile", "test:\n\ttrue\n")]);
     let report = forge.add(&fleet, "admin", &[]);
     assert_contains(&report, &["has no directory .tekton"]);
     assert!(!report.contains("kind: Pipeline"), "{report}");
+}
+
+#[test]
+fn the_generator_limits_its_time_and_memory_before_it_reads_any_input() {
+    let mut command = Command::new(tenon_tests::binary());
+    command.arg("pipeline-generator").env("MIMALLOC_ARENA_RESERVE", "32MiB");
+    let mut generator = command.stdin(Stdio::piped()).spawn().unwrap();
+    wait_until("the limits of the generator", || {
+        let limits = std::fs::read_to_string(format!("/proc/{}/limits", generator.id())).unwrap();
+        let limits = limits.split_whitespace().collect::<Vec<_>>().join(" ");
+        limits.contains("cpu time 2 2 ") && limits.contains("data size 201326592 201326592 ")
+    });
+    assert!(!generator.wait().unwrap().success(), "the input is missing");
 }
 
 #[test]
