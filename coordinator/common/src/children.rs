@@ -231,8 +231,8 @@ impl StoredObjects for ParentObjects<'_> {
 }
 
 /// Returns the results of a child run with their secret values, which the parent then hides again.
-/// `objects` are the child's final objects with placeholders. Returns `None` if the child has a
-/// secret value that the parent would not hide.
+/// In `objects`, the child's final objects, these values are still placeholders. Returns `None` if
+/// the child has a secret value that the parent does not know, and therefore could not hide.
 pub fn reveal_results(
     objects: &[Object],
     child: &RunMaterials,

@@ -28,9 +28,9 @@ const MIN_NUMBERED_BYTES: usize = 4;
 /// Maximum number of different secret values in one report that are looked up in the conditions of
 /// the run. Further ones are always hidden.
 const MAX_COMPARED_VALUES: usize = 32;
-/// Maximum size in bytes of the secret values that replace the placeholders of one task.
+/// Maximum total size, in bytes, of the secret values that one task gets through results.
 const MAX_REVEALED_BYTES: usize = 8 << 20;
-/// The bytes that each placeholder adds to this size, even if it stands for nothing.
+/// The bytes that each placeholder counts towards [`MAX_REVEALED_BYTES`], besides its value.
 const BYTES_PER_PLACEHOLDER: usize = 64;
 /// The opening delimiter of a placeholder, which replaces a secret value in stored text. Both
 /// delimiters are Unicode private-use characters, so they have no meaning in YAML or program
@@ -222,7 +222,8 @@ pub fn reveal_in_json(json: String, values: Vec<String>) -> Result<String, TooMa
     SecretValues::new(values).reveal_in_json(json)
 }
 
-/// Replaces only the placeholders of those secret values that `public` contains.
+/// Restores the secret values in a JSON text that also occur in the text `public`. All other
+/// secret values keep their placeholders.
 pub fn reveal_public_values(
     json: String,
     values: Vec<String>,
@@ -434,7 +435,7 @@ mod tests {
         assert!(secrets.reveal_in_json(placeholder("0").repeat(2_000)).is_err());
     }
 
-    /// If the end were searched for each beginning, this test would not end within its timeout.
+    /// This test times out if each opening delimiter causes a search through the rest of the text.
     #[test]
     fn many_beginnings_of_placeholders_are_read_once() {
         let mut text = "\u{F7E0}¡".repeat(200_000);

@@ -20,8 +20,8 @@ use super::{OutputOwner, Records, StepOutputId, find_output, visit_records};
 const MAX_LINE_SIZE: usize = 1 << 20;
 /// Memory limit for a regular expression, in bytes.
 const MAX_PATTERN_MEMORY: usize = 1 << 20;
-/// Maximum length, in bytes, of a text that is searched in any letter case without a cost limit. Such
-/// a search can take one step for each pair of a byte of the text and a byte of the line.
+/// Maximum length, in bytes, of a search text for which a case-insensitive search needs no cost
+/// limit. The cost grows with the length of the search text times the length of the log line.
 const MAX_UNMETERED_TEXT: usize = 32;
 
 /// A text or regular expression to search for.
