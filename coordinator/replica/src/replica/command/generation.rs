@@ -6,7 +6,7 @@
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`super::Command::generation`].
-pub const GENERATION: u32 = 13;
+pub const GENERATION: u32 = 14;
 
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -60,3 +60,9 @@ pub const REPOSITORY_RULES: u32 = 12;
 
 /// The version of the Raft command set that introduced the numbers of runs.
 pub const RUN_NUMBERS: u32 = 13;
+
+/// The version of the Raft command set whose events describe the origin and the tasks of a run.
+pub const EVENT_CONTEXT: u32 = 14;
+
+/// The version of the Raft command set that introduced marking claims and artifacts as lost.
+pub const LOST_FILES: u32 = 14;
