@@ -58,7 +58,7 @@ pub const DIRECTORY_CLAIM: &str = "claim";
 pub enum HostPermission {
     /// Run privileged containers. They have the same rights as root on the machine.
     Privileged,
-    /// Run without a seccomp or AppArmor profile, or with an unmasked `/proc`.
+    /// Run without the default seccomp or AppArmor profile, or with an unmasked `/proc`.
     Unconfined,
     /// Use the network of the machine, instead of a separate one.
     HostNetwork,
@@ -188,7 +188,7 @@ impl Pod {
                 let field = "podTemplate.securityContext.seccompProfile";
                 ask(HostPermission::Unconfined, "the pod", field);
             }
-            if is_unconfined(&shared.app_armor_profile) {
+            if replaces_app_armor_profile(&shared.app_armor_profile) {
                 let field = "podTemplate.securityContext.appArmorProfile";
                 ask(HostPermission::Unconfined, "the pod", field);
             }
@@ -235,7 +235,7 @@ fn container_demands(
     if is_unconfined(&security.seccomp_profile) {
         ask(HostPermission::Unconfined, "securityContext.seccompProfile");
     }
-    if is_unconfined(&security.app_armor_profile) {
+    if replaces_app_armor_profile(&security.app_armor_profile) {
         ask(HostPermission::Unconfined, "securityContext.appArmorProfile");
     }
     if security.proc_mount.as_deref() == Some("Unmasked") {
@@ -248,9 +248,14 @@ fn added_capabilities(capabilities: Option<&Capabilities>) -> impl Iterator<Item
 }
 
 fn is_unconfined(profile: &Value) -> bool {
-    // AppArmor also has a profile with this name, which restricts nothing.
-    let name = profile["localhostProfile"].as_str().unwrap_or_default();
-    profile["type"] == "Unconfined" || name.contains("unconfined")
+    profile["type"] == "Unconfined"
+}
+
+/// Returns whether `profile` selects anything but the default profile. A name does not show what a
+/// profile restricts: Ubuntu installs many that restrict nothing.
+fn replaces_app_armor_profile(profile: &Value) -> bool {
+    is_unconfined(profile)
+        || (profile["type"] == "Localhost" && profile["localhostProfile"] != "docker-default")
 }
 
 fn host_path(volume: &Volume) -> Option<(&str, &'static str)> {
@@ -366,12 +371,16 @@ mod tests {
     }
 
     #[test]
-    fn the_apparmor_profile_named_unconfined_needs_a_permission() {
-        let profile = json!({"type": "Localhost", "localhostProfile": "unconfined"});
-        assert_eq!(
-            asked(json!({"securityContext": {"appArmorProfile": profile}})),
-            ["the pod: unconfined (podTemplate.securityContext.appArmorProfile)"]
-        );
+    fn only_the_default_apparmor_profile_needs_no_permission() {
+        let select = |name: &str| {
+            let profile = json!({"type": "Localhost", "localhostProfile": name});
+            asked(json!({"securityContext": {"appArmorProfile": profile}}))
+        };
+        for name in ["unconfined", "chrome"] {
+            let expected = "the pod: unconfined (podTemplate.securityContext.appArmorProfile)";
+            assert_eq!(select(name), [expected]);
+        }
+        assert!(select("docker-default").is_empty());
     }
 
     #[test]
