@@ -9,7 +9,8 @@ use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
 
-use super::container::{PlanContext, check_container_names, sidecar_plan, step_plan};
+use super::container::{PlanContext, sidecar_plan, step_plan};
+use super::container_names::check_container_names;
 use super::volume_errors::safe_name;
 use super::{
     Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, TEST_REPORTS_ANNOTATION,

@@ -8,7 +8,7 @@ use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::k8s::{EnvFromSource, EnvVar, KeySelector, ResourceRequirements};
 use tenon_tekton::pod::Pod;
 
-use super::container::container_name;
+use super::container_names::container_name;
 use super::expand::expand;
 use super::materials::{ConfigMapValues, SecretValues};
 use super::{BuildError, Env, Materials, PodRefusal, quantity};

@@ -10,6 +10,7 @@ mod build;
 mod certificates;
 pub(crate) mod claims;
 mod container;
+mod container_names;
 pub mod credentials;
 mod dir;
 mod env;
@@ -28,7 +29,7 @@ mod volumes;
 
 pub use build::{BuildError, DefaultEnv, MachineContext, VisibleFiles, build};
 pub use claims::Claims;
-pub(crate) use container::check_container_names;
+pub(crate) use container_names::check_container_names;
 pub use dir::{PodDir, RecoveredWork, attempt_key};
 pub(crate) use dir::{READY_CONTENT, runs_dir};
 pub use fs_group::GroupedVolumes;
