@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tenon_tekton::names::without_random_suffix;
 use tenon_tekton::v1::ParamValue;
 
+pub use crate::event_context::{ArtifactUpload, EventOrigin};
 use crate::preparation::Preparation;
 use crate::report::WorkspaceUse;
 use crate::task_cache::CacheUse;
@@ -168,6 +169,52 @@ pub struct Event {
     /// its trace. `None` in all other cases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_flags: Option<String>,
+    /// The name that all runs of this pipeline share, as in the history. Set for `run-*` events.
+    #[serde(rename = "pipelineName", default, skip_serializing_if = "Option::is_none")]
+    pub history_name: Option<String>,
+    /// The number of the run among the runs of its pipeline. Set for `run-*` events of a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_number: Option<u64>,
+    /// The run's web page. Set for `run-*` events, if the cluster has a public URL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// Who or what started the run, and for which commit. Set for `run-*` events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Box<EventOrigin>>,
+    /// The labels of the run. Set for `run-*` events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<BTreeMap<String, String>>,
+    /// The params of the run. Set for `run-*` events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub params: Option<BTreeMap<String, ParamValue>>,
+    /// The time that the run or attempt waited before its start. Set for `run-start`, `run-end`,
+    /// `task-start`, `task-retry`, `task-lost` and `task-end`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queued_ms: Option<i64>,
+    /// The tasks that this task waits for. Set for `task-start`, `task-skip` and `task-end`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// Whether this is a `finally` task. Set for `task-start`, `task-skip` and `task-end`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub finally: bool,
+    /// The labels that the task requires of its agent. Set for `task-queued`, `task-start`,
+    /// `task-retry`, `task-lost` and `task-end`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_labels: Option<BTreeMap<String, String>>,
+    /// The labels that the agent had when it received the attempt. Set for `task-start`,
+    /// `task-retry`, `task-lost` and `task-end`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_labels: Option<BTreeMap<String, String>>,
+    /// The summed usage of the attempt's sidecars, which `usage` does not include. Set for
+    /// `task-end` and `task-retry`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sidecar_usage: Option<Box<ResourceUsage>>,
+    /// The upload of the attempt's artifacts. Set for `task-end` and `task-retry`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub artifact_upload: Option<Box<ArtifactUpload>>,
+    /// The W3C `tracestate` of the run. Set for all events of the run except log lines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace_state: Option<String>,
     /// The output lines. Set for `step-log` and `sidecar-log`. The event's `time`, `seq` and
     /// `runSeq` are those of the first line.
     #[serde(skip)]
@@ -213,6 +260,20 @@ impl Event {
             span_id: None,
             parent_span_id: None,
             trace_flags: None,
+            history_name: None,
+            run_number: None,
+            url: None,
+            origin: None,
+            labels: None,
+            params: None,
+            queued_ms: None,
+            after: Vec::new(),
+            finally: false,
+            requested_labels: None,
+            agent_labels: None,
+            sidecar_usage: None,
+            artifact_upload: None,
+            trace_state: None,
             output: None,
         }
     }

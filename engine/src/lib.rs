@@ -17,6 +17,7 @@ mod deadline_queue;
 pub mod engine;
 pub mod event;
 mod event_buffer;
+mod event_context;
 pub mod explain;
 mod groups;
 mod growth;
