@@ -295,6 +295,41 @@ async fn an_idle_stream_sends_signs_of_life() {
     assert_eq!(last_code(&mut stream).await, "unavailable/stopping");
 }
 
+#[tokio::test]
+async fn an_idle_json_stream_sends_heartbeats_only_on_request() {
+    let limits = Limits { idle_interval: Duration::from_millis(20), ..Limits::default() };
+    let server = Server::start(limits).await;
+    let mut runs = TwoRuns::create(&server).await;
+    let path = format!("/v1/runs/{}/events?follow=true&kind=run-end", runs.running);
+    let open = async |query: &str| {
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        let request = format!("GET {path}{query} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream
+    };
+    let mut quiet = open("").await;
+    read_until(&mut quiet, "200 OK", 1).await;
+    // The position includes the events that the filter has excluded.
+    let seq = *runs.seqs_of_run(runs.running).last().unwrap();
+    let heartbeat = format!("{{\"kind\":\"stream-heartbeat\",\"seq\":{seq}}}\n");
+    read_until(&mut open("&heartbeat=true").await, &heartbeat, 3).await;
+
+    runs.agent.finish(&runs.attempt, 0, Vec::new()).await;
+    let received = read_until(&mut quiet, "run-end", 1).await;
+    assert!(!received.contains("heartbeat"), "{received}");
+    server.stop().await;
+}
+
+/// Reads from a connection until `text` has arrived `count` times, and returns everything.
+async fn read_until(stream: &mut TcpStream, text: &str, count: usize) -> String {
+    let mut received = Vec::new();
+    while String::from_utf8_lossy(&received).matches(text).count() < count {
+        let read = tokio::time::timeout(TEST_TIMEOUT, stream.read_buf(&mut received)).await;
+        assert_ne!(read.unwrap().unwrap(), 0, "the stream has ended before {text}");
+    }
+    String::from_utf8_lossy(&received).into_owned()
+}
+
 async fn last_code(stream: &mut tonic::Streaming<EventBatch>) -> String {
     loop {
         if let Err(code) = next(stream).await.expect("the stream has ended without an error") {

@@ -46,6 +46,7 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
         tasks: query.list("task"),
         steps: query.list("step"),
     };
+    let sends_heartbeats = query.flag("heartbeat")?.unwrap_or(false);
     let may_be_over = !request.follow || !request.run.is_empty();
     let mut subscription: Subscription = call.api.subscribe(request, &call.context).await?;
     let mut first = None;
@@ -56,7 +57,7 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
             return Ok(StatusCode::NO_CONTENT.into_response());
         }
     }
-    let body = Body::from_stream(encode_stream(subscription, first, format));
+    let body = Body::from_stream(encode_stream(subscription, first, format, sends_heartbeats));
     let mut response = match format {
         Format::Ndjson => content("application/x-ndjson", body),
         Format::Sse => content("text/event-stream", body),
@@ -102,6 +103,7 @@ fn encode_stream(
     subscription: Subscription,
     first: Option<StreamItem>,
     format: Format,
+    sends_heartbeats: bool,
 ) -> impl futures_util::Stream<Item = Result<Bytes, axum::Error>> + Send + 'static {
     let state = Some((subscription, first));
     stream::unfold(state, move |state| async move {
@@ -116,9 +118,11 @@ fn encode_stream(
                     Format::Ndjson => batch.text,
                     Format::Sse => to_server_sent_events(&batch.text),
                 },
-                Ok(StreamItem::Idle(_)) => match format {
-                    // Only Server-Sent Events allow a sign of life between events. A stream of JSON
-                    // objects must not contain anything else.
+                Ok(StreamItem::Idle(seq)) => match format {
+                    Format::Ndjson if sends_heartbeats => {
+                        format!("{{\"kind\":\"stream-heartbeat\",\"seq\":{seq}}}\n").into()
+                    }
+                    // Other clients expect each line to be an event.
                     Format::Ndjson => continue,
                     Format::Sse => Bytes::from_static(b": alive\n\n"),
                 },

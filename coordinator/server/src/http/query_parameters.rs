@@ -85,11 +85,18 @@ pub const RECORD_SUMMARY: &[Parameter] = &[
     text("order_by", "One of the statistics, followed by ASC or DESC; only with group_by"),
 ];
 
+const HEARTBEAT: Parameter = flag(
+    "heartbeat",
+    "Send a line of the kind stream-heartbeat after every 15 seconds without events; only for \
+     ndjson",
+);
+
 /// Query parameters of `GET /v1/events`.
 pub const EVENTS: &[Parameter] = &[
     number("since", "Only events with a higher seq; the header Last-Event-ID takes precedence"),
     flag("follow", "Continue with new events; the default for Server-Sent Events"),
     text("format", "ndjson or sse; the default depends on the header Accept"),
+    HEARTBEAT,
     text("run", "Only this run"),
     text("namespace", "Only this namespace"),
     texts("kind", "Only these kinds of events; several values can be separated by commas"),
@@ -102,6 +109,7 @@ pub const EVENTS_OF_RUN: &[Parameter] = &[
     number("since", "Only events with a higher seq; the header Last-Event-ID takes precedence"),
     flag("follow", "Continue with new events until run-end; the default for Server-Sent Events"),
     text("format", "ndjson or sse; the default depends on the header Accept"),
+    HEARTBEAT,
     text("namespace", "Only this namespace"),
     texts("kind", "Only these kinds of events; several values can be separated by commas"),
     texts("task", "Only these tasks"),
