@@ -120,3 +120,24 @@ async fn references_are_valid_and_operation_ids_are_unique() {
     ids.dedup();
     assert!(count > 50 && ids.len() == count, "{count} operations have {} ids", ids.len());
 }
+
+#[test]
+fn each_enum_has_all_values_that_its_description_names() {
+    let document = generate_openapi_document();
+    let is_value = |word: &&str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    let mut enums = 0;
+    for (schema_name, schema) in document["components"]["schemas"].as_object().unwrap() {
+        for (name, property) in schema["properties"].as_object().into_iter().flatten() {
+            let Some(values) = property["enum"].as_array() else { continue };
+            let description = property["description"].as_str().unwrap_or_default();
+            for word in description.split('`').skip(1).step_by(2).filter(is_value) {
+                assert!(
+                    values.contains(&json!(word)),
+                    "add {word} to {schema_name}.{name} in server/src/http/openapi/values.rs"
+                );
+            }
+            enums += 1;
+        }
+    }
+    assert!(enums >= 45, "only {enums} properties have an enum");
+}

@@ -12,6 +12,7 @@ mod logs;
 mod openapi;
 mod pages;
 mod parameters;
+mod plain_text;
 mod probes;
 mod query_parameters;
 mod repositories;
@@ -163,6 +164,7 @@ async fn handle_request(
 ) -> Response {
     let metrics = api.clone();
     let compresses = compression::accepts_gzip(request.headers());
+    let wants_plain_text = plain_text::is_requested(request.headers());
     let done = async move {
         let (parts, body) = request.into_parts();
         let mut query = Parameters::parse(&parts.uri)?;
@@ -194,6 +196,9 @@ async fn handle_request(
             response
         }
     };
+    if wants_plain_text {
+        plain_text::relabel(&mut response);
+    }
     response.extensions_mut().insert(CalledMethod(route.permission));
     response
 }

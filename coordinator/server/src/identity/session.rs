@@ -12,7 +12,7 @@ use crate::api::{Api, RequestContext};
 
 /// The name of the cookie that contains the browser's token. Because of the prefix `__Host-`,
 /// browsers only accept it over TLS, and send it only to the same host.
-const COOKIE_NAME: &str = "__Host-tenon";
+pub const COOKIE_NAME: &str = "__Host-tenon";
 /// The name of the cookie with the ID token that the identity provider needs for signing out.
 const SIGN_OUT_COOKIE: &str = "__Secure-tenon-sign-out";
 /// Maximum length of the ID token in a cookie, in bytes. Browsers reject cookies above 4 KiB.

@@ -66,6 +66,7 @@ pub fn routes() -> &'static [Route] {
             permission: "http/hooks",
             description: "Receives the webhook requests of a Git repository, which must be \
                           signed with its secret",
+            body: Some(schema::<serde_json::Map<String, serde_json::Value>>),
             statuses: &[200, 202],
             response: ResponseContent::Json(schema::<Delivery>),
             handler: handler!(repositories::receive_webhook),

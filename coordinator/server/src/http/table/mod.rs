@@ -28,6 +28,8 @@ pub enum ResponseContent {
     Json(SchemaOf),
     /// One JSON object with this schema per line.
     Lines(SchemaOf),
+    /// Events as lines of JSON, or as Server-Sent Events.
+    Events,
     /// Other content, with one of these media types.
     Other(&'static [&'static str]),
 }
@@ -82,9 +84,6 @@ macro_rules! handler {
     }};
 }
 use handler;
-
-const STREAM: ResponseContent =
-    ResponseContent::Other(&["application/x-ndjson", "text/event-stream"]);
 
 const GET: Route = Route {
     method: "GET",

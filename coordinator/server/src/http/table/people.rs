@@ -6,22 +6,22 @@ use tenon_proto::control::v1::{
 };
 
 use super::{GET, POST, Parameter, ResponseContent, Route, handler, schema};
+use crate::http::query_parameters::text;
 use crate::http::sign_in;
 
 /// Query parameters of `GET /v1/sign-in/start`.
 const START: &[Parameter] = &[
-    Parameter {
-        name: "provider",
-        description: "The name of the identity provider",
-        kind: "string",
-        many: false,
-    },
-    Parameter {
-        name: "return",
-        description: "The path of the page to open after signing in; default /",
-        kind: "string",
-        many: false,
-    },
+    text("provider", "The name of the identity provider"),
+    text("return", "The path of the page to open after signing in; default /"),
+];
+
+/// Query parameters of `GET /v1/sign-in/callback`, as defined by OAuth 2.0.
+const CALLBACK: &[Parameter] = &[
+    text("state", "The value that was sent to the identity provider"),
+    text("code", "The authorization code"),
+    text("iss", "The issuer of the identity provider"),
+    text("error", "The error code, if the identity provider has refused"),
+    text("error_description", "The description of the error"),
 ];
 
 pub fn routes() -> &'static [Route] {
@@ -51,6 +51,7 @@ pub fn routes() -> &'static [Route] {
             id: sign_in::CALLBACK_OPERATION,
             permission: "http/sign-in",
             description: "Verifies an identity provider's response, and signs the browser in",
+            parameters: CALLBACK,
             response: ResponseContent::Other(&["text/html"]),
             handler: handler!(sign_in::callback),
             ..GET

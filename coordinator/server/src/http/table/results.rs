@@ -26,6 +26,7 @@ pub fn routes() -> &'static [Route] {
             id: "createResult",
             permission: "tekton.results.v1alpha2.Results/CreateResult",
             description: "Always fails, because results and records are read-only",
+            statuses: &[],
             handler: handler!(results::reject_write),
             ..POST
         },
@@ -45,6 +46,7 @@ pub fn routes() -> &'static [Route] {
             id: "updateResult",
             permission: "tekton.results.v1alpha2.Results/UpdateResult",
             description: "Always fails, because results and records are read-only",
+            statuses: &[],
             handler: handler!(results::reject_write),
             ..GET
         },
@@ -73,6 +75,7 @@ pub fn routes() -> &'static [Route] {
             id: "createRecord",
             permission: "tekton.results.v1alpha2.Results/CreateRecord",
             description: "Always fails, because results and records are read-only",
+            statuses: &[],
             handler: handler!(results::reject_write),
             ..POST
         },
@@ -102,6 +105,7 @@ pub fn routes() -> &'static [Route] {
             id: "updateRecord",
             permission: "tekton.results.v1alpha2.Results/UpdateRecord",
             description: "Always fails, because results and records are read-only",
+            statuses: &[],
             handler: handler!(results::reject_write),
             ..GET
         },
@@ -111,6 +115,7 @@ pub fn routes() -> &'static [Route] {
             id: "deleteRecord",
             permission: "tekton.results.v1alpha2.Results/DeleteRecord",
             description: "Always fails, because results and records are read-only",
+            statuses: &[],
             handler: handler!(results::reject_write),
             ..GET
         },
@@ -138,6 +143,7 @@ pub fn routes() -> &'static [Route] {
             id: "deleteLog",
             permission: "tekton.results.v1alpha2.Logs/DeleteLog",
             description: "Always fails, because results and records are read-only",
+            statuses: &[],
             handler: handler!(results::reject_write),
             ..GET
         },

@@ -6,7 +6,7 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::test_reports::TestsView;
 
-use super::{GET, POST, ResponseContent, Route, STREAM, handler, schema};
+use super::{GET, POST, ResponseContent, Route, handler, schema};
 use crate::http::query_parameters::{
     EVENTS, EVENTS_OF_RUN, LOGS, PIPELINES, SEARCH_LOGS, SUBMIT, TESTS, WORKSPACE_FILE,
 };
@@ -89,7 +89,7 @@ pub fn routes() -> &'static [Route] {
             description: "Streams the events of a run; the stream ends after the event run-end",
             parameters: EVENTS_OF_RUN,
             statuses: &[200, 204],
-            response: STREAM,
+            response: ResponseContent::Events,
             handler: handler!(events::run_events),
             ..GET
         },
@@ -122,7 +122,7 @@ pub fn routes() -> &'static [Route] {
             description: "Streams the events of all runs in the order of seq, beginning at any \
                           existing event",
             parameters: EVENTS,
-            response: STREAM,
+            response: ResponseContent::Events,
             handler: handler!(events::all_events),
             ..GET
         },

@@ -1,23 +1,60 @@
 //! Generates the OpenAPI document from the table of routes and the message types. A test checks
 //! that `docs/openapi.json` is equal to the result, and the server responds with that file.
 
+mod responses;
+mod values;
+
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
-use tenon_proto::control::v1::Error;
 
-use super::table::{ResponseContent, Route, routes};
+use super::table::{Route, routes};
+use crate::access::is_open_method;
+use crate::identity::session::COOKIE_NAME;
+use crate::runs::public::is_public_route;
+
+/// Generates the schemas of the messages. A key that a request may omit can always be present in a
+/// response, so each direction has its own generator.
+struct Generators {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+}
+
+impl Generators {
+    fn new() -> Generators {
+        let mut settings = SchemaSettings::draft2020_12();
+        settings.definitions_path = "/components/schemas".into();
+        Generators {
+            requests: settings.clone().for_deserialize().into_generator(),
+            responses: settings.for_serialize().into_generator(),
+        }
+    }
+
+    /// Returns all schemas by name. A message that occurs in both directions gets the schema for
+    /// requests, which requires fewer keys.
+    fn into_schemas(mut self) -> Map<String, Value> {
+        let mut schemas = self.responses.take_definitions(true);
+        for schema in schemas.values_mut() {
+            let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
+            for (_, property) in properties.into_iter().flatten() {
+                values::remove_key(property, "default");
+            }
+        }
+        schemas.extend(self.requests.take_definitions(true));
+        values::describe_properties(&mut schemas);
+        schemas.extend(responses::untyped_schemas());
+        schemas
+    }
+}
 
 /// Generates the content of `docs/openapi.json`. Without the feature `openapi-schemas`, the schemas
 /// of requests and responses are empty.
 pub fn generate_openapi_document() -> Value {
-    let mut settings = SchemaSettings::draft2020_12();
-    settings.definitions_path = "/components/schemas".into();
-    let mut generator = settings.into_generator();
-    let fault = generator.subschema_for::<Error>();
+    let mut generators = Generators::new();
+    let faults = responses::describe_faults(&mut generators.responses);
     let mut paths: Map<String, Value> = Map::new();
     for route in routes() {
-        let operation = operation(route, &mut generator);
+        let operation = operation(route, &mut generators);
         let path = paths.entry(route.path).or_insert_with(|| json!({}));
         path[route.method.to_ascii_lowercase()] = operation;
     }
@@ -31,23 +68,33 @@ pub fn generate_openapi_document() -> Value {
                             header Request-Timeout sets the timeout of a request, for example \
                             2s. The default is 10 seconds, and the maximum is 5 minutes. Reads \
                             see every write that was acknowledged before the request, unless you \
-                            set stale=true, which also works without a quorum.",
+                            set stale=true, which also works without a quorum. Later releases \
+                            can add keys to responses, and values to enums.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "paths": paths,
+        "security": [{"token": []}, {"session": []}],
         "components": {
-            "schemas": generator.take_definitions(true),
-            "responses": {
-                "fault": {
-                    "description": "The request has failed. The error code contains the reason.",
-                    "content": {"application/json": {"schema": fault}},
+            "schemas": generators.into_schemas(),
+            "responses": faults,
+            "securitySchemes": {
+                "token": {
+                    "type": "http",
+                    "scheme": "bearer",
+                    "description": "An API token. A cluster without TLS needs no credentials.",
+                },
+                "session": {
+                    "type": "apiKey",
+                    "in": "cookie",
+                    "name": COOKIE_NAME,
+                    "description": "The session of a browser that has signed in.",
                 },
             },
         },
     })
 }
 
-fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
+fn operation(route: &Route, generators: &mut Generators) -> Value {
     let mut parameters: Vec<Value> = Vec::new();
     for name in route.path.split('/').filter_map(|part| part.strip_prefix('{')) {
         parameters.push(json!({
@@ -56,7 +103,11 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
         }));
     }
     for it in route.parameters {
-        let one = json!({"type": it.kind});
+        let mut one = json!({"type": it.kind});
+        if it.kind == "integer" {
+            one["minimum"] = 0.into();
+        }
+        values::add_enum(&format!("{}.{}", route.id, it.name), &mut one);
         let schema = if it.many { json!({"type": "array", "items": one}) } else { one };
         parameters.push(json!({
             "name": it.name, "in": "query", "description": it.description, "schema": schema,
@@ -77,29 +128,17 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
             "schema": {"type": "string", "maxLength": 128},
         }));
     }
-    let content = match &route.response {
-        ResponseContent::Json(schema) => json!({"application/json": {"schema": schema(generator)}}),
-        ResponseContent::Lines(schema) => {
-            json!({"application/x-ndjson": {"schema": schema(generator)}})
-        }
-        ResponseContent::Other(kinds) => {
-            kinds.iter().map(|kind| ((*kind).to_owned(), json!({}))).collect::<Map<_, _>>().into()
-        }
-    };
-    let mut responses = Map::new();
-    for status in route.statuses {
-        let mut response = json!({"description": describe_status(*status)});
-        if *status != 204 {
-            response["content"] = content.clone();
-        }
-        responses.insert(status.to_string(), response);
-    }
-    responses.insert("default".to_owned(), json!({"$ref": "#/components/responses/fault"}));
     let mut operation = json!({
         "operationId": route.id,
         "summary": route.description,
-        "responses": responses,
+        "responses": responses::describe_responses(route, &mut generators.responses),
     });
+    if is_open_method(route.permission) {
+        operation["security"] = json!([]);
+    } else if is_public_route(route.id) {
+        // The runs of public repositories need no credentials.
+        operation["security"] = json!([{"token": []}, {"session": []}, {}]);
+    }
     if !route.details.is_empty() {
         operation["description"] = route.details.into();
     }
@@ -107,7 +146,8 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
         operation["parameters"] = parameters.into();
     }
     if let Some(schema) = route.body {
-        let mut content = json!({"application/json": {"schema": schema(generator)}});
+        let schema = schema(&mut generators.requests);
+        let mut content = json!({"application/json": {"schema": schema}});
         if route.takes_yaml {
             content["application/yaml"] =
                 json!({"schema": {"type": "string", "description": "The manifest"}});
@@ -115,14 +155,4 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
         operation["requestBody"] = json!({"content": content});
     }
     operation
-}
-
-fn describe_status(status: u16) -> &'static str {
-    match status {
-        200 => "Done.",
-        201 => "A run was started.",
-        202 => "The request was stored and will be processed.",
-        303 => "The browser is redirected.",
-        _ => "The stream has ended, and no further events will follow.",
-    }
 }
