@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::command::{Result, command, read_output, run, target_dir};
+use crate::command::{Result, command, read_output, repository, run, target_dir};
 use crate::debian_packages;
 use crate::timings::Step;
 use crate::workspace::crate_folder;
@@ -13,8 +13,8 @@ fn package_folder() -> Result<PathBuf> {
     Ok(crate_folder("tenon-executor")?.join("python"))
 }
 
-/// Returns the folder of the virtual environment that contains the Python package and the tools to
-/// check it.
+/// Returns the folder of the virtual environment that contains the Python package, the tools to
+/// check it, and the packages in `tests/requirements.txt`.
 fn environment_dir() -> PathBuf {
     target_dir().join("python")
 }
@@ -25,11 +25,14 @@ pub fn prepare_interpreter(ask: bool) -> Result<PathBuf> {
     let dir = environment_dir();
     let python = dir.join("bin/python");
     let package = package_folder()?;
-    let manifest = package.join("pyproject.toml");
-    let manifest = std::fs::read_to_string(&manifest)
-        .map_err(|error| format!("cannot read {}: {error}", manifest.display()))?;
-    // The environment is up to date if it was created from the same manifest in the same folder.
-    let version = format!("# {}\n{manifest}", package.display());
+    let read = |path: &Path| {
+        std::fs::read_to_string(path)
+            .map_err(|error| format!("cannot read {}: {error}", path.display()))
+    };
+    let manifest = read(&package.join("pyproject.toml"))?;
+    let requirements = repository().join("tests/requirements.txt");
+    // The environment is up to date if it was created from the same files in the same folder.
+    let version = format!("# {}\n{manifest}\n{}", package.display(), read(&requirements)?);
     let version_file = dir.join("pyproject.toml");
     if std::fs::read_to_string(&version_file).is_ok_and(|installed| installed == version) {
         return Ok(python);
@@ -41,7 +44,7 @@ pub fn prepare_interpreter(ask: bool) -> Result<PathBuf> {
     run(command("python3", [Path::new("-m"), Path::new("venv"), &dir]))?;
     let pip = ["-m", "pip", "install", "--quiet", "--no-compile", "--editable"];
     let mut install = command(&python.display().to_string(), pip);
-    install.arg(format!("{}[dev]", package.display()));
+    install.arg(format!("{}[dev]", package.display())).arg("--requirement").arg(requirements);
     read_output(install)?;
     std::fs::write(&version_file, version)
         .map_err(|error| format!("cannot write {}: {error}", version_file.display()))?;
