@@ -21,6 +21,7 @@ mod company_networks;
 mod conformance;
 mod containers;
 mod credentials;
+mod critical_path;
 mod deploy;
 mod dev;
 mod docker_setups;

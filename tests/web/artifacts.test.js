@@ -89,6 +89,16 @@ async function clickLink(page, name, event) {
   return result;
 }
 
+describe('the page of a finished run', () => {
+  browserTest('shows where the time went', async () => {
+    const token = await createToken('eve', '--role', 'viewer', '--namespace', 'web');
+    const page = await signIn(`/runs/${runId}`, token, { width: 360 });
+    await page.getByText('Where the time went').click();
+    assert.match(await page.locator('.critical-path li').first().innerText(), /\d+%/);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  });
+});
+
 describe('artifacts', { concurrency: false }, () => {
   browserTest('are downloaded with one click by a viewer on a phone', async () => {
     const token = await createToken('ann', '--role', 'viewer', '--namespace', 'web');

@@ -9,7 +9,7 @@
 export const PAGE_MODULES = {
   run: [
     'run.js', 'actions.js', 'activity.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
-    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js',
+    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js',
   ],
   repository: ['repository.js'],
   refs: ['refs.js'],

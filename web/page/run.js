@@ -8,6 +8,7 @@ import { POLL_INTERVAL, buildQuery, get, getShared, isTabVisible, sleep, subscri
 import { RunArtifacts } from './artifacts.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi, useDenialReason } from './components.js';
+import { CriticalPath } from './criticalpath.js';
 import { RunSummary } from './excerpt.js';
 import { Workspaces } from './files.js';
 import { formatBytes, formatCount, formatValue, pluralize, sanitize, sanitizeLines, shortenWaitReason } from './format.js';
@@ -185,7 +186,7 @@ function RunLayout({ view, selection, isExplicit }) {
       <${FailedTests} run=${run} />
     </div>
     ${isMember && html`<${RunActions} run=${run} isLive=${isLive} held=${view.held} />`}
-    <div class="left"><${TaskList} view=${view} selection=${displayed} />${isMember && html`<${RunArtifacts} run=${run} isLive=${isLive} />`}<${RunDetails} view=${view} /></div>
+    <div class="left"><${TaskList} view=${view} selection=${displayed} />${isMember && html`<${RunArtifacts} run=${run} isLive=${isLive} />`}<${CriticalPath} segments=${view.criticalPath} /><${RunDetails} view=${view} /></div>
     ${(isExplicit || isSideBySide) && html`<${LogPane} view=${view} selection=${displayed} />`}
   </div>`;
 }

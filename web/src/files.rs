@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 64] = files![
+static EMBEDDED: [Embedded; 65] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -46,6 +46,7 @@ static EMBEDDED: [Embedded; 64] = files![
     "components.js"
     "connect.js"
     "contributors.js"
+    "criticalpath.js"
     "excerpt.js"
     "files.js"
     "format.js"

@@ -323,7 +323,7 @@ pub struct RunsReleaseArgs {
     pub output: Output,
 }
 
-/// Explain for each task of a run what it waits for, or why it failed or was skipped
+/// Explain why the tasks of a run wait, failed or were skipped, and where the time went
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon runs explain latest")]
 pub struct RunsExplainArgs {

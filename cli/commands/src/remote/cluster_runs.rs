@@ -221,13 +221,14 @@ impl RunSource for ClusterRuns {
                 told.queued_reason.as_deref(),
                 Some("PipelineRunPending" | "TaskRunPending")
             );
+        let critical_path = told.critical_path.segments();
         // The cluster explains tasks in progress. For a run that has ended, the events contain the
         // explanation.
         let (why, tasks) = match run.ended_at {
             Some(_) => (describe_end(&run), told.tasks()),
             None => (now.why, told.add_details(now.tasks)),
         };
-        Ok(RunExplanation { run, why, needs_release, tasks })
+        Ok(RunExplanation { run, why, needs_release, tasks, critical_path })
     }
 
     fn workspaces(&self, run: &Run) -> Result<Vec<Workspace>, Failure> {

@@ -1,5 +1,5 @@
 //! The command `tenon runs explain`: shows what each task of a run is doing or waiting for, or how
-//! it ended.
+//! it ended, and the critical path of a finished run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,11 +9,13 @@ use tenon_engine::event::{MatrixCell, Status};
 use tenon_engine::plan::QUOTA_REASON_PREFIX;
 use tenon_engine::{Event, Kind};
 use tenon_proto::control::v1::{LogLine, LogMarksRequest, Run, TaskExplanation};
+use tenon_reporter::critical_path::{CriticalPath, PathSegment};
 use tenon_reporter::filter::Filter;
 use tenon_reporter::pretty::{label, remove_control_characters, slow_pulls, status_words};
 use tenon_tekton::graph::Graph;
 use tenon_tekton::v1::PipelineSpec;
 
+use super::critical_path::format_critical_path;
 use super::{EventQuery, RunOutput, RunSource};
 use crate::args::RunsExplainArgs;
 use crate::exit::{Exit, Failure};
@@ -27,10 +29,13 @@ const MAX_EXCERPTS: usize = 10;
 pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<Exit, Failure> {
     let mut explained = runs.explain(&runs.find(&args.run)?)?;
     explained.add_excerpts(runs);
-    let RunExplanation { run, why, tasks, .. } = &explained;
-    let value = serde_json::json!({"run": RunOutput::new(run), "why": why, "tasks": tasks});
+    let RunExplanation { run, why, tasks, critical_path, .. } = &explained;
+    let value = serde_json::json!({
+        "run": RunOutput::new(run), "why": why, "tasks": tasks, "criticalPath": critical_path,
+    });
     print_output(args.output, &value, || {
-        format!("{}  {}  {}\n{explained}", run.id, run.name, run.status)
+        let critical_path = format_critical_path(critical_path);
+        format!("{}  {}  {}\n{explained}{critical_path}", run.id, run.name, run.status)
     })?;
     Ok(Exit::Success)
 }
@@ -43,6 +48,8 @@ pub struct RunExplanation {
     pub needs_release: bool,
     /// The tasks of the run. A task with a matrix has one entry for each of its rows.
     pub tasks: Vec<TaskState>,
+    /// The segments of the run's critical path. Empty until the run has ended.
+    pub critical_path: Vec<PathSegment>,
 }
 
 /// Explains what a task is doing or waiting for, or how it ended.
@@ -141,12 +148,14 @@ pub struct TaskHistory {
     by_name: BTreeMap<String, usize>,
     /// The reason in the latest `run-queued` event.
     pub queued_reason: Option<String>,
+    pub critical_path: CriticalPath,
 }
 
 impl TaskHistory {
     /// Reads the existing events of a run, and returns the state of each task.
     pub fn load(runs: &dyn RunSource, run: &Run) -> Result<TaskHistory, Failure> {
-        let kinds = [&TASK_EVENT_KINDS[..], &[Kind::RunQueued]].concat();
+        let kinds =
+            [&TASK_EVENT_KINDS[..], &[Kind::RunQueued, Kind::RunStart, Kind::RunEnd]].concat();
         let filter = Filter { kinds, ..Filter::default() };
         let mut history = TaskHistory::default();
         runs.events(&EventQuery { filter, ..EventQuery::of(run) })?.each(|stored| {
@@ -157,8 +166,11 @@ impl TaskHistory {
     }
 
     fn add_event(&mut self, event: &Event) {
-        if event.kind == Kind::RunQueued {
-            return self.queued_reason.clone_from(&event.reason);
+        self.critical_path.add_event(event);
+        match event.kind {
+            Kind::RunQueued => return self.queued_reason.clone_from(&event.reason),
+            Kind::RunStart | Kind::RunEnd => return,
+            _ => {}
         }
         let Some(task) = event.task.clone() else { return };
         let task_run = event.task_run.clone().unwrap_or_default();

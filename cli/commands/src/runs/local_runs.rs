@@ -252,7 +252,9 @@ impl RunSource for LocalRuns {
             "interrupted" => "its process was killed".to_owned(),
             _ => describe_end(run),
         };
-        Ok(RunExplanation { run: run.clone(), why, needs_release: false, tasks: told.tasks() })
+        let critical_path = told.critical_path.segments();
+        let tasks = told.tasks();
+        Ok(RunExplanation { run: run.clone(), why, needs_release: false, tasks, critical_path })
     }
 
     fn report_changes(&self, run: &Run) -> Result<(), Failure> {

@@ -5,6 +5,7 @@ mod activity;
 pub mod approval;
 pub mod cancel;
 mod compare;
+mod critical_path;
 mod current_project;
 mod explain;
 mod files;

@@ -13,6 +13,7 @@ use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ExplainRunRequest, Run, SubscribeRequest};
+use tenon_reporter::critical_path::{CriticalPath, PathSegment};
 use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 
@@ -47,6 +48,9 @@ pub struct RunTasks {
     pub results: BTreeMap<String, Value>,
     /// The tasks in the order of the Pipeline. `finally` tasks are last.
     pub tasks: Vec<TaskView>,
+    /// The activities that determined the duration of the run, after it has ended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub critical_path: Vec<PathSegment>,
     /// Whether the caller can only read the run because its repository is public. Such a caller gets no
     /// events, and no details about the cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -174,16 +178,21 @@ impl Api {
         };
         let mut events = self.subscribe::<DecodedEvents>(request, &context).await?;
         let mut states = TaskStates::new(std::mem::take(&mut view.tasks));
+        let mut critical_path = CriticalPath::default();
         loop {
             match self.before_deadline(&context, events.next()).await? {
                 StreamItem::Batch(batch) => {
-                    batch.iter().for_each(|decoded| states.apply(&decoded.event));
+                    for decoded in batch.iter() {
+                        states.apply(&decoded.event);
+                        critical_path.add_event(&decoded.event);
+                    }
                     view.seq = view.seq.max(events.seq());
                 }
                 StreamItem::Idle(_) => {}
                 StreamItem::End => break,
             }
         }
+        view.critical_path = critical_path.segments();
         states.add_explanations(&told.tasks);
         // The events may be newer than the summary of the run, which was read before them.
         view.run = states.finish_run(run);

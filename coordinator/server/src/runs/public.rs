@@ -202,6 +202,8 @@ pub fn redact_tasks(view: &mut RunTasks) {
     view.is_public = true;
     view.seq = 0;
     view.why.clear();
+    // The names of pulled images can contain the address of a private registry.
+    view.critical_path.clear();
     view.annotations.retain(|key, _| key.starts_with(PIPELINES_AS_CODE_PREFIX));
     let redact = |status: &str, text: &mut String| match status {
         "failed" | "timeout" => *text = hide_approver_addresses(text),

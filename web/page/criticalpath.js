@@ -1,0 +1,33 @@
+// Shows where the time of a finished run went, along its critical path.
+
+import { html } from './base.js';
+import { formatDuration, sanitize } from './format.js';
+
+/** The smallest part of a run's duration that gets a row of its own. */
+const MIN_SHARE = 0.01;
+
+/** @param {{ segments?: import('api').components['schemas']['PathSegment'][] }} props */
+export function CriticalPath({ segments = [] }) {
+  const total = segments.reduce((sum, segment) => sum + segment.durationMs, 0);
+  if (!total) return null;
+  const shown = segments.filter((segment) => segment.durationMs >= total * MIN_SHARE);
+  const rest = shown.reduce((sum, segment) => sum - segment.durationMs, total);
+  /**
+   * @param {string | null | undefined} task
+   * @param {string} description
+   * @param {number} ms
+   */
+  const row = (task, description, ms) => html`<li>
+    <span>${task && html`<b>${sanitize(task)}</b> `}${sanitize(description)}</span>
+    <span class="muted">${formatDuration(ms)} · ${Math.round((100 * ms) / total)}%</span>
+    <i style=${{ width: `${(100 * ms) / total}%` }}></i>
+  </li>`;
+  return html`<details class="run-details critical-path">
+    <summary>Where the time went</summary>
+    <p class="muted">The critical path: the tasks and waits that determined the end of this run.</p>
+    <ol>
+      ${shown.map((segment) => row(segment.task, segment.description, segment.durationMs))}
+      ${rest >= total * MIN_SHARE && row(undefined, 'shorter activities', rest)}
+    </ol>
+  </details>`;
+}
