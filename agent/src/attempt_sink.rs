@@ -117,8 +117,8 @@ impl Sink for AttemptSink {
         self.credentials.clone()
     }
 
-    fn pulled(&self, image: &str, since_ms: i64) {
-        self.preparing.pulled(image, since_ms);
+    fn pulled(&self, image: &str, since_ms: i64, failed: bool) {
+        self.preparing.pulled(image, since_ms, failed);
     }
 
     fn chunk_store(&self) -> Option<Arc<dyn ChunkStore>> {

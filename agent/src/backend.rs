@@ -184,8 +184,8 @@ pub trait Sink: Send + Sync {
     fn note<'a>(&'a self, what: &'a str) -> BoxFuture<'a, ()>;
     /// Records that an image pull has ended, successfully or not. `since_ms` is the time at which
     /// it started.
-    fn pulled(&self, image: &str, since_ms: i64) {
-        let _ = (image, since_ms);
+    fn pulled(&self, image: &str, since_ms: i64, failed: bool) {
+        let _ = (image, since_ms, failed);
     }
     /// Returns the chunk store of the cluster for artifacts, or `None` if there is no cluster.
     fn chunk_store(&self) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {

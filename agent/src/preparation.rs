@@ -33,12 +33,13 @@ impl PreparationTimer {
     }
 
     /// Records that an image pull has ended. `since_ms` is the time at which it started.
-    pub(crate) fn pulled(&self, image: &str, since_ms: i64) {
+    pub(crate) fn pulled(&self, image: &str, since_ms: i64, failed: bool) {
         if let Some(since) = &mut *self.lock() {
             since.pulls.push(Pull {
                 image: image.to_owned(),
                 after_ms: between(since.began_ms, since_ms),
                 duration_ms: between(since_ms, now_ms()),
+                failed,
             });
         }
     }
@@ -84,7 +85,7 @@ mod tests {
         assert_eq!(preparing.take_report(&step, 1_200), None);
         assert_eq!(preparing.take_report(&end, 9_000), None);
         preparing.begin(1_000);
-        preparing.pulled("busybox", 1_100);
+        preparing.pulled("busybox", 1_100, false);
         let Some(What::Prepared(told)) = preparing.take_report(&step, 1_200) else { panic!() };
         assert_eq!((told.duration_ms, told.pulls[0].after_ms), (200, 100));
         preparing.begin(1_000);

@@ -30,6 +30,9 @@ pub struct Pull {
     pub after_ms: i64,
     /// The duration of the pull, in milliseconds.
     pub duration_ms: i64,
+    /// Whether the pull failed or was interrupted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failed: bool,
 }
 
 impl Preparation {

@@ -194,7 +194,7 @@ fn the_status_of_a_running_task_run() {
 fn the_end_event_contains_the_preparation() {
     let mut sim = two_steps().does("tr", &[AgentBehavior::Hangs]);
     let attempt = place(&mut sim);
-    let pull = Pull { image: "busybox".to_owned(), after_ms: -5, duration_ms: 700 };
+    let pull = Pull { image: "busybox".to_owned(), after_ms: -5, duration_ms: 700, failed: false };
     let prepared = Box::new(Preparation { duration_ms: 900, pulls: vec![pull; 60] });
     let time = sim.now;
     sim.report(&attempt, Report::Prepared { time, prepared });

@@ -106,6 +106,7 @@ fn prepared_from_wire(prepared: proto::Prepared) -> Preparation {
         image: it.image,
         after_ms: millis(it.after_ms),
         duration_ms: millis(it.duration_ms),
+        failed: it.failed,
     };
     let pulls = prepared.pulls.into_iter().map(pull).collect();
     Preparation { duration_ms: millis(prepared.duration_ms), pulls }

@@ -79,7 +79,7 @@ fn each_attempt_and_placement_has_a_span() {
 #[test]
 fn preparation_and_image_pulls_have_spans() {
     let mut end = ended(Kind::TaskEnd, Status::Failed);
-    let pull = Pull { image: "busybox".to_owned(), after_ms: 100, duration_ms: 700 };
+    let pull = Pull { image: "busybox".to_owned(), after_ms: 100, duration_ms: 700, failed: false };
     end.prepared = Some(Box::new(Preparation { duration_ms: 900, pulls: vec![pull] }));
     let spans = spans_of_event(&end);
     let [_, attempt, prepare, pull] = &spans[..] else { panic!("{spans:?}") };

@@ -184,8 +184,9 @@ impl Images {
         if may_be_private {
             self.pulls.begin_pull(reference)?;
         }
-        let timer = PullTimer { reference, since: now_ms(), sink };
+        let mut timer = PullTimer { reference, since: now_ms(), sink, failed: true };
         let result = self.pull(reference, pull_configs, sink).await;
+        timer.failed = result.is_err();
         drop(timer);
         // After other errors, the daemon may still have stored the image.
         if matches!(result, Err(PullError::Refused(_))) {
@@ -391,11 +392,13 @@ struct PullTimer<'a> {
     reference: &'a str,
     since: i64,
     sink: &'a dyn Sink,
+    /// True until the pull has succeeded.
+    failed: bool,
 }
 
 impl Drop for PullTimer<'_> {
     fn drop(&mut self) {
-        self.sink.pulled(self.reference, self.since);
+        self.sink.pulled(self.reference, self.since, self.failed);
     }
 }
 

@@ -124,9 +124,11 @@ impl Runtime {
             PullPolicy::IfNotPresent => tenon_images::PullPolicy::IfNotPresent,
             PullPolicy::Never => tenon_images::PullPolicy::Never,
         };
-        let pull = PullReport { reference, sink: attempt.sink, since_ms: OnceLock::new() };
+        let mut pull =
+            PullReport { reference, sink: attempt.sink, since_ms: OnceLock::new(), failed: true };
         let progress = |progress| pull.report(progress);
         let result = self.store.ensure(reference, policy, &pod.pull_configs, &progress).await;
+        pull.failed = result.is_err();
         if let Ok(Image { warning: Some(warning), .. }) = &result {
             attempt.sink.note(&format!("warning: {warning}")).await;
         }
@@ -163,6 +165,8 @@ struct PullReport<'a> {
     sink: &'a dyn Sink,
     /// The time at which the pull has started. Empty if the store already had the image.
     since_ms: OnceLock<i64>,
+    /// True until the pull has succeeded.
+    failed: bool,
 }
 
 impl PullReport<'_> {
@@ -175,7 +179,7 @@ impl PullReport<'_> {
 impl Drop for PullReport<'_> {
     fn drop(&mut self) {
         if let Some(&since_ms) = self.since_ms.get() {
-            self.sink.pulled(self.reference, since_ms);
+            self.sink.pulled(self.reference, since_ms, self.failed);
             // An empty text removes the pull from the display.
             self.sink.progress("", 0, 0);
         }
