@@ -1,10 +1,10 @@
 //! Configures the log output of coordinators and agents, which goes to stderr.
 
 use clap::ValueEnum;
-use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Layer, fmt};
 
 use crate::terminal::ErrorOutput;
 
@@ -34,10 +34,7 @@ pub fn start_logging(level: LogLevel) {
         LogLevel::Trace => LevelFilter::TRACE,
     };
     let who = Targets::new().with_default(level.min(LevelFilter::WARN)).with_target("tenon", level);
-    // The OTLP library reports data as lost that Tenon sends again. Tenon reports real losses
-    // itself.
-    let is_known = filter_fn(|it| !it.name().starts_with("Export.Failed."));
-    let lines = fmt::layer().with_writer(|| ErrorOutput).with_target(false).with_filter(is_known);
+    let lines = fmt::layer().with_writer(|| ErrorOutput).with_target(false);
     // An error means that logging has already started, because this process contains a coordinator
     // and an agent.
     let _ = tracing_subscriber::registry().with(lines).with(who).try_init();

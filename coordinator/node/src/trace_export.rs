@@ -9,7 +9,7 @@ use tenon_history::StoredEvent;
 use tenon_replica::command::Command;
 use tenon_replica::event_log::is_event;
 use tenon_replica::wall_clock::now;
-use tenon_reporter::otlp::SpanExporter;
+use tenon_reporter::otlp::{Rejection, SpanExporter};
 use tenon_reporter::spans::{self, Span};
 use tenon_sinks::{Outbox, Step};
 
@@ -70,9 +70,10 @@ impl EventReceiver for TraceBackend<'_> {
         let (count, metrics) = (spans.len() as u64, self.handle.metrics());
         match self.exporter.export(spans).await {
             Ok(None) => metrics.spans.add(count, &[]),
-            Ok(Some(error)) => {
-                metrics.spans_lost.add(count, &[]);
-                tracing::warn!(%error, "the tracing backend rejected {count} spans, which are lost");
+            Ok(Some(Rejection { count: lost, error })) => {
+                metrics.spans.add(count.saturating_sub(lost), &[]);
+                metrics.spans_lost.add(lost, &[]);
+                tracing::warn!(%error, "the tracing backend rejected {lost} spans, which are lost");
             }
             Err(error) => return self.failed(error.to_string()),
         }

@@ -1,8 +1,8 @@
 //! The certificates for TLS connections to a backend, from the environment variables of
 //! OpenTelemetry.
 
-use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
 use tenon_webclient::MachineCertificates;
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use super::Signal;
 

@@ -6,10 +6,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use opentelemetry_otlp::{WithExportConfig, WithHttpConfig, WithTonicConfig};
-
 use super::ExportError;
-use super::certificates::Certificates;
 
 /// Default timeout for a single request to a backend.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,6 +59,15 @@ impl Signal {
             Signal::Traces => "/v1/traces",
             Signal::Logs => "/v1/logs",
             Signal::Metrics => "/v1/metrics",
+        }
+    }
+
+    /// Returns the path of the gRPC method to which this kind of data is sent.
+    pub(super) fn grpc_method(self) -> &'static str {
+        match self {
+            Signal::Traces => "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
+            Signal::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+            Signal::Metrics => "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
         }
     }
 
@@ -153,38 +159,6 @@ impl Destination {
     pub(super) fn failed(&self, why: &dyn Display) -> ExportError {
         let endpoint = self.url.clone();
         ExportError { what: self.signal.what(), endpoint, why: why.to_string() }
-    }
-
-    /// Configures an exporter for gRPC. The library reads headers and compression from the
-    /// environment variables of OpenTelemetry.
-    pub(super) fn by_grpc<B: WithExportConfig + WithTonicConfig>(
-        &self,
-        builder: B,
-    ) -> Result<B, ExportError> {
-        let certificates = self.certificates()?;
-        let builder = builder.with_endpoint(&self.url).with_timeout(self.timeout);
-        Ok(match self.url.starts_with("http://") {
-            true => builder,
-            false => builder.with_tls_config(certificates.for_tonic()),
-        })
-    }
-
-    /// Configures an exporter for HTTP.
-    pub(super) fn by_http<B: WithExportConfig + WithHttpConfig>(
-        &self,
-        builder: B,
-    ) -> Result<B, ExportError> {
-        let client = tenon_webclient::client_builder().timeout(self.timeout);
-        let client = self.certificates()?.for_reqwest(client);
-        let client = client.and_then(reqwest::ClientBuilder::build);
-        let client = client.map_err(|error| self.failed(&error))?;
-        let builder = builder.with_protocol(opentelemetry_otlp::Protocol::HttpBinary);
-        Ok(builder.with_http_client(client).with_endpoint(&self.url).with_timeout(self.timeout))
-    }
-
-    fn certificates(&self) -> Result<Certificates, ExportError> {
-        tenon_webclient::install_tls_provider();
-        Certificates::find(self.signal).map_err(|why| self.failed(&why))
     }
 }
 

@@ -8,18 +8,17 @@ use std::sync::Arc;
 
 use opentelemetry::logs::{AnyValue, LogRecord as _, Logger as _, LoggerProvider as _};
 use opentelemetry::{InstrumentationScope, Key, SpanId, StringValue, TraceFlags, TraceId};
-use opentelemetry_otlp::LogExporter;
-use opentelemetry_sdk::logs::{
-    LogBatch, LogExporter as _, SdkLogRecord, SdkLogger, SdkLoggerProvider,
-};
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
+use opentelemetry_proto::transform::logs::tonic::group_logs_by_resource_and_scope;
+use opentelemetry_sdk::logs::{LogBatch, SdkLogRecord, SdkLogger, SdkLoggerProvider};
 use tenon_engine::{Event, Kind};
 use tenon_history::StoredEvent;
 use tenon_journal::output::{self, Line, Stream};
 
-use super::destination::Protocol;
 use super::resource::tenon_resource;
 use super::spans::{scope, system_time};
-use super::{Destination, ExportError};
+use super::{Client, Destination, ExportError};
 use crate::spans::pipeline_name;
 
 /// Maximum number of output lines per export request. The size of their text is limited too,
@@ -30,8 +29,8 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Sends output lines to a backend.
 #[derive(Debug)]
 pub struct LineExporter {
-    destination: Destination,
-    inner: LogExporter,
+    client: Client,
+    resource: ResourceAttributesWithSchema,
     /// An OpenTelemetry logger that serves only as a factory for log records.
     logger: SdkLogger,
     scope: InstrumentationScope,
@@ -58,15 +57,10 @@ impl LineExporter {
     /// Creates an exporter, which connects when it first sends data. Must be called within a Tokio
     /// runtime.
     pub fn new(destination: Destination) -> Result<LineExporter, ExportError> {
-        let builder = LogExporter::builder();
-        let built = match destination.protocol {
-            Protocol::Grpc => destination.by_grpc(builder.with_tonic())?.build(),
-            Protocol::Http => destination.by_http(builder.with_http())?.build(),
-        };
-        let mut inner = built.map_err(|error| destination.failed(&error))?;
-        inner.set_resource(&tenon_resource());
+        let client = Client::new(destination)?;
+        let resource = ResourceAttributesWithSchema::from(&tenon_resource());
         let logger = SdkLoggerProvider::builder().build().logger("tenon");
-        Ok(LineExporter { destination, inner, logger, scope: scope() })
+        Ok(LineExporter { client, resource, logger, scope: scope() })
     }
 
     /// Exports the output lines of the given events and waits until the backend accepts them.
@@ -112,12 +106,15 @@ impl LineExporter {
         }
         let records: Vec<_> = batch.iter().map(|record| (record, &self.scope)).collect();
         let count = records.len() as u64;
-        match self.inner.export(LogBatch::new(&records)).await {
-            Ok(()) => sent.taken += count,
-            Err(error) => {
-                sent.why = self.destination.failed(&error).unless_refused()?;
-                sent.refused += count;
-            }
+        let resource_logs =
+            group_logs_by_resource_and_scope(&LogBatch::new(&records), &self.resource);
+        let request = ExportLogsServiceRequest { resource_logs };
+        let rejection = self.client.export(&request, count).await?;
+        let refused = rejection.as_ref().map_or(0, |rejection| rejection.count);
+        sent.taken += count - refused;
+        sent.refused += refused;
+        if let Some(rejection) = rejection {
+            sent.why = Some(rejection.error);
         }
         batch.clear();
         Ok(())
@@ -188,6 +185,7 @@ mod tests {
     use super::*;
     use crate::fixture::{chunk, event, run_id, stored};
     use crate::otlp::Signal;
+    use crate::otlp::destination::Protocol;
 
     #[test]
     fn log_record_refers_to_the_span_of_its_step() {

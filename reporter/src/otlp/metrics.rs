@@ -1,13 +1,11 @@
-//! Sends the metrics of a coordinator, with the same names as on its Prometheus page.
+//! Sends the metrics of a coordinator to a backend.
 
 use std::time::Duration;
 
-use opentelemetry_otlp::MetricExporter;
+use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_sdk::metrics::data::ResourceMetrics;
-use opentelemetry_sdk::metrics::exporter::PushMetricExporter as _;
 
-use super::destination::Protocol;
-use super::{Destination, ExportError};
+use super::{Client, Destination, ExportError};
 
 /// Default interval for sending metrics to a backend.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
@@ -21,27 +19,22 @@ pub fn interval() -> Duration {
 
 /// Sends metrics to a backend.
 pub struct MetricsExporter {
-    destination: Destination,
-    inner: MetricExporter,
+    client: Client,
 }
 
 impl MetricsExporter {
     /// Creates an exporter, which connects when it first sends data. Must be called within a Tokio
     /// runtime.
     pub fn new(destination: Destination) -> Result<MetricsExporter, ExportError> {
-        let builder = MetricExporter::builder();
-        let built = match destination.protocol {
-            Protocol::Grpc => destination.by_grpc(builder.with_tonic())?.build(),
-            Protocol::Http => destination.by_http(builder.with_http())?.build(),
-        };
-        let inner = built.map_err(|error| destination.failed(&error))?;
-        Ok(MetricsExporter { destination, inner })
+        Ok(MetricsExporter { client: Client::new(destination)? })
     }
 
     /// Exports the current values of all metrics. Counters are cumulative, so the next export makes
-    /// up for a failed one.
+    /// up for a failed one. The export also fails if the backend rejects a part of it.
     pub async fn export(&self, figures: &ResourceMetrics) -> Result<(), ExportError> {
-        let sent = self.inner.export(figures).await;
-        sent.map_err(|error| self.destination.failed(&error))
+        let count = figures.scope_metrics().flat_map(|scope| scope.metrics()).count();
+        let request = ExportMetricsServiceRequest::from(figures);
+        let rejection = self.client.export(&request, count as u64).await?;
+        rejection.map_or(Ok(()), |rejection| Err(rejection.error))
     }
 }

@@ -7,18 +7,20 @@ use opentelemetry::trace::{
     Link, SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
 };
 use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
+use opentelemetry_proto::transform::trace::tonic::group_spans_by_resource_and_scope;
+use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 
-use super::destination::Protocol;
 use super::resource::tenon_resource;
-use super::{Destination, ExportError};
+use super::{Client, Destination, ExportError, Rejection};
 use crate::spans::{Span, Value};
 
 /// Sends spans to a backend.
 #[derive(Debug)]
 pub struct SpanExporter {
-    destination: Destination,
-    inner: opentelemetry_otlp::SpanExporter,
+    client: Client,
+    resource: ResourceAttributesWithSchema,
     scope: InstrumentationScope,
 }
 
@@ -26,24 +28,17 @@ impl SpanExporter {
     /// Creates an exporter, which connects when it first sends data. Must be called within a Tokio
     /// runtime.
     pub fn new(destination: Destination) -> Result<SpanExporter, ExportError> {
-        let builder = opentelemetry_otlp::SpanExporter::builder();
-        let built = match destination.protocol {
-            Protocol::Grpc => destination.by_grpc(builder.with_tonic())?.build(),
-            Protocol::Http => destination.by_http(builder.with_http())?.build(),
-        };
-        let mut inner = built.map_err(|error| destination.failed(&error))?;
-        inner.set_resource(&tenon_resource());
-        Ok(SpanExporter { destination, inner, scope: scope() })
+        let resource = ResourceAttributesWithSchema::from(&tenon_resource());
+        Ok(SpanExporter { client: Client::new(destination)?, resource, scope: scope() })
     }
 
-    /// Sends spans, and waits until the backend has accepted them. If the backend permanently
-    /// rejects them, they are discarded, and the reason is returned as `Ok(Some(…))`.
-    pub async fn export(&self, spans: Vec<Span>) -> Result<Option<ExportError>, ExportError> {
-        let batch = spans.into_iter().filter_map(|span| self.to_sdk_span(span)).collect();
-        match self.inner.export(batch).await {
-            Ok(()) => Ok(None),
-            Err(error) => self.destination.failed(&error).unless_refused(),
-        }
+    /// Sends spans, and waits for the backend's response. Spans that the backend rejects
+    /// permanently are discarded, and reported as `Ok(Some(…))`.
+    pub async fn export(&self, spans: Vec<Span>) -> Result<Option<Rejection>, ExportError> {
+        let batch: Vec<_> = spans.into_iter().filter_map(|span| self.to_sdk_span(span)).collect();
+        let count = batch.len() as u64;
+        let resource_spans = group_spans_by_resource_and_scope(batch, &self.resource);
+        self.client.export(&ExportTraceServiceRequest { resource_spans }, count).await
     }
 
     /// Converts a span to the format of the SDK. Returns `None` if its IDs are invalid.
