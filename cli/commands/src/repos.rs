@@ -21,7 +21,7 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
 use crate::terminal::wrap_after;
-use crate::{input, reviews, terminal};
+use crate::{codes, input, reviews, terminal};
 
 /// The output of `tenon repos add` for programs.
 #[derive(Serialize)]
@@ -124,6 +124,7 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             .as_deref()
             .map(|file| read_file("--app-key-file", file))
             .transpose()?,
+        require_access: false,
     };
     let added = if connect::requires_access(args) {
         access::add_accessible_repository(client, request).await?
@@ -143,11 +144,18 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
     let repository = connection.and_then(|done| done.repository.clone()).unwrap_or(repository);
     let is_set_up = connection.is_some_and(|done| done.webhook_instructions.is_empty());
     connect::print_notes(&repository, args, !added.secret.is_empty(), is_set_up);
-    if let Some(problem) = connection.and_then(|done| access::find_problem(&done.checks)) {
-        terminal::wrapped_note(&format!("the repository was added, but does not work: {problem}"));
-    }
+    let problem = connection.and_then(|done| access::find_problem(&done.checks));
+    let problem = problem.map(|why| format!("the repository was added, but does not work: {why}"));
     let report = AddReport { repository: &repository, secret: &added.secret, connection };
     print_output(args.output, &report, String::new)?;
+    if let Some(problem) = problem {
+        if connect::requires_access(args) {
+            return Err(
+                Failure::new(Exit::Environment, problem).code(codes::UNAVAILABLE_REPOSITORY)
+            );
+        }
+        terminal::wrapped_note(&problem);
+    }
     match connected {
         Ok(connection) if args.start && connect::find_started_run(&connection).is_none() => {
             Err(Failure::new(Exit::Environment, "the repository was added, but no run has started"))

@@ -156,6 +156,7 @@ pub const INVALID_POOL: &str = "invalid/pool"; // A setting of the pool is inval
 pub const INVALID_QUERY: &str = "invalid/query"; // The query string is malformed.
 pub const INVALID_QUOTA: &str = "invalid/quota"; // The name or a limit of the quota is invalid.
 pub const INVALID_REPOSITORY: &str = "invalid/repository"; // The name of the repository is invalid.
+pub const INVALID_REPOSITORY_ACCESS: &str = "invalid/repository-access"; // The cluster cannot access the repository with this URL and these credentials.
 pub const INVALID_REPOSITORY_FILES: &str = "invalid/repository-files"; // The repository's files cannot be read, or do not define the requested PipelineRun.
 pub const INVALID_RESOLVED: &str = "invalid/resolved"; // A reference that the client has fetched is invalid.
 pub const INVALID_RETENTION: &str = "invalid/retention"; // A retention rule or period is invalid.

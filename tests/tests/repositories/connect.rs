@@ -257,7 +257,11 @@ fn each_forge_gets_one_webhook_and_the_status_of_the_first_run() {
 
         let expired = forge.add_command(&fleet, "expired", &["--webhook"]).spawn().unwrap();
         let refusal = tenon_tests::finish(expired).expect(3).stderr;
-        assert_contains(&refusal, &["has the new settings", "does not accept the token"]);
+        assert_contains(&refusal, &["was not changed", "does not accept the token"]);
+        assert_contains(
+            &fleet.ask(&["repos", "test", dialect.forge]).stdout,
+            &["accepts the token"],
+        );
         assert_contains(&forge.add(&fleet, "expired", &[]), &["Bad credentials", "does not work"]);
 
         for (token, problem) in [

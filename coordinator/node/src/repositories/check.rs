@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 
 use super::StepError;
 use super::checkout::{Checkout, Revision};
-use super::forge_checks::check_forge;
+use super::forge_checks::{UNKNOWN_TOKEN, check_forge, is_token_rejected};
 use super::forge_requests::with_token;
 use super::git_commands::run_with_credentials;
 use super::outcome::shorten;
@@ -160,6 +160,27 @@ impl Handle {
         }
         inspection.checks.extend(check_forge(&client, repository, options.probes_statuses).await);
         Ok(inspection)
+    }
+
+    /// Returns the reason why the cluster cannot access a repository with its URL and credentials, or
+    /// `None` if it can. The repository does not need to be stored.
+    pub async fn find_access_problem(&self, repository: &Repository) -> Result<Option<String>> {
+        let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
+        let forge = self.detect_forge(repository).await?;
+        let repository = Repository { forge, ..repository.clone() };
+        let client = self.create_forge_client(&repository)?;
+        let repository = match with_token(&client, &repository).await {
+            Ok(repository) => repository,
+            Err(error) => return Ok(Some(error.to_string())),
+        };
+        // Git can read a public repository even with a wrong token.
+        if is_token_rejected(&client, &repository).await {
+            return Ok(Some(UNKNOWN_TOKEN.to_owned()));
+        }
+        Ok(match self.fetch_main_branch(&repository).await {
+            Err(StepError::Permanent(_)) if self.is_empty_repository(&repository).await => None,
+            fetched => fetched.err().map(|error| error.to_string()),
+        })
     }
 
     /// Fetches the latest commit of the main branch. Also returns the branch's name in events.

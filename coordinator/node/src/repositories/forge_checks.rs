@@ -20,7 +20,8 @@ use crate::Handle;
 /// The timeout for the requests that detect the type of a forge.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The message for a token with which the forge refuses to authenticate the cluster.
-const UNKNOWN_TOKEN: &str = "the forge does not accept the token; it may be mistyped or expired";
+pub const UNKNOWN_TOKEN: &str =
+    "the forge does not accept the token; it may be mistyped or expired";
 
 impl Handle {
     /// Returns the stored type of a repository's forge, or else asks the server. `None` if the server
@@ -41,6 +42,16 @@ async fn probe(client: &Client, forge: Forge, call: ApiCall) -> Option<Forge> {
     let response = tokio::time::timeout(DETECTION_TIMEOUT, send(client, call)).await.ok()?.ok()?;
     let has_header = |name: &str| response.header(name).is_some();
     is_response_of(forge, &has_header, &response.text()).then_some(forge)
+}
+
+/// Returns whether the repository has a token with which its forge refuses to authenticate the cluster.
+pub async fn is_token_rejected(client: &Client, repository: &Repository) -> bool {
+    let Some(api) = repository.forge_api(None).filter(RepositoryApi::has_token) else {
+        return false;
+    };
+    send_query(client, api.build_repository_call())
+        .await
+        .is_ok_and(|response| response.status == 401)
 }
 
 /// Checks that the token can set commit statuses and read the permissions of users.

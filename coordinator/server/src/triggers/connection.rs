@@ -104,6 +104,22 @@ impl Api {
         })
     }
 
+    /// Fails if the cluster cannot access a repository with settings that are not stored yet.
+    pub(super) async fn check_access(
+        &self,
+        repository: &Repository,
+        is_new: bool,
+        context: &RequestContext,
+    ) -> Result<()> {
+        let problem =
+            self.before_deadline(context, self.node.find_access_problem(repository)).await?;
+        let Some(problem) = problem else { return Ok(()) };
+        let outcome = if is_new { "was not added" } else { "was not changed" };
+        let message = format!("the repository {} {outcome}: {problem}", repository.name);
+        Err(Fault::new(codes::INVALID_REPOSITORY_ACCESS, message)
+            .hint("try again with the correct URL and token"))
+    }
+
     /// Returns a repository whose server the caller may let the cluster contact. Asks the server for
     /// its type, if none is stored.
     async fn find_repository_with_forge(
@@ -210,6 +226,12 @@ impl Api {
         }
         Ok(delivery)
     }
+}
+
+/// Returns whether two versions of a repository send the same credentials to the same API.
+pub(super) fn has_same_access(one: &Repository, other: &Repository) -> bool {
+    (&one.token, &one.app, &one.api, one.forge)
+        == (&other.token, &other.app, &other.api, other.forge)
 }
 
 /// Fails if the operators of a namespace could learn a secret that an operator of the whole cluster

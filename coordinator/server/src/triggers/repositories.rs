@@ -16,6 +16,7 @@ use tenon_query::fields;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::names::is_subdomain;
 
+use super::connection::has_same_access;
 use crate::access::{Caller, now};
 use crate::api::{Api, RequestContext};
 
@@ -90,20 +91,24 @@ impl Api {
             fields::namespace(&namespace)?.clone_into(&mut repository.namespace);
         }
         context.caller.check_namespace(&repository.namespace)?;
-        let previous_api = repository.api.clone();
+        let previous = repository.clone();
         apply_settings(&mut repository, &request)?;
         if let Some(is_public) = request.public {
             context.caller.add_audit_detail(if is_public { "public" } else { "private" });
         }
         let is_new = version == 0;
         let is_limited = !context.caller.can_access_all();
-        if is_limited && (is_new || repository.api != previous_api) {
+        if is_limited && (is_new || repository.api != previous.api) {
             self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;
             check_credentials_are_own(&repository, &request)?;
             repository.has_restricted_addresses = true;
         }
         if is_new || request.secret.as_deref().is_some_and(|secret| !secret.trim().is_empty()) {
             repository.has_restricted_secret = is_limited;
+        }
+        // Other changes, such as making a repository private, must work while its server is down.
+        if request.require_access && (is_new || !has_same_access(&repository, &previous)) {
+            self.check_access(&repository, is_new, &context).await?;
         }
         let mut secret = String::new();
         if repository.secret.is_empty() {
