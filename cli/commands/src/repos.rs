@@ -241,7 +241,7 @@ fn format_checks(checks: &[RepositoryCheck], columns: usize) -> String {
     }
     let mut commands = checks.iter().filter(|it| !it.command.is_empty()).peekable();
     if commands.peek().is_some() {
-        text.push_str("\nTo fix the failed checks, run:\n");
+        text.push_str("\nTo fix the problems, run:\n");
     }
     for check in commands {
         text.push_str(&format!("  {}\n", check.command));

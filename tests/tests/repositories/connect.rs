@@ -411,7 +411,10 @@ fn a_cluster_without_a_public_address_creates_no_webhook_and_polls() {
     let forge = Forge::start(&fleet, GITLAB);
     push_pipeline(&fleet);
     let report = forge.add(&fleet, "admin", &["--webhook"]);
-    assert_contains(&report, &["--public-url", "tag pushes, merge requests", "every 15 s"]);
+    assert_contains(
+        &report,
+        &["TENON_COORDINATOR_PUBLIC_URL", "tag pushes, merge requests", "every 15 s"],
+    );
     assert_eq!(forge.webhooks().len(), 1);
     // The first comparison only records the branches, so the test pushes after each comparison.
     let count_listings = || {

@@ -65,6 +65,12 @@ pub fn unchecked(what: &str, message: impl Into<String>) -> RepositoryCheck {
     RepositoryCheck { unchecked: true, ..check(what, true, message) }
 }
 
+/// Returns the command that changes the settings of a repository with `options`. It has a placeholder
+/// for the URL, which could contain shell syntax.
+pub fn repository_command(repository: &Repository, options: &str) -> String {
+    format!("tenon repos add URL --name {} {options}", repository.name)
+}
+
 impl Inspection {
     /// Replaces the successful check of the files with their problems, if there are any.
     fn add_file_problems(&mut self, problems: Vec<RepositoryCheck>) {

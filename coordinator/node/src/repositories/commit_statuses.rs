@@ -162,11 +162,11 @@ impl RepositoryWorker {
                 let answer = match repository.forge_api(forge) {
                     // This forge has no commit statuses.
                     None => CallOutcome::Done,
-                    Some(api) if !api.has_token() => CallOutcome::Refused(format!(
-                        "the repository has no access token; add one with \
-                         tenon repos add {} --token-file FILE",
-                        repository.url
-                    )),
+                    Some(api) if !api.has_token() => CallOutcome::Refused(
+                        "the repository has no access token; add one in its settings, or with \
+                         tenon repos add"
+                            .to_owned(),
+                    ),
                     Some(api) => {
                         let (answer, shown) = self.send_status(&api, &status).await;
                         name = shown;

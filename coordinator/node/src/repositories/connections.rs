@@ -17,7 +17,7 @@ use super::git_commands::create_git_config;
 use crate::Handle;
 
 const ADDRESS_HELP: &str = "ask an operator of the whole cluster to do this, or to allow the \
-                            server with tenon coordinator --allow-reference-host HOST";
+                            server in TENON_COORDINATOR_ALLOW_REFERENCE_HOST on the coordinators";
 
 impl Handle {
     /// Returns the private hosts that all users may let the coordinators contact.

@@ -13,7 +13,7 @@ use tenon_proto::control::v1::RepositoryCheck;
 use tenon_webclient::Client;
 
 use super::StepError;
-use super::check::{check, unchecked};
+use super::check::{check, repository_command, unchecked};
 use super::forge_requests::{fetch_writing_teams, read_outcome, send, send_query};
 use crate::Handle;
 
@@ -61,18 +61,18 @@ pub async fn check_forge(
     probes_statuses: bool,
 ) -> Vec<RepositoryCheck> {
     let Some(api) = repository.forge_api(None) else {
-        let message = if repository.is_on_plain_git_server() {
-            "a plain Git server has no commit statuses"
-        } else {
-            "the type of the Git server is unknown, so the token was not checked; name it with \
-             tenon repos add URL --forge FORGE"
-        };
-        return vec![unchecked("forge", message)];
+        if repository.is_on_plain_git_server() {
+            return vec![unchecked("forge", "a plain Git server has no commit statuses")];
+        }
+        let message = "the type of the Git server is unknown, so the token was not checked; add the \
+                       repository again with its type";
+        let command = repository_command(repository, "--forge FORGE");
+        return vec![RepositoryCheck { command, ..unchecked("forge", message) }];
     };
     if !api.has_token() {
-        let message = "commit statuses need an access token; add one with tenon repos add URL \
-                       --token-file FILE";
-        return vec![check("forge", false, message)];
+        let command = repository_command(repository, "--token-file FILE");
+        let check = check("forge", false, "commit statuses need an access token");
+        return vec![RepositoryCheck { command, ..check }];
     }
     let description = match send_query(client, api.build_repository_call()).await {
         Ok(response) => response,

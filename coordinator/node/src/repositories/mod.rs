@@ -69,7 +69,7 @@ use tokio::time::Instant;
 pub use self::activity::describe_starter;
 use self::backlog::Backlog;
 use self::branches::ComparisonSchedule;
-pub use self::check::{Inspection, InspectionOptions};
+pub use self::check::{Inspection, InspectionOptions, repository_command};
 use self::failures::{FORGE_BACKOFF, StepError};
 use self::git_slots::GitSlots;
 pub use self::manual_start::{RepositoryRevision, StartRequest};

@@ -6,7 +6,7 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Forge, Repository, Stage};
 use tenon_node::blocking;
 use tenon_node::object_keys::{delivery_key, repository_key};
-use tenon_node::repositories::InspectionOptions;
+use tenon_node::repositories::{InspectionOptions, repository_command};
 use tenon_proto::control::v1::{
     ConnectRepositoryRequest, ConnectRepositoryResponse, RepositoryCheck, TestRepositoryRequest,
     TestRepositoryResponse,
@@ -240,7 +240,7 @@ fn check_secret_may_be_sent(repository: &Repository, caller: &Caller) -> Result<
     let is_for_namespace = !caller.can_access_all() || repository.has_restricted_addresses;
     if is_for_namespace && !repository.has_restricted_secret {
         let message = "an operator of the whole cluster has set its secret; an operator of the \
-                       namespace can set another one with --secret-file";
+                       namespace can set another one";
         return Err(Fault::new(codes::DENIED_CREDENTIALS, message));
     }
     Ok(())
@@ -262,13 +262,16 @@ fn check_deliveries(repository: &Repository, activity: &Activity) -> RepositoryC
         }
         Some(_) => "after a push, its page on the forge shows why",
         None if repository.awaits_webhook => {
-            "create it on the forge, or repeat tenon repos add URL --webhook with a token that may \
-             create webhooks"
+            "create it on the forge, or set it up with a token that may create webhooks"
         }
-        None => "tenon repos add URL --webhook creates it",
+        None => "Tenon has not set it up",
     };
     let message = format!("the webhook has delivered no event recently; {help}");
-    RepositoryCheck { unchecked: true, ..create_webhook_check(true, message) }
+    let command = match repository.webhook_id {
+        Some(_) => String::new(),
+        None => repository_command(repository, "--webhook"),
+    };
+    RepositoryCheck { unchecked: true, command, ..create_webhook_check(true, message) }
 }
 
 /// Describes the webhook that a user has to create on the forge.
