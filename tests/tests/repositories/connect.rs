@@ -312,13 +312,15 @@ fn on_a_terminal_only_a_repository_that_the_cluster_can_access_is_added() {
 fn the_check_of_the_files_refuses_what_a_start_refuses() {
     let fleet = Fleet::start(1);
     let forge = Forge::start(&fleet, GITHUB);
-    let with_enum = PIPELINE.replace("{name: commit}", "{name: commit, enum: [a, b]}");
-    push_files(&fleet, &[(".tekton/run.yaml", RUN), (".tekton/pipeline.yaml", &with_enum)]);
+    let with_cel = format!("{PIPELINE}    when: [{{cel: 'true'}}]\n");
+    push_files(&fleet, &[(".tekton/run.yaml", RUN), (".tekton/pipeline.yaml", &with_cel)]);
     forge.add(&fleet, "admin", &["--poll", "0"]);
-    assert_contains(&fleet.ask(&["repos", "start", "github"]).stderr, &["enable-param-enum"]);
+    let flag = "enable-cel-in-whenexpression";
+    assert_contains(&fleet.ask(&["repos", "start", "github"]).stderr, &[flag]);
     let tested = fleet.ask(&["repos", "test", "github"]).expect(3).stdout;
-    let error = "failed   build cannot start: .tekton/pipeline.yaml:4";
-    assert_contains(&tested, &[error, "enable-param-enum", "cannot set flags"]);
+    let tested = tested.split_whitespace().collect::<Vec<_>>().join(" ");
+    let error = "failed build cannot start: .tekton/pipeline.yaml:";
+    assert_contains(&tested, &[error, flag, "cannot set flags"]);
 
     // This task has a valid name only in the run of a pull request.
     let for_request = PIPELINE.replace("name: say", "name: 'say-{{ pull_request_number }}'");

@@ -169,7 +169,7 @@ fn suggest_pipelines(pipelines: &[RepositoryPipeline]) -> String {
     shorten(&format!("choose one of {}", names.join(", ")))
 }
 
-/// Fails if a param is unknown, or if a required param is missing.
+/// Fails if a param is unknown or has a value outside its `enum`, or if a required param is missing.
 fn check_params(pipeline: &RepositoryPipeline, given: &[(String, String)]) -> Result<()> {
     let invalid = |problem: String| {
         Fault::new(codes::INVALID_PARAM, format!("the pipeline {} {problem}", pipeline.name))
@@ -183,6 +183,17 @@ fn check_params(pipeline: &RepositoryPipeline, given: &[(String, String)]) -> Re
         let hint =
             did_you_mean(name, &known).unwrap_or_else(|| "declare it in the Pipeline".to_owned());
         return Err(invalid(format!("has no param {name:?}")).hint(hint));
+    }
+    let choices: BTreeMap<&str, &[String]> =
+        pipeline.params.iter().map(|param| (&*param.name, &param.choices[..])).collect();
+    for (name, value) in given {
+        let choices = choices.get(name.as_str()).copied().unwrap_or_default();
+        if !choices.is_empty() && !choices.contains(value) {
+            let hint = shorten(&format!("choose one of {}", choices.join(", ")));
+            return Err(
+                invalid(format!("does not permit this value for the param {name}")).hint(hint)
+            );
+        }
     }
     let given: BTreeSet<&str> = given.iter().map(|(name, _)| name.as_str()).collect();
     let mut required = pipeline.params.iter().filter(|param| param.value.is_none());

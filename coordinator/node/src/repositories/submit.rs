@@ -122,8 +122,11 @@ impl Handle {
         // The files only contain this run. Errors in objects that it does not use are ignored.
         let request =
             RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
+        // A repository cannot set flags. This one only lets a file restrict the values of a param.
+        let flags = FeatureFlags { enable_param_enum: true, ..FeatureFlags::default() };
         let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
-        let request = RunRequest { repository: Some(run_repository(trigger)), params, ..request };
+        let request =
+            RunRequest { repository: Some(run_repository(trigger)), params, flags, ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let has_secrets = !secrets.of_repository.is_empty();
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;

@@ -290,3 +290,19 @@ async fn the_origin_records_that_a_submitter_has_set_params() {
     }
     shop.secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_param_with_an_enum_accepts_only_its_values() {
+    let shop = Shop::start().await;
+    let with_enum = RELEASE.replace("default: test", "default: test, enum: [test, production]");
+    shop.repository.commit(&[(".tekton/release.yaml", &with_enum)]);
+    let start = async |stage: &str| {
+        let request = json!({"params": [{"name": "stage", "value": stage}]});
+        shop.post('O', "/v1/repositories/app/runs", request).await
+    };
+    let started = start("production").await;
+    assert_eq!(started["status"], "running", "{started}");
+    let refused = start("other").await;
+    assert_eq!(refused["code"], "invalid/param", "{refused}");
+    shop.secured.server.stop().await;
+}
