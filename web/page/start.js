@@ -63,8 +63,10 @@ function StartForm({ repository }) {
 
 /** @param {{ repository: string, revision: Schemas['ListRepositoryPipelinesResponse'] }} props */
 function PipelineForm({ repository, revision }) {
-  const { gitRef, commit, commitTitle, pipelines, paramsRefusal } = revision;
+  const { gitRef, commit, commitTitle, pipelines } = revision;
   const [pipeline, setPipeline] = useState(pipelines[0]);
+  const paramsRefusal = pipeline.params.length > 0 && (revision.paramsRefusal || pipeline.paramsRefusal);
+  const lacksValue = Boolean(paramsRefusal) && pipeline.params.some((param) => param.value === undefined);
   const [idempotencyKey, setIdempotencyKey] = useState(createIdempotencyKey);
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
@@ -91,11 +93,11 @@ function PipelineForm({ repository, revision }) {
     <p><b>${formatBranch(gitRef)}</b> at <code>${sanitize(commit.slice(0, 7))}</code> ${sanitize(commitTitle)}</p>
     <label class="field">Pipeline<select onChange=${(/** @type {any} */ event) => setPipeline(pipelines[event.target.selectedIndex])}>
       ${pipelines.map(({ name }) => html`<option>${sanitize(name)}</option>`)}</select></label>
+    ${paramsRefusal && html`<div class="notice"><p><b>${lacksValue ? 'You cannot start this pipeline, because it needs params' : 'You cannot change the params'}</b>: ${sanitize(paramsRefusal)}.</p></div>`}
     <fieldset key=${pipeline.name} disabled=${Boolean(paramsRefusal)}><legend class="visually-hidden">Params</legend>
       ${pipeline.params.map((param) => html`<${ParamField} param=${param} />`)}</fieldset>
-    ${paramsRefusal && pipeline.params.length > 0 && html`<p class="muted">You cannot change the params: ${sanitize(paramsRefusal)}.</p>`}
     ${error && html`<${ErrorNotice} error=${error} />`}
-    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy}>${isBusy ? 'Starting…' : 'Start'}</button></p>
+    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || lacksValue}>${isBusy ? 'Starting…' : 'Start'}</button></p>
   </form>`;
 }
 

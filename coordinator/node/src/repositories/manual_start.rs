@@ -4,6 +4,7 @@
 //! params could make a required check pass.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
@@ -23,7 +24,7 @@ use super::checkout::{Checkout, Revision};
 use super::forge_requests::with_token;
 use super::git_slots::GitSlot;
 use super::outcome::shorten;
-use super::pipeline_params::describe_pipelines;
+use super::pipeline_params::{create_sample_params, describe_pipelines};
 use super::run_metadata::commit_details;
 use super::selection::{SelectedRun, format_diagnostic, select_runs};
 use super::submit::RunTrigger;
@@ -31,6 +32,8 @@ use crate::{Handle, StartedRun};
 
 /// The maximum length of the name of a branch or tag, in bytes.
 const MAX_REF_BYTES: usize = 255;
+/// The time after which no further pipeline of a list is checked for the right to set its params.
+const REFUSAL_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request to start a PipelineRun of a repository.
 pub struct StartRequest {
@@ -297,6 +300,33 @@ impl Handle {
             self.prepare_files(&trigger, &selected, &files).await?;
         }
         Ok(())
+    }
+
+    /// Marks the pipelines whose params a submitter may not set, because their runs get credentials.
+    /// The result is only advice, because each start is checked again.
+    pub async fn add_params_refusals(
+        &self,
+        revision: &RepositoryRevision,
+        pipelines: &mut [RepositoryPipeline],
+    ) {
+        let deadline = Instant::now() + REFUSAL_SEARCH_TIMEOUT;
+        for pipeline in pipelines {
+            if Instant::now() > deadline {
+                return;
+            }
+            let request = StartRequest {
+                pipeline: pipeline.name.clone(),
+                params: create_sample_params(pipeline),
+                is_operator: false,
+                starter: Starter::default(),
+                key: None,
+            };
+            if let Err(fault) = self.check_params_of_submitter(revision, &request).await
+                && fault.code() == codes::DENIED_PARAMS
+            {
+                pipeline.params_refusal = fault.0.message;
+            }
+        }
     }
 
     /// Returns the requested PipelineRun, the event for its template variables, and its expanded files.

@@ -20,14 +20,35 @@ pub fn describe_pipelines(bundle: &Bundle, only: Option<&str>) -> Vec<Repository
     let describe = |run: &Document| {
         let name = run_name(run).to_owned();
         if bytes > MAX_LIST_BYTES {
-            return RepositoryPipeline { name, params: Vec::new(), incomplete: true };
+            return RepositoryPipeline { name, incomplete: true, ..RepositoryPipeline::default() };
         }
         let (given, declared) = find_params(bundle, run);
         let params = merge_params(given, declared.unwrap_or_default());
         bytes += serde_json::to_vec(&params).map_or(0, |json| json.len());
-        RepositoryPipeline { name, params, incomplete: declared.is_none() }
+        RepositoryPipeline {
+            name,
+            params,
+            incomplete: declared.is_none(),
+            params_refusal: String::new(),
+        }
     };
     runs.map(describe).collect()
+}
+
+/// Returns plausible values for the first param of a pipeline and for its required params.
+pub fn create_sample_params(pipeline: &RepositoryPipeline) -> Vec<(String, String)> {
+    let sample = |param: &PipelineParam| {
+        let empty = match &*param.r#type {
+            "array" => "[]",
+            "object" => "{}",
+            _ => "sample",
+        };
+        let value = param.choices.first().or(param.value.as_ref());
+        (param.name.clone(), value.map_or(empty, String::as_str).to_owned())
+    };
+    let params = pipeline.params.iter().enumerate();
+    let params = params.filter(|(position, param)| *position == 0 || param.value.is_none());
+    params.map(|(_, param)| sample(param)).collect()
 }
 
 /// Returns the values in a run, and the declarations of its Pipeline or Task if the files have them.

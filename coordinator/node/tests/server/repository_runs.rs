@@ -104,6 +104,11 @@ async fn only_operators_set_params_for_a_run_with_a_secret_of_its_repository() {
     shop.repository.git(&["branch", "--force", "topic"]);
     let secret = json!({"repository": "app", "name": "deploy", "key": "token", "value": "marker"});
     assert_eq!(shop.post('O', "/v1/secrets", secret).await["name"], "deploy");
+    for (client, is_refused) in [('S', true), ('O', false)] {
+        let (_, list) = shop.get(client, "/v1/repositories/app/pipelines?gitRef=topic").await;
+        let refusal = list["pipelines"][0]["paramsRefusal"].as_str().unwrap();
+        assert_eq!(refusal.contains("only an operator"), is_refused, "{client}: {list}");
+    }
     let params = json!([{"name": "stage", "value": "x; env"}]);
     for (client, params, code) in
         [('S', &params, Some("denied/params")), ('S', &json!([]), None), ('O', &params, None)]

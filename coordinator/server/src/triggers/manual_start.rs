@@ -21,13 +21,17 @@ impl Api {
         let fetch = self.node.fetch_revision(&repository, &request.git_ref);
         let revision = self.before_deadline(&context, fetch).await?;
         let (commit, title) = revision.commit();
-        let may_set_params =
-            revision.check_may_set_params(context.caller.is_operator_of(&repository.namespace));
+        let is_operator = context.caller.is_operator_of(&repository.namespace);
+        let may_set_params = revision.check_may_set_params(is_operator);
+        let mut pipelines = revision.list_pipelines(None)?;
+        if !is_operator && may_set_params.is_ok() {
+            self.node.add_params_refusals(&revision, &mut pipelines).await;
+        }
         Ok(ListRepositoryPipelinesResponse {
             git_ref: revision.git_ref(),
             commit: commit.to_owned(),
             commit_title: title.to_owned(),
-            pipelines: revision.list_pipelines(None)?,
+            pipelines,
             params_refusal: may_set_params.err().map(|fault| fault.0.message).unwrap_or_default(),
         })
     }
