@@ -1,4 +1,4 @@
-//! The audit log. It contains every call that could change something, every rejected call, and
+//! The audit log. It contains every call that could change something, rejected calls, and
 //! reads of sensitive data by users.
 //!
 //! The file `audit/audit.ndjson` in the data directory contains one JSON object per line. A full
@@ -46,6 +46,8 @@ pub struct Audit {
     /// The directory with the audit log files.
     dir: Arc<Path>,
     reads: RecordedReads,
+    /// The addresses of recent reads without credentials. They must not displace the reads of users.
+    anonymous_reads: RecordedReads,
     uses: TokenUses,
 }
 
@@ -94,7 +96,13 @@ impl Audit {
             .spawn(move || write_entries(files, &entries))
             .map_err(Error::io("start the thread of", &path))?;
         let (reads, uses) = (RecordedReads::default(), TokenUses::open(data_dir));
-        Ok(Audit { entries: sender, dir: dir.into(), reads, uses })
+        Ok(Audit {
+            entries: sender,
+            dir: dir.into(),
+            reads,
+            anonymous_reads: RecordedReads::default(),
+            uses,
+        })
     }
 
     /// Returns the directory with the audit log files.
@@ -108,10 +116,17 @@ impl Audit {
     }
 
     /// Adds an audit log entry for an API call. If a user reads the same sensitive data repeatedly,
-    /// only one read per hour is logged.
+    /// only one read per hour is logged. The same applies to all reads without credentials from one
+    /// address, because each page that a visitor opens sends several.
     pub async fn log_call(&self, call: AuditedCall) {
-        let AuditedCall { line, must_sync, refused, reveals } = call;
-        if reveals.is_none_or(|what| self.reads.is_due(&line.who, what, &line.about)) {
+        let AuditedCall { line, must_sync, refused, reveals, is_mutating } = call;
+        let is_due = match line.from.parse::<SocketAddr>() {
+            Ok(from) if !is_mutating && line.outcome == codes::UNAUTHENTICATED_MISSING => {
+                self.anonymous_reads.is_due(&from.ip().to_string(), "", "")
+            }
+            _ => reveals.is_none_or(|what| self.reads.is_due(&line.who, what, &line.about)),
+        };
+        if is_due {
             self.write(line, must_sync, refused).await;
         }
     }
@@ -175,6 +190,8 @@ pub struct AuditedCall {
     pub refused: bool,
     /// The kind of sensitive data that the call has read, or `None` if it has read none.
     pub reveals: Option<&'static str>,
+    /// Whether the called method can change something.
+    pub is_mutating: bool,
 }
 
 /// Returns the current time in the format of the audit log.
@@ -273,5 +290,40 @@ fn write_entries(mut files: AuditLogFiles, entries: &Receiver<PendingEntry>) {
             // Sending fails if the client has disconnected.
             let _ = written.send(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn reads_without_credentials_get_one_entry_for_each_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let audit = Audit::open(dir.path()).unwrap();
+        for (what, from, outcome) in [
+            ("first read", "192.0.2.1:1", codes::UNAUTHENTICATED_MISSING),
+            ("second read", "192.0.2.1:2", codes::UNAUTHENTICATED_MISSING),
+            ("other address", "192.0.2.2:1", codes::UNAUTHENTICATED_MISSING),
+            ("wrong token", "192.0.2.1:1", codes::UNAUTHENTICATED_TOKEN),
+            ("change", "192.0.2.1:1", codes::UNAUTHENTICATED_MISSING),
+        ] {
+            let line = AuditLogEntry {
+                time: current_time(),
+                who: "anybody".to_owned(),
+                from: from.to_owned(),
+                what: what.to_owned(),
+                about: String::new(),
+                outcome: outcome.to_owned(),
+            };
+            let is_mutating = what == "change";
+            let call =
+                AuditedCall { line, must_sync: false, refused: true, reveals: None, is_mutating };
+            audit.log_call(call).await;
+        }
+        let log = fs::read_to_string(audit.dir().join("audit.ndjson")).unwrap();
+        let what = |line| serde_json::from_str::<AuditLogEntry>(line).unwrap().what;
+        let logged: Vec<String> = log.lines().map(what).collect();
+        assert_eq!(logged, ["first read", "other address", "wrong token", "change"]);
     }
 }

@@ -51,7 +51,13 @@ pub fn describe_call(
         outcome,
     };
     let must_sync = !of_runs && !refused && is_mutating(name);
-    Some(AuditedCall { line, must_sync, refused, reveals: revealed })
+    Some(AuditedCall {
+        line,
+        must_sync,
+        refused,
+        reveals: revealed,
+        is_mutating: is_mutating(name),
+    })
 }
 
 /// Returns the error code of a response, or `ok`.
