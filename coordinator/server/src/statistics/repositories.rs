@@ -15,7 +15,7 @@ use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::index::{IndexedPipeline, RepositoryScope, RunResult};
 
-use crate::access::Caller;
+use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
 use crate::results::SearchIndex;
 use crate::runs::public::redact_run;
@@ -29,6 +29,11 @@ const MAX_LISTED_PIPELINES: usize = 20;
 const MAX_PIPELINES: usize = 100;
 /// Maximum number of branches, of tags and of pull requests in the details of a repository.
 const MAX_REFS: usize = 50;
+/// The number of runs after which a response gets no further repositories, or no further runs of other
+/// refs than the main branch.
+const MAX_RUNS: usize = 2000;
+/// Replaces [`MAX_RUNS`] for callers who are not signed in.
+const MAX_ANONYMOUS_RUNS: usize = 200;
 
 /// A page of the list of repositories.
 #[derive(Debug, Default, Serialize, JsonSchema)]
@@ -79,11 +84,11 @@ pub struct RepositoryDetails {
     pub repository: RepositorySummary,
     /// The names of the pipelines that ran recently on any branch, tag or pull request, sorted.
     pub pipeline_names: BTreeSet<String>,
-    /// The main branch, followed by the branches with the newest runs.
+    /// The main branch, followed by the other branches that have runs, sorted like `tags`.
     pub branches: Vec<RefSummary>,
-    /// The tags with the newest runs.
+    /// The tags that have runs, sorted by their newest run, newest first.
     pub tags: Vec<RefSummary>,
-    /// The pull requests with the newest runs.
+    /// The pull requests that have runs, sorted by their newest run, newest first. Includes closed ones.
     pub pull_requests: Vec<RefSummary>,
     /// Whether older branches, tags, pull requests or pipelines may be missing.
     pub more: bool,
@@ -140,21 +145,15 @@ impl Api {
         repositories
             .retain(|repository| *repository.name > *after && is_visible(repository, &caller));
         repositories.sort_by(|one, other| one.name.cmp(&other.name));
-        let next_page_token = if repositories.len() > PAGE_SIZE {
-            repositories[PAGE_SIZE - 1].name.clone()
-        } else {
-            String::new()
-        };
         let read = move |node: &Handle, index: &SearchIndex| {
             let summarize = |repository| {
                 RepositoryReader::new(node, index, repository, &caller)
                     .summarize(MAX_LISTED_PIPELINES)
             };
-            let mut repositories =
-                repositories.iter().take(PAGE_SIZE).map(summarize).collect::<Result<Vec<_>>>()?;
-            let pipelines = repositories.iter_mut().flat_map(|summary| &mut summary.pipelines);
+            let mut page = read_page(repositories.iter().map(summarize), max_runs(&caller))?;
+            let pipelines = page.repositories.iter_mut().flat_map(|summary| &mut summary.pipelines);
             node.mark_pending_approvals(pipelines.map(|pipeline| &mut pipeline.run));
-            Ok(RepositorySummaries { repositories, next_page_token })
+            Ok(page)
         };
         self.read_history(&RequestContext { stale: true, ..context }, read).await
     }
@@ -171,10 +170,36 @@ impl Api {
             return Err(no_such_repository(name));
         }
         let read = move |node: &Handle, index: &SearchIndex| {
-            RepositoryReader::new(node, index, &repository, &caller).read_details()
+            RepositoryReader::new(node, index, &repository, &caller).read_details(max_runs(&caller))
         };
         self.read_history(&RequestContext { stale: true, ..context }, read).await
     }
+}
+
+/// Takes summaries until the page is full or has at least `max_runs` runs.
+fn read_page(
+    mut summaries: impl ExactSizeIterator<Item = Result<RepositorySummary>>,
+    max_runs: usize,
+) -> Result<RepositorySummaries> {
+    let mut page = RepositorySummaries::default();
+    let mut runs = 0;
+    while let Some(summary) = summaries.next().transpose()? {
+        runs += summary.pipelines.len();
+        let is_full = runs >= max_runs || page.repositories.len() + 1 == PAGE_SIZE;
+        if is_full && summaries.len() > 0 {
+            page.next_page_token.clone_from(&summary.name);
+        }
+        page.repositories.push(summary);
+        if is_full {
+            break;
+        }
+    }
+    Ok(page)
+}
+
+fn max_runs(caller: &Caller) -> usize {
+    let is_anonymous = matches!(caller.identity, CallerIdentity::Unauthenticated(_));
+    if is_anonymous { MAX_ANONYMOUS_RUNS } else { MAX_RUNS }
 }
 
 fn is_visible(repository: &Repository, caller: &Caller) -> bool {
@@ -249,7 +274,7 @@ impl<'a> RepositoryReader<'a> {
         })
     }
 
-    fn read_details(&self) -> Result<RepositoryDetails> {
+    fn read_details(&self, max_runs: usize) -> Result<RepositoryDetails> {
         let recent = self.index.read(|index| index.recent_pipelines(self.scope()));
         let mut details = RepositoryDetails {
             repository: self.summarize(MAX_PIPELINES)?,
@@ -263,9 +288,14 @@ impl<'a> RepositoryReader<'a> {
             main_branch: true,
             ..RefSummary::default()
         }));
+        let mut read_runs = 0;
         for (pipeline, run) in recent.pipelines {
-            match details.find_entry_with_room(&pipeline) {
-                Some(entry) => entry.runs.extend(self.read_run(run)?),
+            let may_read = pipeline.is_main_branch || read_runs < max_runs;
+            match details.find_entry_with_room(&pipeline).filter(|_| may_read) {
+                Some(entry) => {
+                    read_runs += 1;
+                    entry.runs.extend(self.read_run(run)?);
+                }
                 None => details.more = true,
             }
             if details.pipeline_names.len() < MAX_PIPELINES {
@@ -302,5 +332,28 @@ impl RepositoryDetails {
         }
         let entry = list.iter_mut().find(|entry| is_same(entry))?;
         (entry.runs.len() < MAX_LISTED_PIPELINES).then_some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_reads_no_repository_after_its_limit_of_runs() {
+        let read = |count: usize, pipelines: usize| {
+            let mut calls = 0;
+            let summarize = |number: usize| {
+                calls += 1;
+                let pipelines = (0..pipelines).map(|_| PipelineSummary::default()).collect();
+                Ok(RepositorySummary { name: number.to_string(), pipelines, ..Default::default() })
+            };
+            let page = read_page((0..count).map(summarize), MAX_ANONYMOUS_RUNS).unwrap();
+            assert_eq!(calls, page.repositories.len());
+            (calls, page.next_page_token)
+        };
+        assert_eq!(read(600, 20), (10, "9".to_owned()));
+        assert_eq!(read(10, 20), (10, String::new()));
+        assert_eq!(read(600, 0), (500, "499".to_owned()));
     }
 }
