@@ -129,6 +129,10 @@ pub struct Summary {
     /// The total resource usage of all steps, including earlier attempts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<ResourceUsage>,
+    /// The total time for which the ended attempts of all tasks have occupied agents, in milliseconds.
+    /// `None` if an earlier release has started the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_ms: Option<u64>,
     /// The test report summaries, keyed by task name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tests: BTreeMap<String, TestSummary>,
@@ -184,6 +188,7 @@ impl Summary {
             ended: None,
             tasks: TaskCounts::default(),
             usage: None,
+            agent_ms: None,
             tests: BTreeMap::new(),
             title: None,
             commit: CommitDetails::default(),
@@ -208,6 +213,7 @@ impl Summary {
         if let (Kind::TaskEnd, None, Some(task)) = (event.kind, &event.tests, &event.task) {
             self.mark_untested(task);
         }
+        self.add_agent_time(event);
         match event.kind {
             Kind::RunQueued => self.status = RunStatus::Pending,
             Kind::RunStart => {
@@ -247,6 +253,22 @@ impl Summary {
                 self.message.clone_from(&event.message);
                 self.exit_code = self.status.exit_code();
                 self.tasks.running = 0;
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds the duration of an attempt on an agent. Custom tasks, such as approvals, have no agent.
+    fn add_agent_time(&mut self, event: &Event) {
+        match event.kind {
+            // The events of earlier releases lack the origin. Their runs must have the same summary
+            // on old and new coordinators.
+            Kind::RunQueued | Kind::RunStart if event.origin.is_some() => {
+                self.agent_ms.get_or_insert(0);
+            }
+            Kind::TaskEnd | Kind::TaskRetry | Kind::TaskLost if event.agent.is_some() => {
+                let duration = event.duration_ms.unwrap_or(0).max(0).unsigned_abs();
+                self.agent_ms = self.agent_ms.map(|total| total.saturating_add(duration));
             }
             _ => {}
         }

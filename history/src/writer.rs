@@ -135,8 +135,13 @@ impl Drop for RunWriter {
 /// the run starts and ends. Also returns the last per-run sequence number (`runSeq`).
 pub(crate) fn summarize_events(dir: &Path, summary: Summary) -> Result<(Summary, u64)> {
     let run = summary.id.to_string();
-    let mut summary =
-        Summary { tasks: crate::TaskCounts::default(), usage: None, last_seq: 0, ..summary };
+    let mut summary = Summary {
+        tasks: crate::TaskCounts::default(),
+        usage: None,
+        agent_ms: None,
+        last_seq: 0,
+        ..summary
+    };
     let mut tail = JournalReader::open(dir, &run)?;
     let mut run_seq = 0;
     let mut last = None;

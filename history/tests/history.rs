@@ -177,3 +177,29 @@ fn cancelled_tasks_are_counted_separately() {
     let old = r#"{"succeeded":1,"failed":2,"skipped":0,"running":0}"#;
     assert_eq!(serde_json::from_str::<TaskCounts>(old).unwrap().cancelled, 0);
 }
+
+#[test]
+fn only_attempts_on_agents_count_as_agent_time() {
+    let measure = |has_origin: bool| {
+        let mut summary = summary(1, "measured");
+        let mut start = event(id(1), 1, "run-start");
+        start.origin = has_origin.then(Box::default);
+        summary.observe(&start);
+        for (kind, agent, duration_ms) in [
+            ("task-lost", Some("a1"), 1),
+            ("task-retry", Some("a2"), 20),
+            ("step-end", Some("a2"), 250),
+            ("task-end", Some("a2"), 300),
+            ("task-end", None, 4000),
+        ] {
+            let mut end = event(id(1), 2, kind);
+            end.agent = agent.map(str::to_owned);
+            end.duration_ms = Some(duration_ms);
+            end.task_duration_ms = Some(50_000);
+            summary.observe(&end);
+        }
+        summary.agent_ms
+    };
+    assert_eq!(measure(true), Some(321));
+    assert_eq!(measure(false), None);
+}

@@ -65,6 +65,7 @@ pub fn summary_with_origin(
             .unwrap_or(summary.pipeline_name())
             .to_owned(),
         needs_approval: false,
+        agent_ms: summary.agent_ms,
         author: if commit.author.is_empty() { origin.actor.clone() } else { commit.author },
         origin: Some(RunOrigin {
             kind: origin.starter.kind.as_str().to_owned(),
