@@ -1,7 +1,9 @@
-//! The command `tenon quotas`: sets, lists and removes the quotas of namespaces.
+//! The command `tenon quotas`: manages the quotas of namespaces, and shows their usage over time.
 
 use tenon_engine::plan::quota::QuotaResource;
-use tenon_proto::control::v1::{ListQuotasRequest, Quota, RemoveQuotaRequest, SetQuotaRequest};
+use tenon_proto::control::v1::{
+    GetUsageRequest, ListQuotasRequest, NamespaceUsage, Quota, RemoveQuotaRequest, SetQuotaRequest,
+};
 
 use crate::args::{QuotasCommand, QuotasSetArgs};
 use crate::exit::{Exit, Failure};
@@ -27,6 +29,21 @@ async fn execute(remote: &Remote, command: &QuotasCommand) -> Result<Exit, Failu
             let quotas = remote.client.list_quotas(ListQuotasRequest { namespace }).await?.quotas;
             print_output(args.output, &quotas, || format_quotas(&quotas))?;
             print_warnings(&quotas);
+        }
+        QuotasCommand::Usage(args) => {
+            let period = if args.weeks.is_some() { "week" } else { "day" };
+            let request = GetUsageRequest {
+                namespace: args.namespace.clone().unwrap_or_default(),
+                period: period.to_owned(),
+                count: args.weeks.or(args.days),
+            };
+            let report = remote.client.get_usage(request).await?;
+            print_output(args.output, &report, || format_usage(&report.usage, period))?;
+            if report.usage.iter().any(|usage| usage.unmeasured_runs > 0) {
+                terminal::wrapped_note(
+                    "the time does not include unmeasured runs, which an earlier release has started",
+                );
+            }
         }
         QuotasCommand::Remove(args) => {
             let (namespace, name) = (args.namespace.clone(), args.name.clone().unwrap_or_default());
@@ -80,6 +97,26 @@ fn format_quotas(quotas: &[Quota]) -> String {
         }
     }
     format_table(&["NAMESPACE", "NAME", "RESOURCE", "USED", "SHARE"], &rows)
+}
+
+fn format_usage(all: &[NamespaceUsage], period: &str) -> String {
+    if all.is_empty() {
+        return "no run has ended in this period\n".to_owned();
+    }
+    let row = |usage: &NamespaceUsage| {
+        let minutes = usage.agent_ms.map(|millis| format!("{:.1}", millis as f64 / 60_000.0));
+        let unmeasured = Some(usage.unmeasured_runs).filter(|count| *count > 0);
+        [
+            usage.namespace.clone(),
+            usage.start.clone(),
+            usage.runs.to_string(),
+            minutes.unwrap_or_else(|| "unknown".to_owned()),
+            unmeasured.map(|count| count.to_string()).unwrap_or_default(),
+        ]
+    };
+    let rows: Vec<[String; 5]> = all.iter().map(row).collect();
+    let period = period.to_uppercase();
+    format_table(&["NAMESPACE", period.as_str(), "RUNS", "AGENT MINUTES", "UNMEASURED RUNS"], &rows)
 }
 
 fn print_warnings(quotas: &[Quota]) {

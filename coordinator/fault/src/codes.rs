@@ -151,6 +151,7 @@ pub const INVALID_PARALLEL: &str = "invalid/parallel"; // The number of parallel
 pub const INVALID_PARAMETER: &str = "invalid/parameter"; // A parameter of the request is unknown or invalid.
 pub const INVALID_PATH: &str = "invalid/path"; // The path is not that of a regular file in the workspace.
 pub const INVALID_PIPELINE: &str = "invalid/pipeline"; // A badge needs the name of a pipeline.
+pub const INVALID_PERIOD: &str = "invalid/period"; // The length or the number of periods in a usage report is invalid.
 pub const INVALID_POLL: &str = "invalid/poll"; // The polling interval is invalid.
 pub const INVALID_POOL: &str = "invalid/pool"; // A setting of the pool is invalid.
 pub const INVALID_QUERY: &str = "invalid/query"; // The query string is malformed.

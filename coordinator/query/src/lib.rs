@@ -28,6 +28,7 @@ pub mod summary;
 pub mod task_outcomes;
 pub mod test_reports;
 pub mod trends;
+pub mod usage;
 
 pub use filter::{Filter, FilterError, FilterResult, FilteredRecord};
 pub use index::{

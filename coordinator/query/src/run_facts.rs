@@ -98,6 +98,8 @@ pub struct RunFacts {
     pub started: Time,
     /// The time when the run ended, or `None` if it is in progress.
     pub ended: Option<Time>,
+    /// The run's time on agents in milliseconds, or `None` if it was not measured.
+    pub agent_ms: Option<u64>,
     /// The labels of the run object.
     pub labels: BTreeMap<String, String>,
     /// The objects that the run has created. `None` if they are unknown.
@@ -154,6 +156,7 @@ impl RunFacts {
             reason: reason.to_owned(),
             started: time(&run.started_at).unwrap_or(created(id)),
             ended,
+            agent_ms: run.agent_ms,
             labels: run.labels.clone(),
             children: has_no_children.then(Children::default),
         })

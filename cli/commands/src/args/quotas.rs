@@ -24,6 +24,7 @@ pub struct QuotasArgs {
 pub enum QuotasCommand {
     Set(Box<QuotasSetArgs>),
     List(QuotasListArgs),
+    Usage(QuotasUsageArgs),
     Remove(QuotasRemoveArgs),
 }
 
@@ -83,6 +84,30 @@ pub struct QuotasListArgs {
     /// List only the quotas of this namespace
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
+}
+
+/// Show how long the runs of each namespace have occupied agents, by day or week
+///
+/// The time of parallel tasks adds up. Time in the queue and approvals do not count. A run counts for
+/// the day or week in which it ended (UTC), until it is removed.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  tenon quotas usage --weeks 4 --server http://c1:7070")]
+pub struct QuotasUsageArgs {
+    /// Show only the usage of this namespace
+    #[arg(short, long, value_name = "NAME")]
+    pub namespace: Option<String>,
+
+    /// Number of days to show, including today [default: 7]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "weeks")]
+    pub days: Option<u32>,
+
+    /// Number of calendar weeks to show instead of days, including the current one
+    #[arg(long, value_name = "NUMBER")]
+    pub weeks: Option<u32>,
 
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]

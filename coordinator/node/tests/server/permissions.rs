@@ -100,6 +100,7 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.control.v1.Claims/CreateClaim", "SOAsd"),
     ("tenon.control.v1.Claims/RemoveClaim", "SOAsd"),
     ("tenon.control.v1.Quotas/ListQuotas", "VSOAsd"),
+    ("tenon.control.v1.Quotas/GetUsage", "VSOAsd"),
     ("tenon.control.v1.Quotas/SetQuota", "OA"),
     ("tenon.control.v1.Quotas/RemoveQuota", "OA"),
     ("tenon.control.v1.Sinks/ListSinks", "OA"),

@@ -311,3 +311,24 @@ async fn a_param_with_an_enum_accepts_only_its_values() {
     assert_eq!(refused["code"], "invalid/param", "{refused}");
     shop.secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn usage_does_not_count_approvals_and_is_only_visible_in_the_namespace() {
+    let shop = Shop::start().await;
+    shop.add_repository("app", true).await;
+    let run = shop.start_run("app").await;
+    let find_item = async || shop.get('O', "/v1/waiting").await.1["items"].get(0).cloned();
+    wait_until("the approval", find_item).await;
+    shop.post('O', &format!("/v1/runs/{run}/decisions"), json!({"approved": true})).await;
+    shop.secured.server.wait_for_end(run.parse().unwrap()).await;
+
+    let (_, report) = shop.get('V', "/v1/usage?period=week&count=2").await;
+    let [usage] = &report["usage"].as_array().unwrap()[..] else { panic!("{report}") };
+    assert_eq!((&usage["namespace"], &usage["runs"]), (&json!("shop"), &json!(1)));
+    assert_eq!((&usage["agentMs"], &usage["unmeasuredRuns"]), (&json!(0), &json!(0)));
+    // The client `s` only has a role in another namespace, and `0` is anonymous.
+    assert_eq!(shop.get('s', "/v1/usage").await.1["usage"], json!([]));
+    assert_eq!(shop.get('s', "/v1/usage?namespace=shop").await.1["code"], "denied/namespace");
+    assert_eq!(shop.get('0', "/v1/usage").await.0, 401);
+    shop.secured.server.stop().await;
+}

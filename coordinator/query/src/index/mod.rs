@@ -10,9 +10,10 @@ use std::collections::HashMap;
 
 use pipelines::PipelineColumns;
 use repositories::RepositoryRuns;
-use tenon_engine::RunId;
+use tenon_engine::{RunId, Time};
 
 use crate::run_facts::RunFacts;
+use crate::usage::UsageSample;
 pub use pipelines::{EndedRun, IndexedPipeline, RunResult};
 pub use repositories::{MainPipeline, RecentPipelines, RepositoryActivity, RepositoryScope};
 pub use select::{CandidateRun, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder};
@@ -48,6 +49,7 @@ struct Row {
     started: i64,
     /// The time when the run ended, or [`i64::MAX`] if it is in progress.
     ended: i64,
+    agent_ms: Option<u64>,
     name: Box<str>,
     labels: Box<[(u32, u32)]>,
     namespace: u32,
@@ -125,6 +127,7 @@ impl Index {
             result,
             started: facts.started.0,
             ended: facts.ended.map_or(i64::MAX, |ended| ended.0),
+            agent_ms: facts.agent_ms,
             name: facts.name.as_str().into(),
             labels: labels.collect(),
             namespace: texts.intern(&facts.namespace),
@@ -177,6 +180,16 @@ impl Index {
             Some(row) => vec![row.run],
             None => rows().filter(has_result).map(|row| row.run).collect(),
         }
+    }
+
+    /// Returns the time on agents of each ended run.
+    pub fn usage_samples(&self) -> impl Iterator<Item = UsageSample<'_>> {
+        let ended = self.rows.iter().filter(|row| !row.is_removed && row.ended != i64::MAX);
+        ended.map(|row| UsageSample {
+            namespace: self.texts.get(row.namespace),
+            ended: Time(row.ended),
+            agent_ms: row.agent_ms,
+        })
     }
 
     /// The objects that a run has created, or `None` if they are unknown.

@@ -29,6 +29,7 @@ fn facts(number: u64) -> RunFacts {
         is_from_repository: false,
         is_rerun: false,
         is_outdated: false,
+        agent_ms: None,
         run,
         result: if number < 40 { uid.clone() } else { event },
         uid,

@@ -22,10 +22,10 @@ const MAX_WEEKS: u32 = 53;
 /// Maximum number of runs in each week whose events are read.
 const SAMPLES_PER_WEEK: usize = 20;
 
-const DAY_MS: i64 = 24 * 3600 * 1000;
-const WEEK_MS: i64 = 7 * DAY_MS;
+pub(crate) const DAY_MS: i64 = 24 * 3600 * 1000;
+pub(crate) const WEEK_MS: i64 = 7 * DAY_MS;
 /// The start of the first Monday after the Unix epoch, in milliseconds.
-const FIRST_MONDAY_MS: i64 = 4 * DAY_MS;
+pub(crate) const FIRST_MONDAY_MS: i64 = 4 * DAY_MS;
 
 /// Collects the runs of one pipeline by calendar week.
 #[derive(Debug)]

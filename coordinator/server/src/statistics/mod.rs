@@ -5,3 +5,4 @@ pub(crate) mod pipelines;
 pub(crate) mod recent_runs;
 pub(crate) mod repositories;
 pub(crate) mod trends;
+mod usage;
