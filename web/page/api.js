@@ -32,12 +32,13 @@ const MAX_BACKOFF = 15_000;
 
 /** A failed API request. `status` is the HTTP status, or 0 for a network error, a timeout or an error in a stream. */
 export class ApiError extends Error {
-  /** @param {number} status @param {{ code?: string, message?: string, hint?: string }} details */
+  /** @param {number} status @param {{ code?: string, message?: string, hint?: string, details?: { field?: string }[] }} details */
   constructor(status, details) {
     super(details.message || `the server responded with status ${status}`);
     this.status = status;
     this.code = details.code ?? '';
     this.hint = details.hint ?? '';
+    this.field = details.details?.[0]?.field ?? '';
   }
 }
 

@@ -106,14 +106,33 @@ export function Loading() {
 }
 
 /**
+ * Replacements for the server's hints that name options of the command line, by error code and field.
+ * @type {Record<string, string>}
+ */
+const PAGE_HINTS = {
+  'conflict/repository-exists name': 'Enter another name.',
+  'denied/namespace name': 'Enter another name.',
+  'invalid/url url': 'Enter an address such as https://github.com/acme/app, and put the token into its own field.',
+  'invalid/param params': 'Load the pipelines again, and check the params.',
+  'conflict/repository-secrets ': 'Rerun all tasks of the pipeline.',
+};
+
+/**
+ * Returns the advice for an error. A hint about a command-line option is of no use on the page.
+ * @param {ApiError} error
+ */
+const describeRemedy = ({ code, field, hint }) => (/(^|\s)--?[a-z]/.test(hint) ? PAGE_HINTS[`${code} ${field}`] : hint);
+
+/**
  * Shows the message, hint and code of an API error, and a retry button if `reload` is given.
  * @param {{ error: ApiError, reload?: () => void }} props
  */
 export function ErrorNotice({ error, reload }) {
   const isGone = error.status === 404 || error.status === 410;
+  const remedy = describeRemedy(error);
   return html`<div class="notice is-bad" role="alert">
     <p><b>${isGone ? 'Not found or deleted' : 'Request failed'}</b>: ${error.message}.</p>
-    ${error.hint && html`<p>${error.hint}</p>`}
+    ${remedy && html`<p>${remedy}</p>`}
     <p class="muted">${error.code} ${reload && html`<button onClick=${reload}>Try again</button>`}</p>
   </div>`;
 }

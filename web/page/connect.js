@@ -2,7 +2,7 @@
 
 import { html, useState } from './base.js';
 import { SERVER_REQUEST, post, request, toApiError } from './api.js';
-import { DenialReasons, ErrorNotice, PLAIN_TEXT, useDenialReason, useTitle } from './components.js';
+import { ActionButton, Command, DenialReasons, ErrorNotice, PLAIN_TEXT, activeDialog, useDenialReason, useTitle } from './components.js';
 import { sanitize, sanitizeLines } from './format.js';
 import { repositoryUrl } from './pipeline.js';
 import { buildPath } from './route.js';
@@ -10,6 +10,18 @@ import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {import('./api.js').ApiError} ApiError */
+
+/** The types of Git servers, for servers that Tenon cannot detect. */
+const FORGES = { github: 'GitHub', gitlab: 'GitLab', gitea: 'Gitea or Forgejo', bitbucket: 'Bitbucket Cloud', 'bitbucket-server': 'Bitbucket Data Center', git: 'Plain Git server' };
+
+/**
+ * Adds a repository or changes its settings. Fails and changes nothing if Tenon cannot access it with them.
+ * @param {object} settings
+ */
+export async function saveAccess(settings) {
+  const options = { ...SERVER_REQUEST, method: 'POST', body: { ...settings, requireAccess: true } };
+  return (await request('/v1/repositories', options)).json();
+}
 
 /**
  * Sends a request for which the cluster contacts the server of a repository, and returns the response.
@@ -41,26 +53,54 @@ export function CheckList({ checks }) {
   return html`<dl class="values">${checks.map((check) => {
     const [status, label] = check.unchecked ? ['skipped', 'unknown'] : check.good ? ['succeeded', 'ok'] : ['failed', 'failed'];
     return html`<div><dt><${StatusIcon} status=${status} /> ${check.what}: ${label}</dt>
-      <dd>${sanitize(check.message)}${check.command && html` <code>${sanitize(check.command)}</code>`}</dd></div>`;
+      <dd>${sanitize(check.message)}${check.what === 'secrets' && !check.good && '; add it under Secrets in the settings of the repository'}</dd></div>`;
   })}</dl>`;
 }
 
+/**
+ * Shows what to enter on the Git server. A stored secret cannot be read again, so the user can replace it.
+ * @param {{ repository: Schemas['Repository'], instructions: string, secret?: string }} props
+ */
+export function WebhookInstructions({ repository: { name, namespace, url }, instructions, secret = '' }) {
+  const [newSecret, setNewSecret] = useState('');
+  const confirmReplacement = () => activeDialog.set({
+    title: `Replace the webhook secret of ${sanitize(name)}?`,
+    description: 'Tenon will reject the events of a webhook that still has the old secret.',
+    confirmLabel: 'Replace',
+    onConfirm: async () => {
+      const created = [...crypto.getRandomValues(new Uint8Array(20))].map((byte) => byte.toString(16).padStart(2, '0')).join('');
+      await post('/v1/repositories', { name, url, namespace, secret: created });
+      setNewSecret(created);
+    },
+  });
+  return html`${instructions && html`<p>${sanitize(instructions)}</p>`}
+    ${newSecret || secret ? html`<${NewSecret} secret=${newSecret || secret} />` : html`<p>The secret was only shown when it was created. If you do not have it, create a new one.</p>
+      <p class="buttons start"><${ActionButton} for="addRepository" namespace=${namespace} onClick=${confirmReplacement}>Create a new secret<//></p>`}`;
+}
+
+/**
+ * Returns whether the user must finish the webhook by hand.
+ * @param {{ checks?: Schemas['RepositoryCheck'][], webhookInstructions?: string }} connection
+ */
+export const needsManualWebhook = ({ checks = [], webhookInstructions }) => Boolean(webhookInstructions) || checks.some((check) => check.what === 'webhook' && !check.good);
+
 /** @param {{ connection: Schemas['ConnectRepositoryResponse'], secret: string }} props */
 function ConnectionResult({ connection, secret }) {
-  const { checks, delivery, suggestedPipeline, webhookInstructions } = connection;
+  const { checks, delivery, repository, suggestedPipeline, webhookInstructions } = connection;
   const run = delivery?.runs.find((entry) => entry.run)?.run;
   const isUnreadable = checks.some((check) => check.what === 'git' && !check.good && !check.unchecked);
   return html`${isUnreadable && html`<p><b>Tenon cannot read it yet.</b> Check the URL and the token in the form, and connect again.</p>`}
     <${CheckList} checks=${checks} />
-    ${webhookInstructions && html`<p>${sanitize(webhookInstructions)}</p>`}
-    ${secret && (webhookInstructions || !checks.some((check) => check.what === 'webhook')) && html`<${NewSecret} secret=${secret} />`}
+    ${needsManualWebhook(connection)
+      ? html`<${WebhookInstructions} repository=${repository} instructions=${webhookInstructions} secret=${secret} />`
+      : secret && !checks.some((check) => check.what === 'webhook') && html`<${NewSecret} secret=${secret} />`}
     ${suggestedPipeline && html`<p>The repository has no pipeline yet. To use this one, run <code>tenon init</code> in a clone, and push the files that it writes.</p>
       <pre>${sanitizeLines(suggestedPipeline)}</pre>`}
     ${delivery && html`<p>${sanitize(delivery.what)}: ${describeDelivery(delivery)}${run && html`. <a href=${buildPath('runs', run)}>Open the run</a>`}</p>`}`;
 }
 
 /** @param {{ secret: string }} props */
-const NewSecret = ({ secret }) => html`<p>Store the secret of the webhook now, because it is not shown again: <code>${secret}</code></p>`;
+const NewSecret = ({ secret }) => html`<p>Store the secret of the webhook now, because it is not shown again:</p><${Command} text=${secret} />`;
 
 export default function ConnectPage() {
   useTitle('Connect a repository');
@@ -73,13 +113,13 @@ export default function ConnectPage() {
     event.preventDefault();
     const element = /** @type {HTMLFormElement} */ (event.target);
     const form = new FormData(element);
-    const [url, name, namespace, token] = ['url', 'name', 'namespace', 'token'].map((field) => String(form.get(field) ?? '').trim());
+    const [url, name, namespace, token, forge] = ['url', 'name', 'namespace', 'token', 'forge'].map((field) => String(form.get(field) ?? '').trim());
     setBusy(true);
     setError(undefined);
     setConnection(undefined);
     try {
       // An empty token would remove the stored token of an existing repository.
-      const { repository, secret } = await post('/v1/repositories', { url, name, namespace, token: token || undefined, public: form.has('public') || undefined });
+      const { repository, secret } = await saveAccess({ url, name, namespace, forge, token: token || undefined, public: form.has('public') || undefined });
       /** @type {HTMLInputElement} */ (element.elements.namedItem('token')).value = '';
       // Only the first response for a repository contains its secret.
       if (secret || repository.name !== added.name) setAdded({ name: repository.name, secret });
@@ -96,6 +136,8 @@ export default function ConnectPage() {
       <small class="muted">Use the token of an owner of the repository, so that Tenon can create the webhook and see who has write access.</small></label>
     <label class="field">Name (optional)<input name="name" placeholder="the last part of the URL" ...${PLAIN_TEXT} /></label>
     <label class="field">Namespace (optional)<input name="namespace" ...${PLAIN_TEXT} /></label>
+    <label class="field">Type of the Git server<select name="forge"><option value="">Detect automatically</option>
+      ${Object.entries(FORGES).map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select></label>
     <label class="choice"><input type="checkbox" name="webhook" defaultChecked=${true} /><span>Create the webhook</span></label>
     <label class="choice"><input type="checkbox" name="start" defaultChecked=${true} /><span>Start the first run</span></label>
     <label class="choice"><input type="checkbox" name="public" /><span>Let anybody read its runs and logs</span></label>
@@ -103,6 +145,6 @@ export default function ConnectPage() {
     <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>${isBusy ? 'Connecting…' : 'Connect'}</button></p>
     <${DenialReasons} operations=${['addRepository']} />
   </form>
-  <div role="status">${added.name && !isBusy && html`<div class="notice"><p><b>${sanitize(added.name)} was added.</b> <a href=${repositoryUrl(added.name)}>Open the repository</a></p>
+  <div role="status">${added.name && !isBusy && (added.secret || !error) && html`<div class="notice"><p><b>${sanitize(added.name)} was added.</b> <a href=${repositoryUrl(added.name)}>Open the repository</a></p>
     ${connection ? html`<${ConnectionResult} connection=${connection} secret=${added.secret} />` : added.secret && html`<${NewSecret} secret=${added.secret} />`}</div>`}</div>`;
 }

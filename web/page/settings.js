@@ -4,7 +4,7 @@ import { html, useState } from './base.js';
 import { buildQuery, post, request, toApiError } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Pending, activeDialog, showToast, useApi } from './components.js';
-import { CheckList, askServer, describeDelivery } from './connect.js';
+import { CheckList, WebhookInstructions, askServer, describeDelivery, needsManualWebhook, saveAccess } from './connect.js';
 import { Contributors } from './contributors.js';
 import { sanitize } from './format.js';
 import { ExternalLink } from './origin.js';
@@ -61,7 +61,7 @@ function Connection({ repository, deliveries, reload }) {
     isSecret: true,
     confirmLabel: 'Save',
     onConfirm: async (_, token) => {
-      await post('/v1/repositories', { name, url, namespace, token: token.trim() || undefined });
+      await saveAccess({ name, url, namespace, token: token.trim() || undefined });
       showToast('Saved');
       reload();
     },
@@ -77,7 +77,8 @@ function Connection({ repository, deliveries, reload }) {
       <${ActionButton} for="connectRepository" namespace=${namespace} busy=${result.isBusy} onClick=${() => ask('connect', { createWebhook: true })}>Set up the webhook<//>
       <${ActionButton} for="addRepository" namespace=${namespace} onClick=${confirmToken}>Set the token<//></p>
     <div role="status">${result.isBusy && html`<p class="muted">Contacting the Git server…</p>`}
-      ${result.checks && html`<div class="notice"><${CheckList} checks=${result.checks} />${result.webhookInstructions && html`<p>${sanitize(result.webhookInstructions)}</p>`}</div>`}</div>
+      ${result.checks && html`<div class="notice"><${CheckList} checks=${result.checks} />
+        ${needsManualWebhook(result) && html`<${WebhookInstructions} repository=${repository} instructions=${result.webhookInstructions} />`}</div>`}</div>
     ${result.error && html`<${ErrorNotice} error=${result.error} />`}
   </section>`;
 }
