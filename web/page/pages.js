@@ -25,7 +25,7 @@ export const PAGE_MODULES = {
   wall: ['wall.js'],
   agents: ['agents.js', 'pools.js'],
   queue: ['queue.js'],
-  quotas: ['quotas.js'],
+  quotas: ['quotas.js', 'chart.js'],
   cluster: ['cluster.js'],
   secrets: ['secrets.js'],
   people: ['people.js'],
