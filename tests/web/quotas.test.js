@@ -34,3 +34,16 @@ browserTest('the queue page shows which run uses the quota that a task waits for
   await page.getByRole('heading', { name: 'Queue' }).waitFor();
   await page.getByRole('region', { name: 'Waiting for a quota' }).waitFor({ state: 'detached' });
 });
+
+browserTest('the quotas page shows the time of a namespace on agents', async () => {
+  const manifest = pipelineRunYaml('short', [['build', [['wait', 'sleep 1']]]]).replace('namespace: web', 'namespace: shop');
+  const { agentMs } = await world.waitForRun(await world.submitRun(manifest));
+  assert.ok(agentMs >= 1000, `${agentMs}`);
+  const page = await world.open('/quotas', { width: 390 });
+  const usage = page.getByRole('region', { name: 'Time on agents' });
+  await usage.getByRole('link', { name: '12 weeks' }).click();
+  await usage.getByText('the week of its end').waitFor();
+  await usage.locator('summary').filter({ hasText: 'shop 1 run' }).click();
+  await usage.getByRole('cell', { name: `${(agentMs / 60_000).toFixed(2)} min` }).waitFor();
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+});

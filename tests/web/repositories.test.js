@@ -45,6 +45,11 @@ describe('an operator on a phone', { concurrency: false }, () => {
     };
     await add('ftp://example.test/shop');
     await page.getByText('Git does not support this URL').waitFor();
+    await add('https://ann:password@example.test/shop');
+    await page.getByText('put the token into its own field').waitFor();
+    await add(`file://${world.dir}/missing`);
+    await page.getByText('the repository missing was not added').waitFor();
+    assert.deepEqual((await (await world.request('/v1/repositories')).json()).repositories, []);
 
     await add(commitFile('Makefile', 'test:\n\ttrue\n'));
     await page.locator('pre').filter({ hasText: 'make test' }).waitFor();
@@ -74,17 +79,48 @@ kind: PipelineRun
 metadata: {name: greet}
 spec:
   pipelineSpec:
-    params: [{name: whom, default: world}]
-    tasks: [{name: greet, taskSpec: {steps: [{name: say, image: busybox, script: 'echo hello $(params.whom)'}]}}]
+    params: [{name: whom, default: world}, {name: word, default: hi, enum: [hi, hello]}]
+    tasks: [{name: greet, taskSpec: {steps: [{name: say, image: busybox, script: 'echo $(params.word) $(params.whom)'}]}}]
 `);
     const page = await world.open('/repositories/shop/pipelines', { width: 360 });
     await page.getByRole('combobox', { name: 'Pipeline' }).selectOption('greet');
     await page.getByLabel('whom').fill('Ann');
+    await page.getByLabel('word').selectOption('hello');
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');
     await page.getByRole('button', { name: 'Start', exact: true }).click();
     await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
     await page.locator('a.task').click();
     await page.getByText('hello Ann').waitFor();
+  });
+
+  browserTest('gets a working secret for a webhook that Tenon cannot set up', async () => {
+    const body = JSON.stringify({ url: `file://${world.dir}/shop`, name: 'mirror', forge: 'gitlab', poll: '0' });
+    await world.request('/v1/repositories', { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+    const page = await world.open('/repositories/mirror/settings', { width: 360 });
+    await page.getByRole('button', { name: 'Set up the webhook' }).click();
+    await page.getByRole('button', { name: 'Create a new secret' }).click();
+    await page.getByRole('dialog').getByRole('button', { name: 'Replace' }).click();
+    const secret = await page.getByRole('region', { name: 'Connection' }).locator('.command code').innerText();
+    assert.doesNotMatch(await page.getByRole('region', { name: 'Connection' }).innerText(), / --[a-z]/);
+    const headers = { 'content-type': 'application/json', 'x-gitlab-event': 'Push Hook', 'x-gitlab-token': secret };
+    await world.request('/v1/hooks/mirror', { method: 'POST', headers, body: JSON.stringify({ ref: 'refs/heads/gone', after: '0'.repeat(40) }) });
+  });
+});
+
+describe('a submitter', { concurrency: false }, () => {
+  browserTest('learns before the start that the params of the main branch are locked', async () => {
+    const { server, dir, tenon } = await world.startSecuredCluster();
+    const admin = readFileSync(path.join(dir, 'admin.token'), 'utf8').trim();
+    await tenon(admin, 'repos', 'add', `file://${world.dir}/shop`, '--poll', '0');
+    const { token } = JSON.parse(await tenon(admin, 'tokens', 'create', 'sam', '--role', 'submitter', '-o', 'json'));
+    const page = await world.open('/repositories/shop/pipelines', { base: server, expected: [/401/] });
+    await page.getByLabel('Token').fill(token);
+    await page.getByRole('button', { name: 'Sign in' }).click();
+    await page.getByRole('combobox', { name: 'Pipeline' }).selectOption('greet');
+    await page.getByText('You cannot change the params').waitFor();
+    assert.ok(await page.getByLabel('whom').isDisabled());
+    const { entries } = JSON.parse(await tenon(admin, 'audit', '--refused', '-o', 'json'));
+    assert.equal(entries.length, 1, 'the signed-out page must cause only one entry in the audit log');
   });
 });
 
