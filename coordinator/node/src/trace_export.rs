@@ -2,17 +2,18 @@
 //! [`tenon_replica::replica::Meta::traced`]. Spans that the backend rejects permanently are dropped,
 //! because they would block all later spans.
 
+mod span_source;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tenon_history::StoredEvent;
 use tenon_replica::command::Command;
-use tenon_replica::event_log::is_event;
 use tenon_replica::wall_clock::now;
 use tenon_reporter::otlp::{Rejection, SpanExporter};
 use tenon_reporter::spans::{self, Span};
 use tenon_sinks::{Outbox, Step};
 
+use self::span_source::SpanSource;
 use super::Handle;
 use super::event_delivery::{EXPORT_BACKOFF, EventReceiver, StoredPosition};
 
@@ -20,6 +21,7 @@ use super::event_delivery::{EXPORT_BACKOFF, EventReceiver, StoredPosition};
 struct TraceBackend<'a> {
     handle: &'a Handle,
     exporter: &'a SpanExporter,
+    source: SpanSource,
     outbox: Outbox<Vec<Span>>,
     stored_position: StoredPosition,
 }
@@ -31,6 +33,7 @@ impl Handle {
         let begin = |next, stored_position| TraceBackend {
             handle: &self,
             exporter: &exporter,
+            source: SpanSource::default(),
             outbox: Outbox::new(next, EXPORT_BACKOFF),
             stored_position,
         };
@@ -53,9 +56,11 @@ impl EventReceiver for TraceBackend<'_> {
         records: Vec<(u64, Arc<[u8]>)>,
         next: u64,
     ) -> Result<(), String> {
-        let spans: Vec<Span> =
-            records.iter().flat_map(|(_, record)| find_ended_spans(record)).collect();
-        self.outbox.fill(next, (!spans.is_empty()).then_some((spans, next)));
+        let spans = self.source.spans(self.handle, records).await;
+        let batches = spans::batches(spans.map_err(|error| error.to_string())?);
+        // The position only advances when the outbox is empty, after the last batch.
+        let done = self.outbox.done();
+        self.outbox.fill(next, batches.into_iter().map(|batch| (batch, done)));
         Ok(())
     }
 
@@ -84,20 +89,4 @@ impl EventReceiver for TraceBackend<'_> {
         let create_command = |time, next| Command::Traced { time, next };
         self.stored_position.save_position(self.handle, self.outbox.done(), create_command).await;
     }
-}
-
-/// Returns the trace spans completed by the event in `record`. To save time, an event is only
-/// parsed if its kind can end a span.
-fn find_ended_spans(record: &[u8]) -> Vec<Span> {
-    let is_end = |record: &[u8]| {
-        let head = &record[..record.len().min(40)];
-        ["-end\"", "-retry\"", "-lost\"", "-skip\""]
-            .iter()
-            .any(|end| head.windows(end.len()).any(|window| window == end.as_bytes()))
-    };
-    if !is_event(record) || !is_end(record) {
-        return Vec::new();
-    }
-    let event = StoredEvent::new(record.to_vec()).and_then(|stored| stored.event());
-    event.map(|event| spans::spans_of_event(&event)).unwrap_or_default()
 }

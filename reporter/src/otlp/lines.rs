@@ -19,7 +19,6 @@ use tenon_journal::output::{self, Line, Stream};
 use super::resource::tenon_resource;
 use super::spans::{scope, system_time};
 use super::{Client, Destination, ExportError};
-use crate::spans::pipeline_name;
 
 /// Maximum number of output lines per export request. The size of their text is limited too,
 /// because collectors accept at most 4 MiB including attributes.
@@ -152,10 +151,11 @@ impl EventContext {
             let value = value.map(|value| AnyValue::String(StringValue::from(Arc::from(value))));
             attributes.extend(value.map(|value| (Key::from_static_str(name), value)));
         };
-        text("cicd.pipeline.name", pipeline_name(event).map(String::as_str));
+        text("cicd.pipeline.name", event.pipeline_name());
         text("cicd.pipeline.run.id", event.run_id.map(|run| run.to_string()).as_deref());
         text("cicd.pipeline.task.name", event.task.as_deref());
         text("cicd.pipeline.task.run.id", event.task_run.as_deref());
+        text("cicd.worker.id", event.agent.as_deref());
         text("cicd.worker.name", event.agent.as_deref());
         text("tenon.namespace", event.namespace.as_deref());
         text("tenon.pipeline_run", event.pipeline_run.as_deref());
@@ -226,6 +226,7 @@ mod tests {
                 &run,
                 "cicd.pipeline.task.name=t",
                 "cicd.pipeline.task.run.id=p-run-t",
+                "cicd.worker.id=a",
                 "cicd.worker.name=a",
                 "tenon.namespace=default",
                 "tenon.pipeline_run=p-run",

@@ -14,7 +14,7 @@ use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 
 use super::resource::tenon_resource;
 use super::{Client, Destination, ExportError, Rejection};
-use crate::spans::{Span, Value};
+use crate::spans::{self, Span, Value};
 
 /// Sends spans to a backend.
 #[derive(Debug)]
@@ -43,11 +43,11 @@ impl SpanExporter {
 
     /// Converts a span to the format of the SDK. Returns `None` if its IDs are invalid.
     fn to_sdk_span(&self, span: Span) -> Option<SpanData> {
+        let state = span.trace_state.as_deref().map(parse_trace_state).unwrap_or_default();
         let context = |span_id: &str, is_remote| {
             let trace = TraceId::from_hex(&span.trace_id).ok()?;
             let span_id = SpanId::from_hex(span_id).ok()?;
-            let state = TraceState::default();
-            Some(SpanContext::new(trace, span_id, TraceFlags::SAMPLED, is_remote, state))
+            Some(SpanContext::new(trace, span_id, TraceFlags::SAMPLED, is_remote, state.clone()))
         };
         let parent = span.parent.as_deref().map(SpanId::from_hex).transpose().ok()?;
         let link = span.follows.as_deref().and_then(|follows| context(follows, false));
@@ -62,7 +62,10 @@ impl SpanExporter {
             span_context: context(&span.span_id, false)?,
             parent_span_id: parent.unwrap_or(SpanId::INVALID),
             parent_span_is_remote: span.parent_is_remote,
-            span_kind: SpanKind::Internal,
+            span_kind: match span.kind {
+                spans::SpanKind::Server => SpanKind::Server,
+                spans::SpanKind::Internal => SpanKind::Internal,
+            },
             name: Cow::Owned(span.name),
             start_time: system_time(span.start.0),
             end_time: system_time(span.end.0),
@@ -72,11 +75,19 @@ impl SpanExporter {
             links,
             status: match span.error {
                 Some(why) => Status::error(why),
-                None => Status::Ok,
+                // The semantic conventions leave `Ok` to applications.
+                None => Status::Unset,
             },
             instrumentation_scope: self.scope.clone(),
         })
     }
+}
+
+/// Parses a W3C `tracestate`, which may have spaces and empty members. Returns an empty state if it
+/// is invalid.
+fn parse_trace_state(text: &str) -> TraceState {
+    let members = text.split(',').filter_map(|member| member.trim().split_once('='));
+    TraceState::from_key_value(members).unwrap_or_default()
 }
 
 /// Returns the instrumentation scope of all data from Tenon.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenon_engine::RunId;
 use tenon_history::ReadResult;
 use tenon_reporter::otlp::{Destination, Signal, SpanExporter};
-use tenon_reporter::spans::{self, Span};
+use tenon_reporter::spans::{RunTrace, Span};
 
 use super::open_store;
 use crate::terminal;
@@ -43,10 +43,11 @@ pub async fn export_trace(address: Option<&str>, state_dir: &Path, run: RunId) {
 
 fn create_spans(state_dir: &Path, run: RunId) -> tenon_reporter::Result<Vec<Span>> {
     let mut reader = open_store(state_dir).reader(run)?;
+    let mut trace = RunTrace::new(None);
     let mut all = Vec::new();
     while let ReadResult::Event(stored) = reader.next(Duration::ZERO)? {
         if let Ok(event) = stored.event() {
-            all.extend(spans::spans_of_event(&event));
+            all.extend(trace.add(&event));
         }
     }
     Ok(all)

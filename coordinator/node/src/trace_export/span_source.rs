@@ -1,0 +1,117 @@
+//! Creates spans from the records of the event log.
+//!
+//! A span can depend on all earlier events of its run. If the export begins in the middle of a run,
+//! as it does on a new leader, these events are read again. The spans are therefore the same,
+//! whichever coordinator creates them.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+use tenon_engine::{Event, Kind, RunId};
+use tenon_fault::Result;
+use tenon_replica::event_log::is_event;
+use tenon_reporter::spans::{RunTrace, Span};
+
+use crate::Handle;
+use crate::blocking::blocking;
+use crate::event_source::EventSource;
+
+/// The maximum size of the earlier records of a run that are read at once, in bytes.
+const MAX_READ_BYTES: u64 = 256 << 10;
+/// The typical size of a record, in bytes. It keeps the reads of short ranges small.
+const RECORD_BYTES: u64 = 1 << 10;
+
+/// The traces of the runs that are in progress at the current position of the export.
+#[derive(Default)]
+pub(super) struct SpanSource {
+    runs: BTreeMap<RunId, RunTrace>,
+    /// The index of the record that follows the last processed one.
+    next: u64,
+}
+
+impl SpanSource {
+    /// Returns the spans that `records` complete. After an error, pass the same records again.
+    pub async fn spans(
+        &mut self,
+        handle: &Handle,
+        records: Vec<(u64, Arc<[u8]>)>,
+    ) -> Result<Vec<Span>> {
+        // An error leaves an empty source behind, so that no event is processed twice.
+        let mut source = std::mem::take(self);
+        let (log, public_url) = (handle.events(), handle.public_url());
+        let work = move || {
+            let spans = source.add_records(&log, &public_url, &records)?;
+            Ok((source, spans))
+        };
+        let (source, spans) = blocking(work).await?;
+        *self = source;
+        Ok(spans)
+    }
+
+    fn add_records(
+        &mut self,
+        log: &EventSource,
+        public_url: &str,
+        records: &[(u64, Arc<[u8]>)],
+    ) -> Result<Vec<Span>> {
+        // If records were deleted before they were read, the ends of some runs never arrive.
+        if records.first().is_some_and(|(index, _)| *index != self.next) {
+            self.runs.clear();
+        }
+        let mut spans = Vec::new();
+        for (index, record) in records {
+            self.next = index + 1;
+            let Some(event) = header_of(record).and_then(parse_event) else { continue };
+            let Some(run) = event.run_id.filter(|_| event.trace_flags.is_none()) else { continue };
+            let trace = match self.runs.entry(run) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => {
+                    let trace = entry.insert(RunTrace::new(Some(public_url.to_owned())));
+                    if event.run_seq != Some(1) {
+                        replay_run(log, run, *index, trace)?;
+                    }
+                    trace
+                }
+            };
+            spans.extend(trace.add(&event));
+            if event.kind == Kind::RunEnd {
+                self.runs.remove(&run);
+            }
+        }
+        Ok(spans)
+    }
+}
+
+/// Passes the events of `run` before the record `until` to `trace`, and discards their spans.
+fn replay_run(log: &EventSource, run: RunId, until: u64, trace: &mut RunTrace) -> Result<()> {
+    let id = run.to_string();
+    for (first, last) in log.milestones_of(run, log.first_index())? {
+        let end = until.min(last + 1);
+        let mut next = first;
+        while next < end {
+            let max_bytes = (end - next).saturating_mul(RECORD_BYTES).min(MAX_READ_BYTES);
+            let records = log.read(next, max_bytes as usize)?;
+            let Some((last_read, _)) = records.last() else { break };
+            next = last_read + 1;
+            let in_range = records.iter().take_while(|(index, _)| *index < end);
+            // The range also has events of other runs. Searching is faster than parsing them.
+            let headers = in_range.filter_map(|(_, record)| header_of(record));
+            let events = headers.filter(|header| header.contains(&id)).filter_map(parse_event);
+            for event in events.filter(|event| event.run_id == Some(run)) {
+                trace.add(&event);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the JSON of the event in a record, or `None` for documents and step output.
+fn header_of(record: &[u8]) -> Option<&str> {
+    let (header, output) = tenon_history::decode(record).ok().filter(|_| is_event(record))?;
+    output.is_empty().then(|| std::str::from_utf8(header).ok())?
+}
+
+fn parse_event(header: &str) -> Option<Event> {
+    serde_json::from_str(header).ok()
+}
