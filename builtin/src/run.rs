@@ -10,10 +10,17 @@ use crate::run_tree::{DEPTH, child_depth};
 /// The label that links a child run to its parent. Its value is the ID of the run whose task
 /// started the child.
 pub const PARENT: &str = "tenon.dev/parent-run";
+/// The annotation of a child run with the name of the PipelineTask that started it.
+pub const PARENT_TASK: &str = "tenon.dev/parent-task";
+/// The annotation of a child run with the name of the CustomRun that started it.
+pub const PARENT_CUSTOM_RUN: &str = "tenon.dev/parent-custom-run";
+/// The annotation of a child run with the number of the CustomRun's attempt that started it.
+pub const PARENT_ATTEMPT: &str = "tenon.dev/parent-attempt";
 
 /// Creates the PipelineRun that a `Run` task starts. `name` is the name of the new run, and
-/// `parent` is the ID of the run that contains the task.
-pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str) -> Value {
+/// `parent` is the ID of the run that contains the task. `attempt` is the number of the task's
+/// attempt.
+pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) -> Value {
     let task = &custom_run["spec"];
     let embedded = task["customSpec"]["spec"].as_object();
     let mut spec = embedded.cloned().unwrap_or_else(|| {
@@ -32,10 +39,20 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str) -> Value {
     }
     let metadata = &custom_run["metadata"];
     let labels = json!({PARENT: parent, DEPTH: child_depth(custom_run).to_string()});
+    let annotations = json!({
+        PARENT_TASK: metadata["labels"]["tekton.dev/pipelineTask"].as_str().unwrap_or_default(),
+        PARENT_ATTEMPT: attempt.to_string(),
+        PARENT_CUSTOM_RUN: metadata["name"].as_str().unwrap_or_default(),
+    });
     json!({
         "apiVersion": "tekton.dev/v1",
         "kind": "PipelineRun",
-        "metadata": {"name": name, "namespace": metadata["namespace"], "labels": labels},
+        "metadata": {
+            "name": name,
+            "namespace": metadata["namespace"],
+            "labels": labels,
+            "annotations": annotations,
+        },
         "spec": spec,
     })
 }
@@ -52,14 +69,14 @@ mod tests {
             "metadata": metadata,
             "spec": {"customRef": {"apiVersion": "tenon.dev/v1", "kind": "Run", "name": "deploy"}, "params": params},
         });
-        let run = pipeline_run(&by_name, "n", "01J");
+        let run = pipeline_run(&by_name, "n", "01J", 1);
         assert_eq!(run["spec"], json!({"pipelineRef": {"name": "deploy"}, "params": params}));
         assert_eq!(run["metadata"]["labels"][PARENT], "01J");
         let spec = json!({"pipelineSpec": {"tasks": []}, "params": [{"name": "to", "value": "test"}, {"name": "a", "value": "b"}]});
         let embedded_values =
             json!({"metadata": metadata, "spec": {"customSpec": {"spec": spec}, "params": params}});
         assert_eq!(
-            pipeline_run(&embedded_values, "n", "01J")["spec"]["params"],
+            pipeline_run(&embedded_values, "n", "01J", 1)["spec"]["params"],
             json!([{"name": "a", "value": "b"}, {"name": "to", "value": "prod"}])
         );
     }

@@ -67,6 +67,7 @@ fn round(yaml: &str) -> f64 {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
+        context: None,
         delegated: false,
         origin: None,
     };

@@ -38,6 +38,9 @@ pub enum Command {
         attempt: AttemptId,
         /// The name of the agent that will run the attempt.
         agent: String,
+        /// The labels of the agent, which the events of the attempt show.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        labels: BTreeMap<String, String>,
     },
     /// Applies an agent's report about an attempt. The report is ignored if the attempt has since
     /// been reassigned.
@@ -258,6 +261,10 @@ pub struct Submission {
     /// towards the limit that nested runs and the runs of repositories share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub materials_size: Option<usize>,
+    /// The context that the events of the run show. `None` for runs that a cluster with older
+    /// coordinators has accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<Box<crate::run_context::RunContext>>,
 }
 
 /// The PipelineRun or TaskRun that a user has submitted. The stored JSON names the kind, because

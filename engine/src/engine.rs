@@ -109,12 +109,12 @@ impl Engine {
                     self.update_indexes(id);
                 }
             }
-            Command::Place { attempt, agent, .. } => {
+            Command::Place { attempt, agent, labels, .. } => {
                 if let Some(shared) =
                     self.check_shared_claims(attempt.run, &attempt.task_run, &agent)
                 {
                     self.change(attempt.run, now, |run, now| {
-                        run.place(now, &mut log, &attempt, &agent, &shared);
+                        run.place(now, &mut log, &attempt, (&agent, &labels), &shared);
                     });
                 }
             }

@@ -212,6 +212,9 @@ pub struct Event {
     /// The upload of the attempt's artifacts. Set for `task-end` and `task-retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_upload: Option<Box<ArtifactUpload>>,
+    /// Whether labels or params were omitted from this event because of their size.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
     /// The W3C `tracestate` of the run. Set for all events of the run except log lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_state: Option<String>,
@@ -273,6 +276,7 @@ impl Event {
             agent_labels: None,
             sidecar_usage: None,
             artifact_upload: None,
+            truncated: false,
             trace_state: None,
             output: None,
         }

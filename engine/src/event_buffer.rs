@@ -5,7 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::event::{Event, Kind};
-use crate::{RunId, Time, TraceContext};
+use crate::run_context::RunDescription;
+use crate::{RunId, Submission, Time, TraceContext};
 
 /// The events that the current command has caused so far, and the next sequence number.
 #[derive(Debug)]
@@ -44,6 +45,9 @@ pub(crate) struct EventHeader {
     pub(crate) pipeline: Option<String>,
     pub(crate) pipeline_run: Option<String>,
     pub(crate) trace: TraceContext,
+    /// `None` if the run has no context.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) description: Option<Box<RunDescription>>,
     next_run_seq: u64,
 }
 
@@ -55,13 +59,32 @@ impl EventHeader {
             pipeline: None,
             pipeline_run: None,
             trace,
+            description: None,
             next_run_seq: 1,
         }
     }
 
+    /// Describes the run according to its current submission, which changes when its remote objects
+    /// have been fetched.
+    pub(crate) fn describe(&mut self, submission: &Submission, now: Time) {
+        let accepted = self.description.as_ref().map_or(now, |earlier| earlier.accepted);
+        self.description = RunDescription::new(submission, accepted);
+    }
+
+    /// Returns whether the events of the run have the keys that describe it and its tasks.
+    pub(crate) fn is_described(&self) -> bool {
+        self.description.is_some()
+    }
+
+    pub(crate) fn trace_state(&self) -> Option<&str> {
+        self.description.as_ref()?.trace_state.as_deref()
+    }
+
     /// Creates an event of this run that has no sequence numbers yet.
     pub(crate) fn event(&self, kind: Kind, time: Time) -> Event {
+        let is_output = matches!(kind, Kind::StepLog | Kind::SidecarLog);
         Event {
+            trace_state: self.trace_state().filter(|_| !is_output).map(str::to_owned),
             run_id: Some(self.run),
             namespace: Some(self.namespace.clone()),
             pipeline: self.pipeline.clone(),

@@ -33,6 +33,7 @@ pub mod report;
 pub mod rerun;
 pub mod resolved;
 mod run;
+pub mod run_context;
 mod runs;
 pub mod shared;
 mod state;
@@ -41,6 +42,7 @@ mod taskrun;
 pub mod test_summary;
 pub mod time;
 pub mod trace;
+pub mod trace_state;
 pub mod usage;
 pub mod work;
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use tenon_tekton::budget::Budget;
+use tenon_tekton::v1::Pipeline;
 
 use crate::command::RunObject;
 use crate::event::pipeline_name;
@@ -58,22 +59,25 @@ impl Submission {
         {
             return Some(name);
         }
-        let pipeline = match &self.run {
-            RunObject::PipelineRun(run) => match &run.spec.pipeline_ref {
-                Some(reference) if reference.resolver.is_empty() => {
-                    self.pipelines.get(&reference.name)
-                }
-                Some(_) if self.to_resolve => return None,
-                Some(reference) => {
-                    let reference = pipeline_run_reference(run, reference, &Budget::default());
-                    self.pipelines.get(&reference.key())
-                }
-                None => None,
-            },
-            RunObject::TaskRun(_) => None,
-        };
-        let own_name = pipeline.map(|pipeline| pipeline.metadata.name.as_str());
+        if let RunObject::PipelineRun(run) = &self.run
+            && run.spec.pipeline_ref.as_ref().is_some_and(|it| !it.resolver.is_empty())
+            && self.to_resolve
+        {
+            return None;
+        }
+        let own_name = self.referenced_pipeline().map(|pipeline| pipeline.metadata.name.as_str());
+        let own_name = own_name.or_else(|| self.context.as_ref()?.inline_name.as_deref());
         Some(pipeline_name(own_name, self.run.name()))
+    }
+
+    /// Returns the Pipeline that the run refers to, if the submission contains it.
+    pub(crate) fn referenced_pipeline(&self) -> Option<&Pipeline> {
+        let RunObject::PipelineRun(run) = &self.run else { return None };
+        let reference = run.spec.pipeline_ref.as_ref()?;
+        if reference.resolver.is_empty() {
+            return self.pipelines.get(&reference.name);
+        }
+        self.pipelines.get(&pipeline_run_reference(run, reference, &Budget::default()).key())
     }
 }
 

@@ -269,6 +269,9 @@ impl Submission {
     #[must_use]
     pub fn again(&self, run_id: RunId, rerun: Rerun) -> Submission {
         let mut new = Submission { run_id, rerun: Some(rerun), ..self.clone() };
+        if let Some(context) = &mut new.context {
+            context.parent = None;
+        }
         let metadata = match &mut new.run {
             RunObject::PipelineRun(run) => {
                 run.spec.status = String::new();

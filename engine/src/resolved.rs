@@ -269,8 +269,10 @@ impl Run {
     pub(crate) fn push_resolver_events(&mut self, log: &mut EventBuffer) {
         // Native steps are resolved without a request and have no start time.
         let asked = self.materials.resolved.values().filter(|found| found.start != Time::default());
+        let span_id = self.header.is_described().then(|| self.header.run.span_id());
         for found in asked {
             let mut event = self.header.event(Kind::ResolverStart, found.start);
+            event.span_id.clone_from(&span_id);
             event.message = Some(found.what.clone());
             log.push(&mut self.header, event);
             let mut event =
@@ -281,6 +283,7 @@ impl Run {
             });
             event.message = Some(found.error.as_ref().unwrap_or(&found.what).clone());
             event.duration_ms = Some(found.duration_ms);
+            event.span_id.clone_from(&span_id);
             log.push(&mut self.header, event);
         }
     }

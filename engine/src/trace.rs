@@ -93,7 +93,8 @@ pub fn continue_trace(run: &mut RunObject, traceparent: &str) {
     run.metadata_mut().annotations.entry(key).or_insert(value);
 }
 
-fn annotation(run: &RunObject) -> &'static str {
+/// Returns the key of the annotation with the trace context of a run.
+pub(crate) fn annotation(run: &RunObject) -> &'static str {
     match run {
         RunObject::PipelineRun(_) => PIPELINE_RUN,
         RunObject::TaskRun(_) => TASK_RUN,

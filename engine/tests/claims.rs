@@ -69,8 +69,12 @@ impl Sim {
             _ => None,
         });
         let attempt = waiting.next().expect("an attempt that waits");
-        let place =
-            Command::Place { time: self.now, attempt: attempt.clone(), agent: agent.into() };
+        let place = Command::Place {
+            time: self.now,
+            attempt: attempt.clone(),
+            agent: agent.into(),
+            labels: [].into(),
+        };
         self.apply(place);
         self.engine.agent_of(&attempt).is_some()
     }
@@ -394,6 +398,7 @@ fn schedule(seed: u64) -> u64 {
                 time: sim.now,
                 attempt: attempt.clone(),
                 agent: agent.clone(),
+                labels: [].into(),
             });
             assert_eq!(sim.engine.agent_of(&attempt), Some(agent.as_str()), "what is planned fits");
         }

@@ -228,7 +228,12 @@ fn the_kubernetes_cluster_handles_volumes_permissions_and_nodes() {
     assert!(requirements.delegated && requirements.claims.is_empty());
     assert!(requirements.demands.is_empty());
     assert_eq!(requirements.node_selector, map(&[("tenon.dev/cluster", "prod")]));
-    sim.apply(Command::Place { time: sim.now, attempt, agent: "one".to_owned() });
+    sim.apply(Command::Place {
+        time: sim.now,
+        attempt,
+        agent: "one".to_owned(),
+        labels: [].into(),
+    });
     sim.finish();
     assert_eq!(sim.engine.claims(RUN).count(), 0);
 }

@@ -75,6 +75,7 @@ fn simple() -> (Sim, AttemptId) {
         time: sim.now,
         attempt: attempt.clone(),
         agent: "local".to_owned(),
+        labels: [].into(),
     });
     (sim, attempt)
 }

@@ -257,7 +257,7 @@ fn simulate(seed: u64) -> Vec<Event> {
                 }
                 Work::Place { attempt, .. } => {
                     let agent = format!("agent-{}", random.below(3));
-                    world.apply(Command::Place { time: skewed, attempt, agent });
+                    world.apply(Command::Place { time: skewed, attempt, agent, labels: [].into() });
                 }
                 Work::Start { attempt, .. } => {
                     let pod = world.engine.pod(&attempt).expect("a pod to start");

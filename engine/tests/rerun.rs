@@ -190,6 +190,7 @@ fn a_rerun_uses_the_claims_of_the_earlier_run() {
         time: Time(1_700_000_000_000),
         attempt: attempt.clone(),
         agent: agent.to_owned(),
+        labels: [].into(),
     };
     again.apply(place("another"));
     assert_eq!(again.engine.placed().count(), 0, "its files are nowhere else");

@@ -63,7 +63,12 @@ impl ClaimTest {
     fn place(&mut self, run: u128, agent: &str) -> bool {
         let attempt = self.attempt(run);
         let agent = agent.to_owned();
-        self.engine.apply(Command::Place { time: NOW, attempt: attempt.clone(), agent });
+        self.engine.apply(Command::Place {
+            time: NOW,
+            attempt: attempt.clone(),
+            agent,
+            labels: [].into(),
+        });
         self.engine.agent_of(&attempt).is_some()
     }
 
@@ -118,6 +123,7 @@ impl ClaimTest {
                 time: now,
                 attempt: attempt.clone(),
                 agent: agent.clone(),
+                labels: [].into(),
             });
             assert_eq!(
                 self.engine.agent_of(&attempt),

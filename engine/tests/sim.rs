@@ -89,6 +89,7 @@ pub(super) fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
+        context: Some(Box::default()),
         delegated: false,
         origin: None,
     }
@@ -234,7 +235,12 @@ impl Sim {
     fn act(&mut self, work: Work) -> bool {
         match work {
             Work::Place { attempt, .. } => {
-                self.apply(Command::Place { time: self.now, attempt, agent: "local".to_owned() });
+                self.apply(Command::Place {
+                    time: self.now,
+                    attempt,
+                    agent: "local".to_owned(),
+                    labels: [].into(),
+                });
                 true
             }
             Work::Start { attempt, .. } => {

@@ -51,8 +51,12 @@ impl Sim {
         let attempt = self.waiting().into_iter().find(|it| it.task_run == task_run);
         let attempt = attempt.unwrap_or_else(|| panic!("{task_run} does not wait for an agent"));
         self.pass_seconds(1);
-        let place =
-            Command::Place { time: self.now, attempt: attempt.clone(), agent: agent.to_owned() };
+        let place = Command::Place {
+            time: self.now,
+            attempt: attempt.clone(),
+            agent: agent.to_owned(),
+            labels: [].into(),
+        };
         self.apply(place);
         self.report(&attempt, Report::Started { time: self.now });
         attempt

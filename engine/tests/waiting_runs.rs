@@ -99,7 +99,12 @@ fn impossible_times_are_corrected() {
     let works = sim.engine.pending_work();
     let [Work::Place { attempt, .. }] = &works[..] else { panic!("{works:?}") };
     let agent = "a".to_owned();
-    sim.apply(Command::Place { time: Time(i64::MIN), attempt: attempt.clone(), agent });
+    sim.apply(Command::Place {
+        time: Time(i64::MIN),
+        attempt: attempt.clone(),
+        agent,
+        labels: [].into(),
+    });
     sim.report(attempt, Report::Started { time: Time(i64::MAX) });
     sim.end(attempt, Outcome::Ran);
     assert!(sim.events.iter().all(|event| event.time == sim.now));
@@ -172,7 +177,12 @@ fn a_waiting_attempt_reports_each_reason_once() {
     let task = &sim.engine.explain(RUN).expect("a run").tasks[0];
     assert_eq!(task.state, TaskState::Unplaced);
     assert_eq!(task.message, "waits for an agent: 2 agents are full");
-    sim.apply(Command::Place { time: sim.now, attempt: attempt.clone(), agent: "x".to_owned() });
+    sim.apply(Command::Place {
+        time: sim.now,
+        attempt: attempt.clone(),
+        agent: "x".to_owned(),
+        labels: [].into(),
+    });
     sim.apply(defer("too late"));
     assert_eq!(sim.told().len(), 3);
     let task = &sim.engine.explain(RUN).expect("a run").tasks[0];

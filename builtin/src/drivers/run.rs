@@ -90,7 +90,7 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
                         );
                     }
                 };
-                let run = pipeline_run(&task.object, &task.key, &task.run_id);
+                let run = pipeline_run(&task.object, &task.key, &task.run_id, task.number);
                 match self.runs.start(&task.run_id, run, task.answer_within).await? {
                     Ok(child) => {
                         reservation.confirm(&child.id);

@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tenon_builtin::drivers::ChildRunOutcome;
+use tenon_builtin::run::{PARENT_ATTEMPT, PARENT_CUSTOM_RUN, PARENT_TASK};
 use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
+use tenon_engine::run_context::{ParentTask, RunContext};
 use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
-use tenon_engine::{CLAIM_SCOPE, Submission, Time};
+use tenon_engine::{AttemptId, CLAIM_SCOPE, Submission, Time, TraceContext, trace_state};
 use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft,
     RequestOrigin, RunMaterials, RunRequest, StoredObjects,
@@ -17,6 +19,7 @@ use tenon_intake::{
 use tenon_replica::masking;
 use tenon_tekton::Object;
 use tenon_tekton::load::{Severity, Source};
+use tenon_tekton::names::child_name;
 use tenon_tekton::pipelinerun::TENON_API_VERSION;
 use tenon_tekton::v1::{ParamValue, PipelineRunResult, PipelineSpec};
 
@@ -47,6 +50,14 @@ pub fn prepare(
 ) -> Result<(RequestDraft, PreparedRun), String> {
     let text = reveal_compared_values(run.to_string(), parent, materials)?;
     let has_placeholders = text.contains(HIDDEN_SECRET_MARK);
+    let annotation = |key: &str| run["metadata"]["annotations"][key].as_str().unwrap_or_default();
+    let trace = TraceContext::of(parent.run_id, &parent.run);
+    let attempt = AttemptId {
+        run: parent.run_id,
+        task_run: annotation(PARENT_CUSTOM_RUN).to_owned(),
+        attempt: annotation(PARENT_ATTEMPT).parse().unwrap_or(1),
+        placement: 1,
+    };
     let request = RunRequest {
         inherited_directories: intake::local_directories(&parent.run),
         repository: None,
@@ -61,7 +72,8 @@ pub fn prepare(
         parallel: parent.parallel,
         cache: None,
         for_cluster: None,
-        traceparent: None,
+        traceparent: Some(trace.traceparent(&attempt.span_id())),
+        tracestate: trace_state::read(&parent.run),
         flags: parent.flags.clone(),
         front,
     };
@@ -82,6 +94,13 @@ pub fn prepare(
     let prepared = prepared.map_err(|error| describe_error(&error))?.into_iter().next();
     let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
     prepared.materials.limited.clone_from(&materials.limited);
+    let task = annotation(PARENT_TASK);
+    prepared.submission.context = Some(Box::new(RunContext {
+        commit: parent.context.as_ref().and_then(|context| context.commit.clone()),
+        parent: Some(ParentTask { run: parent.run_id, task: task.to_owned() }),
+        inline_name: parent.pipeline_name().map(|name| child_name(name, &format!("-{task}"))),
+        ..RunContext::default()
+    }));
     if has_placeholders {
         // Placeholders number the secret values of a run, so the child needs exactly the same ones.
         // Remote objects could add or remove some.

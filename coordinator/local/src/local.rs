@@ -350,6 +350,7 @@ impl RunSubmitter {
         let namespace = &prepared.submission.run.metadata().namespace;
         let origin = VerifiedOrigin::manual(namespace, Starter::new(StarterKind::Anonymous, ""));
         prepared.submission.origin = Some(Box::new(origin));
+        prepared.submission.context.get_or_insert_default();
         let (done, finished) = oneshot::channel();
         let run_id = prepared.submission.run_id;
         lock(&self.outcome_senders).insert(run_id, done);

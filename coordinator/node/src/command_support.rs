@@ -10,7 +10,9 @@ use futures_util::future::join_all;
 use tenon_consensus::Role;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_replica::Coordinator;
-use tenon_replica::command::{ARTIFACTS, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS};
+use tenon_replica::command::{
+    ARTIFACTS, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS,
+};
 use tenon_replica::coordinator::RequestError;
 use tokio::time::timeout;
 
@@ -58,8 +60,8 @@ impl Handle {
             return Ok(());
         }
         // Members that already support this generation are not asked again. Every submission needs
-        // `ORIGINS` and `RUN_NUMBERS`, and must not wait for a member that is known to be down.
-        let is_for_submission = [ORIGINS, RUN_NUMBERS].contains(&generation);
+        // these generations, and must not wait for a member that is known to be down.
+        let is_for_submission = [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT].contains(&generation);
         let is_skipped = |id| {
             member.supports(id, generation) || (is_for_submission && member.is_unreachable(id))
         };
@@ -74,21 +76,38 @@ impl Handle {
     }
 
     /// Returns whether new runs get numbers.
-    ///
-    /// The first number needs a response from every member. Otherwise, an ordinary submission could
-    /// prevent an older member that is only down for a moment from starting again.
     pub(crate) async fn can_number_runs(&self, member: &MemberNode) -> Result<bool, RequestError> {
-        match self.check_generation(member, RUN_NUMBERS).await {
+        let has_begun = |it: &Coordinator| it.replica().has_numbered_runs().ok();
+        self.can_submit_with(member, RUN_NUMBERS, has_begun).await
+    }
+
+    /// Returns whether new runs get a context for their events.
+    pub(crate) async fn can_add_context(&self, member: &MemberNode) -> Result<bool, RequestError> {
+        let has_begun = |it: &Coordinator| it.replica().has_runs_with_context().ok();
+        self.can_submit_with(member, EVENT_CONTEXT, has_begun).await
+    }
+
+    /// Returns whether submissions can use an optional feature of this generation. `has_begun` says
+    /// whether an earlier submission has used it.
+    ///
+    /// The first use needs a response from every member. Otherwise, an ordinary submission could
+    /// prevent an older member that is only down for a moment from starting again.
+    async fn can_submit_with(
+        &self,
+        member: &MemberNode,
+        generation: u32,
+        has_begun: fn(&Coordinator) -> Option<bool>,
+    ) -> Result<bool, RequestError> {
+        match self.check_generation(member, generation).await {
             Ok(()) => {}
             Err(RequestError::OldMember(_)) => return Ok(false),
             Err(error) => return Err(error),
         }
         let ids: Vec<u64> = member.members.borrow().keys().copied().collect();
-        let is_new = |id: u64| id == member.identity.node || member.supports(id, RUN_NUMBERS);
+        let is_new = |id: u64| id == member.identity.node || member.supports(id, generation);
         if ids.into_iter().all(is_new) {
             return Ok(true);
         }
-        let has_begun = |coordinator: &Coordinator| coordinator.replica().has_numbered_runs().ok();
         Ok(self.query(has_begun).await.flatten() == Some(true))
     }
 

@@ -303,6 +303,7 @@ impl Handle {
                 // The draft only contains the files, without the data that the coordinator has added.
                 complete.submission.run.metadata_mut().clone_from(held.submission.run.metadata());
                 complete.submission.origin.clone_from(&held.submission.origin);
+                complete.submission.context.clone_from(&held.submission.context);
                 complete.materials.origin.clone_from(&held.materials.origin);
                 complete.materials.limited.clone_from(&held.materials.limited);
                 complete.enforce_secret_limits(&origin);

@@ -95,6 +95,13 @@ impl Handle {
             origin.commit_url.clear();
             origin.is_outdated = false;
         }
+        let mut context = prepared.submission.context.take().unwrap_or_default();
+        if is_numbered && self.can_add_context(&member).await? {
+            let run = prepared.submission.run_id;
+            context.url =
+                self.has_public_url().then(|| format!("{}/runs/{run}", self.public_url()));
+            prepared.submission.context = Some(context);
+        }
         self.attach_origin(&member, &mut prepared, origin).await?;
         self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;

@@ -152,6 +152,7 @@ fn submission() -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
+        context: None,
         delegated: false,
         origin: None,
     }

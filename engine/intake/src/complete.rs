@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tenon_engine::command::{RunObject, Submission};
 use tenon_engine::task_cache::recipe::MODE;
-use tenon_engine::{RunId, trace};
+use tenon_engine::{RunId, trace_state};
 use tenon_tekton::budget::Budget;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::k8s::ObjectMeta;
@@ -63,7 +63,11 @@ pub(super) fn create_submissions(
             }
         };
         if let Some(traceparent) = &request.traceparent {
-            trace::continue_trace(&mut run, traceparent);
+            trace_state::continue_trace_with_state(
+                &mut run,
+                traceparent,
+                request.tracestate.as_deref(),
+            );
         }
         prepared.push(PreparedRun {
             submission: create_submission(request, bundle, run_id, run),
@@ -105,6 +109,7 @@ pub(super) fn create_submission(
         resolved: BTreeMap::new(),
         to_resolve: false,
         materials_size: None,
+        context: None,
         delegated: false,
         origin: None,
     }

@@ -103,6 +103,9 @@ pub struct RunRequest {
     /// The W3C `traceparent` of the client, so that the runs continue its trace. An invalid value
     /// is ignored.
     pub traceparent: Option<String>,
+    /// The W3C `tracestate` that belongs to `traceparent`. An invalid value is ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tracestate: Option<String>,
     /// Tekton's feature flags and default values that apply to the runs.
     pub flags: FeatureFlags,
     /// Whether the request comes from the command line or the API. This determines the wording of

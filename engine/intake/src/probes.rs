@@ -43,6 +43,7 @@ pub fn probes(
         cache: None,
         for_cluster: None,
         traceparent: None,
+        tracestate: None,
         flags: flags.clone(),
         front: RequestOrigin::CommandLine,
     };

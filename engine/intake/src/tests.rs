@@ -33,6 +33,7 @@ fn request(text: &str) -> RunRequest {
         cache: None,
         for_cluster: None,
         traceparent: None,
+        tracestate: None,
         flags: FeatureFlags::default(),
         front: RequestOrigin::Api,
     }

@@ -13,7 +13,7 @@ use crate::RunId;
 pub use labels::{MAIN_BRANCH_LABEL, REPOSITORY_LABEL};
 pub(crate) use rights::ClaimAccess;
 
-const BRANCH_PREFIX: &str = "refs/heads/";
+pub(crate) const BRANCH_PREFIX: &str = "refs/heads/";
 
 /// The namespace, the starter and the Git event of a run.
 ///

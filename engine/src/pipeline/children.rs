@@ -15,6 +15,7 @@ use tenon_tekton::substitute::{Replacements, apply_to_task_spec};
 use tenon_tekton::taskrun::{ChildInput, build};
 use tenon_tekton::v1::TaskRunResult;
 
+use super::TaskPosition;
 use super::state::{Child, PipelineState};
 use crate::Time;
 use crate::event::MatrixCell;
@@ -143,6 +144,8 @@ impl Run {
         );
         task_run.pipeline_task = Some(index);
         task_run.level = self.level;
+        task_run.position = self.position_of(index);
+        TaskPosition::charge(task_run.position.as_ref(), budget)?;
         task_run.failure_ignored = state.is_failure_ignored();
         if !shown.is_empty() {
             task_run.display_name = Some(shown);

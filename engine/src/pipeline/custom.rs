@@ -8,6 +8,7 @@ use tenon_tekton::rejection::Rejection;
 use tenon_tekton::taskrun::{ChildInput, build_custom_run};
 use tenon_tekton::v1::ParamValue;
 
+use super::TaskPosition;
 use super::children::ChildTemplate;
 use super::state::Child;
 use crate::custom::{
@@ -48,6 +49,7 @@ impl Run {
         })?;
         let budget = &self.materials.budget;
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
+        TaskPosition::charge(self.position_of(index).as_ref(), budget)?;
         object.metadata.uid = self.id().object_uid("CustomRun", name);
         object.metadata.creation_timestamp = Some(now.to_seconds_string());
         object.metadata.generation = 1;
@@ -76,6 +78,7 @@ impl Run {
         }
         event.span_id = Some(id.span_id());
         event.matrix = state.matrix.clone();
+        self.add_position(state.pipeline_task, &mut event);
         event.display_name = task.and_then(|task| non_empty(&task.display_name));
         event
     }
@@ -390,10 +393,12 @@ impl Run {
         may_retry: bool,
     ) {
         let state = &self.custom_runs[index];
+        let position = self.position_of(state.pipeline_task);
         // The status of each earlier attempt stays in the run.
         let retry = may_retry
             && state.may_retry(verdict)
-            && self.materials.budget.charge(&(state.status(), verdict)).is_ok();
+            && self.materials.budget.charge(&(state.status(), verdict)).is_ok()
+            && TaskPosition::charge(position.as_ref(), &self.materials.budget).is_ok();
         let (start, begun) = (state.start, state.begun.unwrap_or(state.start));
         if let Some(printed) = state.attempt.printed {
             let mut event = self.custom_event(index, Kind::StepEnd, now);

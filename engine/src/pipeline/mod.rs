@@ -8,6 +8,7 @@ mod children;
 mod counters;
 mod custom;
 mod finish;
+mod position;
 mod schedule;
 mod skip;
 mod state;
@@ -16,6 +17,7 @@ mod timeouts;
 
 pub(crate) use counters::TaskCounters;
 pub(crate) use finish::ConditionStatus;
+pub(crate) use position::TaskPosition;
 pub(crate) use state::{Child, PipelineState, PipelineTaskState};
 
 /// Tekton's message for TaskRuns that are cancelled together with their PipelineRun.

@@ -270,6 +270,12 @@ impl Run {
             event.reason = Some(reason);
             event.message = message;
             event.display_name = crate::event_buffer::non_empty(&state.task.display_name);
+            if header.is_described() {
+                event.span_id = event.task.as_ref().map(|task| header.run.task_span_id(task));
+                if let Some(position) = super::TaskPosition::new(pipeline, &self.path, index) {
+                    position.add_to(&mut event);
+                }
+            }
             log.push(header, event);
         }
     }

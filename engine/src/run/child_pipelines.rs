@@ -322,6 +322,7 @@ impl Run {
         event.task_run = Some(name.to_owned());
         event.attempt = Some(1);
         event.span_id = Some(self.header.run.task_span_id(name));
+        self.add_position(index, &mut event);
         event
     }
 

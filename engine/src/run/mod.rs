@@ -183,7 +183,7 @@ impl Run {
         now: Time,
         log: &mut EventBuffer,
         id: &AttemptId,
-        agent: &str,
+        (agent, labels): (&str, &BTreeMap<String, String>),
         shared: &BTreeSet<String>,
     ) {
         let Some(&index) = self.by_name.get(&id.task_run) else {
@@ -206,6 +206,7 @@ impl Run {
         }
         let (task_run, _) = with_task_run!(run, index, now, log);
         task_run.place(agent);
+        task_run.end_waiting(now, labels);
         if let Some(ticket) = &mut task_run.memo {
             ticket.placed = Some(now);
         }
@@ -484,6 +485,9 @@ impl Run {
                 break;
             };
             self.active.insert(index);
+            if self.header.is_described() {
+                self.task_runs[index].begin_waiting(now);
+            }
             if !self.needs_cache_lookup(now, index) {
                 again |= self.wait_for_agent(now, log, index);
             }
@@ -557,6 +561,9 @@ impl Run {
         let mut event = self.header.event(kind, time);
         event.span_id = Some(self.header.run.span_id());
         event.parent_span_id = self.header.trace.parent.clone();
+        if let Some(description) = &self.header.description {
+            description.add_to(&mut event);
+        }
         if let Some(pipeline) = &self.pipeline {
             event.display_name = pipeline.display_name();
         } else if let Some(task_run) = self.task_runs.first() {

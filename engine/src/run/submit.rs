@@ -70,11 +70,15 @@ impl Run {
     pub(super) fn begin(
         now: Time,
         log: &mut EventBuffer,
-        header: EventHeader,
+        mut header: EventHeader,
         submission: Submission,
         refusal: Option<Rejection>,
         ceiling: Option<usize>,
     ) -> Run {
+        header.describe(&submission, now);
+        if let Some(description) = &mut header.description {
+            description.queued_ms = Some((now.0 - description.accepted.0).max(0));
+        }
         let policy = RunPolicy::of(&submission);
         let Submission {
             run_id: _,
@@ -92,6 +96,7 @@ impl Run {
             delegated,
             origin,
             materials_size,
+            context: _,
         } = submission;
         let budget = Budget::with_ceiling(ceiling);
         let charged = budget.charge_size(ceiling.and(materials_size).unwrap_or(0));
@@ -315,7 +320,10 @@ fn submit_pipeline_run(
             let embedded = state.object.spec.pipeline_spec.take();
             let spec = referenced.or(embedded.as_ref());
             description = spec.and_then(|spec| non_empty(&spec.description));
-            run.header.pipeline = Some(name.clone());
+            // For an inline Pipeline, `name` is the run's name, which can have a random suffix.
+            let described = run.header.description.as_ref().filter(|_| referenced.is_none());
+            let stable_name = described.and_then(|it| it.pipeline_name.clone());
+            run.header.pipeline = stable_name.or_else(|| Some(name.clone()));
             let outcome = match spec.filter(|_| runs) {
                 Some(spec) => {
                     let rerun = run.materials.rerun.as_ref();

@@ -103,6 +103,7 @@ impl Run {
     ) -> Run {
         let id = submission.run_id;
         let mut header = EventHeader::new(id, TraceContext::of(id, &submission.run));
+        header.describe(&submission, now);
         match &mut submission.run {
             RunObject::PipelineRun(run) => {
                 add_server_metadata(&mut run.metadata, "PipelineRun", id, now);
@@ -229,6 +230,7 @@ impl Run {
                             return self.begin_held(now, log, *held, Some(exceeded.into()));
                         }
                     };
+                self.header.describe(&held, now);
                 self.held = Some(held);
                 self.held_by_group = match admission {
                     Admission::Waits(message) => Some(message),

@@ -7,6 +7,7 @@ use tenon_tekton::pod::Pod;
 use tenon_tekton::v1::{TaskRunResult, TaskSpec};
 
 use super::TaskRunOutcome;
+use super::details::PlacementDetails;
 use crate::preparation::Preparation;
 use crate::report::{StepEnd, WorkspaceUse};
 use crate::test_summary::TestSummary;
@@ -115,6 +116,9 @@ pub(crate) struct Attempt {
     /// infrastructure failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) not_before: Option<Time>,
+    /// `None` if the run has no context, or if the attempt has ended or never left the run's queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) details: Option<Box<PlacementDetails>>,
 }
 
 impl Attempt {
@@ -149,6 +153,7 @@ impl Attempt {
             prepared: None,
             tests: None,
             not_before: None,
+            details: None,
         };
         attempt.next_placement(run, task_run);
         attempt

@@ -41,7 +41,7 @@ impl TaskRunState {
         if std::mem::replace(&mut ticket.lookup, LookupState::Waits) == LookupState::Waits {
             return;
         }
-        let mut event = self.task_event(ctx.header, Kind::TaskQueued, ctx.now);
+        let mut event = self.task_event(ctx, Kind::TaskQueued, ctx.now);
         event.reason = Some(codes::CACHE_EQUAL_TASK.to_owned());
         event.message = Some(awaited);
         ctx.log.push(ctx.header, event);

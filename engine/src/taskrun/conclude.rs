@@ -12,6 +12,7 @@ use super::{
     TaskRunOutcome, TaskRunOutcomeKind, TaskRunState, WaitReason, verdict,
 };
 use crate::event::{Kind, Status};
+use crate::pipeline::TaskPosition;
 use crate::plan::{preferences, required_terms, tolerations};
 use crate::report::{Ending, Outcome};
 use crate::work::{Requirements, StopReason};
@@ -78,7 +79,7 @@ impl TaskRunState {
         if self.attempt.waits.as_ref() == Some(&waits) {
             return;
         }
-        let mut event = self.task_event(ctx.header, Kind::TaskQueued, ctx.now);
+        let mut event = self.task_event(ctx, Kind::TaskQueued, ctx.now);
         event.reason = crate::event_buffer::non_empty(&waits.reason);
         event.message = crate::event_buffer::non_empty(&waits.message);
         ctx.log.push(ctx.header, event);
@@ -233,13 +234,16 @@ impl TaskRunState {
             return self.conclude(ctx, time, verdict);
         }
         self.close_steps_if_announced(ctx, time, Status::InfraFailed, reason);
-        let mut event = self.task_event(ctx.header, Kind::TaskLost, time);
+        let mut event = self.task_event(ctx, Kind::TaskLost, time);
         event.duration_ms = self.attempt.agent_start.map(|began| (time.0 - began.0).max(0));
         event.reason = Some(reason.to_owned());
         event.message = crate::event_buffer::non_empty(message);
         event.workspaces = std::mem::take(&mut self.attempt.workspaces);
         ctx.log.push(ctx.header, event);
         self.attempt.phase = AttemptPhase::Waiting;
+        if ctx.header.is_described() {
+            self.begin_waiting(ctx.now);
+        }
         let pause = usize::try_from(self.attempt.placement - 1)
             .ok()
             .and_then(|n| REPLACEMENT_BACKOFF_MS.get(n));
@@ -287,10 +291,11 @@ impl TaskRunState {
                 .materials
                 .budget
                 .charge(&(self.attempt_status(), &verdict, repeated, repeated))
-                .is_ok();
+                .is_ok()
+            && TaskPosition::charge(self.position.as_ref(), &ctx.materials.budget).is_ok();
         self.remember(ctx, &verdict);
         let kind = if retry { Kind::TaskRetry } else { Kind::TaskEnd };
-        let mut event = self.task_event(ctx.header, kind, time);
+        let mut event = self.task_event(ctx, kind, time);
         event.status = Some(status);
         event.reason = crate::event_buffer::non_empty(&verdict.reason);
         event.message = crate::event_buffer::non_empty(&verdict.message);
@@ -313,6 +318,7 @@ impl TaskRunState {
         let attempt = &mut self.attempt;
         attempt.phase = AttemptPhase::Over;
         attempt.pod = None;
+        attempt.details = None;
         attempt.requirements = Arc::default();
         attempt.completion = Some(time);
         attempt.verdict = Some(verdict);

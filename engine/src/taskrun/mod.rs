@@ -7,6 +7,7 @@
 mod attempt;
 mod cache;
 mod conclude;
+mod details;
 mod plan;
 mod report;
 mod results;
@@ -31,6 +32,7 @@ use tenon_tekton::v1::{TaskRun, TaskRunStatus};
 
 use crate::event::{Event, Kind, MatrixCell, Status};
 use crate::event_buffer::{EventBuffer, EventHeader};
+use crate::pipeline::TaskPosition;
 use crate::report::{Outcome, Report, WorkspaceUse};
 use crate::run::RunInputs;
 use crate::task_cache::attempt_state::AttemptCacheState;
@@ -123,6 +125,9 @@ pub(crate) struct TaskRunState {
     /// The index of the PipelineTask that created this TaskRun. `None` if the TaskRun does not
     /// belong to a PipelineRun.
     pub(crate) pipeline_task: Option<usize>,
+    /// The tasks that this task waits for, if the events of the run show them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) position: Option<TaskPosition>,
     /// Identifies the PipelineRun that contains the TaskRun: 0 is the top-level PipelineRun, and
     /// higher numbers are child PipelineRuns. See
     /// [`Run::with_selected`](crate::run::Run::with_selected).
@@ -177,6 +182,7 @@ impl TaskRunState {
             task,
             matrix: None,
             pipeline_task: None,
+            position: None,
             level: 0,
             resolved,
             failure_ignored: false,
@@ -335,14 +341,14 @@ impl TaskRunState {
         }
     }
 
-    /// Creates an event about the TaskRun that also contains its display name and its combination
-    /// of matrix params.
-    fn task_event(&self, header: &EventHeader, kind: Kind, time: Time) -> Event {
-        Event {
-            matrix: self.matrix.clone(),
-            display_name: self.display_name.clone(),
-            ..self.event(header, kind, time)
-        }
+    /// Creates a `task-*` event, which also contains the display name, the combination of matrix
+    /// params and the details of the attempt.
+    fn task_event(&self, ctx: &Context<'_>, kind: Kind, time: Time) -> Event {
+        let mut event = self.event(ctx.header, kind, time);
+        event.matrix.clone_from(&self.matrix);
+        event.display_name.clone_from(&self.display_name);
+        self.add_details(&mut event, ctx.now);
+        event
     }
 }
 

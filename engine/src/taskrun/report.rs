@@ -71,7 +71,11 @@ impl TaskRunState {
                 }
                 AttemptChange::None
             }
-            Report::Prepared { prepared, .. } => {
+            Report::Prepared { mut prepared, .. } => {
+                if !ctx.header.is_described() {
+                    // An older coordinator would store the event without this key.
+                    prepared.pulls.iter_mut().for_each(|pull| pull.failed = false);
+                }
                 self.attempt.prepared = Some(prepared);
                 AttemptChange::None
             }
@@ -109,7 +113,7 @@ impl TaskRunState {
             return;
         }
         self.attempt.announced = true;
-        let mut event = self.task_event(ctx.header, Kind::TaskStart, time);
+        let mut event = self.task_event(ctx, Kind::TaskStart, time);
         event.description = self.description.clone();
         if self.has_used_cache() {
             event.cache = self.cached().cloned();

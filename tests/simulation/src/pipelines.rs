@@ -113,6 +113,7 @@ fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
+        context: Some(Box::default()),
         delegated: false,
         origin: None,
     }

@@ -202,6 +202,7 @@ mod tests {
             cache: None,
             for_cluster: None,
             traceparent: None,
+            tracestate: None,
             flags: FeatureFlags::default(),
             front: RequestOrigin::CommandLine,
         };

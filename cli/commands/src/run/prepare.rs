@@ -188,6 +188,7 @@ pub fn create_request(settings: &RunSettings, sources: Vec<Source>) -> Result<Ru
         for_cluster: None,
         // Programs that are started as part of a trace receive its context in this variable.
         traceparent: std::env::var("TRACEPARENT").ok(),
+        tracestate: std::env::var("TRACESTATE").ok(),
         flags: settings.flags.clone(),
         front: RequestOrigin::CommandLine,
     })

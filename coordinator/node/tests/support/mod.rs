@@ -189,6 +189,7 @@ pub fn prepare_run(manifest: &str, namespace: &str) -> Box<PreparedRun> {
         cache: None,
         for_cluster: None,
         traceparent: None,
+        tracestate: None,
         flags: Default::default(),
         front: RequestOrigin::Api,
     };

@@ -103,6 +103,7 @@ fn submission(run: RunId) -> Submission {
         cache: None,
         for_cluster: None,
         traceparent: None,
+        tracestate: None,
         flags: Default::default(),
         front: RequestOrigin::Api,
     };

@@ -30,7 +30,9 @@ impl ApplyContext<'_> {
         // or another agent may use a claim of this attempt.
         let is_up = replica.is_up(&agent);
         if is_up {
-            let place = EngineCommand::Place { time, attempt: attempt.clone(), agent };
+            let record = replica.meta.agents.get(&agent);
+            let labels = record.map(|record| record.offer.labels.clone()).unwrap_or_default();
+            let place = EngineCommand::Place { time, attempt: attempt.clone(), agent, labels };
             replica.apply_to_engine(index, place, effects)?;
         }
         if !is_up || replica.engine.agent_of(&attempt).is_none() {

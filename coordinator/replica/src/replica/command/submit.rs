@@ -1,5 +1,6 @@
 //! The command that submits a run.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -8,15 +9,21 @@ use tenon_engine::{Submission, Time};
 use tenon_intake::PreparedRun;
 use tenon_journal::bugs;
 
-use super::{ApplyContext, CACHE, COMMIT_DETAILS, ORIGINS, REFERENCES, ReplicatedCommand};
+use super::{
+    ApplyContext, CACHE, COMMIT_DETAILS, EVENT_CONTEXT, ORIGINS, REFERENCES, ReplicatedCommand,
+};
 use crate::coordinator::RequestError;
 use crate::error::Result;
 use crate::history;
+use crate::masking::SecretValues;
 use crate::replica::index::RecentRun;
 use crate::replica::ranges::Ranges;
 use crate::replica::record::{KeyRecord, keys};
-use crate::replica::{ObjectKey, Reply, RunRecord};
+use crate::replica::{ObjectKey, Replica, Reply, RunRecord};
 use crate::seal::SealKey;
+
+/// The store key that exists from the first run with a context on.
+const HAS_CONTEXT_KEY: &[u8] = b"has-run-context";
 
 /// Submits a new run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -71,6 +78,8 @@ impl Submit {
             None if materials.is_empty() => Vec::new(),
             None => return Err(RequestError::NoKey),
         };
+        let secrets = LazyCell::new(|| SecretValues::irreversible(materials.values_to_mask()));
+        submission.collect_labels_and_params(|text| secrets.mask(text));
         // The leader keeps the materials twice: encrypted and decrypted.
         let size = 2 * sealed.len() + materials.masker_size();
         submission.materials_size = (submission.origin.is_some() && size > 0).then_some(size);
@@ -81,6 +90,8 @@ impl Submit {
 impl ReplicatedCommand for Submit {
     fn content_generation(&self) -> u32 {
         match &*self.submission {
+            // An older coordinator would store other events.
+            run if run.context.is_some() => EVENT_CONTEXT,
             // An older coordinator would let the run use the cache and the claims of all others.
             run if run.origin.is_some() => ORIGINS,
             // An older coordinator would store a different summary of the run.
@@ -102,6 +113,13 @@ impl ReplicatedCommand for Submit {
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
         self.add_run(context, false)
+    }
+}
+
+impl Replica {
+    /// Returns whether the cluster has ever accepted a run whose events show its context.
+    pub fn has_runs_with_context(&self) -> Result<bool> {
+        Ok(self.values.get(HAS_CONTEXT_KEY)?.is_some())
     }
 }
 
@@ -149,6 +167,9 @@ impl Submit {
         }
         if is_numbered {
             replica.assign_run_number(&mut submission)?;
+        }
+        if submission.context.is_some() && !replica.has_runs_with_context()? {
+            replica.values.put(HAS_CONTEXT_KEY.to_vec(), b"true".to_vec());
         }
         let record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,

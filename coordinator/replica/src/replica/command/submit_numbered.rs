@@ -19,6 +19,10 @@ pub struct SubmitNumbered {
 }
 
 impl ReplicatedCommand for SubmitNumbered {
+    fn content_generation(&self) -> u32 {
+        self.submit.content_generation()
+    }
+
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {

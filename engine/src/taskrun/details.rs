@@ -1,0 +1,58 @@
+//! The details of an attempt that only its events show, such as its time in the queue. They are only
+//! recorded for runs with a context (see [`crate::run_context`]).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::TaskRunState;
+use crate::Time;
+use crate::event::{Event, Kind};
+use crate::run_context::{limit_size, non_empty_map};
+
+/// The details of an attempt on its current agent.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PlacementDetails {
+    /// The time at which the attempt began to wait for an agent or for an identical cached task.
+    waiting_since: Time,
+    /// The time at which the attempt was assigned to its agent.
+    placed: Option<Time>,
+    agent_labels: BTreeMap<String, String>,
+    /// Whether `agent_labels` is incomplete.
+    is_truncated: bool,
+}
+
+impl TaskRunState {
+    /// Starts to measure the time until the attempt gets its next agent.
+    pub(crate) fn begin_waiting(&mut self, now: Time) {
+        let details = PlacementDetails { waiting_since: now, ..PlacementDetails::default() };
+        self.attempt.details = Some(Box::new(details));
+    }
+
+    /// Records that the attempt was assigned to an agent with these labels.
+    pub(crate) fn end_waiting(&mut self, now: Time, agent_labels: &BTreeMap<String, String>) {
+        if let Some(details) = &mut self.attempt.details {
+            details.placed = Some(now);
+            details.agent_labels = limit_size(agent_labels, String::len, &mut details.is_truncated);
+        }
+    }
+
+    /// Adds the position of the task in its Pipeline and the details of the attempt to a `task-*`
+    /// event. `now` is the coordinator's time.
+    pub(super) fn add_details(&self, event: &mut Event, now: Time) {
+        if let Some(position) = &self.position {
+            position.add_to(event);
+        }
+        let Some(details) = &self.attempt.details else { return };
+        event.truncated = details.is_truncated;
+        let selector = &self.attempt.requirements.node_selector;
+        let requested = limit_size(selector, String::len, &mut event.truncated);
+        event.requested_labels = (!requested.is_empty()).then_some(requested);
+        event.agent_labels = non_empty_map(&details.agent_labels);
+        if event.kind != Kind::TaskQueued {
+            let waited = details.placed.unwrap_or(now).0 - details.waiting_since.0;
+            event.queued_ms = Some(waited.max(0));
+        }
+    }
+}
