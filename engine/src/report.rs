@@ -72,6 +72,9 @@ pub enum Report {
         image_id: String,
         /// The ID of the container, such as `docker://0123abcd`.
         container_id: String,
+        /// The CPU time, memory and I/O of the sidecar. `None` if the agent could not measure them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        usage: Option<ResourceUsage>,
     },
     /// The agent has finished the preparation of the attempt, such as pulling images. Either the
     /// first step starts now, or the attempt ends without running a step.
@@ -88,13 +91,16 @@ pub enum Report {
         /// A summary of the test reports.
         tests: Box<TestSummary>,
     },
-    /// The agent has saved the files that the task keeps for download. The engine ignores this
-    /// report, because the coordinator stores artifacts separately from runs.
+    /// The agent has saved the files that the task keeps for download. The engine only keeps the
+    /// totals for events, because the coordinator stores artifacts separately from runs.
     ArtifactsSaved {
         /// The time at which the files were saved, by the agent's clock.
         time: Time,
         /// The artifacts that the agent has saved, or tried to save.
         artifacts: Vec<SavedArtifact>,
+        /// The time that saving all artifacts took. Older agents do not report it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        duration_ms: Option<u32>,
     },
     /// The attempt has ended, and the agent has removed everything that it created for the attempt.
     /// This is the last report about an attempt.
@@ -124,9 +130,12 @@ impl Report {
             | Report::StepStarted { time, .. }
             | Report::Output { time, .. }
             | Report::SidecarStarted { time, .. }
-            | Report::SidecarEnded { time, .. }
             | Report::ArtifactsSaved { time, .. }
             | Report::Ended { time, .. } => believe(time),
+            Report::SidecarEnded { time, usage, .. } => {
+                believe(time);
+                usage.iter_mut().for_each(ResourceUsage::remove_impossible_values);
+            }
             Report::Prepared { time, prepared } => {
                 believe(time);
                 prepared.limit_values();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::trace::{annotation, continue_trace};
-use crate::{RunObject, TraceContext};
+use crate::{Engine, RunId, RunObject, TraceContext};
 
 const KEY: &str = "tracestate";
 /// The length in bytes that W3C Trace Context requires everybody to pass on.
@@ -28,6 +28,13 @@ pub fn read(run: &RunObject) -> Option<String> {
     TraceContext::parse(text)?;
     let carrier: BTreeMap<String, String> = serde_json::from_str(text).ok()?;
     normalize(carrier.get(KEY)?)
+}
+
+impl Engine {
+    /// Returns the `tracestate` that the containers of a run get.
+    pub fn trace_state_of(&self, run: RunId) -> Option<&str> {
+        self.runs.get(&run)?.header.trace_state()
+    }
 }
 
 /// Removes the entries beyond the size limit. Returns `None` if the text is malformed or empty.

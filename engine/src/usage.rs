@@ -26,6 +26,17 @@ impl ResourceUsage {
     /// memory is the maximum of the two.
     #[must_use]
     pub fn and(self, next: ResourceUsage) -> ResourceUsage {
+        self.combine(next, u64::max)
+    }
+
+    /// Adds the resource usage of two containers that run at the same time, including their peak
+    /// memory.
+    #[must_use]
+    pub fn plus(self, other: ResourceUsage) -> ResourceUsage {
+        self.combine(other, u64::saturating_add)
+    }
+
+    fn combine(self, next: ResourceUsage, memory: fn(u64, u64) -> u64) -> ResourceUsage {
         fn both(a: Option<u64>, b: Option<u64>, how: fn(u64, u64) -> u64) -> Option<u64> {
             match (a, b) {
                 (Some(a), Some(b)) => Some(how(a, b)),
@@ -34,7 +45,7 @@ impl ResourceUsage {
         }
         ResourceUsage {
             cpu_micros: both(self.cpu_micros, next.cpu_micros, u64::saturating_add),
-            memory_peak_bytes: both(self.memory_peak_bytes, next.memory_peak_bytes, u64::max),
+            memory_peak_bytes: both(self.memory_peak_bytes, next.memory_peak_bytes, memory),
             io_read_bytes: both(self.io_read_bytes, next.io_read_bytes, u64::saturating_add),
             io_write_bytes: both(self.io_write_bytes, next.io_write_bytes, u64::saturating_add),
         }

@@ -45,6 +45,7 @@ fn ends(steps: [(i32, Ending); 2], sidecar: Option<(i32, bool, bool)>) -> Sim {
                 oom_killed,
                 image_id: String::new(),
                 container_id: String::new(),
+                usage: None,
             },
         );
     }

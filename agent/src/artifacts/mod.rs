@@ -41,6 +41,7 @@ pub async fn save_artifacts(attempt: &Attempt<'_>, plan: &PodPlan) -> Result<(),
         (it.on_success && !has_failed) || (it.on_failure && may_have_failed)
     };
     let (mut artifacts, mut result) = (Vec::new(), Ok(()));
+    let start_ms = now_ms();
     for request in plan.artifacts.iter().filter(is_due) {
         attempt.sink.progress(&format!("saving artifact {}", request.name), 0, 0);
         let mut artifact = match save_artifact(attempt, plan, request).await {
@@ -64,8 +65,10 @@ pub async fn save_artifacts(attempt: &Attempt<'_>, plan: &PodPlan) -> Result<(),
         artifacts.push(artifact);
     }
     if !artifacts.is_empty() {
-        let saved = report::What::ArtifactsSaved(ArtifactsSaved { artifacts });
-        attempt.sink.report(now_ms(), saved, None).await;
+        let end_ms = now_ms();
+        let duration_ms = u64::try_from(end_ms - start_ms).ok();
+        let saved = report::What::ArtifactsSaved(ArtifactsSaved { artifacts, duration_ms });
+        attempt.sink.report(end_ms, saved, None).await;
     }
     result
 }

@@ -33,6 +33,9 @@ pub fn environment(
     }
     if let Some(traceparent) = materials.traceparents.get(container) {
         built.set("TRACEPARENT", traceparent.clone());
+        if !materials.tracestate.is_empty() {
+            built.set("TRACESTATE", materials.tracestate.clone());
+        }
     }
     for source in env_from {
         add_all(&mut built, materials, source, budget)?;
@@ -323,6 +326,7 @@ mod tests {
         Materials {
             attempt: Some(attempt),
             traceparents: [("step-s".to_owned(), "00-t-s-01".to_owned())].into(),
+            tracestate: "a=1".to_owned(),
             config_maps: [(
                 "cm".to_owned(),
                 ConfigMapValues {
@@ -401,6 +405,7 @@ mod tests {
             ("CPU", Some("2")),
             ("MCPU", Some("1500")),
             ("TRACEPARENT", Some("00-t-s-01")),
+            ("TRACESTATE", Some("a=1")),
             ("TENON_RUN_ID", Some("R")),
             ("TENON_TASK_RUN", Some("t")),
             ("TENON_ATTEMPT", Some("2")),

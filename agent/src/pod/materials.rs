@@ -22,6 +22,8 @@ pub struct Materials {
     /// The W3C trace context of each container, which connects its traces with those of the run.
     /// The keys are `step-<name>` or `sidecar-<name>`.
     pub traceparents: std::collections::HashMap<String, String>,
+    /// The W3C `tracestate` of the run. Empty if it has none.
+    pub tracestate: String,
 }
 
 /// The decoded values of a ConfigMap.
@@ -71,6 +73,7 @@ impl Materials {
         let mut materials = Materials {
             attempt: task.attempt.clone(),
             traceparents: task.traceparents.clone(),
+            tracestate: task.tracestate.clone(),
             ..Materials::default()
         };
         for json in &task.config_maps_json {

@@ -51,13 +51,6 @@ pub fn step_ended(step: &str, ended: Ended, details: ContainerDetails) -> report
             | frame::Ending::Continued
             | frame::Ending::TimeoutExceeded
     );
-    let used = ended.usage;
-    let usage = ResourceUsage {
-        cpu_micros: used.cpu_micros,
-        memory_peak_bytes: used.memory_peak,
-        io_read_bytes: used.io_read,
-        io_write_bytes: used.io_write,
-    };
     report::What::StepEnded(StepEnded {
         step: step.to_owned(),
         exit_code,
@@ -68,7 +61,7 @@ pub fn step_ended(step: &str, ended: Ended, details: ContainerDetails) -> report
         message: ended.message,
         image_id: details.image_id,
         container_id: details.container_id,
-        usage: (usage != ResourceUsage::default()).then_some(usage),
+        usage: usage_to_wire(ended.usage),
         step_artifacts: ended.step_artifacts,
         task_artifacts: ended.task_artifacts,
     })
@@ -78,16 +71,28 @@ pub fn step_ended(step: &str, ended: Ended, details: ContainerDetails) -> report
 /// the last step.
 pub fn sidecar_ended(
     sidecar: &str,
-    exit_code: i32,
+    ended: &Ended,
     stopped: bool,
     details: ContainerDetails,
 ) -> report::What {
     report::What::SidecarEnded(SidecarEnded {
         sidecar: sidecar.to_owned(),
-        exit_code,
+        exit_code: ended.exit_code,
         stopped,
         oom_killed: details.oom_killed,
         image_id: details.image_id,
         container_id: details.container_id,
+        usage: usage_to_wire(ended.usage),
     })
+}
+
+/// Converts the measurements of a container. Returns `None` if there are none.
+fn usage_to_wire(used: frame::Usage) -> Option<ResourceUsage> {
+    let usage = ResourceUsage {
+        cpu_micros: used.cpu_micros,
+        memory_peak_bytes: used.memory_peak,
+        io_read_bytes: used.io_read,
+        io_write_bytes: used.io_write,
+    };
+    (usage != ResourceUsage::default()).then_some(usage)
 }

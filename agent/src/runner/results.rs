@@ -104,7 +104,7 @@ impl<C: Containers> ContainerLoop<'_, C> {
         let mut what = match plan.is_sidecar() {
             true => {
                 let stopped = self.sidecars_until.is_some();
-                record::sidecar_ended(&plan.name, ended.exit_code, stopped, details)
+                record::sidecar_ended(&plan.name, &ended, stopped, details)
             }
             false => record::step_ended(&plan.name, ended, details),
         };

@@ -71,14 +71,16 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
             oom_killed: ended.oom_killed,
             image_id: ended.image_id,
             container_id: ended.container_id,
+            usage: ended.usage.map(usage_from_wire),
         },
         What::Prepared(prepared) => {
             Report::Prepared { time, prepared: Box::new(prepared_from_wire(prepared)) }
         }
         What::Tested(tested) => Report::Tested { time, tests: Box::new(tested_from_wire(tested)) },
         What::ArtifactsSaved(saved) => {
+            let duration_ms = saved.duration_ms.and_then(|millis| u32::try_from(millis).ok());
             let artifacts = crate::artifacts::wire::saved_from_wire(saved);
-            Report::ArtifactsSaved { time, artifacts }
+            Report::ArtifactsSaved { time, artifacts, duration_ms }
         }
         What::Ended(ended) => {
             use proto::ended::Outcome as Wire;
@@ -146,6 +148,15 @@ fn use_from_wire(used: proto::WorkspaceUse) -> WorkspaceUse {
     }
 }
 
+fn usage_from_wire(used: proto::ResourceUsage) -> ResourceUsage {
+    ResourceUsage {
+        cpu_micros: used.cpu_micros,
+        memory_peak_bytes: used.memory_peak_bytes,
+        io_read_bytes: used.io_read_bytes,
+        io_write_bytes: used.io_write_bytes,
+    }
+}
+
 fn step_end_from_wire(ended: proto::StepEnded) -> StepEnd {
     let ending = match ended.ending() {
         proto::Ending::Completed => Ending::Completed,
@@ -167,12 +178,7 @@ fn step_end_from_wire(ended: proto::StepEnded) -> StepEnd {
         message: ended.message,
         image_id: ended.image_id,
         container_id: ended.container_id,
-        usage: ended.usage.map(|used| ResourceUsage {
-            cpu_micros: used.cpu_micros,
-            memory_peak_bytes: used.memory_peak_bytes,
-            io_read_bytes: used.io_read_bytes,
-            io_write_bytes: used.io_write_bytes,
-        }),
+        usage: ended.usage.map(usage_from_wire),
         artifacts: (!artifacts.step.is_empty() || !artifacts.task.is_empty())
             .then(|| Box::new(artifacts)),
     }

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::TaskRunState;
 use crate::Time;
-use crate::event::{Event, Kind};
+use crate::artifacts::SavedArtifact;
+use crate::event::{ArtifactUpload, Event, Kind};
 use crate::run_context::{limit_size, non_empty_map};
+use crate::usage::ResourceUsage;
 
 /// The details of an attempt on its current agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,6 +23,9 @@ pub(super) struct PlacementDetails {
     agent_labels: BTreeMap<String, String>,
     /// Whether `agent_labels` is incomplete.
     is_truncated: bool,
+    /// The sum over all sidecars that have ended.
+    sidecar_usage: ResourceUsage,
+    artifact_upload: Option<ArtifactUpload>,
 }
 
 impl TaskRunState {
@@ -38,6 +43,26 @@ impl TaskRunState {
         }
     }
 
+    /// Adds the usage of a sidecar to the total, and returns the value for its `sidecar-end` event.
+    pub(super) fn record_sidecar_usage(&mut self, usage: ResourceUsage) -> Option<ResourceUsage> {
+        let details = self.attempt.details.as_mut()?;
+        details.sidecar_usage = details.sidecar_usage.plus(usage);
+        usage.known()
+    }
+
+    /// Records the upload of the artifacts, which has ended at `end` by the agent's clock.
+    pub(super) fn record_upload(&mut self, end: Time, duration_ms: i64, saved: &[SavedArtifact]) {
+        let start = self.attempt.agent_start.unwrap_or(end);
+        let Some(details) = &mut self.attempt.details else { return };
+        let saved = saved.iter().filter(|artifact| artifact.snapshot.is_some());
+        details.artifact_upload = Some(ArtifactUpload {
+            after_ms: (end.0 - duration_ms - start.0).max(0),
+            duration_ms,
+            files: saved.clone().map(|artifact| artifact.files).fold(0, u64::saturating_add),
+            bytes: saved.map(|artifact| artifact.bytes).fold(0, u64::saturating_add),
+        });
+    }
+
     /// Adds the position of the task in its Pipeline and the details of the attempt to a `task-*`
     /// event. `now` is the coordinator's time.
     pub(super) fn add_details(&self, event: &mut Event, now: Time) {
@@ -53,6 +78,10 @@ impl TaskRunState {
         if event.kind != Kind::TaskQueued {
             let waited = details.placed.unwrap_or(now).0 - details.waiting_since.0;
             event.queued_ms = Some(waited.max(0));
+        }
+        if matches!(event.kind, Kind::TaskRetry | Kind::TaskEnd) {
+            event.sidecar_usage = details.sidecar_usage.known().map(Box::new);
+            event.artifact_upload = details.artifact_upload.clone().map(Box::new);
         }
     }
 }

@@ -27,7 +27,13 @@ impl TaskRunState {
             self.started(ctx, report.time());
         }
         match report {
-            Report::Started { .. } | Report::ArtifactsSaved { .. } => AttemptChange::None,
+            Report::Started { .. } => AttemptChange::None,
+            Report::ArtifactsSaved { time, artifacts, duration_ms } => {
+                if let Some(duration_ms) = duration_ms {
+                    self.record_upload(time, duration_ms.into(), &artifacts);
+                }
+                AttemptChange::None
+            }
             Report::StepStarted { time, step } => {
                 if let Some(index) = self.step_index(&step) {
                     self.step_started(ctx, index, time);
@@ -63,11 +69,12 @@ impl TaskRunState {
                 oom_killed,
                 image_id,
                 container_id,
+                usage,
             } => {
                 if let Some(index) = self.sidecar_index(&sidecar) {
                     let end =
                         SidecarEnd { time, exit_code, stopped, oom_killed, image_id, container_id };
-                    self.sidecar_ended(ctx, index, end);
+                    self.sidecar_ended(ctx, index, end, usage);
                 }
                 AttemptChange::None
             }
@@ -252,7 +259,7 @@ impl TaskRunState {
                     image_id: String::new(),
                     container_id: String::new(),
                 };
-                self.sidecar_ended(ctx, index, end);
+                self.sidecar_ended(ctx, index, end, None);
             }
         }
     }
@@ -294,7 +301,13 @@ impl TaskRunState {
         ctx.log.push(ctx.header, event);
     }
 
-    fn sidecar_ended(&mut self, ctx: &mut Context<'_>, index: usize, end: SidecarEnd) {
+    fn sidecar_ended(
+        &mut self,
+        ctx: &mut Context<'_>,
+        index: usize,
+        end: SidecarEnd,
+        usage: Option<ResourceUsage>,
+    ) {
         if self.attempt.sidecars[index].end.is_some() {
             return;
         }
@@ -307,6 +320,7 @@ impl TaskRunState {
         event.reason = end.oom_killed.then(|| "OOMKilled".to_owned());
         event.exit_code = Some(end.exit_code);
         event.duration_ms = Some((time.0 - began.0).max(0));
+        event.usage = usage.and_then(|usage| self.record_sidecar_usage(usage));
         self.attempt.sidecars[index].end = Some(end);
         ctx.log.push(ctx.header, event);
     }

@@ -117,7 +117,7 @@ fn reports_of_one_task() -> [What; 3] {
         StepEnded { step: "make".to_owned(), started_at_ms: Some(1_000), ..Default::default() };
     [
         What::StepEnded(step),
-        What::ArtifactsSaved(ArtifactsSaved { artifacts: artifacts.collect() }),
+        What::ArtifactsSaved(ArtifactsSaved { artifacts: artifacts.collect(), duration_ms: None }),
         What::Ended(Ended { outcome: Some(ended::Outcome::Ran(Ran {})), ..Ended::default() }),
     ]
 }

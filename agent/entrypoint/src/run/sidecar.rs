@@ -1,4 +1,4 @@
-//! Runs a sidecar. Only its output is recorded, and signals are forwarded.
+//! Runs a sidecar. Only its output and resource usage are recorded, and signals are forwarded.
 
 use tenon_entrypoint::Spec;
 use tenon_entrypoint::frame::{Ended, Ending, Frame};
@@ -6,6 +6,7 @@ use tenon_entrypoint::frame::{Ended, Ending, Frame};
 use super::Context;
 use super::command::{self, Command};
 use super::supervise::{self, Limits};
+use super::usage;
 use crate::sys::{self, Exit};
 
 /// Runs the command of a sidecar, and returns the exit code of the container.
@@ -27,7 +28,8 @@ pub fn run(spec: &Spec, context: &mut Context) -> i32 {
         }
     };
     let ending = if exit_code == 0 { Ending::Completed } else { Ending::Error };
-    let ended = Ended { exit_code, ending, started_ms, message, ..Ended::default() };
+    let usage = usage::usage(spec.own_cgroup);
+    let ended = Ended { exit_code, ending, started_ms, message, usage, ..Ended::default() };
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });
     exit_code
 }

@@ -388,7 +388,7 @@ impl<'a> FollowedAttempt<'a> {
                         let stopped = self.end_reported[..wanted.steps.len()]
                             .iter()
                             .all(|&is_reported| is_reported);
-                        record::sidecar_ended(wanted.name(index), ended.exit_code, stopped, details)
+                        record::sidecar_ended(wanted.name(index), &ended, stopped, details)
                     }
                     false => record::step_ended(wanted.name(index), ended, details),
                 };

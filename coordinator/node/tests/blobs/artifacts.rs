@@ -26,7 +26,9 @@ fn artifact(name: &str, snapshot: &impl ToString, bytes: u64) -> SavedArtifact {
 async fn run_with(node: &TestNode, agent: &mut TestAgent, artifacts: Vec<SavedArtifact>) -> String {
     assert_eq!(node.post("/v1/runs", json!({"manifest": TASK_RUN})).await.status, 201);
     let attempt = next_start(agent).await.attempt.unwrap();
-    agent.report(&attempt, What::ArtifactsSaved(ArtifactsSaved { artifacts })).await;
+    agent
+        .report(&attempt, What::ArtifactsSaved(ArtifactsSaved { artifacts, duration_ms: None }))
+        .await;
     agent.succeed(&attempt).await;
     node.wait_for_run_status(&attempt.run_id, "succeeded").await;
     attempt.run_id

@@ -390,6 +390,7 @@ impl LeaderDuties {
             claims_of: of_others.map(|used| (used.name.clone(), used.owner.to_string())).collect(),
             claim_uses: self.claim_uses(&uses),
             traceparents: engine.traceparents(attempt).into_iter().collect(),
+            tracestate: engine.trace_state_of(attempt.run).unwrap_or_default().to_owned(),
             // The coordinator adds the artifacts, because their limits are not part of the engine.
             artifacts: Vec::new(),
             remembering: engine
