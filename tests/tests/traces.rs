@@ -1,5 +1,7 @@
 //! Tests that each run has one complete trace, even if the leader changes.
 
+mod content;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
@@ -28,7 +30,7 @@ const PARENT: &str = "b7ad6b7169203331";
 const PIPELINE: &str = "
 apiVersion: tekton.dev/v1
 kind: PipelineRun
-metadata: {name: traced}
+metadata: {name: traced, labels: {team: payments}}
 spec:
   pipelineSpec:
     tasks:
@@ -115,11 +117,13 @@ impl Received {
         (received, router)
     }
 
-    /// Returns `parent name` for each span. For a root span, the parent is an ID instead of a name.
+    /// Returns `parent > name` for each span of a run, task, attempt or step. For a root span, the
+    /// parent is an ID instead of a name.
     fn tree(&self) -> Vec<String> {
         let spans = self.spans.lock().unwrap();
         let mut tree: Vec<String> = spans
             .values()
+            .filter(|span| !is_overhead(&span.name))
             .map(|span| {
                 let parent = hex(&span.parent_span_id);
                 let above = spans.get(&parent).map_or(parent, |above| above.name.clone());
@@ -130,6 +134,10 @@ impl Received {
         tree
     }
 
+    fn all(&self) -> Vec<Span> {
+        self.spans.lock().unwrap().values().cloned().collect()
+    }
+
     fn traces(&self) -> Vec<String> {
         let mut traces: Vec<String> =
             self.spans.lock().unwrap().values().map(|span| hex(&span.trace_id)).collect();
@@ -138,17 +146,23 @@ impl Received {
     }
 }
 
+/// Returns whether a span covers time between tasks or steps. These spans are omitted if this time
+/// is negligible.
+fn is_overhead(name: &str) -> bool {
+    ["wait for agent", "prepare", "start next step", "finish", "schedule tasks"].contains(&name)
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 const TREE: [&str; 6] = [
+    "RUN traced > build",
     "attempt 1 > compile",
     "attempt 2 > compile",
-    "b7ad6b7169203331 > traced",
+    "b7ad6b7169203331 > RUN traced",
     "build > attempt 1",
     "build > attempt 2",
-    "traced > build",
 ];
 
 #[test]
@@ -225,7 +239,7 @@ fn what_a_backend_refuses_for_good_holds_up_nothing() {
         });
         fleet.run(&PIPELINE.replace("name: traced", "name: later"), &[]).expect(0);
         wait_until("the spans of the next run", || {
-            received.tree().iter().any(|span| span.ends_with("> later"))
+            received.tree().iter().any(|span| span.ends_with("> RUN later"))
         });
     }
 }
@@ -251,7 +265,11 @@ spec:
     );
     let said = Tenon::host().run(&yaml, &["-o", "json", "--otlp-endpoint", &url]).expect(0);
     assert!(said.stderr.contains("is incomplete"), "{}", said.stderr);
-    assert!(received.tree().iter().any(|span| span.ends_with("> large")), "{:?}", received.tree());
+    assert!(
+        received.tree().iter().any(|span| span.ends_with("> RUN large")),
+        "{:?}",
+        received.tree()
+    );
 }
 
 #[test]
@@ -281,6 +299,12 @@ fn whoever_leads_goes_on_with_the_trace() {
     wait_until("all spans", || received.tree().len() == TREE.len());
     assert_eq!(received.tree(), TREE);
     assert_eq!(received.traces(), [TRACE]);
+
+    // Only the events from before the election have the labels and the start of the run.
+    let spans = received.all();
+    let task = content::find(&spans, "build");
+    assert_eq!(content::attribute(task, "tenon.label.team").as_deref(), Some("payments"));
+    content::assert_covered(&spans);
 }
 
 #[test]
@@ -312,6 +336,7 @@ fn look_into(phoenix: &str, tenon: &Tenon, otlp: &str) {
         };
         tree = of_it
             .iter()
+            .filter(|span| !is_overhead(span["name"].as_str().unwrap()))
             .map(|span| {
                 let status = span["status_code"].as_str().unwrap();
                 format!(
@@ -327,12 +352,12 @@ fn look_into(phoenix: &str, tenon: &Tenon, otlp: &str) {
     assert_eq!(
         tree,
         [
+            "RUN traced > build UNSET",
             "attempt 1 > compile ERROR",
-            "attempt 2 > compile OK",
+            "attempt 2 > compile UNSET",
             "build > attempt 1 ERROR",
-            "build > attempt 2 OK",
-            "nothing > traced OK",
-            "traced > build OK",
+            "build > attempt 2 UNSET",
+            "nothing > RUN traced UNSET",
         ]
     );
     // The trace ID and span ID connect events with spans.
