@@ -205,6 +205,9 @@ pub struct Event {
     /// `task-retry`, `task-lost` and `task-end`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_labels: Option<BTreeMap<String, String>>,
+    /// The kind of a custom task, such as `Approval`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub custom_kind: Option<String>,
     /// The summed usage of the attempt's sidecars, which `usage` does not include. Set for
     /// `task-end` and `task-retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -274,6 +277,7 @@ impl Event {
             finally: false,
             requested_labels: None,
             agent_labels: None,
+            custom_kind: None,
             sidecar_usage: None,
             artifact_upload: None,
             truncated: false,

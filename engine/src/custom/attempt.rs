@@ -49,6 +49,9 @@ pub(crate) struct CustomAttempt {
     pub(crate) version: u64,
     pub(crate) state: ExecutorState,
     pub(crate) executor: String,
+    /// The time at which the attempt got its first executor. Only set if the run has a context.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) assigned: Option<Time>,
     pub(crate) reason: String,
     pub(crate) message: String,
     pub(crate) lines: u64,
@@ -83,6 +86,7 @@ impl CustomAttempt {
             version: 0,
             state: ExecutorState::default(),
             executor: String::new(),
+            assigned: None,
             reason: String::new(),
             message: String::new(),
             lines: 0,

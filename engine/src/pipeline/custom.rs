@@ -79,6 +79,13 @@ impl Run {
         event.span_id = Some(id.span_id());
         event.matrix = state.matrix.clone();
         self.add_position(state.pipeline_task, &mut event);
+        if self.header.is_described() {
+            event.custom_kind = Some(CustomKind::of(&state.object).kind);
+            if matches!(kind, Kind::TaskRetry | Kind::TaskEnd) {
+                event.queued_ms =
+                    Some((state.attempt.assigned.unwrap_or(time).0 - state.start.0).max(0));
+            }
+        }
         event.display_name = task.and_then(|task| non_empty(&task.display_name));
         event
     }
@@ -179,6 +186,9 @@ impl Run {
                 if attempt.stage == CustomStage::Waiting {
                     attempt.stage = CustomStage::Starting;
                     attempt.executor = executor;
+                    if self.header.is_described() {
+                        attempt.assigned.get_or_insert(now);
+                    }
                     attempt.reason.clear();
                     attempt.message.clear();
                 }

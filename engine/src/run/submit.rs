@@ -19,7 +19,7 @@ use crate::admission::Admission;
 use crate::claims::RunClaims;
 use crate::command::{CancelMode, RunObject, Submission};
 use crate::deadline_queue::DeadlineQueue;
-use crate::event::{Kind, Status};
+use crate::event::{Kind, Status, pipeline_name};
 use crate::event_buffer::{EventBuffer, EventHeader, non_empty};
 use crate::outcome::RunOutcome;
 use crate::pipeline::{ConditionStatus, PipelineState, TaskCounters};
@@ -78,6 +78,9 @@ impl Run {
         header.describe(&submission, now);
         if let Some(description) = &mut header.description {
             description.queued_ms = Some((now.0 - description.accepted.0).max(0));
+            // A run can end before its remote Pipeline is known.
+            let name = || pipeline_name(None, submission.run.name()).to_owned();
+            description.pipeline_name.get_or_insert_with(name);
         }
         let policy = RunPolicy::of(&submission);
         let Submission {

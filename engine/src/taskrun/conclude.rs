@@ -279,6 +279,8 @@ impl TaskRunState {
         // An attempt that was never on an agent has no `task-start` event yet. It is created now.
         let was_given = self.attempt.announced || self.attempt.agent.is_some();
         let began = self.attempt.agent_start.or(self.attempt.start.filter(|_| was_given));
+        // If `queuedMs` shows the wait, it must not count as time on the agent too.
+        let began = if ctx.header.is_described() { self.attempt.agent_start } else { began };
         let began = began.unwrap_or(time);
         let time = Time(time.0.max(began.0));
         let status = verdict.kind.event_status();
