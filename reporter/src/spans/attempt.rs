@@ -15,18 +15,12 @@ use super::span::{Interval, Span};
 pub(super) struct AttemptTrace {
     /// The times of the steps that have run.
     steps: Vec<Interval>,
-    /// Whether a custom task has reported that it waits for an executor.
-    lacked_executor: bool,
 }
 
 impl AttemptTrace {
     /// Takes an event of the running attempt. Returns a span if the event ends a step or a sidecar.
     pub fn add(&mut self, context: &RunContext, event: &Event) -> Option<Span> {
         match event.kind {
-            Kind::TaskQueued => {
-                self.lacked_executor = true;
-                None
-            }
             Kind::StepEnd => {
                 let span = container_span(context, event, "tenon.step")?;
                 if !matches!(event.status, Some(Status::NotRun | Status::Skipped)) {
@@ -104,14 +98,22 @@ impl AttemptTrace {
     /// Returns the spans for the time in which a custom task had no step. Its only step begins with
     /// its first line of output.
     fn custom_task_parts(&self, context: &RunContext, attempt: &Span, event: &Event) -> Vec<Span> {
-        let queued_ms = event.queued_ms.filter(|_| self.lacked_executor).unwrap_or(0);
-        let queued = Interval::starting_at(attempt.start, queued_ms);
+        let name = match event.custom_kind.as_deref() {
+            Some("Approval") => "wait for approval",
+            Some("Wait") => "wait for condition",
+            Some("Run") => "wait for nested run",
+            _ => "custom task",
+        };
+        let assigned = attempt.start.plus_millis(event.queued_ms.unwrap_or(0));
         let mut spans = Vec::new();
-        if queued_ms > 0 {
-            spans.push(context.part(attempt, "wait for executor", queued));
-        }
-        for gap in find_gaps(attempt.interval(), self.steps.iter().copied().chain([queued])) {
-            spans.push(context.part(attempt, "custom task", gap));
+        for gap in find_gaps(attempt.interval(), self.steps.iter().copied()) {
+            let split = assigned.max(gap.start).min(gap.end);
+            let parts = [
+                ("wait for executor", Interval { end: split, ..gap }),
+                (name, Interval { start: split, ..gap }),
+            ];
+            let parts = parts.into_iter().filter(|(_, part)| part.duration_ms() > 0);
+            spans.extend(parts.map(|(name, part)| context.part(attempt, name, part)));
         }
         spans
     }

@@ -180,6 +180,20 @@ fn an_attempt_links_to_its_lost_predecessor() {
 }
 
 #[test]
+fn the_time_of_a_custom_task_is_named_after_its_kind() {
+    let end = Event {
+        placement: None,
+        custom_kind: Some("Approval".to_owned()),
+        queued_ms: Some(100),
+        ..ended(Kind::TaskEnd, 0, 900)
+    };
+    assert_eq!(
+        children(&spans_of(&[end]), "attempt 1"),
+        ["wait for executor 0-100", "wait for approval 100-900"]
+    );
+}
+
+#[test]
 fn the_tasks_of_a_child_pipeline_are_its_children() {
     let of_child = |event: Event| Event {
         task: Some("child".to_owned()),
