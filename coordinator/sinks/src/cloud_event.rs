@@ -1,6 +1,7 @@
 //! CloudEvents in Tekton's format (<https://tekton.dev/docs/pipelines/events/>). There is one type
 //! for each state of a run, and the data contains the run.
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
 use tenon_engine::event::Status;
 use tenon_engine::{Event, Kind, Time};
@@ -9,6 +10,9 @@ use crate::delivery::RunLookup;
 use crate::message::Message;
 use crate::v1beta1;
 
+/// The characters that CloudEvents require to be percent-encoded in a header.
+const HEADER_ESCAPES: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+
 /// The attributes of a CloudEvent.
 struct Attributes {
     id: String,
@@ -16,7 +20,12 @@ struct Attributes {
     subject: String,
     kind: String,
     time: Time,
+    /// The attributes of the extension for distributed tracing.
+    trace: Vec<TraceAttribute>,
 }
+
+/// The name of an attribute, the name of its header in binary mode, and its value.
+type TraceAttribute = (&'static str, &'static str, String);
 
 /// Returns the CloudEvents for an event. Empty if Tekton does not report this kind of event.
 pub fn create_messages(event: &Event, structured: bool, runs: &mut dyn RunLookup) -> Vec<Message> {
@@ -52,10 +61,22 @@ pub fn create_messages(event: &Event, structured: bool, runs: &mut dyn RunLookup
             subject: name.clone(),
             kind: format!("dev.tekton.event.{resource}.{turn}.v1"),
             time: event.time,
+            trace: trace_attributes(event),
         };
         attributes.message(&data, structured)
     };
     states.iter().map(create_message).collect()
+}
+
+/// Returns the W3C trace context of the span to which an event belongs.
+fn trace_attributes(event: &Event) -> Vec<TraceAttribute> {
+    let (Some(trace), Some(span)) = (&event.trace_id, &event.span_id) else { return Vec::new() };
+    let flags = event.trace_flags.as_deref().unwrap_or("01");
+    let parent = ("traceparent", "ce-traceparent", format!("00-{trace}-{span}-{flags}"));
+    // An invalid header would block the delivery of all later events.
+    let is_valid = |state: &String| state.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    let state = event.trace_state.clone().filter(is_valid);
+    [parent].into_iter().chain(state.map(|state| ("tracestate", "ce-tracestate", state))).collect()
 }
 
 /// Reconstructs a partial object from an event, for use when the run's object has been deleted.
@@ -81,9 +102,12 @@ fn create_partial_object(event: &Event, name: &str) -> Value {
 
 impl Attributes {
     fn message(self, data: &Value, structured: bool) -> Message {
-        let Attributes { id, source, subject, kind, time } = self;
+        let Attributes { id, source, subject, kind, time, trace } = self;
+        // HTTP servers with tracing read the context from the headers of the W3C.
+        let mut headers: Vec<_> =
+            trace.iter().map(|(name, _, value)| (*name, value.clone())).collect();
         if structured {
-            let body = json!({
+            let mut body = json!({
                 "specversion": "1.0",
                 "id": id,
                 "source": source,
@@ -93,17 +117,23 @@ impl Attributes {
                 "datacontenttype": "application/json",
                 "data": data,
             });
+            for (name, _, value) in trace {
+                body[name] = value.into();
+            }
             let content_type = "application/cloudevents+json";
-            return Message { content_type, ..Message::json(id, &body) };
+            return Message { headers, content_type, ..Message::json(id, &body) };
         }
-        let headers = vec![
+        headers.extend([
             ("ce-specversion", "1.0".to_owned()),
             ("ce-id", id.clone()),
             ("ce-source", source),
             ("ce-subject", subject),
             ("ce-type", kind),
             ("ce-time", time.to_string()),
-        ];
+        ]);
+        for (_, header, value) in trace {
+            headers.push((header, utf8_percent_encode(&value, HEADER_ESCAPES).to_string()));
+        }
         Message { headers, ..Message::json(id, data) }
     }
 }
@@ -121,6 +151,7 @@ fn create_tenon_event(
         subject: turn.to_owned(),
         kind: format!("dev.tenon.{turn}.v1"),
         time: now,
+        trace: Vec::new(),
         id,
     };
     attributes.message(data, structured)

@@ -180,6 +180,26 @@ fn cloud_events_have_the_format_of_tekton() {
 }
 
 #[test]
+fn cloud_events_carry_the_trace_context_of_their_run() {
+    let (trace, span) = ("ab".repeat(16), "cd".repeat(8));
+    let parent = format!("00-{trace}-{span}-01");
+    let mut end = event(Kind::RunEnd, Some(Status::Succeeded), 1);
+    (end.trace_id, end.span_id) = (Some(trace), Some(span));
+    end.trace_state = Some("a=1, b=2".to_owned());
+
+    let binary = deliver_all(sink(Format::CloudEvents), vec![(1, end.clone())]);
+    assert_eq!(header(&binary[0], "traceparent"), parent);
+    assert_eq!(header(&binary[0], "ce-traceparent"), parent);
+    assert_eq!(header(&binary[0], "tracestate"), "a=1, b=2");
+    assert_eq!(header(&binary[0], "ce-tracestate"), "a=1,%20b=2");
+
+    let structured = Sink { structured: true, ..sink(Format::CloudEvents) };
+    let structured = deliver_all(structured, vec![(1, end)]);
+    assert_eq!(header(&structured[0], "traceparent"), parent);
+    assert_eq!(body(&structured[0])["traceparent"], parent);
+}
+
+#[test]
 fn a_chat_gets_a_message_when_a_pipeline_breaks_or_works_again() {
     use Status::{Cancelled, Failed, InfraFailed, Succeeded};
     let runs = [Succeeded, Failed, InfraFailed, Cancelled, Succeeded, Succeeded, Failed];
