@@ -57,8 +57,17 @@ impl LogBackend<'_> {
     }
 }
 
+impl Drop for LogBackend<'_> {
+    /// Resets the backlog, which the next leader reports.
+    fn drop(&mut self) {
+        self.handle.metrics().line_backlog.record(0, &[]);
+    }
+}
+
 impl EventReceiver for LogBackend<'_> {
     fn step(&mut self, visible: u64) -> Option<Step> {
+        let backlog = (visible + 1).saturating_sub(self.outbox.done());
+        self.handle.metrics().line_backlog.record(backlog, &[]);
         Some(self.outbox.step(now(), visible))
     }
 
@@ -81,6 +90,7 @@ impl EventReceiver for LogBackend<'_> {
 
     fn failed(&mut self, why: String) {
         self.handle.metrics().line_failures.add(1, &[]);
+        self.handle.metrics().conventions.count_coordinator_error("line-export");
         tracing::warn!(%why, "cannot export step output; will retry");
         self.outbox.failed(now(), 0);
     }

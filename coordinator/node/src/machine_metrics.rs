@@ -1,5 +1,7 @@
 //! Metrics of the machine, and the export of all metrics with OpenTelemetry.
 
+mod cluster;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -30,8 +32,12 @@ struct LastBackup {
 }
 
 impl Handle {
-    /// Measures the resources of the machine regularly, until the node stops.
+    /// Measures the machine and the cluster regularly, until the node stops.
     pub(crate) async fn measure_machine(self) {
+        tokio::join!(self.measure_resources(), self.measure_cluster());
+    }
+
+    async fn measure_resources(&self) {
         loop {
             let disk = self.member().map(|member| member.standing.storage.disk());
             let disk = disk.filter(|disk| disk.total > 0);
@@ -90,6 +96,9 @@ impl Handle {
         let mut fails = false;
         loop {
             tokio::time::sleep(interval()).await;
+            if let Err(error) = self.measure_active_runs().await {
+                tracing::debug!(%error, "cannot count the active runs");
+            }
             let figures = self.metrics().read(&self.gauges());
             let sent = exporter.export(&figures).await;
             self.metrics().push(if sent.is_ok() { "taken" } else { "failed" });

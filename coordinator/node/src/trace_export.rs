@@ -41,8 +41,17 @@ impl Handle {
     }
 }
 
+impl Drop for TraceBackend<'_> {
+    /// Resets the backlog, which the next leader reports.
+    fn drop(&mut self) {
+        self.handle.metrics().span_backlog.record(0, &[]);
+    }
+}
+
 impl EventReceiver for TraceBackend<'_> {
     fn step(&mut self, visible: u64) -> Option<Step> {
+        let backlog = (visible + 1).saturating_sub(self.outbox.done());
+        self.handle.metrics().span_backlog.record(backlog, &[]);
         Some(self.outbox.step(now(), visible))
     }
 
@@ -66,6 +75,7 @@ impl EventReceiver for TraceBackend<'_> {
 
     fn failed(&mut self, why: String) {
         self.handle.metrics().span_failures.add(1, &[]);
+        self.handle.metrics().conventions.count_coordinator_error("span-export");
         tracing::warn!(%why, "cannot export spans; will retry");
         self.outbox.failed(now(), 0);
     }

@@ -4,18 +4,22 @@
 //! Counters and histograms are updated through [`Metrics`] when something happens. Gauges are read
 //! from the coordinator only when metrics are requested.
 
+pub(crate) mod conventions;
+mod fleet;
 mod gauges;
 mod machine;
 mod page;
 mod pools;
 mod quotas;
+pub(crate) mod recent_results;
+mod sinks;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use opentelemetry::metrics::{Counter, Histogram, Meter, MeterProvider as _};
+use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter, MeterProvider as _};
 use opentelemetry::{KeyValue, StringValue};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -27,11 +31,14 @@ use opentelemetry_sdk::metrics::{
 
 use crate::run_metrics::RunMetrics;
 
+pub use conventions::ConventionMetrics;
+pub use fleet::{AgentSample, FleetGauges};
 use gauges::GAUGES;
 pub use gauges::Gauges;
 pub use machine::{Machine, MachineMeasurement};
 pub use pools::PoolMetrics;
 pub use quotas::{QuotaGauges, QuotaSample};
+pub use sinks::{SinkGauges, SinkSample};
 
 /// The metrics of a coordinator. Counters and histograms are updated directly; the values of gauges
 /// are passed in when the metrics are read.
@@ -57,6 +64,8 @@ pub struct Metrics {
     pub spans_lost: Counter<u64>,
     /// Number of failed requests to the tracing backend.
     pub span_failures: Counter<u64>,
+    /// Number of event log records whose spans have not been sent yet.
+    pub span_backlog: Gauge<u64>,
     /// Number of log lines that the OpenTelemetry backend has accepted.
     pub lines: Counter<u64>,
     /// Number of lost log lines. Counts lines that the OpenTelemetry backend rejected, plus event
@@ -64,6 +73,8 @@ pub struct Metrics {
     pub lines_lost: Counter<u64>,
     /// Number of failed requests to send log lines to the OpenTelemetry backend.
     pub line_failures: Counter<u64>,
+    /// Number of event log records whose log lines have not been sent yet.
+    pub line_backlog: Gauge<u64>,
     /// Number of Git pushes that the cluster had to detect by itself, because no webhook arrived.
     pub missed_webhooks: Counter<u64>,
     /// Metrics about finished runs and tasks.
@@ -74,6 +85,12 @@ pub struct Metrics {
     pub pools: PoolMetrics,
     /// The limits and the usage of quotas.
     pub quotas: QuotaGauges,
+    /// The state and the load of the agents.
+    pub fleet: FleetGauges,
+    /// The state of the delivery to each sink.
+    pub sinks: SinkGauges,
+    /// The metrics that OpenTelemetry defines for CI/CD systems.
+    pub conventions: ConventionMetrics,
     last_backup: AtomicU64,
     snapshots: Counter<u64>,
     sink_messages: Counter<u64>,
@@ -132,6 +149,13 @@ fn counter(meter: &Meter, name: &'static str, help: &'static str) -> Counter<u64
     let counter = meter.u64_counter(name).with_description(help).build();
     counter.add(0, &[]);
     counter
+}
+
+/// Creates a gauge initialised to 0.
+fn zero_gauge(meter: &Meter, name: &'static str, help: &'static str) -> Gauge<u64> {
+    let gauge = meter.u64_gauge(name).with_description(help).build();
+    gauge.record(0, &[]);
+    gauge
 }
 
 /// Creates a counter with the label `outcome`, and sets it to 0 for each outcome.
@@ -196,8 +220,13 @@ impl Metrics {
         streams.with_callback(move |seen| seen.observe(open.load(Ordering::Relaxed), &[])).build();
         let [log_sync, apply, persist] =
             HISTOGRAMS.map(|histogram| duration_histogram(it, histogram));
+        let fleet = FleetGauges::new(it);
+        let conventions = ConventionMetrics::new(it, fleet.clone());
         Metrics {
-            runs: RunMetrics::new(it),
+            runs: RunMetrics::new(it, conventions.clone()),
+            fleet,
+            sinks: SinkGauges::new(it),
+            conventions,
             machine: Machine::new(it),
             pools: PoolMetrics::new(it),
             quotas: QuotaGauges::new(it),
@@ -228,6 +257,16 @@ impl Metrics {
                 it,
                 "tenon_span_failures_total",
                 "Failed requests to the tracing backend",
+            ),
+            span_backlog: zero_gauge(
+                it,
+                "tenon_span_backlog_records",
+                "Event log records that wait for the tracing backend; only on the leader",
+            ),
+            line_backlog: zero_gauge(
+                it,
+                "tenon_line_backlog_records",
+                "Event log records that wait for the logging backend; only on the leader",
             ),
             lines: counter(
                 it,
@@ -285,19 +324,28 @@ impl Metrics {
 
     /// Increments the counter of Raft snapshots. `outcome` is `made`, `installed` or `failed`.
     pub fn snapshot(&self, outcome: &'static str) {
-        self.snapshots.add(1, &[outcome_label(outcome)]);
+        self.count_outcome(&self.snapshots, outcome, "raft-snapshot");
     }
 
     /// Counts a message that was sent to a sink. `outcome` is `taken` if the sink accepted the
     /// message, or else `failed`.
     pub fn sink_message(&self, outcome: &'static str) {
-        self.sink_messages.add(1, &[outcome_label(outcome)]);
+        self.count_outcome(&self.sink_messages, outcome, "sink-delivery");
     }
 
     /// Counts an export of all metrics to an OpenTelemetry backend. `outcome` is `taken` if the
     /// backend accepted them, or else `failed`.
     pub fn push(&self, outcome: &'static str) {
-        self.pushes.add(1, &[outcome_label(outcome)]);
+        self.count_outcome(&self.pushes, outcome, "metric-export");
+    }
+
+    /// Increments a counter with the label `outcome`. A failure is also a system error of the type
+    /// `error_type`.
+    fn count_outcome(&self, counter: &Counter<u64>, outcome: &'static str, error_type: &str) {
+        counter.add(1, &[outcome_label(outcome)]);
+        if outcome == "failed" {
+            self.conventions.count_coordinator_error(error_type);
+        }
     }
 
     /// Counts an API request that was answered, and records its duration.
@@ -351,8 +399,8 @@ impl Metrics {
     }
 }
 
-fn lock(gauges: &Mutex<Gauges>) -> std::sync::MutexGuard<'_, Gauges> {
-    gauges.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(values: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    values.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Counts an open event stream in the metric `tenon_subscribers` until this value is dropped.

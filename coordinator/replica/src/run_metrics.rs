@@ -10,13 +10,40 @@ use opentelemetry::metrics::{Counter, Histogram, Meter};
 use tenon_engine::event::Status;
 use tenon_engine::{Event, Kind};
 
-/// Maximum number of distinct pipeline names in metric labels. The same limit applies to task
-/// names. Further names are reported as `other`.
-const MAX_NAMED_SERIES: usize = 200;
+use crate::metrics::conventions::{ConventionMetrics, Outcome};
+use crate::metrics::recent_results::RecentResults;
 
-/// The result of a finished run or task, which is counted in the metrics.
+/// Maximum number of distinct names in a metric label, such as those of pipelines, tasks or agents.
+/// Further names are reported as `other`.
+pub(crate) const MAX_NAMED_SERIES: usize = 200;
+
+/// The result of a finished run, task or attempt, which is counted in the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinishedRunResult {
+    tekton: Option<Box<TektonResult>>,
+    conventions: Option<Box<Outcome>>,
+}
+
+impl FinishedRunResult {
+    /// Extracts the outcome from an event. Returns `None` if the event changes no metric.
+    pub fn of(event: &Event) -> Option<FinishedRunResult> {
+        let tekton = TektonResult::of(event).map(Box::new);
+        let conventions = Outcome::of(event).map(Box::new);
+        let is_counted = tekton.is_some() || conventions.is_some();
+        is_counted.then_some(FinishedRunResult { tekton, conventions })
+    }
+}
+
+/// Returns the time in milliseconds between the submission and the start of a run. `end` is the
+/// event that ends the run.
+pub(crate) fn run_wait_ms(end: &Event) -> Option<i64> {
+    let accepted = i64::try_from(end.run_id?.0.timestamp_ms()).ok()?;
+    Some((end.time.0 - end.duration_ms.unwrap_or(0) - accepted).max(0))
+}
+
+/// The result of a finished run or task, as Tekton's metrics describe it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct TektonResult {
     namespace: String,
     /// The name of the pipeline. Empty for a TaskRun that does not belong to a PipelineRun.
     pipeline: String,
@@ -30,28 +57,24 @@ pub struct FinishedRunResult {
     waited_ms: Option<i64>,
 }
 
-impl FinishedRunResult {
+impl TektonResult {
     /// Extracts the outcome from an event that ends a run or task. Returns `None` for all other
     /// events.
-    pub fn of(event: &Event) -> Option<FinishedRunResult> {
+    fn of(event: &Event) -> Option<TektonResult> {
         let (is_run, is_part) = (event.kind == Kind::RunEnd, event.pipeline_run.is_some());
         if !is_run && event.kind != Kind::TaskEnd {
             return None;
         }
         let took_ms = event.duration_ms.unwrap_or(0);
         let waited_ms = match is_run {
-            true => {
-                let accepted =
-                    event.run_id.and_then(|run| i64::try_from(run.0.timestamp_ms()).ok());
-                accepted.map(|accepted| event.time.0 - took_ms - accepted)
-            }
+            true => run_wait_ms(event),
             false => {
                 let is_first = event.attempt == Some(1) && event.placement == Some(1);
                 event.task_duration_ms.filter(|_| is_first).map(|whole| whole - took_ms)
             }
         };
         let name = |name: Option<&str>| name.unwrap_or_default().to_owned();
-        Some(FinishedRunResult {
+        Some(TektonResult {
             namespace: name(event.namespace.as_deref()),
             pipeline: if is_part { name(event.pipeline_name()) } else { String::new() },
             task: match (is_run, is_part) {
@@ -82,11 +105,13 @@ pub struct RunMetrics {
     run_waits: Histogram<f64>,
     task_waits: Histogram<f64>,
     named: Mutex<[BTreeSet<(String, String)>; 2]>,
+    recent: RecentResults,
+    conventions: ConventionMetrics,
 }
 
 /// The histogram bucket boundaries for durations, in seconds, from one second to one day. They
 /// include all of Tekton's boundaries, plus extra ones for short runs.
-const DURATION_BUCKETS: [f64; 14] = [
+pub(crate) const DURATION_BUCKETS: [f64; 14] = [
     1.0, 3.0, 10.0, 30.0, 60.0, 300.0, 900.0, 1800.0, 3600.0, 5400.0, 10_800.0, 21_600.0, 43_200.0,
     86_400.0,
 ];
@@ -96,13 +121,13 @@ fn duration_histogram(meter: &Meter, name: &'static str, help: &'static str) -> 
     histogram.with_boundaries(DURATION_BUCKETS.to_vec()).build()
 }
 
-fn seconds(millis: i64) -> f64 {
+pub(crate) fn seconds(millis: i64) -> f64 {
     millis as f64 / 1000.0
 }
 
 impl RunMetrics {
     /// Creates the metrics about runs and tasks, with all values at zero.
-    pub fn new(meter: &Meter) -> RunMetrics {
+    pub fn new(meter: &Meter, conventions: ConventionMetrics) -> RunMetrics {
         let ends = |name, help| meter.u64_counter(name).with_description(help).build();
         RunMetrics {
             pipeline_runs: ends(
@@ -136,13 +161,27 @@ impl RunMetrics {
                 "Time for which tasks waited for an agent",
             ),
             named: Mutex::default(),
+            recent: RecentResults::new(meter),
+            conventions,
         }
     }
 
-    /// Adds the result of a finished run or task to the metrics.
-    pub fn count(&self, fared: FinishedRunResult) {
+    /// Adds the result of a finished run, task or attempt to the metrics.
+    pub fn count(&self, result: FinishedRunResult) {
+        if let Some(outcome) = result.conventions {
+            self.conventions.count(&outcome);
+        }
+        if let Some(result) = result.tekton {
+            self.count_for_tekton(*result);
+        }
+    }
+
+    fn count_for_tekton(&self, fared: TektonResult) {
         let is_run = fared.task.is_empty();
-        let FinishedRunResult { namespace, pipeline, task, status, took_ms, waited_ms } =
+        if is_run && fared.status != "cancelled" {
+            self.recent.add(&fared.namespace, &fared.pipeline, fared.status == "success");
+        }
+        let TektonResult { namespace, pipeline, task, status, took_ms, waited_ms } =
             self.limit_names(fared);
         let namespace = KeyValue::new("namespace", namespace);
         let status = KeyValue::new("status", status);
@@ -166,7 +205,7 @@ impl RunMetrics {
 
     /// Limits label cardinality by replacing pipeline and task names with `other` once there are
     /// too many. The names are user-defined, and each one creates a new time series.
-    fn limit_names(&self, mut fared: FinishedRunResult) -> FinishedRunResult {
+    fn limit_names(&self, mut fared: TektonResult) -> TektonResult {
         let is_run = fared.task.is_empty();
         let known =
             &mut self.named.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(is_run)];

@@ -1,4 +1,5 @@
-//! The Prometheus format of the metrics. The data is the same as for an OpenTelemetry backend.
+//! The Prometheus format of the metrics. An OpenTelemetry backend gets the same data, and also the
+//! metrics of the semantic conventions.
 
 use std::fmt::Error;
 
@@ -13,7 +14,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::machine::CERTIFICATE_GAUGE;
-use super::{HISTOGRAMS, bucket_limits};
+use super::{HISTOGRAMS, bucket_limits, conventions};
 
 /// Formats the metrics of a coordinator in the `OpenMetrics` text format, which Prometheus reads.
 pub(super) fn format_metrics(figures: ResourceMetrics) -> String {
@@ -31,7 +32,8 @@ struct MetricsCollector(ResourceMetrics);
 impl Collector for MetricsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), Error> {
         let metrics = || self.0.scope_metrics().flat_map(|scope| scope.metrics());
-        metrics().try_for_each(|metric| write_metric(&mut encoder, metric))?;
+        let mut shown = metrics().filter(|metric| !metric.name().starts_with(conventions::PREFIX));
+        shown.try_for_each(|metric| write_metric(&mut encoder, metric))?;
         // The SDK omits histograms without measurements, so they are added with zeros.
         let missing = HISTOGRAMS.iter().filter(|(name, _)| metrics().all(|it| it.name() != *name));
         for (name, help) in missing {
