@@ -7,11 +7,13 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tenon_tekton::names::without_random_suffix;
 use tenon_tekton::v1::ParamValue;
 
 pub use crate::event_context::{ArtifactUpload, EventOrigin};
+use crate::event_schema::ParamValues;
 use crate::preparation::Preparation;
 use crate::report::WorkspaceUse;
 use crate::task_cache::CacheUse;
@@ -20,52 +22,88 @@ use crate::usage::ResourceUsage;
 use crate::{RunId, Time};
 
 /// The type of an event, such as `task-start`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
+    /// The run starts.
     RunStart,
+    /// The run has ended.
     RunEnd,
+    /// An attempt starts. If it ends before reaching an agent, the event has no `agent`.
     TaskStart,
+    /// The attempt with the number `attempt` has failed, and another follows.
     TaskRetry,
+    /// A task has ended. Each TaskRun has exactly one such event.
     TaskEnd,
+    /// A task does not run. `status` is `skipped`, or `not-run` if the run ended first.
     TaskSkip,
+    /// An attempt moves to another agent because its agent was lost. No second `task-start`
+    /// follows.
     TaskLost,
+    /// The executor of a custom task reports a `message`, and optionally a `reason`.
     TaskMessage,
+    /// A step starts.
     StepStart,
+    /// A step prints a line.
     StepLog,
+    /// A step has ended. A step that never started has only this event.
     StepEnd,
+    /// A sidecar starts.
     SidecarStart,
+    /// A sidecar prints a line.
     SidecarLog,
+    /// A sidecar has ended.
     SidecarEnd,
+    /// Tenon began to fetch a remote Task or Pipeline. The event follows `run-start`, but has an
+    /// earlier time.
     ResolverStart,
+    /// Tenon has fetched a remote Task or Pipeline, or has failed to do so.
     ResolverEnd,
+    /// An error occurred outside of a task.
     Error,
+    /// Information for Tenon's developers.
     Debug,
+    /// The run waits. `reason` is `PipelineRunPending`, `TaskRunPending`, `ConcurrencyLimit`, or
+    /// begins with `Resolving`. Each new reason causes another event.
     RunQueued,
+    /// A task waits. `reason` says for what.
     TaskQueued,
+    /// An agent has connected.
     AgentUp,
+    /// An agent has disconnected. `reason` is `infra/agent-stopped`, `infra/agent-lost` or
+    /// `infra/agent-restarted`.
     AgentDown,
+    /// An agent accepts tasks again.
     AgentReady,
+    /// An agent has stopped accepting tasks.
     AgentNotReady,
+    /// Another coordinator has become the leader.
     LeaderChange,
 }
 
 /// The outcome of a run, task or step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {
+    /// It has succeeded.
     Succeeded,
+    /// It has failed.
     Failed,
+    /// A problem with a machine or the network has ended it.
     #[serde(rename = "infrafailed")]
     InfraFailed,
+    /// It was skipped.
     Skipped,
+    /// It never started, because the run or task ended first.
     NotRun,
+    /// Its timeout has expired.
     Timeout,
+    /// It was cancelled.
     Cancelled,
 }
 
 /// The combination of matrix params that a TaskRun executes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MatrixCell {
     /// The name of the PipelineTask that has the matrix.
     pub parent: String,
@@ -74,151 +112,204 @@ pub struct MatrixCell {
     /// The total number of combinations in the matrix.
     pub of: u32,
     /// The names and values of the params in this combination.
+    #[schemars(with = "ParamValues")]
     pub params: BTreeMap<String, ParamValue>,
 }
 
-/// An event in the event stream of Tenon. The keys are described in docs/reference/events.md. Empty values
-/// are omitted from the JSON.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// An event in the event stream of Tenon. Empty values are omitted from the JSON. The comments
+/// of the fields are published in the schema (see [`crate::event_schema`]).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
+    /// The kind of the event.
     pub kind: Kind,
+    /// The time of the event, by the clock of the machine on which it happened.
     pub time: Time,
+    /// A number that increases across all runs of a cluster or state directory.
     pub seq: u64,
-    /// The number of the event within its run. `None` if the event does not belong to a run, such
-    /// as `agent-up`.
+    /// The number of the event in its run, from 1 and without gaps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_seq: Option<u64>,
+    /// The ID of the run. Events of agents and leaders belong to no run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_id: Option<RunId>,
+    /// The namespace of the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
+    /// The name of the Pipeline. For an inline Pipeline, it is `pipelineName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pipeline: Option<String>,
+    /// The name of the PipelineRun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pipeline_run: Option<String>,
+    /// The name of the task. In a child Pipeline, it has the form `outer/inner`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*", "task-*", "step-*", "sidecar-*"]))]
     pub task: Option<String>,
+    /// The name of the TaskRun or CustomRun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*", "task-*", "step-*", "sidecar-*"]))]
     pub task_run: Option<String>,
+    /// Starts at 1, and increases with each retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-*", "step-*", "sidecar-*"]))]
     pub attempt: Option<u32>,
+    /// Starts at 1, and increases when the attempt moves to another agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-*", "step-*", "sidecar-*"]))]
     pub placement: Option<u32>,
+    /// The combination of matrix params that the TaskRun executes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-*"]))]
     pub matrix: Option<MatrixCell>,
-    /// The name of the step or sidecar that the event is about, without the prefix `step-` or
-    /// `sidecar-`.
+    /// The name of the step or sidecar, without the prefix `step-` or `sidecar-`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["step-*", "sidecar-*"]))]
     pub step: Option<String>,
+    /// The outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["*-end", "task-retry", "task-skip"]))]
     pub status: Option<Status>,
+    /// Tekton's reason, or a code such as `infra/agent-lost`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// A text for people. Its wording can change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// The exit code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["step-end", "sidecar-end"]))]
     pub exit_code: Option<i32>,
+    /// The duration. For a task, it covers only this attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["*-end", "task-retry", "task-lost"]))]
     pub duration_ms: Option<i64>,
+    /// The resources that a step or sidecar has used. For a task, it covers only the steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["step-end", "sidecar-end", "task-retry", "task-end"]))]
     pub usage: Option<ResourceUsage>,
-    /// How long the preparation before the first step took, such as pulling images. Set for
-    /// `task-end` and `task-retry`.
+    /// The preparation before the first step, if it pulled images or took at least a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-retry", "task-end"]))]
     pub prepared: Option<Box<Preparation>>,
-    /// The number of passed and failed test cases, and other data from the task's test reports. Set
-    /// for `task-end` and `task-retry`.
+    /// A summary of the task's test reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-retry", "task-end"]))]
     pub tests: Option<Box<TestSummary>>,
-    /// The total duration of the task in milliseconds, measured from when its first attempt started
-    /// waiting for an agent. Set for `task-end`.
+    /// The duration of the task, including retries and the time that it waited for agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-end"]))]
     pub task_duration_ms: Option<i64>,
-    /// The snapshots that were saved and restored for the PersistentVolumeClaims of the task. Set
-    /// for `task-end`, `task-retry` and `task-lost`.
+    /// The snapshots that were saved and restored for the PersistentVolumeClaims of the task.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kinds" = ["task-retry", "task-end", "task-lost"]))]
     pub workspaces: Vec<WorkspaceUse>,
+    /// The results by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<ParamValues>")]
+    #[schemars(extend("x-kinds" = ["task-end", "run-end"]))]
     pub results: Option<BTreeMap<String, ParamValue>>,
-    /// Whether the task's result came from the cache, or was added to it. Set for `task-start` and
-    /// `task-end` of cached tasks.
+    /// Whether the task's result came from the cache, or was added to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-start", "task-end"]))]
     pub cache: Option<CacheUse>,
+    /// The `displayName` from the Pipeline or Task.
     #[serde(rename = "display_name", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*", "task-*", "step-*"]))]
     pub display_name: Option<String>,
+    /// The `description` from the Pipeline or Task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-start", "task-start"]))]
     pub description: Option<String>,
+    /// The name of the agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-*", "step-*", "sidecar-*", "agent-*"]))]
     pub agent: Option<String>,
-    /// The name of the coordinator that has become the leader. Set for `leader-change`.
+    /// The name of the coordinator that has become the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["leader-change"]))]
     pub node: Option<String>,
-    /// The Raft term in which the new leader was elected. Set for `leader-change`.
+    /// The Raft term in which the new leader was elected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["leader-change"]))]
     pub term: Option<u64>,
+    /// The ID of the run's OpenTelemetry trace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_id: Option<String>,
+    /// The ID of the span that the event belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub span_id: Option<String>,
-    /// The OpenTelemetry span of the client that submitted the run. Set for events about the run
-    /// itself, such as `run-start`.
+    /// The span of the client or task that started the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*"]))]
     pub parent_span_id: Option<String>,
-    /// The W3C trace flags of the run: `00` if the client that submitted the run does not record
-    /// its trace. `None` in all other cases.
+    /// `00` if the run's trace is not sampled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_flags: Option<String>,
-    /// The name that all runs of this pipeline share, as in the history. Set for `run-*` events.
+    /// The name that all runs of this pipeline share, as in the history. Absent while a remote
+    /// Pipeline is being fetched.
     #[serde(rename = "pipelineName", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*"]))]
     pub history_name: Option<String>,
-    /// The number of the run among the runs of its pipeline. Set for `run-*` events of a cluster.
+    /// The number of the run among the runs of its pipeline. Local runs have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*"]))]
     pub run_number: Option<u64>,
-    /// The run's web page. Set for `run-*` events, if the cluster has a public URL.
+    /// The run's web page, if the cluster has a `--public-url`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*"]))]
     pub url: Option<String>,
-    /// Who or what started the run, and for which commit. Set for `run-*` events.
+    /// Who or what started the run, and for which commit. Labels and annotations cannot change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*"]))]
     pub origin: Option<Box<EventOrigin>>,
-    /// The labels of the run. Set for `run-*` events.
+    /// The labels that the run was submitted with, and those of its Pipeline or Task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-*"]))]
     pub labels: Option<BTreeMap<String, String>>,
-    /// The params of the run. Set for `run-*` events.
+    /// The params of the run, including default values. Secrets become `***`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<ParamValues>")]
+    #[schemars(extend("x-kinds" = ["run-*"]))]
     pub params: Option<BTreeMap<String, ParamValue>>,
-    /// The time that the run or attempt waited before its start. Set for `run-start`, `run-end`,
-    /// `task-start`, `task-retry`, `task-lost` and `task-end`.
+    /// For a run, the time from its submission to its start. For an attempt, the time that it
+    /// waited for its latest agent, for an executor, or for an identical cached task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-start", "run-end", "task-start", "task-lost", "task-retry", "task-end"]))]
     pub queued_ms: Option<i64>,
-    /// The tasks that this task waits for. Set for `task-start`, `task-skip` and `task-end`.
+    /// The tasks that this task waits for, because of `runAfter` or their results.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kinds" = ["task-start", "task-skip", "task-end"]))]
     pub after: Vec<String>,
-    /// Whether this is a `finally` task. Set for `task-start`, `task-skip` and `task-end`.
+    /// `true` for a `finally` task, which waits for all other tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("x-kinds" = ["task-start", "task-skip", "task-end"]))]
     pub finally: bool,
-    /// The labels that the task requires of its agent. Set for `task-queued`, `task-start`,
-    /// `task-retry`, `task-lost` and `task-end`.
+    /// The `nodeSelector` of the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-queued", "task-start", "task-lost", "task-retry", "task-end"]))]
     pub requested_labels: Option<BTreeMap<String, String>>,
-    /// The labels that the agent had when it received the attempt. Set for `task-start`,
-    /// `task-retry`, `task-lost` and `task-end`.
+    /// The labels that the agent had when it received the attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-start", "task-lost", "task-retry", "task-end"]))]
     pub agent_labels: Option<BTreeMap<String, String>>,
     /// The kind of a custom task, such as `Approval`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-*"]))]
     pub custom_kind: Option<String>,
-    /// The summed usage of the attempt's sidecars, which `usage` does not include. Set for
-    /// `task-end` and `task-retry`.
+    /// The sum of the resources that the attempt's sidecars have used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-retry", "task-end"]))]
     pub sidecar_usage: Option<Box<ResourceUsage>>,
-    /// The upload of the attempt's artifacts. Set for `task-end` and `task-retry`.
+    /// The upload of the attempt's artifacts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-retry", "task-end"]))]
     pub artifact_upload: Option<Box<ArtifactUpload>>,
-    /// Whether labels or params were omitted from this event because of their size.
+    /// `true` if labels or params are missing from this event because of their size.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("x-kinds" = ["run-*", "task-*"]))]
     pub truncated: bool,
-    /// The W3C `tracestate` of the run. Set for all events of the run except log lines.
+    /// The W3C `tracestate` of the run. Log lines omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_state: Option<String>,
     /// The output lines. Set for `step-log` and `sidecar-log`. The event's `time`, `seq` and

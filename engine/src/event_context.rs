@@ -1,12 +1,13 @@
 //! The parts of events that say where a run comes from and what its tasks have uploaded.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::origin::StarterKind;
 use crate::{RunId, Time};
 
 /// Who or what started a run, and for which commit. Unknown values are omitted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EventOrigin {
     /// The way in which the run was started.
@@ -65,7 +66,7 @@ pub struct EventOrigin {
 }
 
 /// The upload of all artifacts of an attempt.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArtifactUpload {
     /// How long after the start of the attempt the upload began.

@@ -18,6 +18,7 @@ pub mod engine;
 pub mod event;
 mod event_buffer;
 mod event_context;
+pub mod event_schema;
 pub mod explain;
 mod groups;
 mod growth;

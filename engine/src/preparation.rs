@@ -1,6 +1,7 @@
 //! The preparation of an attempt before its first step, such as pulling images. It is part of the
 //! events `task-end` and `task-retry`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of image pulls that an event lists.
@@ -10,7 +11,7 @@ const MAX_DURATION_MS: i64 = 30 * 86_400_000;
 
 /// A summary of the setup work that an agent did before an attempt's first step. It is only
 /// reported if the setup took at least a second or pulled images.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Preparation {
     /// The duration of the preparation, in milliseconds.
@@ -21,7 +22,7 @@ pub struct Preparation {
 }
 
 /// An image pull, done because the image was missing on the agent or had to be checked for updates.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Pull {
     /// The name of the pulled image, as it was sent to the Docker daemon.

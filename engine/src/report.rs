@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Time;
@@ -170,7 +171,7 @@ impl Report {
 }
 
 /// The snapshots that an agent restored and saved for one PersistentVolumeClaim of an attempt.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WorkspaceUse {
     /// The name of the PersistentVolumeClaim, without the namespace.
@@ -189,7 +190,7 @@ pub struct WorkspaceUse {
 }
 
 /// The transfer of a snapshot that an agent saved or restored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Transfer {
     /// The ID of the snapshot.

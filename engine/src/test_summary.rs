@@ -1,5 +1,6 @@
 //! A summary of a task's test reports. It is part of the events `task-end` and `task-retry`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of failed test cases that an event lists.
@@ -10,7 +11,7 @@ const MAX_WARNINGS: usize = 10;
 const MAX_TEXT_LENGTH: usize = 500;
 
 /// A summary of all test reports of a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TestSummary {
     /// The number of test cases that passed. This includes flaky ones, which only passed when they
@@ -32,7 +33,7 @@ pub struct TestSummary {
 }
 
 /// A test case that failed or is flaky.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TestFailure {
     /// The name of the test case. If it has a class, the name of the class comes first.

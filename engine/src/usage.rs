@@ -1,13 +1,15 @@
 //! The resource usage of steps and tasks. It is the value of the key `usage` in events (see
 //! docs/reference/events.md).
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The CPU time, memory and I/O that a step or task has used. Unknown values are `None`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResourceUsage {
     /// The CPU time in microseconds. In JSON, it is `cpuSeconds`.
+    #[schemars(with = "Option<f64>", description = "The CPU time, in seconds.")]
     #[serde(rename = "cpuSeconds", with = "seconds", skip_serializing_if = "Option::is_none")]
     pub cpu_micros: Option<u64>,
     /// The highest memory usage, in bytes.

@@ -9,12 +9,16 @@ mod cancel;
 mod child_pipelines;
 mod claims;
 mod cluster_runs;
+mod context;
 mod custom;
 mod documents;
+#[path = "../../tests/src/event_schema.rs"]
+mod event_schema;
 mod events;
 mod fatal_errors;
 mod groups;
 mod origins;
+mod published_schema;
 mod random;
 mod rerun;
 mod resolved;

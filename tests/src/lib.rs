@@ -7,6 +7,7 @@
 
 pub mod containers;
 pub mod docker;
+pub mod event_schema;
 pub mod fleet;
 pub mod mount;
 pub mod process;

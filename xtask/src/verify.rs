@@ -101,6 +101,7 @@ pub fn fix() -> Result {
         tests.env("TENON_REWRITE", "1");
         run(tests)
     };
+    rewrite("tenon-engine", "whole", "published_schema::")?;
     rewrite("tenon-node", "whole", "openapi")?;
     // The tests that generate docs/reference run the program, which contains docs/openapi.json.
     run(cargo(&["build", "--package", "tenon"]))?;

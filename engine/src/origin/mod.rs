@@ -6,6 +6,7 @@
 mod labels;
 mod rights;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::RunId;
@@ -89,7 +90,7 @@ pub struct Starter {
 }
 
 /// The ways in which a run can start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum StarterKind {
     /// The run was stored by a release that did not record this.
@@ -101,11 +102,15 @@ pub enum StarterKind {
     Token,
     /// A client of an open cluster, or `tenon run` without a cluster.
     Anonymous,
+    /// A push to a branch or tag.
     Push,
+    /// A change of a pull request, or a comment on it.
     PullRequest,
+    /// A schedule.
     Schedule,
     /// A task of another run.
     ParentRun,
+    /// A request to repeat an earlier run.
     Rerun,
 }
 

@@ -21,6 +21,7 @@ pub mod recipe;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::event_buffer::EventBuffer;
@@ -306,7 +307,7 @@ impl Engine {
 }
 
 /// How the cache of task results was used for a task. It is the value of the key `cache` in events.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CacheUse {
     /// Whether the task used a cached result, or its own result was added to the cache.
@@ -323,7 +324,7 @@ pub struct CacheUse {
 }
 
 /// How the cache of task results was used for a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CacheStatus {
     /// The task used a cached result and did not run.
