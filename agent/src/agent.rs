@@ -61,6 +61,10 @@ pub struct AgentOptions {
     pub shells: usize,
     /// The sources of ID tokens and external secrets.
     pub credentials: crate::CredentialSources,
+    /// The forwarder for the spans of steps. With `None`, steps get no OTLP endpoint.
+    pub span_forwarder: Option<crate::step_spans::SpanForwarder>,
+    /// The metrics that the agent updates.
+    pub metrics: crate::AgentMetrics,
 }
 
 /// An agent, which receives attempts from coordinators and executes them on one backend.

@@ -7,11 +7,12 @@ use tenon_blobs::ChunkStore;
 use tenon_proto::agent::v1::{AttemptId, Ended, Progress, report};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::CredentialSources;
 use crate::backend::Sink;
 use crate::clock::now_ms;
 use crate::preparation::PreparationTimer;
 use crate::record::PendingMark;
+use crate::step_spans::SpanForwarder;
+use crate::{AgentOptions, CredentialSources};
 
 /// A message from a running attempt to the agent's main loop.
 pub(crate) enum AttemptMessage {
@@ -40,17 +41,19 @@ pub(crate) struct AttemptSink {
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
     pub(crate) chunk_store: OnceLock<Option<Arc<dyn ChunkStore>>>,
     credentials: CredentialSources,
+    span_forwarder: Option<SpanForwarder>,
 }
 
 impl AttemptSink {
     pub(crate) fn new(attempt: AttemptId, reports: mpsc::Sender<AttemptMessage>) -> AttemptSink {
-        let (preparing, chunk_store, credentials) = Default::default();
-        AttemptSink { attempt, reports, preparing, chunk_store, credentials }
+        let (preparing, chunk_store, credentials, span_forwarder) = Default::default();
+        AttemptSink { attempt, reports, preparing, chunk_store, credentials, span_forwarder }
     }
 
-    /// Gives the attempt access to ID tokens and external secrets.
-    pub(crate) fn with_credentials(self, credentials: &CredentialSources) -> AttemptSink {
-        AttemptSink { credentials: credentials.clone(), ..self }
+    /// Gives the attempt access to ID tokens, external secrets and the tracing backend.
+    pub(crate) fn with_services(self, options: &AgentOptions) -> AttemptSink {
+        let span_forwarder = options.span_forwarder.clone();
+        AttemptSink { credentials: options.credentials.clone(), span_forwarder, ..self }
     }
 
     /// Reports the end of the attempt, and waits until the report is stored safely. Only then can
@@ -115,6 +118,10 @@ impl Sink for AttemptSink {
 
     fn credential_sources(&self) -> CredentialSources {
         self.credentials.clone()
+    }
+
+    fn span_forwarder(&self) -> Option<&SpanForwarder> {
+        self.span_forwarder.as_ref()
     }
 
     fn pulled(&self, image: &str, since_ms: i64, failed: bool) {

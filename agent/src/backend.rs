@@ -195,6 +195,10 @@ pub trait Sink: Send + Sync {
     fn credential_sources(&self) -> crate::CredentialSources {
         crate::CredentialSources::default()
     }
+    /// Returns the forwarder for the spans of steps, or `None` if the agent's owner has set up none.
+    fn span_forwarder(&self) -> Option<&crate::step_spans::SpanForwarder> {
+        None
+    }
 }
 
 /// The options that all backends have in common.

@@ -223,6 +223,7 @@ impl MainLoop {
             if idle && self.stopping && farewell.is_none() {
                 farewell = Some(tokio::time::Instant::now() + GOODBYE_TIMEOUT);
             }
+            self.update_metrics(inbox.is_some());
             let has_room = alone || self.outgoing.spool.has_room();
             let lease_ends = self.next_lease_check();
             let is_waiting = self.outgoing.is_waiting();

@@ -26,6 +26,8 @@ mod wire;
 
 pub use image_launch::{ControlGroup, ImageLaunch, SHIFTED_IDS, Sandbox, TapInterface, TaskUsers};
 pub use launch::{KILL_SIGNAL, Launch, Mount, OOM_SCORE_ADJUSTMENT, SOURCE_CHANGED, Source};
-pub use spec::{Certificates, CredentialFile, Mode, OnError, Spec, WaitFile, When, WhenOperator};
+pub use spec::{
+    Certificates, CredentialFile, Mode, OnError, SpanEndpoint, Spec, WaitFile, When, WhenOperator,
+};
 pub use typed::{TerminalInput, TerminalSize, TypedReader};
 pub use wire::DecodeError;

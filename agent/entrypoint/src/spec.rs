@@ -8,7 +8,7 @@
 
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENSPEC3";
+const MAGIC: &[u8; 8] = b"TENSPEC4";
 
 /// The configuration that tells the entrypoint what to run in a container. The default value
 /// describes a step that has no command and accesses no files.
@@ -100,6 +100,17 @@ pub struct Spec {
     pub non_root: bool,
     /// The private CAs of the agent's machine, or `None` if it has none.
     pub certificates: Option<Certificates>,
+    /// The agent's endpoint for the spans of the command, if it has one.
+    pub span_endpoint: Option<SpanEndpoint>,
+}
+
+/// An endpoint at which the agent accepts spans with OTLP over HTTP.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpanEndpoint {
+    /// The path of the Unix socket in the container.
+    pub socket: String,
+    /// The secret that the path of each request must begin with.
+    pub token: String,
 }
 
 /// The CA certificates that the command trusts in addition to those of its image.
@@ -233,6 +244,10 @@ impl Spec {
             e.str(&c.directory);
             e.bool(c.may_change_image);
         });
+        e.option(self.span_endpoint.as_ref(), |e, endpoint| {
+            e.str(&endpoint.socket);
+            e.str(&endpoint.token);
+        });
         e.bytes
     }
 
@@ -297,6 +312,7 @@ impl Spec {
                     may_change_image: d.bool()?,
                 })
             })?,
+            span_endpoint: d.option(|d| Ok(SpanEndpoint { socket: d.str()?, token: d.str()? }))?,
         };
         d.end()?;
         Ok(spec)
@@ -351,6 +367,7 @@ mod tests {
                 directory: "/tekton/.spec".into(),
                 may_change_image: true,
             }),
+            span_endpoint: Some(SpanEndpoint { socket: "/otlp".into(), token: "t".into() }),
         }
     }
 

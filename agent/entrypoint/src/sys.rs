@@ -93,7 +93,8 @@ pub fn execute_in(
         }
         Ok(())
     };
-    // SAFETY: this program has only one thread, so the child process can allocate memory.
+    // SAFETY: this program has only one thread when it starts a command, so the child process can
+    // allocate memory.
     unsafe { command.pre_exec(run) };
 }
 

@@ -258,7 +258,7 @@ impl MainLoop {
             self.tasks.spawn(attempt::kill_after(cancel.clone(), SHUTDOWN_GRACE));
         }
         let sink = AttemptSink::new(attempt.clone(), self.reports.clone());
-        let sink = sink.with_credentials(&self.options.credentials);
+        let sink = sink.with_services(&self.options);
         let (backend, slots) = (self.backend.clone(), self.slots.clone());
         // The claims are locked immediately, so that no other attempt can use them first.
         let (workspaces, known) = (self.workspaces.clone(), self.workspaces.recall(&attempt));

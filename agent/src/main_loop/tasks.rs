@@ -17,6 +17,16 @@ impl MainLoop {
         Cancel { lease: self.lease_manager.lease.view(), ..Cancel::default() }
     }
 
+    /// Copies the current state to the gauges of the agent.
+    pub(super) fn update_metrics(&self, has_session: bool) {
+        let metrics = &self.options.metrics;
+        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        metrics.connected.set((has_session && self.lease_manager.lease.is_announced()).into());
+        metrics.slots.set(number(self.options.slots));
+        metrics.running_tasks.set(number(self.active.len()));
+        metrics.spool_full.set((!self.outgoing.spool.has_room()).into());
+    }
+
     pub(super) fn start(&mut self, task: TaskInvocation) {
         let Some(attempt) = task.attempt.clone() else {
             return;
@@ -30,7 +40,7 @@ impl MainLoop {
         let cancel = self.cancel();
         self.active.insert(attempt.clone(), cancel.clone());
         let sink = AttemptSink::new(attempt.clone(), self.reports.clone());
-        let sink = sink.with_credentials(&self.options.credentials);
+        let sink = sink.with_services(&self.options);
         let unprepared = || RunSpec { run_id: attempt.run_id.clone(), ..RunSpec::default() };
         let run = self.runs.entry(attempt.run_id.clone()).or_insert_with(unprepared).clone();
         // Claims that outlive a run have their own owner ID. The hello message lists these IDs
@@ -100,6 +110,7 @@ impl MainLoop {
             return;
         };
         self.ended.insert(&attempt);
+        self.options.metrics.attempts.inc();
         if let Some(cancel) = self.active.remove(&attempt) {
             // Stops the timer for the end of the grace period.
             cancel.kill.cancel();

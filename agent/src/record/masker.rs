@@ -82,7 +82,7 @@ impl AttemptMasker {
 }
 
 /// The file to which one container appends values that must be masked.
-pub(super) struct MaskFile {
+pub(crate) struct MaskFile {
     path: PathBuf,
     /// The size and modification time that the file had when it was last read.
     seen: Option<(u64, Option<std::time::SystemTime>)>,

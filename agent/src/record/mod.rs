@@ -11,5 +11,6 @@ mod tail;
 pub use follow::{RecordEvent, RecordFile, RecordFollower, follow};
 pub use lines::{LONGEST_LINE, LineSplitter, OutputPosition};
 pub use mark::{IncompleteLine, Mark, PendingMark};
+pub(crate) use masker::MaskFile;
 pub use masker::{AttemptMasker, MASK_FILE};
 pub use reports::{ContainerDetails, NEVER_STARTED, output, sidecar_ended, step_ended};

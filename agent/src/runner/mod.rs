@@ -39,6 +39,7 @@ use crate::pod::{
 use crate::probe::SidecarAccess;
 use crate::record::{AttemptMasker, ContainerDetails, Mark, RecordFile, mark};
 use crate::running_attempt::Attempt;
+use crate::step_spans::SpanServers;
 use crate::{entrypoint_binary, test_reports};
 pub use shell::{InteractiveContainers, open_shell, shell_options};
 
@@ -262,6 +263,10 @@ async fn begin<C: Containers>(
     plan.external_secrets = resolved.values;
     let (masker, tokens) = create_masker_and_token_writer(attempt, plan);
     tokens.write_first_tokens(plan, place.visible_files, attempt.cancel).await?;
+    // A hermetic step must not be able to send anything, and a socket cannot be copied.
+    let can_send_spans = !pod.hermetic && place.visible_files != VisibleFiles::Copies;
+    let forwarder = attempt.sink.span_forwarder().filter(|_| can_send_spans);
+    let _span_servers = unless_failed(forwarder.map(|it| it.open(attempt, task, plan, &masker)));
     for warning in &plan.warnings {
         tracing::warn!(task_run = %attempt.id.task_run, "{warning}");
         attempt.sink.note(&format!("warning: {warning}")).await;
@@ -272,6 +277,11 @@ async fn begin<C: Containers>(
     };
     plan.secrets.extend(masker.late_values());
     ran
+}
+
+/// Logs an error of the span endpoints, because an attempt can run without them.
+fn unless_failed(servers: Option<io::Result<SpanServers>>) -> Option<SpanServers> {
+    servers?.inspect_err(|error| tracing::warn!(%error, "a task cannot send spans")).ok()
 }
 
 fn create_masker_and_token_writer(
@@ -336,6 +346,9 @@ async fn resume<C: Containers>(
         plan.secrets.extend(masker.late_values());
         return Ok(());
     }
+    let attempt = containers.attempt();
+    let forwarder = attempt.sink.span_forwarder();
+    let _span_servers = unless_failed(forwarder.map(|it| it.reopen(attempt, plan, &masker)));
     let started = containers.find(plan, saved.of_backend).await?;
     let ran = tokio::select! {
         ran = event_loop::run_containers(containers, plan, masker.clone(), marks, started) => ran,

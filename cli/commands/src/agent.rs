@@ -2,6 +2,7 @@
 
 mod departure;
 mod kubernetes;
+mod telemetry;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -76,8 +77,10 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
         house_every: Some(Duration::from_secs(args.house.housekeeping_seconds)),
         shells: args.shells as usize,
         credentials: tenon_agent::CredentialSources::new(args.external_secrets_command.clone()),
+        ..AgentOptions::default()
     };
     runtime()?.block_on(async {
+        let _metrics_server = telemetry::start(args, &mut options).await?;
         let dir = data_dir.join("tls");
         let joined = joining::join_as_agent(&dir, &options.name, &servers, args.join.as_deref()).await;
         let identity = match joined {

@@ -16,6 +16,7 @@ mod record;
 mod results;
 mod shell;
 mod sidecar;
+mod span_relay;
 mod step;
 mod substitute;
 mod supervise;

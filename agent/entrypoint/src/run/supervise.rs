@@ -18,6 +18,7 @@ use super::Context;
 use super::command::Command;
 use super::gate::directory_of;
 use super::record::{RETRY_INTERVAL, Record};
+use super::span_relay::SpanRelay;
 use crate::sys::{self, DirectoryWatch, Exit, PollEntry};
 
 /// The result of a command that has ended.
@@ -130,7 +131,12 @@ pub fn run(
         Output::new(Stream::Stdout, stdout, &stdout_end, stdout_copy),
         Output::new(Stream::Stderr, stderr, &stderr_end, stderr_copy),
     ];
-    let group = command.start(stdout_end, stderr_end)?;
+    let endpoint = spec.span_endpoint.as_ref();
+    let (relay, with_relay) = endpoint.and_then(|it| SpanRelay::listen(it, command)).unzip();
+    let group = with_relay.as_ref().unwrap_or(command).start(stdout_end, stderr_end)?;
+    if let Some(relay) = relay {
+        relay.start();
+    }
     let mut time = limits.timeout.map(Countdown::new);
     let mut supervised = Supervised {
         group,

@@ -36,6 +36,7 @@ pub fn check_flags(args: &AgentArgs) -> Result<(), Failure> {
     let policy = &args.policy;
     let about_steps = [
         ("--image-map", args.image_map.is_some()),
+        ("--otlp-endpoint", args.otlp_endpoint.is_some()),
         ("--cpus", args.cpus.is_some()),
         ("--memory-mib", args.memory_mib.is_some()),
         ("--allow-privileged", policy.allow_privileged),

@@ -1,5 +1,6 @@
 //! The arguments of `tenon agent`, and of the guard process that each agent starts.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::log::LogLevel;
 const CAPACITY: &str = "Capacity and placement";
 const EXECUTION: &str = "Steps and images";
 const AUTOSCALING: &str = "Autoscaling";
+const MONITORING: &str = "Monitoring";
 const STATE: &str = "Data and leases";
 
 /// Run an agent, which executes the tasks of a Tenon cluster on this machine
@@ -153,6 +155,19 @@ pub struct AgentArgs {
     /// every 5 seconds, and on success moves its tasks to other agents and exits
     #[arg(long, value_name = "COMMAND", help_heading = AUTOSCALING)]
     pub interruption_command: Option<String>,
+
+    /// Serve the metrics of this agent at /metrics on this address, without authentication, e.g.
+    /// 127.0.0.1:7071 [default: off]
+    #[arg(long, value_name = "ADDRESS", help_heading = MONITORING)]
+    pub metrics_listen: Option<SocketAddr>,
+
+    /// Let steps add spans to the trace of their run, and forward the spans to this OpenTelemetry
+    /// backend, e.g. http://127.0.0.1:4317 [default: off]
+    ///
+    /// Use the same backend as the coordinators. The agent's OTEL_EXPORTER_OTLP_* variables set the
+    /// protocol and the credentials, which steps never see.
+    #[arg(long, value_name = "URL", help_heading = MONITORING)]
+    pub otlp_endpoint: Option<String>,
 
     /// When the agent deletes images and volumes.
     #[command(flatten)]

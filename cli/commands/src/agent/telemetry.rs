@@ -1,0 +1,66 @@
+//! The options of `tenon agent` for its metrics and for the spans of steps.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tenon_agent::AgentOptions;
+use tenon_agent::step_spans::{
+    ExportOutcome, ExportTraceServiceRequest, SpanBackend, SpanForwarder,
+};
+use tenon_reporter::otlp::{Client, Destination, ExportError, Rejection, Signal};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use crate::args::AgentArgs;
+use crate::exit::{Exit, Failure};
+use crate::terminal;
+
+struct OtlpBackend(Client);
+
+impl SpanBackend for OtlpBackend {
+    fn export<'a>(
+        &'a self,
+        request: &'a ExportTraceServiceRequest,
+        count: u64,
+    ) -> BoxFuture<'a, ExportOutcome> {
+        Box::pin(async move {
+            match self.0.export(request, count).await {
+                Ok(None) => ExportOutcome::Accepted,
+                Ok(Some(Rejection { count, error })) => {
+                    ExportOutcome::Rejected { count, message: error.to_string() }
+                }
+                Err(error) => ExportOutcome::Unavailable { message: error.to_string() },
+            }
+        })
+    }
+}
+
+/// Enables the features that `args` request. The metrics are served until the returned tasks are
+/// dropped.
+pub async fn start(args: &AgentArgs, options: &mut AgentOptions) -> Result<JoinSet<()>, Failure> {
+    if let Some(url) = &args.otlp_endpoint {
+        let backend = Arc::new(OtlpBackend(create_client(url)?));
+        options.span_forwarder = Some(SpanForwarder::new(backend, options.metrics.clone()));
+    }
+    let mut tasks = JoinSet::new();
+    if let Some(address) = args.metrics_listen {
+        let failure = |error: std::io::Error| {
+            Failure::new(Exit::Environment, format!("cannot serve metrics at {address}: {error}"))
+                .hint("select another address with --metrics-listen")
+        };
+        let listener = TcpListener::bind(address).await.map_err(failure)?;
+        let bound = listener.local_addr().map_err(failure)?;
+        terminal::note(&format!("serving metrics at http://{bound}/metrics"));
+        tasks.spawn(options.metrics.clone().serve(listener));
+    }
+    Ok(tasks)
+}
+
+fn create_client(url: &str) -> Result<Client, Failure> {
+    let invalid = |error: ExportError| Failure::new(Exit::Usage, error);
+    let Some(destination) = Destination::find(Signal::Traces, Some(url)).map_err(invalid)? else {
+        let message = "--otlp-endpoint has no effect, because OTEL_TRACES_EXPORTER disables OTLP";
+        return Err(Failure::new(Exit::Usage, message).hint("remove the option or the variable"));
+    };
+    Client::new(destination).map_err(invalid)
+}
