@@ -152,8 +152,13 @@ impl Api {
         request.namespace = context.caller.resolve_namespace(&request.namespace);
         let once = create_idempotency_key(request.idempotency_key.as_deref(), || {
             // A retry may belong to another trace span.
-            SubmitRequest { idempotency_key: None, traceparent: None, ..request.clone() }
-                .encode_to_vec()
+            SubmitRequest {
+                idempotency_key: None,
+                traceparent: None,
+                tracestate: None,
+                ..request.clone()
+            }
+            .encode_to_vec()
         })?;
         let (prepared, mut warnings) = self.prepare(request, &context).await?;
         let namespace = tenon_replica::history::namespace_of(&prepared.submission);

@@ -156,6 +156,7 @@ fn create_request(
         feature_flags: flags.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         idempotency_key: args.idempotency_key.clone(),
         traceparent: request.traceparent.clone(),
+        tracestate: request.tracestate.clone(),
         resolved: answers.iter().map(|(key, found)| convert_reference(key, found)).collect(),
         backend: request.for_cluster.filter(|it| *it).map(|_| CLUSTER.to_owned()),
         ..SubmitRequest::default()

@@ -60,6 +60,12 @@ pub async fn submit(mut call: ApiCall) -> Result<Response> {
     if request.traceparent.is_none() {
         let header = call.parts.headers.get("traceparent");
         request.traceparent = header.and_then(|text| text.to_str().ok()).map(str::to_owned);
+        // A list may be split into several headers.
+        let headers = call.parts.headers.get_all("tracestate").iter();
+        let parts: Vec<&str> = headers.filter_map(|text| text.to_str().ok()).collect();
+        if request.tracestate.is_none() && !parts.is_empty() {
+            request.tracestate = Some(parts.join(","));
+        }
     }
     let answer = call.api.submit(request, call.context).await?;
     let status = if answer.replayed { StatusCode::OK } else { StatusCode::CREATED };
@@ -85,6 +91,7 @@ fn parse_query(call: &mut ApiCall, manifest: String) -> Result<SubmitRequest> {
         idempotency_key: None,
         files: Vec::new(),
         traceparent: None,
+        tracestate: None,
         resolved: Vec::new(),
         backend: query.optional("backend")?,
     })

@@ -79,7 +79,7 @@ pub fn prepare_run(
         namespace: fields::namespace(&request.namespace)?.to_owned(),
         timeout: request.timeout.clone(),
         traceparent: request.traceparent.clone(),
-        tracestate: None,
+        tracestate: request.tracestate.clone(),
         parallel: match request.parallel {
             Some(0) => {
                 let message = "the number of parallel tasks must be at least 1";
