@@ -1,6 +1,7 @@
 //! Fetches a commit of a repository with the program `git`, and reads its files and changes.
 
 use tempfile::TempDir;
+use tenon_engine::Time;
 use tenon_forge::{Event, EventKind, Repository, parse_ref_name, to_full_ref};
 use tenon_intake::as_code::ChangedFiles;
 use tenon_resolve::git::GitConfig;
@@ -42,6 +43,8 @@ pub struct Checkout {
     pub title: String,
     /// The name of the commit's author.
     pub author: String,
+    /// The committer date. `None` if it is invalid.
+    pub time: Option<Time>,
     /// The complete commit message.
     pub message: String,
 }
@@ -125,15 +128,18 @@ impl Checkout {
             // For an annotated tag, some forges send the ID of the tag object instead of the commit
             // ID.
             let itself = run_required(&git, dir.path(), &["rev-parse", "FETCH_HEAD"]).await?;
-            let about = ["log", "-1", "--format=%H%x00%s%x00%an%x00%B", "FETCH_HEAD^{commit}"];
+            let about =
+                ["log", "-1", "--format=%H%x00%s%x00%an%x00%ct%x00%B", "FETCH_HEAD^{commit}"];
             let about = run_required(&git, dir.path(), &about).await?;
             let mut about = about.trim_end_matches('\n').split('\0').map(str::to_owned);
             let mut next = || about.next().unwrap_or_default();
-            let (commit, title, author, message) =
-                (next(), shorten(&next()), shorten(&next()), next());
+            let (commit, title, author, seconds, message) =
+                (next(), shorten(&next()), shorten(&next()), next(), next());
+            let time = seconds.parse().ok().map(|seconds: i64| Time(seconds.saturating_mul(1000)));
+            let time = time.filter(|time| time.clamp_to_valid() == *time);
             // The branch may have changed since the event. In this case, the next name is tried.
             if commit.starts_with(&revision.commit) || itself.starts_with(&revision.commit) {
-                return Ok(Checkout { git, dir, source, commit, title, author, message });
+                return Ok(Checkout { git, dir, source, commit, title, author, time, message });
             }
         }
         Err(match last {

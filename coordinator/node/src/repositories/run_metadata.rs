@@ -2,9 +2,10 @@
 //! branch, the details of the commit, and the concurrency key.
 
 use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_engine::run_context::{CommitContext, RunContext};
 use tenon_engine::{PipelineKey, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{Event, EventKind};
+use tenon_forge::{Event, EventKind, remove_credentials, to_web_url};
 use tenon_history::CommitDetails;
 use tenon_tekton::k8s::ObjectMeta;
 
@@ -39,6 +40,17 @@ pub fn commit_details(trigger: &RunTrigger<'_>) -> CommitDetails {
         title: trigger.checkout.title.clone(),
         pull_request_url: pull_request_url(trigger.event).unwrap_or_default(),
     }
+}
+
+/// Returns the context that the events of a run show about its commit.
+pub fn run_context(trigger: &RunTrigger<'_>) -> RunContext {
+    let commit = CommitContext {
+        repository_url: remove_credentials(&to_web_url(&trigger.repository.url)),
+        time: trigger.checkout.time,
+        author: trigger.checkout.author.clone(),
+        title: trigger.checkout.title.clone(),
+    };
+    RunContext { commit: Some(commit), ..RunContext::default() }
 }
 
 fn pull_request_url(event: &Event) -> Option<String> {

@@ -30,7 +30,7 @@ use super::StepError;
 use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT};
 use super::checkout::Checkout;
 use super::manual_start::StartRequest;
-use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
+use super::run_metadata::{commit_details, label_main_branch, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
 use super::selection::{SelectedRun, create_failed_result};
@@ -104,6 +104,7 @@ impl Handle {
         let (mut prepared, origin) = self.prepare_files(trigger, selected_run, sources).await?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         check_no_placeholders(&prepared.submission)?;
+        prepared.submission.context = Some(Box::new(run_context(trigger)));
         let key = delivery.idempotency_key(repository, event, &selected_run.name);
         let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
         let key = trigger.request.map_or(Some(key), |request| request.key.clone());
