@@ -129,7 +129,7 @@ impl Handle {
             return std::future::pending().await;
         };
         let delivery = Delivery::new(&stored.uid, sink, state.progress, &self.public_url());
-        let delivery = Arc::new(Mutex::new(delivery));
+        let delivery = Arc::new(Mutex::new(delivery.with_cluster(&member.identity.cluster)));
         let StoredObject { uid, version, .. } = stored;
         send_events(&member, &mut SinkReceiver { handle: self, client, uid, version, delivery })
             .await;

@@ -7,7 +7,7 @@ use tenon_engine::event::Status;
 use tenon_engine::{Event, Kind, Time};
 
 use crate::delivery::RunLookup;
-use crate::message::Message;
+use crate::message::{Message, id_number};
 use crate::v1beta1;
 
 /// The characters that CloudEvents require to be percent-encoded in a header.
@@ -56,7 +56,7 @@ pub fn create_messages(event: &Event, structured: bool, runs: &mut dyn RunLookup
     let data = json!({ key: object });
     let create_message = |turn: &&str| {
         let attributes = Attributes {
-            id: format!("{run}-{}-{turn}", event.run_seq.unwrap_or_default()),
+            id: format!("{run}-{}-{turn}", id_number(event, event.run_seq.unwrap_or_default())),
             source: format!("/apis/{api}/namespaces/{namespace}/{resource}s/{name}"),
             subject: name.clone(),
             kind: format!("dev.tekton.event.{resource}.{turn}.v1"),

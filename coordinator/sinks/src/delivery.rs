@@ -10,7 +10,7 @@ use tenon_engine::{Event, Kind, PipelineKey, RunId, Time, VerifiedOrigin};
 use tenon_excerpt::FailureCause;
 
 use crate::chat::ChatNotice;
-use crate::message::{Message, Request};
+use crate::message::{Message, Request, id_number};
 use crate::outbox::{Outbox, Step};
 use crate::progress::{Health, Progress};
 use crate::sink::{Format, Sink};
@@ -88,6 +88,8 @@ impl Outgoing {
 #[derive(Debug)]
 pub struct Delivery {
     uid: String,
+    /// The ID of the cluster, which changes when a backup is restored.
+    cluster: String,
     sink: Sink,
     /// The base URL for links to runs.
     base: String,
@@ -107,6 +109,7 @@ impl Delivery {
     pub fn new(uid: &str, sink: Sink, progress: Progress, base: &str) -> Delivery {
         Delivery {
             uid: uid.to_owned(),
+            cluster: String::new(),
             base: if sink.link.is_empty() { base.to_owned() } else { sink.link.clone() },
             sink,
             outbox: Outbox::new(progress.next, BACKOFF),
@@ -116,6 +119,13 @@ impl Delivery {
             rejections: 0,
             saved_at: Time(0),
         }
+    }
+
+    /// Sets the ID of the cluster. It distinguishes reports of deleted events from those that were
+    /// sent before a restore.
+    #[must_use]
+    pub fn with_cluster(self, cluster: &str) -> Delivery {
+        Delivery { cluster: cluster.to_owned(), ..self }
     }
 
     /// Returns the next action, or `None` if the sink has asked to stop receiving messages.
@@ -135,7 +145,7 @@ impl Delivery {
     pub fn set_first_record(&mut self, first: u64, now: Time) {
         let lost = self.outbox.count_lost(first);
         if lost > 0 {
-            let id = format!("msg_{}_lost_{first}", self.uid);
+            let id = format!("msg_{}_lost_{first}_{}", self.uid, self.cluster);
             let message = match self.sink.format {
                 Format::Webhook => webhook::create_lost_message(id, lost, now),
                 Format::CloudEvents => {
@@ -214,7 +224,8 @@ impl Delivery {
             known.set_broken(pipeline.clone(), is_broken);
             let cause = event.run_id.filter(|_| is_broken).and_then(|run| runs.failure_cause(run));
             let notice = ChatNotice::from_run_end(event, &pipeline, is_broken, cause, &self.base);
-            let message = notice.message(chat, format!("msg_{}_{index}", self.uid));
+            let id = format!("msg_{}_{}", self.uid, id_number(event, *index));
+            let message = notice.message(chat, id);
             let turn = Some((pipeline, is_broken));
             messages.push((Outgoing { turn, ..Outgoing::new(message) }, index + 1));
         }

@@ -22,7 +22,7 @@ mod v1beta1;
 mod webhook;
 
 pub use delivery::{Delivery, RunLookup, SinkResponse};
-pub use message::{Message, Request, new_signing_key};
+pub use message::{MIN_RESTORED_SEQ, Message, Request, new_signing_key};
 pub use outbox::{Outbox, Step};
 pub use progress::{Health, Progress, SinkState};
 pub use sink::{Format, InvalidSink, Sink};

@@ -7,13 +7,23 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::hmac;
-use tenon_engine::Time;
+use tenon_engine::{Event, Time};
 use url::Url;
 
 use crate::sink::{Format, Sink};
 
 /// The prefix of a signing key.
 const SIGNING_KEY_PREFIX: &str = "whsec_";
+
+/// The events of a restored cluster have at least this `seq`.
+pub const MIN_RESTORED_SEQ: u64 = 1_000_000_000_000;
+
+/// Returns the number that stands for an event in the ID of a message. Normally, this is `position`,
+/// such as the index of its record. A restored cluster uses positions a second time, so the `seq`
+/// replaces them.
+pub(crate) fn id_number(event: &Event, position: u64) -> u64 {
+    if event.seq >= MIN_RESTORED_SEQ { event.seq } else { position }
+}
 
 /// A message to a sink without its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]

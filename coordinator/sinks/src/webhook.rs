@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tenon_engine::{Event, Time};
 
-use crate::message::Message;
+use crate::message::{Message, id_number};
 
 /// The size in bytes at which a batch of events is closed. The last event added may push the batch
 /// over this size.
@@ -26,8 +26,8 @@ pub fn create_messages(
         batch.push(value);
         if batch.len() >= largest || bytes >= MAX_BATCH_BYTES || position + 1 == events.len() {
             let count = batch.len();
-            let first = index_of_first(events, position, count);
-            let id = format!("msg_{uid}_{first}_{index}");
+            let first = number_of_first(events, position, count);
+            let id = format!("msg_{uid}_{first}_{}", id_number(event, *index));
             let body = json!({
                 "type": "tenon.events",
                 "timestamp": event.time,
@@ -40,8 +40,8 @@ pub fn create_messages(
     batches
 }
 
-fn index_of_first(events: &[(u64, Event)], last: usize, count: usize) -> u64 {
-    events.get(last + 1 - count).map_or(0, |(index, _)| *index)
+fn number_of_first(events: &[(u64, Event)], last: usize, count: usize) -> u64 {
+    events.get(last + 1 - count).map_or(0, |(index, event)| id_number(event, *index))
 }
 
 /// Creates the message which reports that events were deleted before they could be sent.

@@ -6,7 +6,20 @@
 use serde_json::Value;
 use tenon_history as history;
 
-use super::{DocumentKind, Record};
+use super::{DocumentKind, EventLog, Record};
+use crate::error::Result;
+
+impl EventLog {
+    /// Deletes the records that no applied command has produced. A new cluster needs this, because
+    /// its commands produce other records.
+    pub fn discard_unapplied(&mut self) -> Result<()> {
+        self.existing.clear();
+        if self.next < self.journal.first_index() {
+            return Ok(self.journal.reset(self.next)?);
+        }
+        Ok(self.journal.truncate_suffix(self.next)?)
+    }
+}
 
 /// Returns true if two event log records are equal except for the wording of messages.
 pub(super) fn is_same_record(existing: &[u8], new: &[u8]) -> bool {
@@ -30,7 +43,8 @@ fn split_record(record: &[u8]) -> Option<(Vec<Value>, Vec<u8>)> {
         }
         Record::Document { kind: DocumentKind::Objects, run, content } => {
             let lines = content.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-            let objects = lines.map(serde_json::from_slice).collect::<Result<_, _>>().ok()?;
+            let objects =
+                lines.map(serde_json::from_slice).collect::<serde_json::Result<_>>().ok()?;
             Some((objects, run.0.to_bytes().to_vec()))
         }
         Record::Document { .. } => None,
@@ -52,11 +66,24 @@ fn remove_messages(value: &mut Value) {
 mod tests {
     use tenon_engine::{Event, RunId, Time};
 
-    use super::super::EventLog;
     use super::*;
 
     fn open(dir: &std::path::Path) -> EventLog {
         EventLog::open(tenon_journal::disk::real(), dir, 1).unwrap()
+    }
+
+    #[test]
+    fn a_new_cluster_replaces_the_records_that_its_state_does_not_contain() {
+        let dir = tempfile::tempdir().unwrap();
+        let event = |millis| Event::new(tenon_engine::event::Kind::AgentUp, Time(millis));
+        for first_received in [1, 50] {
+            let dir = dir.path().join(first_received.to_string());
+            let mut log = open(&dir);
+            log.receive(first_received, &[history::encode(&event(1)).into()]).unwrap();
+            log.discard_unapplied().unwrap();
+            assert_eq!(log.append_event(&event(2)).unwrap(), 1);
+            assert_eq!(log.last_index(), 1);
+        }
     }
 
     #[test]

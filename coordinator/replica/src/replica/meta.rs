@@ -60,6 +60,10 @@ pub struct Meta {
     pub next_node: u64,
     /// The sequence number (`seq`) that the next event will get.
     pub next_seq: u64,
+    /// The `seq` of the last event that a restored cluster has kept. `None` as soon as an event has
+    /// announced the restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_after: Option<u64>,
     /// The index that the next event log record will get, as of the last write of the state to the
     /// store.
     pub next_record: u64,

@@ -37,6 +37,7 @@ mod quotas;
 pub(crate) mod ranges;
 mod record;
 mod reply;
+mod restore;
 #[cfg(test)]
 mod retain_tests;
 #[cfg(test)]
@@ -233,23 +234,6 @@ impl Replica {
         self.meta.configuration = Configuration { voters: vec![node], ..Configuration::default() };
         self.meta.members = BTreeMap::from([(node, member)]);
         self.meta.next_node = node + 1;
-        self.persist()
-    }
-
-    /// Converts the existing state into a new cluster with this coordinator as its only member.
-    /// Used to restore a backup, or to recover from the loss of a majority of the coordinators.
-    pub fn found_anew(
-        &mut self,
-        cluster: &str,
-        node: u64,
-        member: Member,
-        configuration: Configuration,
-    ) -> Result<()> {
-        self.meta.cluster = cluster.to_owned();
-        self.meta.configuration = configuration;
-        self.meta.members = BTreeMap::from([(node, member)]);
-        self.meta.next_node = node + 1;
-        self.persisted = 0;
         self.persist()
     }
 

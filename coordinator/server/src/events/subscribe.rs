@@ -83,24 +83,21 @@ impl Api {
         Ok(OpenStreamGuard::new(self.metrics.clone()))
     }
 
-    /// Fails if the resume position `since` refers to an event that does not exist. This happens if
-    /// it comes from another cluster or predates a restore from backup.
+    /// Fails if the resume position `since` is ahead of this cluster. A position among the numbers
+    /// that a restore has skipped is valid, and the stream continues after them.
     async fn check_since(&self, since: u64, context: &RequestContext) -> Result<()> {
-        let newest = || {
-            let source = self.node.events();
-            blocking(move || newest_seq(&source))
-        };
-        if since == 0 || since <= newest().await? {
+        let source = self.node.events();
+        if since == 0 || since <= blocking(move || newest_seq(&source)).await? {
             return Ok(());
         }
         self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
-        let newest = newest().await?;
+        let newest = self.node.query(|it| it.replica().meta().next_seq - 1).await;
+        let newest = newest.ok_or_else(stopping_error)?;
         if since <= newest {
             return Ok(());
         }
         let message = format!("seq {since} does not exist yet; the newest event has seq {newest}");
-        let hint = "after a backup was restored, the numbers continue from the end of the \
-                    backup; start at the oldest event with since=0";
+        let hint = "the number may be from another cluster; start at the oldest event with since=0";
         Err(Fault::new(codes::INVALID_SINCE, message).hint(hint).field("since"))
     }
 

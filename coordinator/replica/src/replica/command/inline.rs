@@ -8,6 +8,7 @@ use tenon_journal::bugs;
 use super::ApplyContext;
 use crate::error::Result;
 use crate::replica::agent_lifecycle::AgentProcess;
+use crate::replica::restore::describe_restore;
 use crate::replica::{Offer, Reply};
 
 #[allow(clippy::needless_pass_by_value, clippy::boxed_local, reason = "`commands!` moves fields")]
@@ -141,10 +142,14 @@ impl ApplyContext<'_> {
     }
 
     pub(super) fn lead(self, node: u64, name: String, term: u64) -> Result<Reply> {
+        let restored_after = self.replica.meta.restored_after.take();
         let engine = &mut self.replica.engine;
         let event = engine.create_cluster_event(Kind::LeaderChange, self.time, |event| {
             event.node = Some(name);
             event.term = Some(term);
+            if let Some(last_seq) = restored_after {
+                describe_restore(event, last_seq);
+            }
         });
         self.replica.record_events(vec![event], self.effects)?;
         self.effects.leader = Some((node, term));
