@@ -13,6 +13,7 @@
 //! Agents store each home of a shared claim in its own directory, which is named after a unique ID.
 //! Old directories are therefore never reused by mistake, and can be deleted at any time.
 
+mod lost;
 mod unsaved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ use crate::run::Run;
 use crate::taskrun::WrittenClaims;
 use crate::work::Requirements;
 use crate::{Engine, RunId, StateError, Time};
+pub use lost::LostFiles;
 pub use unsaved::ClaimDirectory;
 
 /// A PersistentVolumeClaim that was created by a user and outlives runs.
@@ -54,6 +56,9 @@ pub struct SharedClaim {
     /// snapshot. `None` if no task has used the claim yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Claim>,
+    /// Set if the files are lost, until they return or a task has written new ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<LostFiles>,
     /// The repository whose main branch uses the claim. Manual runs then get a private copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_by: Option<String>,
@@ -103,6 +108,9 @@ impl SharedClaim {
         let before = self.place.take();
         let next = self.owner(before.as_ref().map_or(1, |place| place.moves + 1));
         let mut place = before.clone().unwrap_or_else(|| Claim::new(agent, next));
+        if let Some(lost) = &mut self.lost {
+            lost.may_be_at_home &= place.home == agent;
+        }
         place.move_to(agent, next);
         self.place = Some(place);
         before.filter(|before| before.home != agent).and_then(UnusedDirectory::of)
@@ -305,8 +313,12 @@ impl SharedClaim {
     /// Updates the location of the claim's files after a task with write access has ended. See
     /// [`Claim::record_end`].
     fn record_end(&mut self, used: Option<&WorkspaceUse>, counts: bool) {
-        if let Some(saved) = used.and_then(|used| used.saved.as_ref()) {
+        let saved = used.and_then(|used| used.saved.as_ref());
+        if let Some(saved) = saved {
             self.bytes = Some(saved.bytes);
+        }
+        if saved.is_some() || counts {
+            self.lost = None;
         }
         if let Some(place) = &mut self.place {
             place.record_end(used, counts);
@@ -329,9 +341,17 @@ impl Engine {
         // The lower 40 bits are reserved for the number of moves, which [`SharedClaim::owner`]
         // adds.
         let id = RunId(ulid::Ulid::from_parts(millis, u128::from(shared.made) << 40));
-        let (used, bytes, place) = (None, None, None);
-        let holders = BTreeMap::new();
-        let claim = SharedClaim { id, made, saves, used, bytes, place, reserved_by: None, holders };
+        let claim = SharedClaim {
+            id,
+            made,
+            saves,
+            used: None,
+            bytes: None,
+            place: None,
+            lost: None,
+            reserved_by: None,
+            holders: BTreeMap::new(),
+        };
         shared.claims.insert(key, claim);
         shared.made += 1;
         shared.changed = true;

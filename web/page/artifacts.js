@@ -70,17 +70,19 @@ function ArtifactRow({ artifact, onRemove }) {
   const [showsFiles, setShowsFiles] = useState(false);
   const apiPath = `/v1/artifacts/${artifact.id}`;
   const name = sanitize(artifact.name);
+  const hasFiles = !artifact.problem && !artifact.lost;
   return html`<li>
-    <p>${artifact.problem ? html`<b>${name}</b>` : html`<a class="download" href="${apiPath}/download" download title="Download ${name}">${name}</a>`}
-      ${artifact.page && html`<a href="${apiPath}/view" target="_blank" rel="noopener noreferrer" aria-label="Open report ${name}">Open report</a>`}
+    <p>${!hasFiles ? html`<b>${name}</b>` : html`<a class="download" href="${apiPath}/download" download title="Download ${name}">${name}</a>`}
+      ${artifact.page && hasFiles && html`<a href="${apiPath}/view" target="_blank" rel="noopener noreferrer" aria-label="Open report ${name}">Open report</a>`}
       ${onRemove && html`<${ActionButton} for="removeArtifact" namespace=${artifact.namespace} onClick=${onRemove}>Remove<//>`}</p>
     ${artifact.coverage && html`<${Coverage} coverage=${artifact.coverage} />`}
     ${artifact.problem && html`<p class="problem">Not saved: ${sanitize(artifact.problem)}</p>`}
+    ${artifact.lost && html`<p class="problem">Lost: the cluster no longer has the files. Repeat the run to create them again.</p>`}
     <p class="muted">
       ${onRemove && html`<${ArtifactSource} artifact=${artifact} />`}
       <span>task ${sanitize(artifact.task)}</span>
       ${!artifact.problem && html`<span>${formatSize(artifact.bytes)}</span><span title=${formatExactTime(artifact.expiresAt)}>${describeExpiry(artifact)}</span>`}</p>
-    ${!artifact.problem && html`<details class="files" onToggle=${(/** @type {any} */ event) => setShowsFiles(event.target.open)}>
+    ${hasFiles && html`<details class="files" onToggle=${(/** @type {any} */ event) => setShowsFiles(event.target.open)}>
       <summary>${pluralize(artifact.files, 'file')}</summary>${showsFiles && html`<${ArtifactFiles} apiPath=${apiPath} />`}</details>`}
   </li>`;
 }

@@ -465,13 +465,21 @@ impl ClaimError {
                 codes::INFRA_WORKSPACE_LOST,
                 format!(
                     "the files of workspace {claim} are lost, because only this agent had a copy: \
-                     repeat the tasks that created them, or remove the claim and create it again \
-                     if `tenon claims list` shows it"
+                     repeat the tasks that created them; a claim in `tenon claims list` starts \
+                     empty instead"
                 ),
             ),
             ClaimError::Files(error) => {
                 infra(codes::INFRA_AGENT_FILES, format!("cannot create workspace {claim}: {error}"))
             }
+            ClaimError::Restore(error @ (Error::Missing { .. } | Error::Damaged { .. })) => infra(
+                codes::INFRA_WORKSPACE_RESTORE,
+                format!(
+                    "the cluster has lost files of workspace {claim}: start a new run, or repeat all \
+                     tasks with `tenon runs rerun` without --from-failed [{}]",
+                    error.code()
+                ),
+            ),
             ClaimError::Restore(error) => infra(
                 codes::INFRA_WORKSPACE_RESTORE,
                 format!("cannot restore workspace {claim}: {error} [{}]", error.code()),

@@ -13,8 +13,10 @@ impl Handle {
     /// briefly.
     pub fn cached_tasks(&self) -> Result<Vec<CachedTask>> {
         self.require_member()?;
-        let all =
-            |it: &Coordinator| it.replica().engine().cached_results().map(cached_task).collect();
+        let all = |it: &Coordinator| {
+            let results = it.replica().engine().cached_results();
+            results.filter(|result| result.lost.is_empty()).map(cached_task).collect()
+        };
         self.query_blocking(all).ok_or_else(stopping_error)
     }
 }

@@ -49,6 +49,7 @@ fn state(claim: &SharedClaim, agent_is_up: bool) -> &'static str {
     match &claim.place {
         None => "empty",
         Some(_) if claim.is_used() => "in-use",
+        Some(_) if claim.lost.is_some() => "lost",
         Some(place) if place.snapshot().is_some() => "saved",
         // If the files were never saved and the agent is lost, the claim is empty again.
         Some(place) if !place.is_bound() => "empty",

@@ -98,6 +98,7 @@ pub(crate) struct Shared {
     /// cluster.
     pub(crate) empty_trust: TrustView,
     pub(crate) chunk_peers: blobs::PeerConnections,
+    pub(crate) first_check: blobs::FirstCheck,
     pub(crate) storage_cache: quotas::StorageCache,
     /// Limits the commits that are read for requests and schedules at the same time.
     pub(crate) fetch_slots: GitSlots,
@@ -175,6 +176,7 @@ impl Node {
             audit: OnceLock::new(),
             empty_trust: TrustView::default(),
             chunk_peers: blobs::PeerConnections::default(),
+            first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),
             fetch_slots: GitSlots::default(),
             delivery_slots: GitSlots::default(),
@@ -392,6 +394,7 @@ impl Shared {
         *self.member.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(member));
         self.became_member.send_replace(true);
         self.runtime.spawn(blobs::maintain_chunks(Arc::downgrade(self)));
+        self.runtime.spawn(blobs::watch_files(Arc::downgrade(self)));
         self.runtime.spawn(retention::delete_old_runs(Arc::downgrade(self)));
         self.runtime.spawn(command_support::watch_members(Arc::downgrade(self)));
         self.runtime.spawn(pools::maintain_pools(Arc::downgrade(self)));

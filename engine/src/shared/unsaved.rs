@@ -65,6 +65,7 @@ impl Engine {
             .find(|(key, claim)| claim.place.as_ref().is_some_and(|place| is_saved(key, place)));
         if let Some(key) = shared.map(|(key, _)| key.to_owned()) {
             self.shared.change(&key, |claim| {
+                claim.lost = None;
                 if let Some(place) = &mut claim.place {
                     place.files = Files::Saved(snapshot.to_owned());
                 }

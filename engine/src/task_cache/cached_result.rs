@@ -1,6 +1,6 @@
 //! Cached task results, and the limits of the cache.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -60,13 +60,21 @@ pub struct CachedResult {
     pub bytes: u64,
     /// The files that the task left in its writable workspaces, by the names of the volumes.
     pub workspaces: BTreeMap<String, Snapshot>,
+    /// The IDs of the snapshots in `workspaces` whose files are lost.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost: BTreeSet<String>,
 }
 
 impl CachedResult {
     /// Returns whether the result must be removed from the cache, because it has not been used for
     /// a long time.
-    pub(super) fn is_expired(&self, now: Time) -> bool {
+    fn is_expired(&self, now: Time) -> bool {
         self.used.plus_millis(MAX_UNUSED_MS) < now
+    }
+
+    /// Returns whether a task can use the result instead of running.
+    pub(super) fn is_usable(&self, now: Time) -> bool {
+        !self.is_expired(now) && self.lost.is_empty()
     }
 
     /// Returns whether all images were specified by digest. Their content can then never change.
@@ -141,6 +149,7 @@ mod tests {
             steps: Vec::new(),
             bytes: 1,
             workspaces: [("w".to_owned(), snapshot)].into(),
+            lost: BTreeSet::new(),
         }
     }
 

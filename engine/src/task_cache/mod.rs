@@ -151,6 +151,17 @@ impl TaskCache {
         }
     }
 
+    /// Marks the files of these snapshots as lost or as available in all cached results.
+    pub(crate) fn set_lost(&mut self, snapshots: &BTreeSet<String>, is_lost: bool) {
+        for result in self.known.values_mut() {
+            let ids = result.workspaces.values().map(|snapshot| &snapshot.id);
+            for id in ids.filter(|id| snapshots.contains(*id)) {
+                self.changed |=
+                    if is_lost { result.lost.insert(id.clone()) } else { result.lost.remove(id) };
+            }
+        }
+    }
+
     /// Registers the running and waiting tasks of a deserialized run with the cache.
     pub(crate) fn import(&mut self, run: &Run) {
         for (index, task_run) in run.task_runs.iter().enumerate() {
@@ -184,7 +195,7 @@ impl TaskCache {
     /// Returns the key under which a task looks for a result: its own key if it has a result, and
     /// otherwise that of the main branch.
     fn find_result_key<'a>(&self, fingerprint: &'a TaskFingerprint, now: Time) -> &'a str {
-        let own_result = self.known.get(&fingerprint.key).filter(|known| !known.is_expired(now));
+        let own_result = self.known.get(&fingerprint.key).filter(|known| known.is_usable(now));
         fingerprint.main_key.as_ref().filter(|_| own_result.is_none()).unwrap_or(&fingerprint.key)
     }
 
@@ -217,7 +228,7 @@ impl TaskCache {
             return LookupResult::Apart(why.clone());
         }
         let key = self.find_result_key(&fingerprint, now).to_owned();
-        let known = self.known.get_mut(&key).filter(|known| !known.is_expired(now));
+        let known = self.known.get_mut(&key).filter(|known| known.is_usable(now));
         // If the result was produced after this task left the queue, it is not older than a result
         // of the task itself. It is therefore accepted even if the run refreshes the cache.
         let is_fresh = known.as_ref().is_some_and(|known| known.placed > ticket.asked);
@@ -230,7 +241,7 @@ impl TaskCache {
         }
         self.holders.insert(fingerprint.key.clone(), (asker, name.to_owned()));
         let known = self.known.get(&key);
-        let known = known.filter(|known| !ticket.refreshes && !known.is_expired(now));
+        let known = known.filter(|known| !ticket.refreshes && known.is_usable(now));
         let known = known.cloned().map(Box::new);
         LookupResult::Runs(fingerprint, known)
     }

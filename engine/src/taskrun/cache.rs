@@ -218,6 +218,7 @@ impl TaskRunState {
             steps,
             bytes,
             workspaces,
+            lost: std::collections::BTreeSet::new(),
         })
     }
 

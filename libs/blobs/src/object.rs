@@ -11,6 +11,7 @@
 
 mod connect;
 mod files;
+mod presence;
 
 use std::collections::HashSet;
 use std::future::Future;

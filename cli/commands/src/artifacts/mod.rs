@@ -161,9 +161,17 @@ fn plan_downloads(
     artifacts: &[Artifact],
     args: &ArtifactsDownloadArgs,
 ) -> Result<Vec<Download>, Failure> {
-    let may_skip = args.names.is_empty() && artifacts.iter().any(|it| it.snapshot.is_some());
+    let has_files = |artifact: &Artifact| artifact.snapshot.is_some() && !artifact.lost;
+    let may_skip = args.names.is_empty() && artifacts.iter().any(has_files);
     let mut downloads = Vec::new();
     for artifact in artifacts {
+        if artifact.lost && may_skip {
+            terminal::note(&format!(
+                "the cluster has lost the files of artifact {}",
+                artifact.name
+            ));
+            continue;
+        }
         let Some(snapshot) = artifact.snapshot.as_ref().and_then(|id| id.parse().ok()) else {
             let message = output::describe_problem(artifact);
             if !may_skip {

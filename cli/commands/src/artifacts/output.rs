@@ -17,7 +17,7 @@ pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
         [
             artifact.name.clone(),
             artifact.files.to_string(),
-            if artifact.problem.is_some() { "-".to_owned() } else { format_size(artifact.bytes) },
+            format_artifact_size(artifact),
             artifact.coverage.map(format_coverage).unwrap_or_default(),
             artifact.expires_at.chars().take(DATE_LENGTH).collect(),
             if shows_run { artifact.run_name.clone() } else { String::new() },
@@ -30,7 +30,18 @@ pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
     for artifact in artifacts.iter().filter(|artifact| artifact.problem.is_some()) {
         text += &format!("{}\n", describe_problem(artifact));
     }
+    if artifacts.iter().any(|artifact| artifact.lost) {
+        text +=
+            "lost: the cluster no longer has the files; `tenon runs rerun` creates them again\n";
+    }
     text
+}
+
+fn format_artifact_size(artifact: &Artifact) -> String {
+    if artifact.lost {
+        return "lost".to_owned();
+    }
+    if artifact.problem.is_some() { "-".to_owned() } else { format_size(artifact.bytes) }
 }
 
 /// Formats a coverage as a percentage. It is rounded down, as on the web page, so that an incomplete

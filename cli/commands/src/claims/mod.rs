@@ -22,6 +22,10 @@ use crate::terminal;
 
 pub use local::{claim_directories, create_if_missing};
 
+/// Explains the state `lost`.
+const LOST_NOTE: &str = "A lost claim starts empty in its next task, unless its agent still has the files.\n\
+                         To keep them, restore them from a backup before that task starts.\n";
+
 /// Executes a subcommand of `tenon claims`.
 pub fn claims(
     command: &ClaimsCommand,
@@ -165,7 +169,8 @@ fn format_claims(claims: &[Claim]) -> String {
             ]
         })
         .collect();
-    format_table(&["NAMESPACE", "NAME", "STATE", "AGENT", "SIZE", "USED"], &rows)
+    let table = format_table(&["NAMESPACE", "NAME", "STATE", "AGENT", "SIZE", "USED"], &rows);
+    if claims.iter().any(|claim| claim.state == "lost") { table + LOST_NOTE } else { table }
 }
 
 fn format_claim(claim: &Claim) -> String {
@@ -188,6 +193,9 @@ fn format_claim(claim: &Claim) -> String {
              create the claim anew with `tenon claims remove` and `tenon claims create`.\n",
             claim.agent
         ));
+    }
+    if claim.state == "lost" {
+        text.push_str(LOST_NOTE);
     }
     text
 }

@@ -81,6 +81,8 @@ impl Handle {
         origin: &VerifiedOrigin,
         deadline: Instant,
     ) -> tenon_fault::Result<()> {
+        // Otherwise, the run could use a cached task whose files were not restored.
+        self.wait_for_file_check().await;
         let parse = |text: &str| text.parse().map_err(|_| missing_snapshot(text));
         let snapshots: BTreeSet<SnapshotId> =
             submission.snapshots().map(parse).collect::<tenon_fault::Result<_>>()?;

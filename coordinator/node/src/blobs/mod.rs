@@ -9,7 +9,9 @@
 mod artifacts;
 mod chunk_cleanup;
 mod cluster;
+mod lost_files;
 mod owners;
+mod presence;
 mod receipts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +35,7 @@ use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 
 pub(crate) use chunk_cleanup::maintain_chunks;
 pub use cluster::ClusterChunks;
+pub(crate) use lost_files::{FirstCheck, watch_files};
 pub use receipts::Holder;
 
 /// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not

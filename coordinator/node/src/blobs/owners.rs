@@ -173,11 +173,11 @@ impl Handle {
 fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)> {
     let engine = coordinator.replica().engine();
     let of_runs = engine.runs().flat_map(|run| engine.claims(run));
-    let shared =
-        engine.shared_claims().filter_map(|(key, claim)| Some((key, claim.place.as_ref()?)));
-    let claims = of_runs.chain(shared).filter_map(|(key, claim)| {
+    let of_runs = of_runs.map(|(key, claim)| (key, claim.snapshot()));
+    let shared = engine.shared_claims().map(|(key, claim)| (key, claim.latest_snapshot()));
+    let claims = of_runs.chain(shared).filter_map(|(key, snapshot)| {
         let namespace = key.split_once('/').map_or("", |(namespace, _)| namespace);
-        Some((namespace, claim.snapshot()?))
+        Some((namespace, snapshot?))
     });
     let cached = engine.cached_results().flat_map(|result| {
         result.workspaces.values().map(|snapshot| (result.namespace.as_str(), snapshot.id.as_str()))

@@ -97,6 +97,11 @@ impl ArtifactIndex {
         self.tables().insert(record);
     }
 
+    /// Replaces a record with one that has the same ID, run, namespace and size.
+    pub(crate) fn update(&self, record: ArtifactRecord) {
+        self.tables().records.insert(record.id, Arc::new(record));
+    }
+
     pub(crate) fn remove(&self, id: u64) {
         let mut tables = self.tables();
         let Some(record) = tables.records.remove(&id) else { return };

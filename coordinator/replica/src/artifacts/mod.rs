@@ -52,6 +52,9 @@ pub struct ArtifactRecord {
     pub expires: Time,
     /// The name and the files of the artifact, as the agent has reported them.
     pub saved: SavedArtifact,
+    /// Whether the cluster no longer has all chunks of the files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost: bool,
 }
 
 impl ArtifactRecord {
@@ -74,6 +77,7 @@ impl ArtifactRecord {
             page: saved.page.clone(),
             coverage: saved.coverage.map(|(covered, total)| LineCoverage { covered, total }),
             problem: saved.problem.clone(),
+            lost: self.lost,
         }
     }
 }

@@ -30,6 +30,13 @@ impl Replica {
         self.meta.agents.get(agent).is_some_and(AgentRecord::is_up)
     }
 
+    /// Keeps claims with lost snapshots on their agents while these are up.
+    pub(super) fn bind_lost_claims(&mut self, effects: &mut ApplyEffects) {
+        let agents = &self.meta.agents;
+        self.engine.bind_lost_claims(|agent| agents.get(agent).is_some_and(AgentRecord::is_up));
+        self.collect_claim_changes(effects);
+    }
+
     /// Registers an agent's current process.
     ///
     /// If the agent has restarted, the attempts of its previous process are marked as lost, except
@@ -64,6 +71,7 @@ impl Replica {
         (record.offer, record.seen) = (offer, time);
         (record.removed, record.down, record.stopped) = (false, false, false);
         self.meta.agents.insert(agent.clone(), record);
+        self.bind_lost_claims(effects);
         effects.decided.insert(agent.clone());
         // Agents without a lease are part of `tenon run`, which has no events about agents.
         if !was_up && lease_ms > 0 {
@@ -112,6 +120,7 @@ impl Replica {
             },
         };
         self.end_attempts(index, time, &agent, &loss, &[], effects)?;
+        self.bind_lost_claims(effects);
         self.record_agent_down(time, &agent, lease_ms, &loss, effects)?;
         effects.decided.insert(agent.clone());
         if is_pool_agent && silent_ms.is_none() {

@@ -1,5 +1,6 @@
 //! Adds artifacts to the replicated state, removes them, and loads their index from the store.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenon_engine::artifacts::SavedArtifact;
@@ -9,7 +10,7 @@ use tenon_journal::output::format_size;
 use tenon_store::prefix;
 
 use super::Replica;
-use crate::artifacts::{ArtifactIndex, ArtifactRecord};
+use crate::artifacts::{ArtifactFilter, ArtifactIndex, ArtifactRecord};
 use crate::error::{Error, Result};
 
 /// Prefix of the store keys for artifacts. Each value is an [`ArtifactRecord`] as JSON.
@@ -112,6 +113,24 @@ impl Replica {
         record.expires = record.created.plus_millis(days * DAY_MS).clamp_to_valid();
         self.values.put(store_key(record.id), to_json(&record)?);
         self.artifacts.insert(record);
+        Ok(())
+    }
+
+    /// Marks the artifacts with these snapshots as lost or as available.
+    pub(super) fn set_artifacts_lost(
+        &self,
+        snapshots: &BTreeSet<String>,
+        lost: bool,
+    ) -> Result<()> {
+        let must_change = |record: &ArtifactRecord| {
+            record.lost != lost
+                && record.saved.snapshot.as_ref().is_some_and(|id| snapshots.contains(id))
+        };
+        for record in self.artifacts.list(ArtifactFilter::default(), usize::MAX, &must_change) {
+            let record = ArtifactRecord { lost, ..ArtifactRecord::clone(&record) };
+            self.values.put(store_key(record.id), to_json(&record)?);
+            self.artifacts.update(record);
+        }
         Ok(())
     }
 

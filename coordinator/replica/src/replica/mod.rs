@@ -44,6 +44,7 @@ mod retain_tests;
 mod run_number_tests;
 mod run_numbers;
 pub mod snapshot;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -69,6 +70,7 @@ pub use objects::{ObjectKey, ObjectRecord, Objects, StoredObject, seal_content};
 pub use persist_point::PersistPoint;
 pub use record::{KeyRecord, RunRecord};
 pub use reply::Reply;
+pub use suspects::{Suspect, Suspects};
 pub use trust::TrustView;
 
 use crate::artifacts::ArtifactIndex;
@@ -157,6 +159,7 @@ pub struct Replica {
     values: Overlay,
     names: RunNames,
     artifacts: ArtifactIndex,
+    suspects: Suspects,
     objects: Objects,
     changes: Changes,
     /// The runs and objects changed by the log entry currently being applied.
@@ -203,6 +206,7 @@ impl Replica {
             recorder,
             names: RunNames::new(values.clone()),
             artifacts: ArtifactIndex::default(),
+            suspects: Suspects::default(),
             objects: Objects::new(values.clone()),
             values,
             changes: Changes::after(0),

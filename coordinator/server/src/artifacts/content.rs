@@ -44,19 +44,43 @@ impl ManifestCache {
 }
 
 impl Api {
-    /// Returns the list of files of an artifact. Fails if its files were never saved.
+    /// Returns the list of files of an artifact. Fails if its files were never saved, or are lost.
     pub(crate) async fn open_artifact(
         &self,
         record: &ArtifactRecord,
     ) -> Result<Arc<SnapshotFiles>> {
-        let Some(snapshot) = record.saved.snapshot.as_ref().and_then(|id| id.parse().ok()) else {
+        let Some(snapshot) =
+            record.saved.snapshot.as_ref().and_then(|id| id.parse::<SnapshotId>().ok())
+        else {
             let problem = record.saved.problem.as_deref().unwrap_or("its snapshot is invalid");
             let message = format!("artifact {} was not saved: {problem}", record.saved.name);
             return Err(Fault::new(codes::NOT_FOUND_FILE, message));
         };
-        match self.artifact_manifests.get(snapshot) {
+        if record.lost {
+            // The files may have returned since the last check.
+            self.node.suspect_snapshot(snapshot.to_string()).await;
+            return Err(lost_error(record));
+        }
+        let files = match self.artifact_manifests.get(snapshot) {
             Some(files) => Ok(files),
             None => self.load_artifact_files(snapshot).await,
+        };
+        self.explain_missing_chunk(record, files).await
+    }
+
+    /// If `result` says that a chunk of an artifact is missing, requests a check of the artifact and
+    /// replaces the error with one for users.
+    pub(super) async fn explain_missing_chunk<T>(
+        &self,
+        record: &ArtifactRecord,
+        result: Result<T>,
+    ) -> Result<T> {
+        match (result, &record.saved.snapshot) {
+            (Err(fault), Some(snapshot)) if fault.code() == codes::NOT_FOUND_CHUNK => {
+                self.node.suspect_snapshot(snapshot.clone()).await;
+                Err(lost_error(record))
+            }
+            (result, _) => result,
         }
     }
 
@@ -75,6 +99,14 @@ impl Api {
         };
         self.node.read_manifest(load).await
     }
+}
+
+fn lost_error(record: &ArtifactRecord) -> Fault {
+    let message = format!("the cluster has lost the files of artifact {}", record.saved.name);
+    Fault::new(codes::NOT_FOUND_CHUNK, message).hint(format!(
+        "create them again with `tenon runs rerun {}`, or restore a backup that contains them",
+        record.run
+    ))
 }
 
 /// Returns the file of an artifact with this path. Fails if there is no such file.

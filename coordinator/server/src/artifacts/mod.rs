@@ -52,6 +52,7 @@ impl Api {
             Some(run) => drop(self.read(&context, run, move |node| node.get_run(run)).await?),
             None => self.barrier(&context).await?,
         }
+        self.node.wait_for_file_check().await;
         let (index, caller) = (self.node.artifacts()?, context.caller.clone());
         let list = move || {
             let namespace = (!namespace.is_empty()).then_some(namespace.as_str());
@@ -73,7 +74,7 @@ impl Api {
         let record = self.find_artifact(request.id, &context).await?;
         let mut response =
             GetArtifactResponse { artifact: Some(record.to_api()), files: Vec::new() };
-        if record.saved.snapshot.is_some() {
+        if record.saved.snapshot.is_some() && !record.lost {
             let files = self.before_deadline(&context, self.open_artifact(&record)).await?;
             let mut bytes = 0;
             let files = files.all().iter().take(MAX_PAGE_SIZE).take_while(|file| {
@@ -107,7 +108,8 @@ impl Api {
             return Err(Fault::new(codes::NOT_FOUND_CHUNK, message));
         }
         drop(files);
-        self.before_deadline(&context, self.node.get_chunks(ids)).await.map(to_wire)
+        let chunks = self.before_deadline(&context, self.node.get_chunks(ids)).await;
+        self.explain_missing_chunk(&record, chunks).await.map(to_wire)
     }
 
     /// Removes an artifact. The next garbage collection deletes its chunks.

@@ -87,6 +87,7 @@ impl Api {
     async fn all_claims(&self, context: &RequestContext) -> Result<Vec<Claim>> {
         self.barrier(context).await?;
         let node = self.node.clone();
+        self.node.wait_for_file_check().await;
         self.before_deadline(context, blocking(move || node.claims())).await
     }
 

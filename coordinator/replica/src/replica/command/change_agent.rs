@@ -81,6 +81,7 @@ impl ReplicatedCommand for ChangeAgent {
         }
         if record.decide(time, change) {
             effects.decided.insert(agent.clone());
+            replica.bind_lost_claims(effects);
         }
         if change == AgentChange::Remove && replica.is_pool_agent(&agent) {
             replica.remove_pool_agents(vec![agent], time, effects);

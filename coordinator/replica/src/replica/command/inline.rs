@@ -94,6 +94,7 @@ impl ApplyContext<'_> {
             replica.add_artifacts(time, &attempt, artifacts)?;
         }
         if next || bugs::is_on(bugs::Bug::ApplyTwice) {
+            replica.note_suspects(&attempt, &report);
             let report = EngineCommand::Report { time, attempt, report };
             replica.apply_to_engine(index, report, effects)?;
         }

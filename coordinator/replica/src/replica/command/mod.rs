@@ -23,6 +23,7 @@ mod deliver;
 mod forget;
 mod generation;
 mod inline;
+mod mark_files;
 mod release;
 mod report_disk;
 mod resolve;
@@ -67,6 +68,7 @@ commands! {
         Decide(decide::Decide) since EXECUTORS,
         Deliver(deliver::Deliver) since SINKS,
         Forget(forget::Forget) since 1,
+        MarkFiles(mark_files::MarkFiles) since LOST_FILES,
         Release(release::Release) since 0,
         ReportDisk(report_disk::ReportDisk) since 8,
         Resolve(resolve::Resolve) since REFERENCES,

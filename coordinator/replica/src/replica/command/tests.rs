@@ -29,6 +29,7 @@ const COMMANDS: &str = r#"
 0 Lead ,"node":1,"name":"c","term":2
 6 Logged ,"next":1
 0 Lost ,"agent":"a","incarnation":"i","silent_ms":1,"stopped":true,"term":2
+14 MarkFiles ,"lost":["a"],"found":["b"],"missing_directories":[{"name":"c","owner":RUN,"moves":1}]
 0 Move ,"node":1,"url":"u"
 0 NewNode
 0 Place ,"attempt":ATTEMPT,"agent":"a"

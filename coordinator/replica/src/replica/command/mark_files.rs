@@ -1,0 +1,41 @@
+//! The command that marks claims, artifacts and cached tasks as lost, or as complete again.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use tenon_engine::Time;
+use tenon_engine::shared::ClaimDirectory;
+
+use super::{ApplyContext, ReplicatedCommand};
+use crate::error::Result;
+use crate::replica::Reply;
+
+/// Records the result of a check of stored files. The command never deletes anything.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkFiles {
+    /// The time at which the command takes effect.
+    pub time: Time,
+    /// The IDs of snapshots with a chunk that no store has.
+    pub lost: BTreeSet<String>,
+    /// The IDs of snapshots that were lost, and are complete again.
+    pub found: BTreeSet<String>,
+    /// The directories of claims that their agents do not have.
+    pub missing_directories: Vec<ClaimDirectory>,
+}
+
+impl ReplicatedCommand for MarkFiles {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, effects, .. } = context;
+        replica.engine.mark_snapshots_found(&self.found);
+        replica.engine.mark_snapshots_lost(&self.lost);
+        for directory in &self.missing_directories {
+            replica.engine.mark_directory_lost(directory);
+        }
+        replica.bind_lost_claims(effects);
+        replica.set_artifacts_lost(&self.found, false)?;
+        replica.set_artifacts_lost(&self.lost, true)?;
+        Ok(Reply::Done { index })
+    }
+}
