@@ -49,8 +49,6 @@ pub const INFRA_IMAGE_GONE: &str = "infra/image-gone"; // The image was deleted 
 pub const INFRA_IMAGE_STORE: &str = "infra/image-store"; // The agent's image store failed.
 pub const INFRA_LEASE_OVER: &str = "infra/lease-over"; // The agent killed the attempt after its lease had expired.
 pub const INFRA_RUN_REMOVED: &str = "infra/run-removed"; // Somebody removed the run from the Kubernetes cluster.
-pub const INFRA_WORKSPACE_LOST: &str = "infra/workspace-lost"; // The only copy of a workspace is lost.
-pub const INFRA_WORKSPACE_RESTORE: &str = "infra/workspace-restore"; // The agent cannot restore a workspace.
 
 pub const SHELL_REFUSED: &str = "shell/refused"; // A shell cannot be opened for this step.
 pub const SHELL_STOPPED: &str = "shell/stopped"; // The shell was stopped.

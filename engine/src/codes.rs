@@ -4,6 +4,7 @@ pub const ARTIFACTS_ANNOTATION: &str = "artifacts/annotation"; // The annotation
 pub const CACHE_ANNOTATION: &str = "cache/annotation"; // A cache annotation has an invalid value.
 pub const CACHE_EQUAL_TASK: &str = "cache/equal-task"; // The task waits for the result of an identical task.
 pub const CACHE_UNKNOWN_CONTENT: &str = "cache/unknown-content"; // Caching is enabled for a task whose result cannot be cached.
+pub const CLAIM_LOST: &str = "claim/lost"; // The task starts with an empty claim, because its files are lost.
 pub const ENGINE_DAMAGED_STATE: &str = "engine/damaged-state"; // The stored state of a run is damaged.
 pub const ENGINE_STATE_VERSION: &str = "engine/state-version"; // This release cannot read the version of a run's stored state.
 pub const INFRA_ABANDONED: &str = "infra/abandoned"; // The run cannot continue, because its coordinator has crashed.

@@ -1,5 +1,7 @@
 //! Tests of shared claims, which outlive runs.
 
+mod lost;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;

@@ -59,6 +59,7 @@ mod releases;
 mod remote;
 mod repositories;
 mod resolvers;
+mod restores;
 mod reverse_proxy;
 mod rights;
 mod rolling_upgrade;

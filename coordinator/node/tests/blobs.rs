@@ -2,6 +2,7 @@
 //! that its disk has lost.
 
 mod artifacts;
+mod lost_files;
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;

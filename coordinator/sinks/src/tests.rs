@@ -388,6 +388,21 @@ fn an_event_that_the_sink_always_rejects_does_not_block_the_others() {
 }
 
 #[test]
+fn a_restored_cluster_does_not_use_the_id_of_a_message_again() {
+    for format in [Format::Webhook, Format::CloudEvents, Format::Slack] {
+        let id_of = |seq: u64| {
+            let event = Event { seq, ..event(Kind::RunEnd, Some(Status::Failed), 5) };
+            let sink = Sink { signing_key: crate::new_signing_key([7; 32]), ..sink(format) };
+            let mut delivery = Delivery::new("uid", sink, Progress::from(1), "");
+            delivery.fill(6, vec![(5, event)], &mut TestRuns);
+            header(&delivery.request(Time(0)).unwrap(), "webhook-id").to_owned()
+        };
+        let ids = [5, crate::MIN_RESTORED_SEQ + 5, 2 * crate::MIN_RESTORED_SEQ + 5].map(id_of);
+        assert!(ids[0] != ids[1] && ids[1] != ids[2], "{ids:?}");
+    }
+}
+
+#[test]
 fn another_leader_repeats_the_report_of_lost_records_until_it_is_accepted() {
     let now = Time(1_000_000);
     let mut first_leader = Delivery::new("uid", sink(Format::Webhook), Progress::from(1), "");

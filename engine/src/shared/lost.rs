@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{ClaimDirectory, SharedClaim, UnusedDirectory};
-use crate::Engine;
 use crate::claims::Files;
+use crate::{AttemptId, Engine};
 
 /// What is known about the lost files of a PersistentVolumeClaim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +115,18 @@ impl Engine {
         for key in self.find_claims(may_be_at_home) {
             self.shared.change(&key, |claim| claim.set_files(files_of(claim)));
         }
+    }
+
+    /// Returns the name of a shared claim that an attempt gets empty, because its files are lost.
+    pub fn emptied_claim(&self, attempt: &AttemptId) -> Option<&str> {
+        let needs = self.runs.get(&attempt.run)?.task_run(&attempt.task_run)?.requirements();
+        let is_emptied = |claim: &SharedClaim| {
+            claim.lost.is_some() && claim.place.as_ref().is_some_and(|place| !place.is_bound())
+        };
+        let mut names = needs.claims.iter().map(String::as_str);
+        names.find(|name| {
+            self.shared.held(attempt.run, &needs.namespace, name).is_some_and(is_emptied)
+        })
     }
 
     /// Returns the keys of the shared claims that match a condition.

@@ -48,6 +48,9 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
         Kind::RunQueued => {
             style.paint(Paint::DIM, &format!("waiting: {}", reason_and_message(event)?))
         }
+        Kind::TaskQueued if event.reason.as_deref() == Some(tenon_engine::codes::CLAIM_LOST) => {
+            format!("warning: {}", remove_control_characters(event.message.as_deref()?, false))
+        }
         Kind::TaskQueued => {
             let message =
                 event.message.as_deref().map(|message| remove_control_characters(message, false));

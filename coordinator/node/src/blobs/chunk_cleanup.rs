@@ -37,7 +37,7 @@ const MAX_FETCHED_CHUNKS: usize = 8;
 pub(crate) async fn maintain_chunks(node: Weak<Shared>) {
     let Some(shared) = node.upgrade() else { return };
     let every = shared.options.sweep_every;
-    Handle { shared }.check_shared_store().await;
+    drop(shared);
     loop {
         tokio::time::sleep(every).await;
         let Some(shared) = node.upgrade() else { return };
@@ -59,7 +59,7 @@ impl Handle {
     ///
     /// A failure is logged right away, rather than surfacing when a task saves its workspace. It is
     /// not fatal, because nothing else needs the store.
-    async fn check_shared_store(&self) {
+    pub(super) async fn check_shared_store(&self) {
         let Some(member) = self.member() else { return };
         let Blobs::Shared(store) = member.blobs.clone() else { return };
         let put = move || EncodedChunk::new(b"tenon").and_then(|chunk| store.put(&[chunk]));

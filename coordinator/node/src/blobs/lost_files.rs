@@ -87,6 +87,9 @@ pub(crate) async fn watch_files(node: Weak<Shared>) {
 }
 
 async fn check_regularly(node: &Weak<Shared>) {
+    if let Some(shared) = node.upgrade() {
+        Handle { shared }.check_shared_store().await;
+    }
     while let Some(handle) = Handle::if_running(node).map(|(handle, _)| handle) {
         if handle.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.is_ok() {
             break;

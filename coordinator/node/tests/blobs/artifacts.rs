@@ -17,13 +17,17 @@ use crate::support::agent::{TestAgent, hello};
 use crate::support::{TASK_RUN, TEST_TIMEOUT, TestNode, cluster_with, stop, wait_until};
 
 /// Creates the report about an artifact with one file.
-fn artifact(name: &str, snapshot: &impl ToString, bytes: u64) -> SavedArtifact {
+pub(super) fn artifact(name: &str, snapshot: &impl ToString, bytes: u64) -> SavedArtifact {
     let (name, snapshot) = (name.to_owned(), snapshot.to_string());
     SavedArtifact { name, snapshot, bytes, files: 1, ..SavedArtifact::default() }
 }
 
 /// Executes a run whose only task reports these artifacts, and returns the ID of the run.
-async fn run_with(node: &TestNode, agent: &mut TestAgent, artifacts: Vec<SavedArtifact>) -> String {
+pub(super) async fn run_with(
+    node: &TestNode,
+    agent: &mut TestAgent,
+    artifacts: Vec<SavedArtifact>,
+) -> String {
     assert_eq!(node.post("/v1/runs", json!({"manifest": TASK_RUN})).await.status, 201);
     let attempt = next_start(agent).await.attempt.unwrap();
     agent
@@ -34,7 +38,7 @@ async fn run_with(node: &TestNode, agent: &mut TestAgent, artifacts: Vec<SavedAr
     attempt.run_id
 }
 
-async fn list(node: &TestNode, query: &str) -> Vec<Value> {
+pub(super) async fn list(node: &TestNode, query: &str) -> Vec<Value> {
     node.get(&format!("/v1/artifacts{query}")).await.json()["artifacts"].as_array().unwrap().clone()
 }
 

@@ -13,9 +13,8 @@ use tenon_engine::{AttemptId, Report};
 use tokio::sync::Notify;
 
 use super::Replica;
+use crate::codes;
 
-const INFRA_WORKSPACE_LOST: &str = "infra/workspace-lost";
-const INFRA_WORKSPACE_RESTORE: &str = "infra/workspace-restore";
 /// The maximum number of suspects that wait for their check. Further ones are ignored.
 const MAX_SUSPECTS: usize = 1000;
 
@@ -66,13 +65,13 @@ impl Replica {
     pub(super) fn note_suspects(&self, attempt: &AttemptId, report: &Report) {
         let Report::Ended { outcome: Outcome::Infra { reason, .. }, .. } = report else { return };
         let mut uses = self.engine.claim_uses(attempt);
-        if reason == INFRA_WORKSPACE_RESTORE {
+        if reason == codes::INFRA_WORKSPACE_RESTORE {
             for used in uses {
                 if let Files::Saved(snapshot) = used.files {
                     self.suspects.add(Suspect::Snapshot(snapshot));
                 }
             }
-        } else if reason == INFRA_WORKSPACE_LOST {
+        } else if reason == codes::INFRA_WORKSPACE_LOST {
             uses.retain(|used| used.files == Files::AtHome);
             // The report does not say which claim is missing.
             if let Ok([ClaimUse { name, owner, moves, .. }]) = <[ClaimUse; 1]>::try_from(uses) {

@@ -31,6 +31,7 @@ impl ApplyContext<'_> {
         // or another agent may use a claim of this attempt.
         let is_up = replica.is_up(&agent);
         if is_up {
+            replica.announce_emptied_claim(index, time, &attempt, effects)?;
             let record = replica.meta.agents.get(&agent);
             let labels = record.map(|record| record.offer.labels.clone()).unwrap_or_default();
             let place = EngineCommand::Place { time, attempt: attempt.clone(), agent, labels };

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::Time;
 use tenon_engine::shared::ClaimDirectory;
+use tenon_engine::{AttemptId, Command as EngineCommand, Time, codes};
 
 use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
-use crate::replica::Reply;
+use crate::replica::{ApplyEffects, Replica, Reply};
 
 /// Records the result of a check of stored files. The command never deletes anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,5 +37,25 @@ impl ReplicatedCommand for MarkFiles {
         replica.set_artifacts_lost(&self.found, false)?;
         replica.set_artifacts_lost(&self.lost, true)?;
         Ok(Reply::Done { index })
+    }
+}
+
+impl Replica {
+    /// Emits an event if an attempt is about to start with an empty claim whose files are lost.
+    pub(super) fn announce_emptied_claim(
+        &mut self,
+        index: u64,
+        time: Time,
+        attempt: &AttemptId,
+        effects: &mut ApplyEffects,
+    ) -> Result<()> {
+        let Some(name) = self.engine.emptied_claim(attempt) else { return Ok(()) };
+        let message = format!("claim {name} starts empty, because its files are lost");
+        let (attempt, reason) = (attempt.clone(), codes::CLAIM_LOST.to_owned());
+        self.apply_to_engine(
+            index,
+            EngineCommand::Defer { time, attempt, reason, message },
+            effects,
+        )
     }
 }

@@ -1,0 +1,160 @@
+//! Tests of claims, artifacts and cached tasks whose files are lost.
+
+use std::fs;
+
+use serde_json::Value;
+use tenon_tests::fleet::Fleet;
+use tenon_tests::{CommandOutput, Tenon, wait_until};
+
+use super::{SHORT_LEASES, restore, start_again};
+
+/// A run that appends its name to a file in a claim, prints the file, and saves it as an artifact.
+const BUILD: &str = "
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: NAME, annotations: {tenon.dev/artifacts: builds}}
+spec:
+  workspaces: [{name: w, persistentVolumeClaim: {claimName: cache}}]
+  taskSpec:
+    workspaces: [{name: w}]
+    steps:
+    - name: s
+      image: busybox
+      workingDir: $(workspaces.w.path)
+      script: echo NAME >> builds; echo builds $(cat builds)
+";
+
+const CACHED: &str = "
+apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata: {name: cached}
+spec:
+  workspaces: [{name: w}]
+  tasks:
+  - name: make
+    workspaces: [{name: w}]
+    taskSpec:
+      metadata: {annotations: {tenon.dev/cache: 'true'}}
+      workspaces: [{name: w}]
+      steps: [{name: s, image: busybox, script: echo built > $(workspaces.w.path)/app}]
+  - name: use
+    runAfter: [make]
+    workspaces: [{name: w}]
+    taskSpec:
+      workspaces: [{name: w}]
+      steps: [{name: s, image: busybox, script: cat $(workspaces.w.path)/app}]
+";
+
+/// Starts a cluster whose claim `cache` contains the build `one`.
+fn start_with_claim(tenon: Tenon, options: &[&str], snapshots: &str) -> Fleet {
+    let fleet = Fleet::start_on(tenon, 1, &[&SHORT_LEASES[..], options].concat());
+    fleet.ask(&["claims", "create", "cache", "--snapshots", snapshots]).expect(0);
+    assert_eq!(build(&fleet, "one"), ["builds one"]);
+    fleet
+}
+
+fn run_build(fleet: &Fleet, name: &str) -> CommandOutput {
+    fleet.run(&BUILD.replace("NAME", name), &["-o", "json"]).expect(0)
+}
+
+fn build(fleet: &Fleet, name: &str) -> Vec<String> {
+    run_build(fleet, name).log()
+}
+
+/// Checks that a build starts with an empty claim, and has an event with this reason.
+fn assert_starts_empty(fleet: &Fleet, name: &str, reason: &str) {
+    let output = run_build(fleet, name);
+    assert_eq!(output.log(), [format!("builds {name}")]);
+    assert!(output.events().iter().any(|event| event["reason"] == reason), "{output:?}");
+}
+
+fn claim_state(fleet: &Fleet) -> Value {
+    fleet.json(&["claims", "show", "cache"])["state"].clone()
+}
+
+/// Kills the agent, and starts one with another name and an empty disk.
+fn replace_agent(fleet: &mut Fleet, name: &str) {
+    fleet.agent = None;
+    fleet.agent = Some(fleet.agent(name));
+}
+
+#[test]
+fn files_that_a_backup_lacks_are_lost_until_somebody_copies_them() {
+    let mut fleet = start_with_claim(Tenon::host(), &[], "task-end");
+    fleet.ask(&["cluster", "backup", "saved"]).expect(0);
+    let (blobs, kept) = (fleet.tenon.dir().join("c1/blobs"), fleet.tenon.dir().join("kept"));
+    fs::rename(&blobs, &kept).unwrap();
+    fleet.agent = None;
+    restore(&mut fleet, "saved");
+
+    assert_eq!(claim_state(&fleet), "lost");
+    assert_eq!(fleet.json(&["artifacts", "list"])[0]["lost"], true);
+    assert!(fleet.ask(&["artifacts", "list"]).stdout.contains(" lost "));
+    let refused = fleet.ask(&["artifacts", "download", "one"]);
+    assert!(refused.stderr.contains("tenon runs rerun"), "{refused:?}");
+
+    fleet.coordinators[0].kill();
+    fs::remove_dir_all(&blobs).unwrap();
+    fs::rename(&kept, &blobs).unwrap();
+    start_again(&mut fleet);
+    assert_eq!(claim_state(&fleet), "saved");
+    fleet.ask(&["artifacts", "download", "one"]).expect(0);
+    replace_agent(&mut fleet, "a2");
+    assert_eq!(build(&fleet, "two"), ["builds one two"]);
+}
+
+#[test]
+fn an_agent_that_still_has_a_lost_claim_saves_it_again() {
+    let mut fleet = start_with_claim(Tenon::host(), &[], "task-end");
+    fleet.ask(&["cluster", "backup", "saved"]).expect(0);
+    restore(&mut fleet, "saved");
+    assert_eq!(claim_state(&fleet), "lost");
+    assert_eq!(build(&fleet, "two"), ["builds one two"]);
+    assert_eq!(claim_state(&fleet), "saved");
+    replace_agent(&mut fleet, "a2");
+    assert_eq!(build(&fleet, "three"), ["builds one two three"]);
+
+    // Without that agent, nothing has the files.
+    restore(&mut fleet, "saved");
+    assert_starts_empty(&fleet, "four", "claim/lost");
+}
+
+#[test]
+fn a_claim_starts_empty_if_its_only_copy_is_gone() {
+    let mut fleet = start_with_claim(Tenon::host(), &[], "never");
+    fleet.agent = None;
+    fs::remove_dir_all(fleet.tenon.state_dir().join("agents/a1/runs")).unwrap();
+    fleet.agent = Some(fleet.agent("a1"));
+    assert_starts_empty(&fleet, "two", "infra/workspace-lost");
+    assert_eq!(build(&fleet, "three"), ["builds two three"]);
+}
+
+#[test]
+fn a_run_survives_that_the_object_store_has_lost_its_claim() {
+    let tenon = Tenon::host();
+    let store = tenon.dir().join("store");
+    let url = format!("file://{}", store.display());
+    let mut fleet = start_with_claim(tenon, &["--blobs", &url], "task-end");
+    fs::remove_dir_all(store.join("chunks")).unwrap();
+
+    assert_ne!(fleet.ask(&["artifacts", "download", "one"]).code, 0);
+    wait_until("the mark", || fleet.json(&["artifacts", "list"])[0]["lost"] == true);
+    replace_agent(&mut fleet, "a2");
+    assert_starts_empty(&fleet, "two", "infra/workspace-restore");
+    assert_eq!(claim_state(&fleet), "saved");
+}
+
+#[test]
+fn a_cached_task_without_its_files_runs_again() {
+    let mut fleet = Fleet::start_on(Tenon::docker(), 1, &SHORT_LEASES);
+    let cache_status = |fleet: &Fleet| {
+        let events = fleet.run(CACHED, &["-w", "w=claim", "-o", "json"]).expect(0).events();
+        let end = events.iter().find(|event| event["kind"] == "task-end").unwrap();
+        end["cache"]["status"].clone()
+    };
+    assert_eq!(cache_status(&fleet), "stored");
+    fleet.ask(&["cluster", "backup", "saved"]).expect(0);
+    restore(&mut fleet, "saved");
+    assert_eq!(cache_status(&fleet), "stored");
+    assert_eq!(cache_status(&fleet), "hit");
+}
