@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backups;
 mod cluster_init;
 mod coordinator;
 mod options;
@@ -29,6 +30,9 @@ fn main() -> ExitCode {
     tenon_commands::main(Some(&CoordinatorCommands {
         run: coordinator::coordinator,
         init: cluster_init::init,
+        backup: backups::backup,
+        list_backups: backups::list,
+        verify_backup: backups::verify,
         restore: recovery::restore,
         recover: recovery::recover,
         reset_admin: recovery::reset_admin,

@@ -1,20 +1,22 @@
 //! The commands that repair a cluster through the data directory of a coordinator: `tenon cluster
 //! restore`, `recover` and `reset-admin`.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tenon_client::connect::urls;
 use tenon_commands::args::{RecoverArgs, RestoreArgs};
+use tenon_commands::cluster::ByteProgress;
 use tenon_commands::exit::{Exit, Failure};
-use tenon_commands::{machine, secrets_key, terminal};
-use tenon_node::backup::RestoredBackup;
+use tenon_commands::{machine, print_output, secrets_key, terminal};
+use tenon_node::backup::{Backup, RestoreTarget, RestoredBackup};
 use tenon_node::{TLS_DIR, backup};
 use tenon_trust::AdminReset;
 
+use crate::backups::{format_missing, to_failure};
 use crate::owner::keep_owner;
 
 /// Entries that may already exist in a data directory when a backup is restored into it. These are
@@ -27,11 +29,8 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn restore(args: &RestoreArgs) -> Result<Exit, Failure> {
     let url = urls(&[&args.advertise])?.remove(0);
     let name = args.name.clone().unwrap_or_else(machine::name);
-    let file = File::open(&args.file).map_err(|error| {
-        Failure::new(Exit::Usage, format!("cannot read {}: {error}", args.file.display()))
-    })?;
-    let mut backup = BufReader::with_capacity(1 << 20, file);
-    let key = tenon_replica::seal::key_of(&mut backup);
+    let source = Backup::open(&args.file, args.backup.as_deref()).map_err(to_failure)?;
+    let key = source.key_fingerprint().map_err(to_failure)?;
     secrets_key::check_backup_key(args, key.as_deref())?;
     let dir = &args.data_dir;
     let present = find_unexpected_files(dir)?;
@@ -44,9 +43,12 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, Failure> {
         ));
     }
     let is_new = !dir.exists();
-    let RestoredBackup { cluster, url } = keep_owner(dir, || {
-        let restored = backup::restore(&mut backup, dir, &name, &url);
-        let restored = restored.map_err(Failure::from).and_then(|restored| {
+    let target = RestoreTarget { dir, name: &name, url: &url, blobs: args.blobs.as_deref() };
+    let restored = keep_owner(dir, || {
+        let progress = ByteProgress::new();
+        let show = |activity: &str, bytes: u64| progress.show(activity, bytes);
+        let restored = backup::restore_backup(&source, &target, &show);
+        let restored = restored.map_err(to_failure).and_then(|restored| {
             key.iter().try_for_each(|key| secrets_key::store_fingerprint(dir, key))?;
             Ok(restored)
         });
@@ -56,11 +58,32 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, Failure> {
         restored
     })?;
     terminal::note(&format!(
-        "restored the backup to {} as the new cluster {cluster}; its only coordinator is {name} at {url}; start \
+        "restored the backup {} to {} as the new cluster {}; its only coordinator is {name} at {}; start \
          it with the secrets key of the old cluster",
-        dir.display()
+        restored.backup,
+        dir.display(),
+        restored.cluster,
+        restored.url
     ));
+    print_output(args.output, &restored, || format_restored(&restored))?;
+    if !restored.missing_files.is_empty() && !restored.includes_files {
+        terminal::note(
+            "a backup in a single file contains no files; unless the old blobs/ directory or the \
+             object store of --blobs still exists, they are lost",
+        );
+    }
     Ok(Exit::Success)
+}
+
+/// Formats the report of a restore.
+fn format_restored(restored: &RestoredBackup) -> String {
+    let mut text = String::new();
+    if restored.includes_files {
+        let size = tenon_reporter::pretty::format_size(restored.file_bytes);
+        let entries = restored.audit_entries;
+        text = format!("restored {size} of files and {entries} entries of the audit log\n");
+    }
+    text + &format_missing(&restored.missing_files, &restored.missing_audit_logs)
 }
 
 /// Lists the files in `dir` that would block restoring a backup, sorted by name. Only

@@ -1,5 +1,7 @@
 //! Tests of recovery from lost tokens, wrong keys and expired certificates.
 
+mod backups;
+
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};

@@ -1,27 +1,26 @@
 //! The command `tenon cluster`: creates, inspects, changes and backs up a cluster.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{BufReader, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+mod backup_file;
+mod progress;
+
 use std::time::Duration;
 
 use tenon_client::connect::urls;
-use tenon_client::{BackupError, Client, Options};
+use tenon_client::{Client, Options};
 use tenon_proto::control::v1::{
     AddMemberRequest, ClusterStatus, InitRequest, RemoveMemberRequest, TransferRequest,
 };
-use tenon_replica::seal::key_of;
-use tenon_reporter::pretty::format_size;
 
 use crate::agents::format_labels;
-use crate::args::{BackupArgs, ClusterCommand, Output};
+use crate::args::{ClusterCommand, Output};
 use crate::coordinators::{CoordinatorCommands, unavailable};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::kubeconfig::kubeconfig;
 use crate::remote::{self, Remote};
-use crate::terminal;
+
+pub use backup_file::SECRETS_KEY_NOTE;
+pub use progress::ByteProgress;
 
 /// The timeout for fetching status details that only the leader knows. If it expires, the output
 /// omits those details.
@@ -36,6 +35,8 @@ pub fn cluster(
     let coordinators = || coordinators.ok_or_else(unavailable);
     match command {
         ClusterCommand::Restore(args) => return (coordinators()?.restore)(args),
+        ClusterCommand::ListBackups(args) => return (coordinators()?.list_backups)(args),
+        ClusterCommand::VerifyBackup(args) => return (coordinators()?.verify_backup)(args),
         ClusterCommand::Recover(args) => return (coordinators()?.recover)(args),
         ClusterCommand::ResetAdmin(args) => {
             return (coordinators()?.reset_admin)(&args.data_dir);
@@ -46,6 +47,11 @@ pub fn cluster(
         _ => {}
     }
     let server = server.ok_or_else(|| remote::needs_cluster("cluster"))?;
+    if let ClusterCommand::Backup(args) = command
+        && let Some(to) = &args.to
+    {
+        return (coordinators()?.backup)(args, to, server);
+    }
     remote::with_cluster(server, async |remote| match command {
         ClusterCommand::Kubeconfig(args) => kubeconfig(&remote, server, args).await,
         _ => execute(&remote, command).await,
@@ -85,9 +91,11 @@ async fn execute(remote: &Remote, command: &ClusterCommand) -> Result<Exit, Fail
                 args.output,
             )
         }
-        ClusterCommand::Backup(args) => return write_backup(remote, args).await,
+        ClusterCommand::Backup(args) => return backup_file::write(remote, args).await,
         ClusterCommand::Ready(args) => return check_ready(remote, args.output).await,
         ClusterCommand::Kubeconfig(_)
+        | ClusterCommand::ListBackups(_)
+        | ClusterCommand::VerifyBackup(_)
         | ClusterCommand::Restore(_)
         | ClusterCommand::Recover(_)
         | ClusterCommand::ResetAdmin(_) => return Ok(Exit::Success),
@@ -209,51 +217,6 @@ fn format_status(status: &ClusterStatus) -> String {
         }
     }
     text
-}
-
-async fn write_backup(remote: &Remote, args: &BackupArgs) -> Result<Exit, Failure> {
-    let cannot = |error: &dyn std::fmt::Display| {
-        let path = args.file.display();
-        Failure::new(Exit::Environment, format!("cannot write {path}: {error}"))
-    };
-    if args.file.exists() {
-        let message = format!("{} already exists", args.file.display());
-        return Err(Failure::new(Exit::Usage, message));
-    }
-    // The backup gets its final name after it is complete.
-    let mut part = args.file.clone().into_os_string();
-    part.push(".part");
-    let part = Path::new(&part);
-    // A file left by a crash could have other permissions.
-    let _ = fs::remove_file(part);
-    let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(part);
-    let mut file = BufWriter::new(made.map_err(|error| cannot(&error))?);
-    let mut size = 0;
-    let taken = remote
-        .client
-        .backup(|piece| {
-            size += piece.len() as u64;
-            file.write_all(piece)
-        })
-        .await;
-    let written = match taken {
-        Ok(()) => file.flush().and_then(|()| file.get_ref().sync_all()),
-        Err(error) => {
-            let _ = fs::remove_file(part);
-            return Err(match error {
-                BackupError::Cluster(error) => error.into(),
-                BackupError::Write(error) => cannot(&error),
-            });
-        }
-    };
-    written.and_then(|()| fs::rename(part, &args.file)).map_err(|error| cannot(&error))?;
-    terminal::note(&format!("{} written to {}", format_size(size), args.file.display()));
-    if File::open(&args.file).is_ok_and(|file| key_of(&mut BufReader::new(file)).is_some()) {
-        terminal::note(
-            "the backup does not contain the cluster's secrets key, which is needed to restore it: keep a copy of the key in another place",
-        );
-    }
-    Ok(Exit::Success)
 }
 
 #[cfg(test)]

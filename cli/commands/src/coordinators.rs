@@ -3,7 +3,10 @@
 
 use std::path::Path;
 
-use crate::args::{CoordinatorArgs, InitArgs, RecoverArgs, RestoreArgs};
+use crate::args::{
+    BackupArgs, CoordinatorArgs, InitArgs, ListBackupsArgs, RecoverArgs, RestoreArgs,
+    VerifyBackupArgs,
+};
 use crate::exit::{Exit, Failure};
 
 /// The handlers of the commands that need the coordinator implementation. The main program injects
@@ -14,6 +17,13 @@ pub struct CoordinatorCommands {
     pub run: fn(&CoordinatorArgs, Option<&str>, &Path) -> Result<Exit, Failure>,
     /// Executes `tenon cluster init --data-dir`.
     pub init: fn(&InitArgs) -> Result<Exit, Failure>,
+    /// Executes `tenon cluster backup --to`. The parameters are its arguments, and the values of
+    /// `--to` and `--server`.
+    pub backup: fn(&BackupArgs, &Path, &str) -> Result<Exit, Failure>,
+    /// Executes `tenon cluster list-backups`.
+    pub list_backups: fn(&ListBackupsArgs) -> Result<Exit, Failure>,
+    /// Executes `tenon cluster verify-backup`.
+    pub verify_backup: fn(&VerifyBackupArgs) -> Result<Exit, Failure>,
     /// Executes `tenon cluster restore`.
     pub restore: fn(&RestoreArgs) -> Result<Exit, Failure>,
     /// Executes `tenon cluster recover`.

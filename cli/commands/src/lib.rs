@@ -11,7 +11,7 @@ mod artifacts;
 mod audit;
 mod badges;
 mod claims;
-mod cluster;
+pub mod cluster;
 pub mod codes;
 mod complete;
 mod config;
@@ -78,6 +78,7 @@ use args::{Cli, Command, CommandLineOptions, GuardArgs};
 use exit::{Exit, Failure};
 
 pub use coordinators::CoordinatorCommands;
+pub use inspect::{format_table, print_output};
 
 /// Executes the command that the user has typed, and returns the exit code of the process.
 /// `coordinators` contains the commands that need the code of a coordinator. Without it, these

@@ -103,11 +103,8 @@ pub fn check_backup_key(args: &RestoreArgs, known: Option<&str>) -> Result<(), F
     }
     match (key, known) {
         (Some(key), Some(known)) if key.fingerprint() != known => {
-            let message = format!(
-                "{} requires a different secrets key than {}",
-                args.file.display(),
-                path.display()
-            );
+            let message =
+                format!("the backup requires a different secrets key than {}", path.display());
             Err(Failure::new(Exit::Usage, message)
                 .hint("use the key of the cluster that made the backup: --secrets-key FILE"))
         }

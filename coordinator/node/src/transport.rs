@@ -291,7 +291,7 @@ pub(crate) async fn fetch_node_id(
     Ok(status.map_err(|status| status.message().to_owned())?.into_inner().node)
 }
 
-async fn open_channel(
+pub(crate) async fn open_channel(
     url: &str,
     expect: ExpectedCoordinator,
     certificate: Option<&SharedIdentity>,

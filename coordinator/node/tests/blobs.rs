@@ -2,6 +2,7 @@
 //! that its disk has lost.
 
 mod artifacts;
+mod backups;
 mod lost_files;
 
 use std::fs;

@@ -1,5 +1,7 @@
 //! API operations for the members of the cluster, and for the status of this coordinator.
 
+mod backups;
+
 use bytes::Bytes;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::{ClusterChange, Readiness, ResultStream};

@@ -48,6 +48,7 @@ pub use restore::{
     Entry, Listing, MARKER, RestoreResult, chunks_of, is_unfinished, list, list_first, restore,
     sorted_chunks_of,
 };
+pub use save::chunking::split_file;
 pub use save::{Description, SaveResult, save};
 pub use store::{ChunkStore, SharedChunk, SharedFile};
 

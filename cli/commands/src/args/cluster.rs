@@ -26,6 +26,8 @@ pub enum ClusterCommand {
     Transfer(TransferArgs),
     Kubeconfig(KubeconfigArgs),
     Backup(BackupArgs),
+    ListBackups(ListBackupsArgs),
+    VerifyBackup(VerifyBackupArgs),
     Restore(RestoreArgs),
     Recover(RecoverArgs),
     ResetAdmin(ResetAdminArgs),
@@ -180,29 +182,107 @@ pub struct TransferArgs {
     pub output: Output,
 }
 
-/// Write a backup of the cluster to a file
+/// Write a backup of the cluster to a file, a directory or an object store
+///
+/// With --to, the backup contains the state, the events, the audit logs, and the files of
+/// artifacts, claims and cached tasks. Later backups to the same place write only new data. A
+/// backup to a FILE contains only the state and the events.
 ///
 /// The cluster keeps working, and the backup is consistent. Secrets in it are encrypted with the
 /// secrets key, which is not part of the backup. Keep a copy of the key in another place.
+///
+/// If the cluster lacks the files of an artifact, a claim or a cached task, the backup is written
+/// without them. The exit code is then 3, unless the cluster already lists them as lost.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  tenon cluster backup tenon-backup")]
+#[command(after_help = "Examples:\n  tenon cluster backup --to /mnt/backups --keep 14\n  \
+    tenon cluster backup --to s3://bucket/ci\n  \
+    tenon cluster backup tenon-backup")]
 pub struct BackupArgs {
-    /// New file for the backup, which must not exist yet
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    /// New file for a backup without files and audit logs, which must not exist yet
+    #[arg(value_name = "FILE", required_unless_present = "to", conflicts_with = "to")]
+    pub file: Option<PathBuf>,
+
+    /// Directory, or URL of an object store, to which a complete backup is added, e.g.
+    /// s3://bucket/ci
+    ///
+    /// The credentials come from the AWS_, GOOGLE_ or AZURE_ environment variables.
+    #[arg(long, value_name = "DIR|URL")]
+    pub to: Option<PathBuf>,
+
+    /// After the backup, delete all but the newest N backups of this cluster from the place in --to
+    /// [default: keep all]
+    #[arg(
+        long,
+        value_name = "N",
+        conflicts_with = "file",
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
+    pub keep: Option<u32>,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
+}
+
+/// List the backups in a directory or an object store
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  tenon cluster list-backups /mnt/backups")]
+pub struct ListBackupsArgs {
+    /// Directory or URL to which `tenon cluster backup --to` has written
+    #[arg(value_name = "DIR|URL")]
+    pub location: PathBuf,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
+}
+
+/// Check a backup without restoring it
+///
+/// The command reads the whole backup, compares all checksums, and lists everything that is missing
+/// or damaged. It needs no cluster and no secrets key. The exit code is 0 if the backup is intact,
+/// and 3 if it is not.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  tenon cluster verify-backup /mnt/backups\n  \
+    tenon cluster verify-backup tenon-backup -o json")]
+pub struct VerifyBackupArgs {
+    /// File, directory or URL to which `tenon cluster backup` has written
+    #[arg(value_name = "FILE|DIR|URL")]
+    pub location: PathBuf,
+
+    /// Name of the backup in the directory or the object store, from `tenon cluster list-backups`
+    /// [default: the newest one]
+    #[arg(long, value_name = "NAME")]
+    pub backup: Option<String>,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
 }
 
 /// Create the data directory of a new cluster from a backup
 ///
 /// Then start a coordinator with this directory. It is the first coordinator of the new cluster, to
 /// which you can add others. It needs the secrets key of the old cluster.
+///
+/// The command lists the claims, artifacts and cached tasks whose files are missing.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
-    tenon cluster restore tenon-backup --data-dir /var/lib/tenon --advertise http://c1:7070")]
+    tenon cluster restore /mnt/backups --data-dir /var/lib/tenon --advertise http://c1:7070")]
 pub struct RestoreArgs {
-    /// File that `tenon cluster backup` has written
-    #[arg(value_name = "FILE")]
+    /// File, directory or URL to which `tenon cluster backup` has written
+    #[arg(value_name = "FILE|DIR|URL")]
     pub file: PathBuf,
+
+    /// Name of the backup in the directory or the object store, from `tenon cluster list-backups`
+    /// [default: the newest one]
+    #[arg(long, value_name = "NAME")]
+    pub backup: Option<String>,
+
+    /// Object store for the files of the new cluster, if its coordinators will use --blobs, e.g.
+    /// s3://bucket/tenon [default: blobs/ in the data directory]
+    #[arg(long, value_name = "URL")]
+    pub blobs: Option<String>,
 
     /// Directory in which the new coordinator will store its data, e.g. /var/lib/tenon; it must be
     /// empty or not exist yet
@@ -222,6 +302,10 @@ pub struct RestoreArgs {
     /// data directory, if it exists]
     #[arg(long, value_name = "FILE")]
     pub secrets_key: Option<PathBuf>,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
 }
 
 /// Create a new cluster from one coordinator, after most of the others were lost

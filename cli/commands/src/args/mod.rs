@@ -57,9 +57,7 @@ pub use artifacts::{
     ArtifactsRemoveArgs,
 };
 pub use claims::{ClaimsArgs, ClaimsCommand, ClaimsRemoveArgs};
-pub use cluster::{
-    BackupArgs, ClusterArgs, ClusterCommand, InitArgs, KubeconfigArgs, RecoverArgs, RestoreArgs,
-};
+pub use cluster::*;
 pub use coordinator::{CoordinatorArgs, PlacementChoice, SnapshotsChoice};
 pub use dev::{DevArgs, DevCommand, DevDownArgs, DevStatusArgs, DevUpArgs};
 pub use executors::{ExecutorsArgs, ExecutorsCommand};

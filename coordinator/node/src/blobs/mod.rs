@@ -36,6 +36,7 @@ use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 pub(crate) use chunk_cleanup::maintain_chunks;
 pub use cluster::ClusterChunks;
 pub(crate) use lost_files::{FirstCheck, watch_files};
+pub(crate) use owners::snapshots_of;
 pub use receipts::Holder;
 
 /// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not

@@ -187,7 +187,7 @@ fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)>
 }
 
 /// Returns the run's workspace snapshots that are still available for reruns or downloads.
-fn snapshots_of(record: &RunRecord, now: Time) -> Vec<SnapshotId> {
+pub(crate) fn snapshots_of(record: &RunRecord, now: Time) -> Vec<SnapshotId> {
     let ended = record.summary.ended.unwrap_or(now);
     if ended.plus_millis(KEEP_CLAIMS_MS + RETENTION_MARGIN_MS) < now {
         return Vec::new();

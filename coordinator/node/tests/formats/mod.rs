@@ -57,6 +57,7 @@ const KINDS_OF_UNIT_TESTS: &[&str] = &[
     "agent-kubernetes-run",
     "agent-linux-attempt",
     "backup-header",
+    "backup-manifest",
     "dev-cluster",
     "image",
     "image-name",

@@ -153,8 +153,14 @@ mod tests {
         for role in narrow {
             let named = methods()
                 .filter(|it| matches!(it.right, MethodAccess::RoleOr(_, only) if only == role));
-            // The role `metrics` can also read the demand for agents.
-            assert_eq!(named.count(), if role == Role::Metrics { 2 } else { 1 }, "{role}");
+            let expected = match role {
+                // The role can also read the demand for agents.
+                Role::Metrics => 2,
+                // A backup reads the state, chunks and audit logs.
+                Role::Backup => 3,
+                _ => 1,
+            };
+            assert_eq!(named.count(), expected, "{role}");
             assert!(methods().all(|it| it.right != MethodAccess::Role(role)));
         }
     }

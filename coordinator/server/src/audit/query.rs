@@ -16,6 +16,15 @@ use super::super::api::{Api, RequestContext};
 const DEFAULT_LIMIT: usize = 1000;
 const MAX_LIMIT: usize = 10_000;
 
+/// A line of an audit log file.
+#[derive(serde::Deserialize)]
+struct StoredEntry {
+    #[serde(flatten)]
+    entry: AuditLogEntry,
+    /// The coordinator that has written the entry, if the entry was restored from a backup.
+    node: Option<String>,
+}
+
 /// The conditions that audit log entries must meet to be returned.
 #[derive(Clone, Debug, Default)]
 pub struct AuditFilter {
@@ -80,7 +89,9 @@ pub fn read_entries(dir: &Path, filter: &AuditFilter, node: &str) -> io::Result<
             Err(error) => return Err(error),
         };
         for line in text.lines().rev() {
-            let Ok(entry) = serde_json::from_str::<AuditLogEntry>(line) else { continue };
+            let Ok(StoredEntry { entry, node: writer }) = serde_json::from_str(line) else {
+                continue;
+            };
             let Ok(time) = serde_json::from_value::<Time>(entry.time.clone().into()) else {
                 continue;
             };
@@ -95,7 +106,7 @@ pub fn read_entries(dir: &Path, filter: &AuditFilter, node: &str) -> io::Result<
                     what: entry.what,
                     about: entry.about,
                     outcome: entry.outcome,
-                    node: node.to_owned(),
+                    node: writer.unwrap_or_else(|| node.to_owned()),
                 });
             }
             if newest.len() == filter.limit {

@@ -1,14 +1,58 @@
 //! Reads and writes named files in an object store, for data other than chunks.
 
+use std::path::PathBuf;
+
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
+use url::Url;
 
 use super::{ObjectStore, is_not_found};
-use crate::Result;
+use crate::{ChunkId, Error, Result};
 
 impl ObjectStore {
+    /// Creates a store for an existing directory on this machine.
+    pub fn in_directory(dir: &std::path::Path) -> Result<ObjectStore> {
+        let absolute = dir.canonicalize().map_err(Error::io("open", dir))?;
+        let url = Url::from_file_path(absolute).map_err(|()| Error::Address {
+            url: dir.display().to_string(),
+            reason: "the path is not absolute".to_owned(),
+        })?;
+        ObjectStore::new(url.as_str(), [])
+    }
+
+    /// Restricts the store to one of its folders.
+    #[must_use]
+    pub fn into_folder(mut self, folder: &str) -> ObjectStore {
+        self.root = self.file(folder);
+        self
+    }
+
+    /// Returns the directory of the store, if it is on this machine.
+    pub fn directory(&self) -> Option<PathBuf> {
+        self.url.starts_with("file:").then(|| format!("/{}", self.root).into())
+    }
+
+    /// Returns the names of the files in a folder and below it, without their folders. Each name
+    /// comes with the time of the last write, in seconds since 1970 by the clock of the store.
+    pub fn list_files(&self, folder: &str) -> Result<Vec<(String, i64)>> {
+        let (objects, path) = (self.objects.clone(), self.file(folder));
+        self.wait("list files", async move {
+            let files = objects.list(Some(&path)).map_ok(|object| {
+                let name = object.location.filename().unwrap_or_default();
+                (name.to_owned(), object.last_modified.timestamp())
+            });
+            files.try_collect().await
+        })
+    }
+
+    /// Returns the name of the file that contains a chunk.
+    pub fn chunk_file(id: &ChunkId) -> String {
+        let name = id.to_string();
+        format!("chunks/{}/{name}", &name[..2])
+    }
+
     fn file(&self, name: &str) -> Path {
         name.split('/').fold(self.root.clone(), |path, part| path.join(part))
     }

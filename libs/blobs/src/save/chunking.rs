@@ -30,7 +30,7 @@ pub(crate) const SLICE_SIZE: u64 = 8 << 20;
 
 /// Splits a part of a file into chunks. A chunk that would look like the root of a snapshot is split
 /// again after its first byte.
-pub(crate) fn split_file(content: &[u8]) -> Vec<Range<usize>> {
+pub fn split_file(content: &[u8]) -> Vec<Range<usize>> {
     let mut chunks = Vec::new();
     for mut chunk in cut(content, FILE_CHUNK_SIZES) {
         if looks_like_root(&content[chunk.clone()]) {

@@ -1,0 +1,153 @@
+//! Finds the claims, artifacts, cached tasks and runs in a backup's state that have files.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use serde::Serialize;
+use tenon_blobs::SnapshotId;
+use tenon_engine::{RunId, Time};
+use tenon_journal::disk;
+use tenon_replica::artifacts::ArtifactFilter;
+use tenon_replica::event_log::EventLog;
+use tenon_replica::recorder::Recorder;
+use tenon_replica::replica::Replica;
+use tenon_store::{Batch, MemoryStore, Store};
+
+use super::error::{BackupError, Result};
+use crate::blobs::snapshots_of;
+
+/// The kinds of objects that have files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OwnerKind {
+    /// A claim that all runs of a namespace share.
+    Claim,
+    /// An artifact of a run.
+    Artifact,
+    /// An entry of the task cache.
+    CachedTask,
+    /// The workspaces of a single run.
+    Workspace,
+}
+
+/// An object of the replicated state that refers to files.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FileOwner {
+    /// The kind of the object.
+    pub kind: OwnerKind,
+    /// The namespace of the object.
+    pub namespace: String,
+    /// The name of the claim, the artifact, the task or the run.
+    pub name: String,
+    /// The run that has created the files. Shared claims have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<RunId>,
+    /// Whether the cluster had already marked the files as lost.
+    pub marked_lost: bool,
+}
+
+impl FileOwner {
+    /// Returns whether a backup counts as complete even if the cluster lacks these files. Their loss
+    /// is either known, or concerns a workspace, which expires by itself.
+    pub fn may_lack_files(&self) -> bool {
+        self.marked_lost || self.kind == OwnerKind::Workspace
+    }
+
+    fn new(kind: OwnerKind, namespace: &str, name: &str, run: Option<RunId>) -> FileOwner {
+        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        FileOwner { kind, namespace, name, run, marked_lost: false }
+    }
+}
+
+/// The snapshots that a state refers to, with their owners.
+#[derive(Default)]
+pub(super) struct FileOwners(Vec<(SnapshotId, FileOwner)>);
+
+impl FileOwners {
+    /// Finds the owners of all files that have not expired at the time `now`.
+    pub fn of(replica: &Replica, now: Time) -> Result<FileOwners> {
+        let mut owners: Vec<(SnapshotId, FileOwner)> = Vec::new();
+        let mut add = |snapshot: Option<SnapshotId>, owner: FileOwner| {
+            owners.extend(snapshot.map(|snapshot| (snapshot, owner)));
+        };
+        let engine = replica.engine();
+        for (key, claim) in engine.shared_claims() {
+            let (namespace, name) = key.split_once('/').unwrap_or_default();
+            let owner = FileOwner::new(OwnerKind::Claim, namespace, name, None);
+            let marked_lost = claim.lost.is_some();
+            add(parse(claim.latest_snapshot()), FileOwner { marked_lost, ..owner });
+        }
+        for artifact in replica.artifacts().list(ArtifactFilter::default(), usize::MAX, &|_| true) {
+            let (saved, run) = (&artifact.saved, Some(artifact.run));
+            let owner = FileOwner::new(OwnerKind::Artifact, &artifact.namespace, &saved.name, run);
+            let marked_lost = artifact.lost;
+            add(parse(saved.snapshot.as_deref()), FileOwner { marked_lost, ..owner });
+        }
+        for result in engine.cached_results() {
+            let (run, marked_lost) = (Some(result.run), !result.lost.is_empty());
+            let owner = FileOwner::new(OwnerKind::CachedTask, &result.namespace, &result.task, run);
+            for saved in result.workspaces.values() {
+                add(parse(Some(saved.id.as_str())), FileOwner { marked_lost, ..owner.clone() });
+            }
+        }
+        replica.index().visit(None, &mut |record| {
+            let run = &record.summary;
+            let active = engine.claims(run.id).filter_map(|(_, claim)| parse(claim.snapshot()));
+            for snapshot in active.chain(snapshots_of(&record, now)) {
+                let (namespace, name) = (&run.namespace, &run.name);
+                let owner = FileOwner::new(OwnerKind::Workspace, namespace, name, Some(run.id));
+                add(Some(snapshot), owner);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(FileOwners(owners))
+    }
+
+    pub fn snapshots(&self) -> BTreeSet<SnapshotId> {
+        self.0.iter().map(|(snapshot, _)| *snapshot).collect()
+    }
+
+    /// Returns the sorted owners of these snapshots.
+    pub fn select(&self, snapshots: &BTreeSet<SnapshotId>) -> Vec<FileOwner> {
+        let selected = self.0.iter().filter(|(snapshot, _)| snapshots.contains(snapshot));
+        let unique: BTreeSet<&FileOwner> = selected.map(|(_, owner)| owner).collect();
+        unique.into_iter().cloned().collect()
+    }
+}
+
+fn parse(snapshot: Option<&str>) -> Option<SnapshotId> {
+    snapshot?.parse().ok()
+}
+
+/// Loads the dump of a state into memory, and calls `inspect` with it. The event log is empty.
+pub(super) fn inspect_state<T>(
+    mut dump: &[u8],
+    inspect: impl FnOnce(&Replica) -> Result<T>,
+) -> Result<T> {
+    let mut batch = Batch::default();
+    while let (Some(key), Some(value)) = (take_field(&mut dump), take_field(&mut dump)) {
+        batch.put(key, value);
+    }
+    let store = Arc::new(MemoryStore::default());
+    store.write(batch).map_err(tenon_replica::Error::from)?;
+    let events = tempfile::tempdir()
+        .map_err(|error| BackupError::io("create", "a temporary directory", &error))?;
+    let open_events = |_| EventLog::open(disk::real(), events.path(), 1).map(Recorder::Log);
+    let replica = Replica::open(store, open_events).map_err(|error| {
+        let fault = tenon_fault::Fault::new(
+            error.code(),
+            format!("cannot load the state in the backup: {error}"),
+        );
+        BackupError::Storage(fault.hint("use the same release of tenon as the cluster"))
+    })?;
+    inspect(&replica)
+}
+
+fn take_field(dump: &mut &[u8]) -> Option<Vec<u8>> {
+    let (length, rest) = dump.split_first_chunk::<4>()?;
+    let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *dump = rest;
+    Some(field.to_vec())
+}

@@ -1,0 +1,50 @@
+//! API operations that return files and audit logs for backups.
+
+use tenon_fault::{Fault, Result, codes};
+use tenon_node::backup::{MAX_CHUNKS_PER_REQUEST, read_audit_file};
+use tenon_node::blocking;
+use tenon_node::chunks::{ids_from_wire, to_wire};
+use tenon_proto::agent::v1::{ChunkIds, Chunks};
+use tenon_proto::control::v1::{AuditFile, GetAuditFileRequest};
+
+use crate::api::{Api, RequestContext};
+
+impl Api {
+    /// Returns those of the requested chunks that the cluster has.
+    pub async fn get_backup_chunks(
+        &self,
+        request: ChunkIds,
+        context: RequestContext,
+    ) -> Result<Chunks> {
+        let ids = ids_from_wire(request)?;
+        if ids.len() > MAX_CHUNKS_PER_REQUEST {
+            let message =
+                format!("the request has {} IDs; the limit is {MAX_CHUNKS_PER_REQUEST}", ids.len());
+            return Err(Fault::new(codes::TOO_LARGE_CHUNKS, message));
+        }
+        self.before_deadline(&context, self.node.get_existing_chunks(ids)).await.map(to_wire)
+    }
+
+    /// Returns a file of the audit log of any member.
+    pub async fn get_audit_file(
+        &self,
+        request: GetAuditFileRequest,
+        context: RequestContext,
+    ) -> Result<AuditFile> {
+        if self.node.status().await.node == request.member {
+            return self.get_own_audit_file(request, context).await;
+        }
+        self.before_deadline(&context, self.node.fetch_audit_file(request)).await
+    }
+
+    /// Returns a file of this coordinator's audit log.
+    pub async fn get_own_audit_file(
+        &self,
+        request: GetAuditFileRequest,
+        _: RequestContext,
+    ) -> Result<AuditFile> {
+        let Some(audit) = &self.audit else { return Ok(AuditFile::default()) };
+        let dir = audit.dir();
+        blocking(move || read_audit_file(&dir, &request.after).map_err(Fault::internal)).await
+    }
+}
