@@ -52,7 +52,7 @@ pub(super) struct Bench {
 }
 
 impl Bench {
-    fn new(release: PathBuf) -> Result<Bench> {
+    pub(super) fn new(release: PathBuf) -> Result<Bench> {
         let dir = std::env::temp_dir().join(format!("tenon-bench-{}", std::process::id()));
         fs::create_dir_all(&dir).map_err(|error| format!("cannot create {dir:?}: {error}"))?;
         Ok(Bench { release, dir })
@@ -66,7 +66,7 @@ impl Bench {
     }
 
     /// Creates a `tenon` command that stores its state in the temporary directory.
-    fn tenon(&self, backend: &str) -> Command {
+    pub(super) fn tenon(&self, backend: &str) -> Command {
         let mut command = Command::new(self.release.join("tenon"));
         command
             .env("TENON_STATE_DIR", self.dir.join("state"))

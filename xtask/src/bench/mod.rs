@@ -3,6 +3,7 @@
 //! Most measurements include a baseline, such as `docker run`, that is measured at the same time on
 //! the same machine. A missed goal is part of the output, but not an error.
 
+mod backup;
 mod build;
 mod builds;
 mod clusters;
@@ -20,6 +21,7 @@ const USAGE: &str = "\
 Usage: cargo xtask bench <SUITE> [--json] [OPTIONS]
 
 Suites:
+  backup         A backup of 2 GB of files of which 5 % have changed, compared with the first one
   build          The CPU time of `cargo install`, and the size of the program
   builds         The Node.js example and a task with a user namespace, compared with `docker run`
   local          `tenon run` on this machine, compared with `docker run`
@@ -43,6 +45,7 @@ pub fn run(args: &[String], ask: bool) -> ExitCode {
     let options: Vec<String> =
         args.iter().skip(1).filter(|arg| *arg != "--json").cloned().collect();
     let result = match args.first().map(String::as_str) {
+        Some("backup") => backup::run(),
         Some("build") => build::run(),
         Some("builds") => builds::run(ask),
         Some("local") => local::run(catalog.map(String::as_str)),
