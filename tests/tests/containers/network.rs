@@ -98,6 +98,28 @@ fn veth_works_with_a_firewall_that_rejects_all_other_packets() {
 }
 
 #[test]
+fn tasks_that_start_together_add_each_firewall_rule_once() {
+    let tenon = Tenon::containers();
+    let task = |name: &str| json!({"name": name, "taskSpec": {"steps": [{"image": "busybox", "script": "true"}]}});
+    let tasks = ["a", "b", "c", "d"].map(task);
+    let pipeline = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "Pipeline",
+        "metadata": {"name": "p"},
+        "spec": {"tasks": tasks},
+    });
+    // The first run imports the image.
+    tenon.run(&task_run(json!({"steps": [{"script": "true"}]})), &[]).expect(0);
+    tenon.file("p.yaml", &pipeline.to_string());
+    tenon.file("resolv.conf", "nameserver 198.51.100.2\n");
+    let machine = "mount -t tmpfs tmpfs /dev/net; mount --bind resolv.conf /etc/resolv.conf
+        \"$@\" >&2 && iptables -S && iptables -t nat -S";
+    let tenon = tenon.wrapped_in(&["unshare", "--mount", "--net", "sh", "-c", machine, "sh"]);
+    let firewall = tenon.tenon(&["run", "-f", "p.yaml", "--parallel", "4"]).expect(0).stdout;
+    assert_eq!(firewall.lines().filter(|line| line.starts_with("-A")).count(), 5, "{firewall}");
+}
+
+#[test]
 fn steps_reach_only_the_allowed_ports_of_the_machine() {
     let [allowed, other] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
     let [port, other_port] = [&allowed, &other].map(|one| one.local_addr().unwrap().port());

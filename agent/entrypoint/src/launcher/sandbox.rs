@@ -7,8 +7,10 @@
 //! namespace, so the kernel kills that program when the sandbox ends. It also forwards the allowed
 //! ports of the machine.
 
+use std::fs::{File, TryLockError};
 use std::io::{self, Read as _, Write as _};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use tenon_entrypoint::{Sandbox, TaskUsers};
 
@@ -18,6 +20,11 @@ use super::{
     fork, host_ports, identity, interfaces, namespaces, read_request, start_session, supervise,
 };
 use crate::sys::{self, Signals};
+
+/// Maximum time for which a sandbox waits until others have set up the firewall.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between attempts to get the lock for the firewall.
+const LOCK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Creates the sandbox (the namespaces shared by a task's containers) from the request on standard
 /// input. Blocks until the sandbox is stopped.
@@ -47,7 +54,7 @@ pub fn run() -> Result<u8, String> {
             .map_err(|e| format!("cannot forward the ports of the machine: {e}"))?;
         // If the agent has ended in the meantime, nobody needs these lines.
         let _ = writeln!(io::stdout(), "created");
-        let failure = connect_network(&sandbox.network_command, &namespace_path).err();
+        let failure = connect_network(&sandbox, &namespace_path).err();
         let _ = writeln!(io::stdout(), "{}", failure.as_deref().unwrap_or(Sandbox::CONNECTED));
         loop {
             sys::wait(&mut [], None);
@@ -100,10 +107,19 @@ fn mount_memory_volumes(volumes: &[(String, String)]) -> Result<(), String> {
 
 /// Runs the command that connects the network namespace to the host's network. The command exits
 /// once the network is up, leaving a background process running.
-fn connect_network(command: &[String], namespace_path: &str) -> Result<(), String> {
-    let Some((program, arguments)) = command.split_first() else { return Ok(()) };
-    let output =
-        Command::new(program).args(arguments).arg(namespace_path).stdin(Stdio::null()).output();
+fn connect_network(sandbox: &Sandbox, namespace_path: &str) -> Result<(), String> {
+    let Some((program, arguments)) = sandbox.network_command.split_first() else { return Ok(()) };
+    // Without a tap interface, the command changes the firewall. It releases the lock by closing
+    // its standard input.
+    let lock = if sandbox.tap.is_none() { lock_machine_network() } else { None };
+    let child = Command::new(program)
+        .args(arguments)
+        .arg(namespace_path)
+        .stdin(lock.map_or_else(Stdio::null, Stdio::from))
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn();
+    let output = child.and_then(Child::wait_with_output);
     let output = output.map_err(|e| format!("cannot start {program}: {e}"))?;
     if output.status.success() {
         return Ok(());
@@ -111,4 +127,20 @@ fn connect_network(command: &[String], namespace_path: &str) -> Result<(), Strin
     let messages = String::from_utf8_lossy(&output.stderr);
     let reason = messages.lines().rfind(|line| !line.is_empty() && !line.contains("syslog"));
     Err(format!("{program} failed: {}", reason.unwrap_or("it printed no reason")))
+}
+
+/// Locks the network namespace of the machine against other sandboxes, until the file is closed.
+///
+/// Returns `None` if the lock is not available in time. The only consequence is that firewall rules
+/// can be added twice.
+fn lock_machine_network() -> Option<File> {
+    let namespace = File::open("/proc/self/ns/net").ok()?;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    loop {
+        match namespace.try_lock() {
+            Ok(()) => return Some(namespace),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => sys::sleep(LOCK_INTERVAL),
+            Err(_) => return None,
+        }
+    }
 }

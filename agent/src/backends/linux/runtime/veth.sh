@@ -23,6 +23,8 @@ if [ "$(cat /proc/sys/net/ipv4/ip_forward)" = 0 ]; then
     iptables -w -P FORWARD DROP
     echo 1 >/proc/sys/net/ipv4/ip_forward
 fi
+# The standard input holds a lock, so that tasks which start together do not add a rule twice.
+exec </dev/null
 
 # The name of an interface is unique, so creating it reserves a number and the subnet of that number.
 number=0
