@@ -35,18 +35,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
+          description: "The coordinator is too slow. Check its disk and its load."
       - alert: TenonSlowDisk
         expr: histogram_quantile(0.99, rate(tenon_log_sync_seconds_bucket[5m])) > 0.05
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync"
+          description: "Every change of the cluster waits for the Raft log. Use a faster disk."
       - alert: TenonProposalsFail
         expr: rate(tenon_proposals_failed_total[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Proposals of {{ $labels.instance }} are not committed in time"
+          description: "Check the disks, the network and the load of the coordinators."
       - alert: TenonNoAgents
         expr: sum(tenon_tasks{state="waiting"}) > 0 and max(tenon_agents) == 0
         for: 2m
@@ -60,30 +63,65 @@ groups:
         annotations:
           summary: "{{ $value }} agents are disconnected"
           description: "`tenon agents list` shows these agents. Remove an agent that will not return with `tenon agents remove`."
+      - alert: TenonTracingBackendDown
+        expr: |
+          sum(increase(tenon_span_failures_total[3m])) > 0 and sum(tenon_span_backlog_records) > 0
+          unless sum(increase(tenon_spans_total[3m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The tracing backend is unavailable"
+          description: "The spans are sent when it returns. The log of the leader contains the error."
+      - alert: TenonLoggingBackendDown
+        expr: |
+          sum(increase(tenon_line_failures_total[3m])) > 0 and sum(tenon_line_backlog_records) > 0
+          unless sum(increase(tenon_lines_total[3m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The logging backend is unavailable"
+          description: "The lines are sent when it returns, unless their runs are removed first. The log of the leader contains the error."
+      - alert: TenonMetricsBackendDown
+        expr: |
+          increase(tenon_metric_pushes_total{outcome="failed"}[10m]) > 0
+          unless ignoring (outcome) increase(tenon_metric_pushes_total{outcome="taken"}[10m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The OpenTelemetry backend does not accept the metrics of {{ $labels.instance }}"
+          description: "The log of this coordinator contains the error."
       - alert: TenonSpansFail
         expr: increase(tenon_spans_lost_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "Traces have gaps: the tracing backend rejects spans, or was unavailable for longer than events are kept"
+          description: "The log of the leader contains the response of the backend."
       - alert: TenonLinesFail
         expr: increase(tenon_lines_lost_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "Log lines are missing in the logging backend, because it rejects them or was unavailable for too long"
+          description: "The log of the leader contains the response of the backend."
       - alert: TenonPipelineFails
         expr: |
-          sum by (namespace, pipeline) (increase(tekton_pipelines_controller_pipelinerun_duration_seconds_count{status="failed"}[1h])) > 2
+          sum by (namespace, pipeline) (tenon_pipeline_recent_failures) > 2
           unless
-          sum by (namespace, pipeline) (increase(tekton_pipelines_controller_pipelinerun_duration_seconds_count{status="success"}[1h])) > 0
+          time() - max by (namespace, pipeline) (max_over_time(tenon_pipeline_last_success_timestamp_seconds[1h]) > 0) < 3600
         labels: {severity: warning}
         annotations:
-          summary: "Pipeline {{ $labels.namespace }}/{{ $labels.pipeline }} fails, and has not succeeded for an hour"
+          summary: "Pipeline {{ $labels.namespace }}/{{ $labels.pipeline }} has failed {{ $value }} times in an hour, without a success"
       - alert: TenonSinkFails
-        expr: sum(increase(tenon_sink_messages_total{outcome="failed"}[30m])) > 5
+        expr: max by (sink) (tenon_sink_failing) == 1
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A sink accepts no messages"
-          description: "`tenon sinks list` shows the sink, and `tenon sinks show` shows the error."
+          summary: "The sink {{ $labels.sink }} accepts no messages"
+          description: "`tenon sinks show {{ $labels.sink }}` shows the error."
+      - alert: TenonSinkLosesEvents
+        expr: max by (sink) (tenon_sink_lost_records) > min by (sink) (min_over_time(tenon_sink_lost_records[1h]))
+        labels: {severity: warning}
+        annotations:
+          summary: "The sink {{ $labels.sink }} has rejected events, or was unavailable for longer than events are kept"
       - alert: TenonDiskFills
         expr: |
           tenon_disk_free_bytes / tenon_disk_size_bytes < 0.1

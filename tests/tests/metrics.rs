@@ -91,6 +91,23 @@ fn in_prometheus_own_format(metrics: &str) -> String {
 }
 
 #[test]
+fn every_alert_is_tested_firing_and_silent() {
+    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus");
+    let read = |name: &str| std::fs::read_to_string(directory.join(name)).unwrap();
+    let (alerts, tests) = (read("alerts.yml"), read("alerts_test.yml"));
+    let names: Vec<_> =
+        alerts.lines().filter_map(|it| it.trim().strip_prefix("- alert: ")).collect();
+    assert!(names.len() > 20, "{names:?}");
+    for name in names {
+        let selector = format!("alertname=\"{name}\"");
+        let checks = tests.lines().filter(|line| line.contains(&selector));
+        let fires: Vec<bool> = checks.map(|line| line.contains("exp_samples")).collect();
+        assert!(fires.contains(&true), "no test in which {name} fires");
+        assert!(fires.contains(&false), "no test in which {name} is silent");
+    }
+}
+
+#[test]
 fn everything_that_is_documented_is_in_a_real_prometheus() {
     let fleet = Fleet::start(1);
     fleet.run(RUN, &[]).expect(0);
