@@ -1,5 +1,9 @@
 //! Tests that an OTLP backend receives the log lines of steps and the metrics of coordinators.
 
+mod backend;
+mod cluster_metrics;
+mod step_spans;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! Generates `docs/reference/metrics.md` from the metrics of a real coordinator.
+//! Generates `docs/reference/metrics.md` from the metrics of a real coordinator and agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,18 +6,21 @@ use std::process::Command;
 
 use regex_lite::Regex;
 use tenon_tests::process::Process;
-use tenon_tests::{Tenon, wait_until};
+use tenon_tests::{Tenon, http_get, wait_until};
 
 use super::{assert_page_is_current, repository};
 use crate::support::secured::SecuredCluster;
 
 const INTRODUCTION: &str = "# Metrics
 
-Each coordinator serves these metrics at `/metrics`. Agents serve no metrics of their own. A metric with labels appears
-after its first measurement. [Monitor a cluster](../operate/monitoring.md) explains how to collect them.
+Each coordinator serves these metrics at `/metrics`. A metric with labels appears after its first measurement.
+[Monitor a cluster](../operate/monitoring.md) explains how to collect them.
+";
 
-| name | type | labels | description |
-|---|---|---|---|
+const AGENT_INTRODUCTION: &str = "
+## Agents
+
+An agent serves these metrics at the address of its option `--metrics-listen`.
 ";
 
 const RUNS: &str = "
@@ -40,11 +43,12 @@ pub struct Metric {
     description: String,
 }
 
-/// Returns the metrics in the committed page by their names.
+/// Returns the metrics of coordinators in the committed page by their names.
 pub fn read_documented() -> BTreeMap<String, Metric> {
     let page = fs::read_to_string(repository().join("docs/reference/metrics.md")).unwrap();
+    let (page, _) = page.split_once(AGENT_INTRODUCTION).unwrap();
     let row = Regex::new(r"(?m)^\| `(\w+)` \| (\w+) \| (.*) \| (.*) \|$").unwrap();
-    let rows = row.captures_iter(&page).map(|cells| {
+    let rows = row.captures_iter(page).map(|cells| {
         let labels = cells[3].split('`').skip(1).step_by(2).map(str::to_owned).collect();
         let metric = Metric { kind: cells[2].to_owned(), labels, description: cells[4].to_owned() };
         (cells[1].to_owned(), metric)
@@ -94,8 +98,12 @@ fn the_page_of_metrics_is_current() {
     cluster.ask(&["quotas", "set", "default", "--cpu", "100"]).expect(0);
     let pool_token =
         cluster.ask(&["pools", "create", "spot", "--max-agents", "1"]).expect(0).stdout;
+    // The sink gets no events, because no run has this namespace.
+    let receiver = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", receiver.local_addr().unwrap());
+    cluster.ask(&["sinks", "add", "hook", "--url", &url, "--namespace", "unused"]).expect(0);
     let mut agent = cluster.command(&["agent", "--name", "a1", "--backend", "host"]);
-    agent.args(["--disk-floor-mib", "0"]);
+    agent.args(["--disk-floor-mib", "0", "--metrics-listen", "127.0.0.1:0"]);
     agent.env("TENON_AGENT_JOIN", pool_token.trim()).env_remove("TENON_TOKEN");
     let _agent = Process::start(agent, "a1", &dir.join("a1.log")).unwrap();
     cluster.tenon.file("runs.yaml", RUNS);
@@ -117,11 +125,24 @@ fn the_page_of_metrics_is_current() {
         missing.is_empty()
     });
 
-    let mut page = INTRODUCTION.to_owned();
+    let log = fs::read_to_string(dir.join("a1.log")).unwrap();
+    let of_agent = parse_metrics(&http_get(metrics_address(&log), "/metrics").unwrap());
+    let page = [INTRODUCTION, &format_table(metrics), AGENT_INTRODUCTION, &format_table(of_agent)];
+    assert_page_is_current("metrics.md", &page.concat());
+}
+
+/// Returns the address at which an agent serves its metrics, given its log.
+pub fn metrics_address(log: &str) -> &str {
+    let (_, rest) = log.split_once("serving metrics at http://").unwrap();
+    rest.split_once('/').unwrap().0
+}
+
+fn format_table(metrics: BTreeMap<String, Metric>) -> String {
+    let mut page = "\n| name | type | labels | description |\n|---|---|---|---|\n".to_owned();
     for (name, Metric { kind, labels, description }) in metrics {
         let labels: Vec<String> = labels.iter().map(|label| format!("`{label}`")).collect();
         let labels = if labels.is_empty() { "–".to_owned() } else { labels.join(", ") };
         page += &format!("| `{name}` | {kind} | {labels} | {description} |\n");
     }
-    assert_page_is_current("metrics.md", &page);
+    page
 }
