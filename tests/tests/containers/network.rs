@@ -116,7 +116,7 @@ fn tasks_that_start_together_add_each_firewall_rule_once() {
         \"$@\" >&2 && iptables -S && iptables -t nat -S";
     let tenon = tenon.wrapped_in(&["unshare", "--mount", "--net", "sh", "-c", machine, "sh"]);
     let firewall = tenon.tenon(&["run", "-f", "p.yaml", "--parallel", "4"]).expect(0).stdout;
-    assert_eq!(firewall.lines().filter(|line| line.starts_with("-A")).count(), 5, "{firewall}");
+    assert_eq!(firewall.lines().filter(|line| line.starts_with("-A")).count(), 4, "{firewall}");
 }
 
 #[test]

@@ -3,20 +3,18 @@
 set -eu
 namespace=$1
 
+# Each rule is inserted at the top, because many firewalls end with a rule that rejects all packets.
+# No packet matches two rules, so their order does not matter.
 add_rule() {
     table=$1
     shift
-    iptables -w -t "$table" -C "$@" 2>/dev/null || iptables -w -t "$table" -A "$@"
+    iptables -w -t "$table" -C "$@" 2>/dev/null || iptables -w -t "$table" -I "$@"
 }
-# If this fails, the chain exists already, or the next command reports the reason.
-iptables -w -N TENON-FORWARD 2>/dev/null || true
 # Tasks can open connections to other machines, but nobody can open a connection to a task through
 # this machine, not even another task.
-add_rule filter TENON-FORWARD -o tenon+ -m conntrack ! --ctstate RELATED,ESTABLISHED -j DROP
-add_rule filter TENON-FORWARD -o tenon+ -j ACCEPT
-add_rule filter TENON-FORWARD -i tenon+ -j ACCEPT
-# The jump comes first, because many firewalls end with a rule that rejects all packets.
-iptables -w -C FORWARD -j TENON-FORWARD 2>/dev/null || iptables -w -I FORWARD -j TENON-FORWARD
+add_rule filter FORWARD -o tenon+ -m conntrack ! --ctstate RELATED,ESTABLISHED -j DROP
+add_rule filter FORWARD -o tenon+ -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+add_rule filter FORWARD -i tenon+ ! -o tenon+ -j ACCEPT
 add_rule nat POSTROUTING -s 10.213.0.0/16 -j MASQUERADE
 if [ "$(cat /proc/sys/net/ipv4/ip_forward)" = 0 ]; then
     # The machine must not become a router for other traffic than that of tasks.
