@@ -7,6 +7,7 @@ mod values;
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
+use tenon_engine::event_schema::event_schema;
 
 use super::table::{Route, routes};
 use crate::access::is_open_method;
@@ -43,6 +44,7 @@ impl Generators {
         schemas.extend(self.requests.take_definitions(true));
         values::describe_properties(&mut schemas);
         schemas.extend(responses::untyped_schemas());
+        schemas.insert("Event".to_owned(), event_schema());
         schemas
     }
 }

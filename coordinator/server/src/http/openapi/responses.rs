@@ -47,7 +47,8 @@ fn describe_content(route: &Route, generator: &mut SchemaGenerator) -> Value {
             json!({"application/x-ndjson": {"schema": line}})
         }
         ResponseContent::Events => {
-            let line = json!({"anyOf": [reference("StreamHeartbeat"), reference("StreamError")]});
+            let lines = ["Event", "StreamHeartbeat", "StreamError"].map(reference);
+            let line = json!({"anyOf": lines});
             json!({"application/x-ndjson": {"schema": line}, "text/event-stream": text})
         }
         ResponseContent::Other(media_types) => {
