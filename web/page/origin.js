@@ -47,7 +47,9 @@ export function OriginFacts({ run, annotations }) {
   const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name] ?? '';
   const commit = (run.commit ?? '').slice(0, SHORT_COMMIT_LENGTH);
   const author = run.author;
-  const starter = run.origin?.name && { person: '', token: '', schedule: 'the schedule ' }[run.origin.kind]?.concat(run.origin.name);
+  /** @type {Record<string, string | undefined>} */
+  const prefixes = { person: '', token: '', schedule: 'the schedule ' };
+  const starter = run.origin?.name && prefixes[run.origin.kind]?.concat(run.origin.name);
   const targetBranch = run.pullRequest ? annotation('branch') : '';
   // For a pull request, the annotation `sha-url` contains the URL of the request instead of the commit.
   const commitUrl = run.commitUrl || (run.pullRequest ? '' : annotation('sha-url'));

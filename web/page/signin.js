@@ -29,7 +29,7 @@ export async function signOut() {
 
 /**
  * Lists roles with their namespaces, as in "operator in web; viewer".
- * @param {Schemas['RoleGrant'][]} grants
+ * @param {{ role?: string, namespaces: string[] }[]} grants
  */
 export const describeGrants = (grants) => sanitize(grants.map(({ role, namespaces }) => (namespaces.length ? `${role} in ${namespaces.join(', ')}` : role)).join('; '));
 

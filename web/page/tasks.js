@@ -98,6 +98,7 @@ function updateStep(attempt, event) {
   const position = index < 0 ? steps.length : index;
   const sidecar = event.kind.startsWith('sidecar');
   const previous = steps[position] ?? { name: event.step, sidecar, status: 'running' };
+  /** @type {Step} */
   const step = event.kind.endsWith('-start')
     ? { ...previous, status: 'running', startedAt: event.time }
     : { ...previous, status: event.status, endedAt: event.time, exitCode: event.exitCode };
