@@ -19,6 +19,7 @@ mod cluster_access;
 mod clusters;
 mod company_networks;
 mod conformance;
+mod consumers;
 mod containers;
 mod credentials;
 mod critical_path;

@@ -79,7 +79,9 @@ fn check_javascript(files: &[PathBuf], ask: bool) -> Result<Vec<Result>> {
 fn check_python(files: &[PathBuf], ask: bool) -> Result<Vec<Result>> {
     python::prepare_interpreter(ask)?;
     let mut ruff = python::create_module_command(&["ruff", "check", "--quiet"])?;
-    ruff.args(["--config", "pyproject.toml"]).args(make_absolute(files));
+    // As in the package, tests need no docstrings.
+    ruff.args(["--config", "pyproject.toml", "--extend-per-file-ignores", "/**/tests/**:D1"]);
+    ruff.args(make_absolute(files));
     let mut results = vec![run(ruff)];
     // mypy rejects two modules with the same name, so each folder is checked separately.
     let mut folders: BTreeMap<_, Vec<_>> = BTreeMap::new();

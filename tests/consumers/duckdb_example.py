@@ -1,0 +1,153 @@
+"""Tests examples/duckdb: its loader survives kills and a restore, and its views are correct."""
+
+import json
+import shutil
+import sys
+from pathlib import Path
+from typing import Any
+
+import duckdb
+from cluster import (
+    ROOT,
+    WEBHOOK_SECRET,
+    Cluster,
+    Repository,
+    pipeline_run,
+    start_cluster,
+    task,
+    wait_until,
+    webhook_headers,
+)
+
+LOADER = [sys.executable, str(ROOT / "examples/duckdb/load.py"), "events.duckdb"]
+KINDS = "run-start,run-end,task-start,task-retry,task-lost,task-skip,task-end,step-end"
+BUSY_LOOP = "i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done"
+
+
+def deployment(release_script: str) -> dict[str, Any]:
+    """The task `test` fails once in each run. `docs` is not on the critical path."""
+    tasks = [
+        task("lint", "true"),
+        task("build", f"sleep 1; {BUSY_LOOP}", runAfter=["lint"]),
+        task("docs", "true"),
+        task("test", "test $(context.task.retry-count) = 1", runAfter=["build"], retries=1),
+        task("release", release_script, runAfter=["test", "docs"]),
+    ]
+    run = pipeline_run("deploy", tasks, team="shop", environment="production")
+    run["spec"]["pipelineSpec"]["finally"] = [task("notify", "true")]
+    return run
+
+
+def select_pool(run: dict[str, Any], pool: str) -> dict[str, Any]:
+    run["spec"]["taskRunTemplate"] = {"podTemplate": {"nodeSelector": {"pool": pool}}}
+    return run
+
+
+def push(repository: Repository, release_script: str, age_hours: int) -> str:
+    """Pushes a commit, and returns the ID of its run."""
+    run = select_pool(deployment(release_script), "general")
+    body = json.dumps(repository.push(run, age_hours)).encode()
+    response = repository.cluster.request("/v1/hooks/app", body, **webhook_headers("push", body))
+    delivery = repository.wait_for_delivery(json.loads(response)["id"])
+    return str(delivery["runs"][0]["run"])
+
+
+def train_models(cluster: Cluster) -> None:
+    """Runs two tasks on the agent with one slot, so that one of them waits for the other."""
+    tasks = [task("small", "sleep 0.5"), task("large", "sleep 0.5")]
+    manifest = json.dumps(select_pool(pipeline_run("train", tasks, team="data"), "gpu"))
+    response = cluster.request("/v1/runs", json.dumps({"manifest": manifest}).encode())
+    assert cluster.wait_for_end(json.loads(response)["run"]["id"]) == "succeeded"
+
+
+def read_events(cluster: Cluster) -> dict[int, Any]:
+    events = map(json.loads, cluster.request(f"/v1/events?kind={KINDS}").splitlines())
+    return {event["seq"]: event for event in events}
+
+
+def stored_position() -> int:
+    lines = Path("loader.log").read_text().split("\n")[:-1]
+    return max((int(line.split()[-1]) for line in lines if line.startswith("stored")), default=0)
+
+
+def query(sql: str) -> list[tuple[Any, ...]]:
+    with duckdb.connect("events.duckdb", read_only=True) as connection:
+        return connection.execute(sql).fetchall()
+
+
+def run_pipelines(cluster: Cluster) -> tuple[str, dict[int, Any]]:
+    """Returns the ID of the first deployment, and all events that the cluster has ever had."""
+    cluster.start_agent("general", "--label", "pool=general")
+    cluster.start_agent("gpu", "--label", "pool=gpu", "--slots", "1")
+    repository = Repository(cluster)
+    settings = {"url": repository.url, "forge": "github", "secret": WEBHOOK_SECRET, "poll": "0"}
+    cluster.request("/v1/repositories", json.dumps(settings).encode())
+
+    # The loader is killed in the middle of a run.
+    loader = cluster.start_process("loader", [*LOADER, "--follow"])
+    first = push(repository, "true", age_hours=2)
+    wait_until("the first batch", stored_position)
+    loader.kill()
+    loader.wait()
+    assert cluster.wait_for_end(first) == "succeeded"
+    assert query("SELECT count(*) FROM events")[0][0] > 0
+    loader = cluster.start_process("loader", [*LOADER, "--follow"])
+    assert cluster.wait_for_end(push(repository, "true", age_hours=4)) == "succeeded"
+    assert cluster.wait_for_end(push(repository, "exit 1", age_hours=9)) == "failed"
+
+    # The loader has read a run that the backup does not contain.
+    cluster.tenon("cluster", "backup", "backup")
+    train_models(cluster)
+    loader.kill()
+    loader.wait()
+    cluster.run(*LOADER)
+    events = read_events(cluster)
+    loader = cluster.start_process("loader", [*LOADER, "--follow"])
+    cluster.coordinator.kill()
+    cluster.coordinator.wait()
+    Path("restored").mkdir()
+    shutil.copy("c1/secrets.key", "restored")
+    cluster.tenon("cluster", "restore", "backup", "--data-dir=restored", "--advertise", cluster.url)
+    cluster.start_coordinator("restored")
+    train_models(cluster)
+    wait_until("the loader to reconnect", lambda: stored_position() > max(events))
+    loader.kill()
+    loader.wait()
+    cluster.run(*LOADER)
+    return first, read_events(cluster) | events
+
+
+def check_views(first: str, events: dict[int, Any]) -> None:
+    stored = query("SELECT seq, event FROM events ORDER BY seq")
+    assert [(seq, json.loads(event)) for seq, event in stored] == sorted(events.items())
+
+    queues = {row[0]: row[1:] for row in query("FROM queue_time_by_agent_label")}
+    assert (queues["pool=general"][0], queues["pool=gpu"][0]) == (3 * 7, 2 * 2), queues
+    attempts = [event for event in events.values() if event["kind"] in ("task-retry", "task-end")]
+    longest = max(event["queuedMs"] for event in attempts if event["agent"] == "gpu")
+    assert queues["pool=gpu"][3] == longest / 1000 >= 0.5, queues
+
+    # `release` has also failed, but not for a commit for which it has succeeded.
+    assert query("FROM flaky_tasks") == [("default", "app", "deploy", "test", 3, 3)]
+
+    teams = query("SELECT team, runs, cpu_seconds FROM cpu_by_team")
+    assert [row[:2] for row in teams] == [("shop", 3), ("data", 2)], teams
+    used = sum(event["usage"]["cpuSeconds"] for event in attempts if event["agent"] == "general")
+    assert used > 0 and abs(teams[0][2] - used) < 0.001, (teams, used)
+
+    # A new week can begin during the test.
+    totals = "SELECT repository, environment, sum(deployments), sum(failures)"
+    assert query(f"{totals} FROM deployment_frequency GROUP BY ALL") == [
+        ("app", "production", 2, 1)
+    ]
+
+    [(*names, commits, median, longest)] = query("FROM lead_time")
+    assert (names, commits, round(median), round(longest)) == (["app", "production"], 2, 3, 4)
+
+    path = query(f"SELECT task FROM critical_path WHERE run_id = '{first}' ORDER BY position")
+    assert [name for (name,) in path] == ["lint", "build", "test", "release", "notify"], path
+
+
+if __name__ == "__main__":
+    with start_cluster() as started:
+        check_views(*run_pipelines(started))
