@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use tenon_resolve::git::{GitConfig, ProgramOutput};
 use tenon_steps::config::{GitClone, GitCommit, GitPush, Texts};
 use tenon_steps::{Error, Outcome, Result, TaskDirectories};
+use tenon_webclient::{Url, is_loopback};
 
 use super::PRIVATE_DIR;
 use super::git_remote::remote_git;
@@ -88,7 +89,12 @@ fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Error {
     if said.has_untrusted_certificate() {
         return Error::new(codes::STEP_UNREACHABLE, format!("{url}: {why}"));
     }
-    Error::retryable(codes::STEP_UNREACHABLE, format!("{url}: {why}"))
+    let help = if Url::parse(&git.url).is_ok_and(|url| is_loopback(&url)) {
+        "; in a container, a loopback address is the task itself, so use another address of the server"
+    } else {
+        ""
+    };
+    Error::retryable(codes::STEP_UNREACHABLE, format!("{url}: {why}{help}"))
 }
 
 /// The revision that the step `git-clone` checks out: a branch, a tag or a commit.

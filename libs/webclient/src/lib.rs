@@ -42,7 +42,7 @@ pub use certificates::MachineCertificates;
 pub use client::{Client, Options};
 pub use error::{Error, Result};
 pub use hosts::{AllowedHosts, HostPattern};
-pub use network::{is_internal, is_localhost, is_private, look_up};
+pub use network::{is_internal, is_localhost, is_loopback, is_private, look_up};
 pub use proxy::Proxies;
 pub use request::{HttpResponse, RedirectPolicy, Request};
 pub use reqwest::header::HeaderMap;

@@ -88,6 +88,16 @@ pub fn is_internal(url: &Url) -> bool {
     }
 }
 
+/// Whether the URL contains a loopback address or a name of the local machine.
+pub fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(UrlHost::Ipv4(address)) => address.is_loopback(),
+        Some(UrlHost::Ipv6(address)) => address.is_loopback(),
+        Some(UrlHost::Domain(name)) => is_localhost(name),
+        None => false,
+    }
+}
+
 /// Whether a host name refers to the local machine.
 pub fn is_localhost(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);

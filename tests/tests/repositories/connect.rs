@@ -251,6 +251,7 @@ fn each_forge_gets_one_webhook_and_the_status_of_the_first_run() {
         // A script without the options changes nothing on the forge, and starts nothing.
         let report = forge.add(&fleet, "admin", &[]);
         assert_contains(&report, &[&format!("{} accepts the token", dialect.forge), "--start"]);
+        assert_contains(&report, &["the URL has a loopback address"]);
         let requests = forge.server.asked();
         assert!(requests.iter().all(|sent| sent.method == "GET" || sent.path.contains(".git/")));
         assert_eq!(fleet.json(&["repos", "deliveries", dialect.forge]), json!([]));

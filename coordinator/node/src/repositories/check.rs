@@ -9,6 +9,7 @@ use tenon_intake::as_code::{TriggerEvent, TriggerKind};
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
+use tenon_webclient::{Url, is_loopback};
 use tokio::task::block_in_place;
 
 use super::StepError;
@@ -29,6 +30,11 @@ const NO_PIPELINE_FILES: &str = "the default branch has no directory .tekton, wh
 /// The message for a repository that can be read, but has no commits on its default branch.
 const NO_COMMITS: &str = "the default branch has no commits yet; run `tenon init` in your project, \
     and push it";
+
+/// The warning for a repository whose URL has a loopback address.
+const LOOPBACK_URL: &str = "the URL has a loopback address, so a task in a container would connect \
+    to itself and cannot clone; use an address of the Git server that containers can reach, or \
+    agents with the host backend";
 
 /// The maximum number of missing Secrets and keys that are reported.
 const MAX_MISSING_SECRETS: usize = 100;
@@ -165,6 +171,9 @@ impl Handle {
             }
         }
         inspection.checks.extend(check_forge(&client, repository, options.probes_statuses).await);
+        if Url::parse(&repository.url).is_ok_and(|url| is_loopback(&url)) {
+            inspection.checks.push(unchecked("clone", LOOPBACK_URL));
+        }
         Ok(inspection)
     }
 

@@ -7,7 +7,7 @@ use tenon_forge::{
     Repository, RepositoryApi, WebhookSettings, build_webhook_list_call, parse_webhook_id,
     parse_webhook_page, plan_webhook_change,
 };
-use tenon_webclient::{Client, Url, is_internal, is_localhost};
+use tenon_webclient::{Client, Url, is_internal, is_loopback};
 
 use super::StepError;
 use super::forge_requests::send_required;
@@ -109,11 +109,7 @@ fn may_reach(forge_url: &str, webhook_url: &str, is_public_url: bool) -> bool {
     let (Ok(forge), Ok(webhook)) = (Url::parse(forge_url), Url::parse(webhook_url)) else {
         return false;
     };
-    let address = |url: &Url| url.host_str()?.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-    let is_loopback = |url: &Url| {
-        url.host_str().is_some_and(is_localhost) || address(url).is_some_and(|ip| ip.is_loopback())
-    };
-    if address(&webhook).is_some_and(|ip| ip.is_unspecified()) {
+    if parse_address(&webhook).is_some_and(|ip| ip.is_unspecified()) {
         return false;
     }
     if is_loopback(&webhook) {
@@ -121,6 +117,10 @@ fn may_reach(forge_url: &str, webhook_url: &str, is_public_url: bool) -> bool {
     }
     let is_hosted = forge.host_str().is_some_and(|host| HOSTED_FORGES.contains(&host));
     is_public_url && !(is_hosted && is_internal(&webhook))
+}
+
+fn parse_address(url: &Url) -> Option<IpAddr> {
+    url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
 #[cfg(test)]
