@@ -44,7 +44,7 @@ pub fn describe_call(
     let of_runs = name.starts_with("tenon.control.v1.Control/");
     let line = AuditLogEntry {
         time: current_time(),
-        who: caller.display_name(),
+        who: caller.audit_name(),
         from: caller.from.map(|from| from.to_string()).unwrap_or_default(),
         what: name.to_owned(),
         about,

@@ -1,7 +1,7 @@
 //! The identity of the client that sent a request.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_trust::{Certificate, Grant, Grants, Millis, Role, Scope, Subject, Trust};
@@ -45,6 +45,8 @@ pub struct Caller {
     /// The name of the rejected token or certificate, if any. Used only for the audit log.
     rejected: Option<Arc<str>>,
     audit_details: Arc<Mutex<Vec<String>>>,
+    /// The identity that a request without a token has proved in another way.
+    proven_name: Arc<OnceLock<String>>,
 }
 
 impl Caller {
@@ -62,6 +64,7 @@ impl Caller {
             public_repository: None,
             rejected: None,
             audit_details: Arc::default(),
+            proven_name: Arc::default(),
         }
     }
 
@@ -101,6 +104,17 @@ impl Caller {
     /// The detail must not contain secrets.
     pub fn add_audit_detail(&self, about: impl Into<String>) {
         self.audit_details.lock().unwrap_or_else(PoisonError::into_inner).push(about.into());
+    }
+
+    /// Names the sender in the audit log, after the request has proved its identity, for example with
+    /// a signature. This grants no rights.
+    pub fn set_audit_name(&self, name: String) {
+        self.proven_name.get_or_init(|| name);
+    }
+
+    /// Returns the name of the caller for the audit log.
+    pub fn audit_name(&self) -> String {
+        self.proven_name.get().cloned().unwrap_or_else(|| self.display_name())
     }
 
     /// Returns the details that were added with [`Caller::add_audit_detail`], separated by commas.
@@ -198,7 +212,7 @@ impl Caller {
         (name, roles.map(|role| role.to_string()).collect())
     }
 
-    /// Returns the name of the caller for error messages and for the audit log.
+    /// Returns the name of the caller with the ID of its token.
     pub fn display_name(&self) -> String {
         match &self.identity {
             CallerIdentity::AuthDisabled | CallerIdentity::Unauthenticated(_) => {

@@ -158,7 +158,7 @@ async fn start_connection(
             let shaken = timeout(limits.handshake_timeout, acceptor.accept(stream)).await;
             let stream = match shaken.map_err(|_| late("the TLS handshake"))? {
                 Ok(stream) => stream,
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(None),
+                Err(error) if is_disconnection(&error) => return Err(None),
                 Err(error) => return Err(Some(error.to_string())),
             };
             let chain = stream.get_ref().1.peer_certificates();
@@ -186,6 +186,12 @@ async fn start_connection(
         Ok(Err(_)) => Err(None),
         Err(_) => Err(late("the first request")),
     }
+}
+
+/// Returns whether the peer has closed the connection. Proxies do this when a browser leaves a page.
+fn is_disconnection(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }
 
 /// A connection whose first bytes were already read to detect the HTTP version.

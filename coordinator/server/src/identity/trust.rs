@@ -61,6 +61,7 @@ impl Api {
             let until = issued.1.until;
             let change = Change::JoinAgent { token: token.id, hash, agent, serial, until };
             self.change_trust(change, &context).await?;
+            context.caller.set_audit_name(subject.to_string());
             let authority = authority.certificate().to_owned();
             return Ok(JoinResponse {
                 certificate: issued.0,
@@ -80,6 +81,7 @@ impl Api {
         };
         context.caller.add_audit_detail(format!("node {node} at {}", request.url));
         let subject = Subject::Node(node);
+        context.caller.set_audit_name(subject.to_string());
         let issued = self.issue(&authority, &request.certificate_request, &subject, &hosts)?;
         let authority = authority.certificate().to_owned();
         Ok(JoinResponse { certificate: issued.0, authority, node, secrets_key })

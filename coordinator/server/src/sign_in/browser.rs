@@ -154,6 +154,7 @@ impl Api {
     ) -> Result<(String, Person)> {
         let config = provider.config();
         let profile = response.profile.map_err(to_fault)?;
+        caller.set_audit_name(profile.name.clone());
         caller.add_audit_detail(format!("person {} from {}", profile.name, config.name));
         let grants = config.grants_for(&profile).map_err(to_fault)?;
         let id = person_id(&config.issuer, &profile.subject);

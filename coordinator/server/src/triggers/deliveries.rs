@@ -147,6 +147,7 @@ impl Api {
             return Err(Fault::new(codes::NOT_FOUND_WEBHOOK, message)
                 .hint("configure the webhook with the secret of `tenon repos add`"));
         };
+        context.caller.set_audit_name(format!("webhook of {name}"));
         context.caller.add_audit_detail(format!("repository {name}"));
         let ParsedWebhook { mut meaning, github, api } =
             parse_webhook(headers.clone(), body.clone()).await?;
