@@ -74,7 +74,8 @@ export function confirmRelease(run) {
 export function confirmDecision(run, task, approved, prompt, item) {
   activeDialog.set({
     title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${qualifiedName(run)}?`,
-    description: html`${prompt && html`${sanitize(prompt)}<br />`}<span class="muted">${item && describeWaitingRun(item)}</span>`,
+    description: html`${prompt && html`${sanitize(prompt)}<br />`}<span class="muted">${item && describeWaitingRun(item)}</span>
+      ${approved && item?.warning && html`<br /><b>Warning: ${sanitize(item.warning)}.</b>`}`,
     input: 'Comment (optional)',
     confirmLabel: approved ? 'Approve' : 'Reject',
     isDestructive: !approved,

@@ -48,6 +48,7 @@ export default function InboxPage() {
 const Card = ({ item, heading, facts, children }) => html`<li class="notice is-wait">
   <p><${StatusBadge} status=${item.kind === 'release' ? 'held' : 'approval'} /><br /><b>${heading}</b>${item.title && html`<br />${sanitize(item.title)}`}</p>
   <p class="muted">${facts && `${sanitize(facts)} · `}<${RelativeTime} time=${item.since} /><br />Who can decide: ${sanitize(item.approvers)}.${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>
+  ${item.warning && html`<p><b>Warning:</b> ${sanitize(item.warning)}.</p>`}
   <p class="buttons start">${children}</p></li>`;
 
 /** @param {{ item: WaitingItem }} props */

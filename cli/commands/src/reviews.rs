@@ -68,6 +68,7 @@ fn format_item(item: &WaitingItem) -> String {
         ("started by", &item.started_by),
         ("expires", &item.expires_at),
         ("approvers", &item.approvers),
+        ("warning", &item.warning),
         if item.refusal.is_empty() { ("command", &command) } else { ("note", &item.refusal) },
     ] {
         if !value.is_empty() {

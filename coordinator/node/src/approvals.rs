@@ -165,6 +165,19 @@ impl Handle {
         }
     }
 
+    /// Returns a warning if the approval of this person would not unlock a limited Secret of a run.
+    /// It is no refusal, because another approval of the run may do so. Blocks the thread.
+    pub fn find_approval_warning(
+        &self,
+        run: RunId,
+        name: &str,
+        roles: &[String],
+    ) -> Option<String> {
+        // A run that cannot be read must not hide the other waiting runs.
+        let (_, materials, _) = self.submission(run).ok()?;
+        materials.describe_withheld_secret(name, roles)
+    }
+
     /// Fails if a decision would count for none of the CustomRuns of a task. Blocks the thread.
     pub fn check_decision_counts(&self, run: RunId, task: &str, decision: &Decision) -> Result<()> {
         let mut result = Ok(());

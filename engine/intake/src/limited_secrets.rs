@@ -155,6 +155,21 @@ impl RunMaterials {
         all.any(|limits| !limits.approvers.is_empty() && limits.is_approved(approvals))
     }
 
+    /// Describes a Secret of the run that the approval of this person would not give to later tasks.
+    pub fn describe_withheld_secret(&self, person: &str, roles: &[String]) -> Option<String> {
+        let (name, limited) = self.limited.iter().find(|(_, limited)| {
+            let approvers = &limited.limits.approvers;
+            limited.secret.is_some()
+                && !approvers.is_empty()
+                && !is_approver(approvers, person, roles)
+        })?;
+        let approvers = describe_approvers(&limited.limits.approvers);
+        Some(format!(
+            "your approval does not give the run the Secret {name}, which needs an approval by \
+             {approvers}"
+        ))
+    }
+
     /// Applies new limits to the run's copy of a Secret. Values that the run was denied stay absent.
     pub fn limit_secret(&mut self, name: &str, limits: SecretLimits) {
         let Some(document) = self.secrets.get_mut(name) else { return };
@@ -171,7 +186,8 @@ impl RunMaterials {
     pub fn explain_missing_secret(&self, message: &mut String) {
         let is_missing = |name: &str| message.contains(&format!("secret \"{name}\" not found"));
         if let Some((name, limited)) = self.limited.iter().find(|(name, _)| is_missing(name)) {
-            message.push_str(&format!("; the Secret {name} is limited to {}", limited.limits));
+            // The cause comes first, because commit statuses show only the beginning.
+            message.insert_str(0, &format!("the Secret {name} is limited to {}; ", limited.limits));
         }
     }
 }

@@ -332,3 +332,28 @@ async fn usage_does_not_count_approvals_and_is_only_visible_in_the_namespace() {
     assert_eq!(shop.get('0', "/v1/usage").await.0, 401);
     shop.secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_approval_warns_people_who_cannot_unlock_the_secret_of_its_run() {
+    let shop = Shop::start().await;
+    let run = RELEASE.replace("{name: approvers, value: ['role:operator']}, ", "");
+    let run = format!(
+        "{run}    - name: deploy
+      runAfter: [gate]
+      taskSpec: {{steps: [{{image: busybox, envFrom: [{{secretRef: {{name: deploy}}}}]}}]}}
+"
+    );
+    shop.repository.commit(&[(".tekton/release.yaml", &run)]);
+    shop.repository.git(&["tag", "--force", "v1"]);
+    let secret = json!({"repository": "app", "name": "deploy", "key": "token", "value": "marker"});
+    shop.post('O', "/v1/secrets", secret).await;
+    let limits = json!({"repository": "app", "limits": {"approvers": ["role:operator"]}});
+    shop.post('O', "/v1/secrets/deploy/limits", limits).await;
+    shop.start_run("app").await;
+    let find_item = async |client| shop.get(client, "/v1/waiting").await.1["items"].get(0).cloned();
+    let item = wait_until("the approval", async || find_item('S').await).await;
+    let warning = item["warning"].as_str().unwrap();
+    assert!(warning.ends_with("Secret deploy, which needs an approval by any operator"), "{item}");
+    assert_eq!(find_item('O').await.unwrap()["warning"], "");
+    shop.secured.server.stop().await;
+}

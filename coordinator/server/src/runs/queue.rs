@@ -73,6 +73,9 @@ pub struct WaitingView {
     /// The reason why the caller's answer to an Approval task would not count.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub refusal: String,
+    /// A description of a limited Secret that the caller's approval would not unlock.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub warning: String,
     /// The summary of the run, if it waits for a person.
     #[serde(skip)]
     pub summary: Option<Box<Run>>,
@@ -124,6 +127,7 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
             });
             continue;
         }
+        let mut warning = None;
         let mut approvals =
             if tasks.iter().any(is_custom) { find_approvals(node, id)? } else { BTreeMap::new() };
         let pending =
@@ -153,6 +157,10 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
                 let (name, roles) = caller.in_namespace(&run.namespace)?.name_and_roles();
                 let refusal = approval.check_answer(&name, &roles, Time(now())).err();
                 waiting.refusal = refusal.map(|fault| fault.0.message).unwrap_or_default();
+                if waiting.refusal.is_empty() && !run.repository.is_empty() {
+                    let find = || node.find_approval_warning(id, &name, &roles).unwrap_or_default();
+                    waiting.warning.clone_from(warning.get_or_insert_with(find));
+                }
                 waiting.expires_at =
                     approval.expires.map(Time::to_seconds_string).unwrap_or_default();
             }

@@ -284,6 +284,7 @@ fn run_item(entry: WaitingView) -> Option<WaitingItem> {
         commit_title: run.commit_title,
         expires_at: entry.expires_at,
         refusal: entry.refusal,
+        warning: entry.warning,
         title: entry.approval.question,
         approvers: entry.approval.approvers.unwrap_or_else(|| ANY_SUBMITTER.to_owned()),
         kind: entry.waits_for,
