@@ -97,7 +97,7 @@ export function NextSteps({ text }) {
   const user = currentUser.use();
   return html`<div class="notice">
     <p><b>${text}</b> A connected repository starts its pipelines for each push and pull request.</p>
-    ${canConnect ? html`<p><a class="button strong" href="/connect">Connect a repository</a></p>` : user && html`<p>Ask an operator of your team to connect one.</p>`}
+    ${canConnect ? html`<p><a class="button strong" href="/connect">Connect a repository</a></p>` : user && html`<p>Ask an operator of your team, or an admin, to connect one.</p>`}
     ${user && !user.mayNot.submitRun && html`<p>You can also start a run without a repository:</p><${Command} text="tenon run --server ${location.origin} -f pipeline.yaml" />`}
   </div>`;
 }

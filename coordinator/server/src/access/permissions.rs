@@ -61,7 +61,9 @@ impl Caller {
             (AuthDisabled, _) | (_, Anyone) => return Ok(self.scope.clone()),
             (Unauthenticated(fault), _) => return Err(fault.clone()),
             (User { grants, .. }, MethodAccess::Role(role) | NodeOr(role)) => {
-                let error = || self.role_error(&format!("it requires the role {role}"));
+                let hint = "each of the roles viewer, submitter, operator and admin includes the \
+                            earlier ones; ask an admin for the role, or to do this for you";
+                let error = || self.role_error(&format!("it requires the role {role}")).hint(hint);
                 return grants.scope(|own| own >= role).ok_or_else(error);
             }
             (User { grants, .. }, RoleOr(role, narrow)) => {
