@@ -52,6 +52,7 @@ describe('an operator on a phone', { concurrency: false }, () => {
     assert.deepEqual((await (await world.request('/v1/repositories')).json()).repositories, []);
 
     await add(commitFile('Makefile', 'test:\n\ttrue\n'));
+    await page.getByText('Show the pipeline that it would write').click();
     await page.locator('pre').filter({ hasText: 'make test' }).waitFor();
     await page.getByText('Store the secret of the webhook now').waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');

@@ -13,10 +13,12 @@ export default function ClusterPage() {
   if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {ClusterStatus} */
   const cluster = data;
-  const isHttpUrl = (/** @type {string} */ url) => /^https?:/.test(url);
+  // Behind a proxy, the browser may be unable to reach the addresses of the coordinators.
+  const isDirect = cluster.members.some((member) => member.url === location.origin);
+  const canOpen = (/** @type {string} */ url) => isDirect && /^https?:/.test(url);
   return html`<h1>Coordinators</h1>
     ${!cluster.ready && html`<div class="notice is-bad"><p>This coordinator is not ready: ${sanitize(cluster.notReadyBecause)}</p></div>`}
-    <ul class="table">${cluster.members.map((member) => html`<li key=${member.id}><a href=${isHttpUrl(member.url) && !member.unreachable ? `${member.url}/cluster` : undefined} rel="noopener">
+    <ul class="table">${cluster.members.map((member) => html`<li key=${member.id}><a href=${canOpen(member.url) && !member.unreachable ? `${member.url}/cluster` : undefined} rel="noopener">
       <${StatusIcon} status=${member.unreachable ? 'lost' : 'succeeded'} />
       <span class="name">${sanitize(member.name)}</span>
       <span class="muted wide">${member.id === cluster.leader ? 'leader' : member.role}${member.id === cluster.node ? ', serves this page' : ''}${member.unreachable && ', does not answer'}</span>

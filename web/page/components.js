@@ -106,6 +106,12 @@ export function Loading() {
 }
 
 /**
+ * Shows a message of the server, in which backticks enclose commands.
+ * @param {{ text: string }} props
+ */
+export const WithCode = ({ text }) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+
+/**
  * Replacements for the server's hints that name options of the command line, by error code and field.
  * @type {Record<string, string>}
  */
@@ -132,7 +138,7 @@ export function ErrorNotice({ error, reload }) {
   const remedy = describeRemedy(error);
   return html`<div class="notice is-bad" role="alert">
     <p><b>${isGone ? 'Not found or deleted' : 'Request failed'}</b>: ${error.message}.</p>
-    ${remedy && html`<p>${remedy}</p>`}
+    ${remedy && html`<p><${WithCode} text=${remedy} /></p>`}
     <p class="muted">${error.code} ${reload && html`<button onClick=${reload}>Try again</button>`}</p>
   </div>`;
 }

@@ -1,8 +1,8 @@
 // The page that adds and connects a repository, and the display of checks and webhook deliveries.
 
-import { html, useState } from './base.js';
+import { html, useEffect, useRef, useState } from './base.js';
 import { SERVER_REQUEST, post, request, toApiError } from './api.js';
-import { ActionButton, Command, DenialReasons, ErrorNotice, PLAIN_TEXT, activeDialog, useDenialReason, useTitle } from './components.js';
+import { ActionButton, Command, DenialReasons, ErrorNotice, PLAIN_TEXT, WithCode, activeDialog, useDenialReason, useTitle } from './components.js';
 import { sanitize, sanitizeLines } from './format.js';
 import { repositoryUrl } from './pipeline.js';
 import { buildPath } from './route.js';
@@ -53,7 +53,7 @@ export function CheckList({ checks }) {
   return html`<dl class="values">${checks.map((check) => {
     const [status, label] = check.unchecked ? ['skipped', 'unknown'] : check.good ? ['succeeded', 'ok'] : ['failed', 'failed'];
     return html`<div><dt><${StatusIcon} status=${status} /> ${check.what}: ${label}</dt>
-      <dd>${sanitize(check.message)}${check.what === 'secrets' && !check.good && '; add it under Secrets in the settings of the repository'}</dd></div>`;
+      <dd><${WithCode} text=${sanitize(check.message)} />${check.what === 'secrets' && !check.good && '; add it under Secrets in the settings of the repository'}</dd></div>`;
   })}</dl>`;
 }
 
@@ -90,13 +90,13 @@ function ConnectionResult({ connection, secret }) {
   const run = delivery?.runs.find((entry) => entry.run)?.run;
   const isUnreadable = checks.some((check) => check.what === 'git' && !check.good && !check.unchecked);
   return html`${isUnreadable && html`<p><b>Tenon cannot read it yet.</b> Check the URL and the token in the form, and connect again.</p>`}
-    <${CheckList} checks=${checks} />
+    <${CheckList} checks=${checks.filter((check) => !suggestedPipeline || check.what !== 'files')} />
     ${needsManualWebhook(connection)
       ? html`<${WebhookInstructions} repository=${repository} instructions=${webhookInstructions} secret=${secret} />`
       : secret && !checks.some((check) => check.what === 'webhook') && html`<${NewSecret} secret=${secret} />`}
-    ${suggestedPipeline && html`<p>The repository has no pipeline yet. To use this one, run <code>tenon init</code> in a clone, and push the files that it writes.</p>
-      <pre>${sanitizeLines(suggestedPipeline)}</pre>`}
-    ${delivery && html`<p>${sanitize(delivery.what)}: ${describeDelivery(delivery)}${run && html`. <a href=${buildPath('runs', run)}>Open the run</a>`}</p>`}`;
+    ${suggestedPipeline && html`<p><b>The repository has no pipeline yet.</b> Run <code>tenon init</code> in a clone, and push the files that it writes.</p>
+      <details class="disclosure"><summary>Show the pipeline that it would write</summary><pre>${sanitizeLines(suggestedPipeline)}</pre></details>`}
+    ${delivery && !suggestedPipeline && html`<p>${sanitize(delivery.what)}: ${describeDelivery(delivery)}${run && html`. <a href=${buildPath('runs', run)}>Open the run</a>`}</p>`}`;
 }
 
 /** @param {{ secret: string }} props */
@@ -108,6 +108,11 @@ export default function ConnectPage() {
   const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
   const [added, setAdded] = useState({ name: '', secret: '' });
   const [connection, setConnection] = useState(/** @type {Schemas['ConnectRepositoryResponse'] | undefined} */ (undefined));
+  const result = useRef(/** @type {HTMLElement | null} */ (null));
+  // On a small screen, the form hides the result.
+  useEffect(() => {
+    if (connection) result.current?.scrollIntoView();
+  }, [connection]);
   const isDenied = Boolean(useDenialReason()('addRepository'));
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
@@ -145,6 +150,6 @@ export default function ConnectPage() {
     <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>${isBusy ? 'Connecting…' : 'Connect'}</button></p>
     <${DenialReasons} operations=${['addRepository']} />
   </form>
-  <div role="status">${added.name && !isBusy && (added.secret || !error) && html`<div class="notice"><p><b>${sanitize(added.name)} was added.</b> <a href=${repositoryUrl(added.name)}>Open the repository</a></p>
+  <div role="status" ref=${result}>${added.name && !isBusy && (added.secret || !error) && html`<div class="notice"><p><b>${sanitize(added.name)} was added.</b> <a href=${repositoryUrl(added.name)}>Open the repository</a></p>
     ${connection ? html`<${ConnectionResult} connection=${connection} secret=${added.secret} />` : added.secret && html`<${NewSecret} secret=${added.secret} />`}</div>`}</div>`;
 }

@@ -6,6 +6,7 @@ import { post } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, Pending, activeDialog, showToast, useApi, useDenialReason, useTitle } from './components.js';
 import { sanitize } from './format.js';
+import { ExternalLink } from './origin.js';
 import { buildPath, currentRoute } from './route.js';
 import { StatusBadge } from './states.js';
 
@@ -44,24 +45,27 @@ export default function InboxPage() {
     ${items.length > 0 && html`<${DenialReasons} operations=${['decideRun']} />`}`;
 }
 
-/** @param {{ item: WaitingItem, heading: any, facts: string, children?: any }} props */
-const Card = ({ item, heading, facts, children }) => html`<li class="notice is-wait">
+/** @param {{ item: WaitingItem, heading: any, facts: string, changesUrl?: string, children?: any }} props */
+const Card = ({ item, heading, facts, changesUrl, children }) => html`<li class="notice is-wait">
   <p><${StatusBadge} status=${item.kind === 'release' ? 'held' : 'approval'} /><br /><b>${heading}</b>${item.title && html`<br />${sanitize(item.title)}`}</p>
-  <p class="muted">${facts && `${sanitize(facts)} · `}<${RelativeTime} time=${item.since} /><br />Who can decide: ${sanitize(item.approvers)}.${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>
+  <p class="muted">${facts && `${sanitize(facts)} · `}<${RelativeTime} time=${item.since} />${changesUrl && html` · <${ExternalLink} url=${changesUrl}>View the changes<//>`}<br />Who can decide: ${sanitize(item.approvers)}.${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>
   ${item.warning && html`<p><b>Warning:</b> ${sanitize(item.warning)}.</p>`}
   <p class="buttons start">${children}</p></li>`;
 
 /** @param {{ item: WaitingItem }} props */
 function RunCard({ item }) {
   // Only the run itself has its number.
-  const run = useApi(buildPath('v1', 'runs', item.runId)).data ?? { id: item.runId, name: item.run, namespace: item.namespace, repository: item.repository };
+  const { data, error } = useApi(buildPath('v1', 'runs', item.runId));
+  if (!data && !error) return null;
+  const run = data ?? { id: item.runId, name: item.run, namespace: item.namespace, repository: item.repository };
   const heading = html`<a href=${buildPath('runs', item.runId)}>${qualifiedName(run)}${item.task && ` › ${sanitize(item.task)}`}</a>`;
   const facts = describeWaitingRun(item);
+  const changesUrl = run.pullRequestUrl || run.commitUrl;
   if (item.kind === 'release') {
-    return html`<${Card} item=${item} heading=${heading} facts=${facts}>
+    return html`<${Card} item=${item} heading=${heading} facts=${facts} changesUrl=${changesUrl}>
       <${ActionButton} namespace=${item.namespace} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//><//>`;
   }
-  return html`<${Card} item=${item} heading=${heading} facts=${facts}>
+  return html`<${Card} item=${item} heading=${heading} facts=${facts} changesUrl=${changesUrl}>
     <${ActionButton} namespace=${item.namespace} for="decideRun" refusal=${item.refusal} kind="strong" onClick=${() => confirmDecision(run, item.task, true, item.title, item)}>Approve<//>
     <${ActionButton} namespace=${item.namespace} for="decideRun" refusal=${item.refusal} onClick=${() => confirmDecision(run, item.task, false, item.title, item)}>Reject<//><//>`;
 }
@@ -72,7 +76,7 @@ function PullRequestCard({ item, pullRequest, reload }) {
   const canApproveAuthor = !useDenialReason(item.namespace)('withdrawContributor');
   const name = `${sanitize(pullRequest.repository)} / pull request ${pullRequest.number}`;
   const heading = /^https?:/.test(pullRequest.url) ? html`<a href=${pullRequest.url} rel="noopener noreferrer" target="_blank">${name}</a>` : name;
-  return html`<${Card} item=${item} heading=${heading} facts=${`by ${pullRequest.author} · commit ${pullRequest.commit.slice(0, 12)}`}>
+  return html`<${Card} item=${item} heading=${heading} facts=${`by ${pullRequest.author} · commit ${pullRequest.commit.slice(0, 12)}`} changesUrl=${pullRequest.url}>
     <${ActionButton} namespace=${item.namespace} for="decidePullRequest" kind="strong" onClick=${() => confirmReview(pullRequest, true, canApproveAuthor, reload)}>Approve<//>
     <${ActionButton} namespace=${item.namespace} for="decidePullRequest" onClick=${() => confirmReview(pullRequest, false, false, reload)}>Reject<//><//>`;
 }
@@ -84,7 +88,7 @@ function PullRequestCard({ item, pullRequest, reload }) {
  * @param {boolean} offersAlways whether the user can also approve all later pull requests of the author
  * @param {() => void} reload
  */
-function confirmReview({ repository, number, commit, author }, approved, offersAlways, reload) {
+function confirmReview({ repository, number, commit, author, url }, approved, offersAlways, reload) {
   const choices = [
     { value: 'once', label: 'Approve only this commit' },
     { value: 'always', label: `Always approve ${sanitize(author)}`, description: `Later pull requests of this author in ${sanitize(repository)} start runs without an approval.` },
@@ -92,7 +96,7 @@ function confirmReview({ repository, number, commit, author }, approved, offersA
   activeDialog.set({
     title: `${approved ? 'Approve' : 'Reject'} pull request ${number} of ${sanitize(repository)}?`,
     description: approved
-      ? `The runs of commit ${sanitize(commit.slice(0, 12))} execute its code on your agents. Review the changes first.`
+      ? html`The runs of commit ${sanitize(commit.slice(0, 12))} execute its code on your agents. <${ExternalLink} url=${url}>Review the changes<//> first.`
       : 'No runs start. The pull request waits for an approval again after its next push.',
     choices: offersAlways ? choices : undefined,
     input: 'Comment (optional)',

@@ -31,7 +31,9 @@ function TokenList() {
   if (!response.data) return html`<${Pending} ...${response} />`;
   /** @type {import('api').components['schemas']['ListTokensResponse']} */
   const { tokens, missing } = response.data;
-  const matches = tokens.filter((token) => `${token.name} ${token.id} ${describeRights(token)}`.toLowerCase().includes(filter.toLowerCase()))
+  // A join token works only once.
+  const usable = tokens.filter((token) => token.kind === 'api' || !token.usedAt);
+  const matches = usable.filter((token) => `${token.person ?? ''} ${token.name} ${token.id} ${describeRights(token)}`.toLowerCase().includes(filter.toLowerCase()))
     .sort((a, b) => Date.parse(b.createdAt) - Date.parse(a.createdAt));
   return html`<${TokenForm} reload=${response.reload} />
     <${SearchField} label="Filter by name or role" value=${filter} onInput=${setFilter} />
@@ -42,8 +44,8 @@ function TokenList() {
 
 /** @param {{ token: Token, reload: () => void }} props */
 function TokenRow({ token, reload }) {
-  const name = sanitize(token.name || token.id);
-  const usedAt = token.lastUsedAt ?? token.usedAt;
+  const name = sanitize([token.person, token.name || token.id].filter(Boolean).join(' · '));
+  const usedAt = token.lastUsedAt;
   const confirmRevocation = () => activeDialog.set({
     title: `Revoke the token ${name}?`,
     description: 'Programs and browser sessions that use it lose their access immediately.',
@@ -57,7 +59,7 @@ function TokenRow({ token, reload }) {
   });
   return html`<li><span><b>${name}</b> · ${describeRights(token)}<br />
       <small class="muted">ID ${sanitize(token.id)} · ${usedAt ? html`used <${RelativeTime} time=${usedAt} />` : 'not used yet'}
-        ${token.expiresAt ? ` · expires ${formatClockTime(token.expiresAt)}` : ' · does not expire'}${token.createdBy && ` · created by ${sanitize(token.createdBy)}`}</small></span>
+        ${token.expiresAt ? ` · expires ${formatClockTime(token.expiresAt)}` : ' · does not expire'}${token.createdBy && token.createdBy !== token.person ? ` · created by ${sanitize(token.createdBy)}` : ''}</small></span>
     <button onClick=${confirmRevocation}>Revoke</button></li>`;
 }
 
