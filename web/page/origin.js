@@ -10,6 +10,12 @@ const PIPELINES_AS_CODE_PREFIX = 'pipelinesascode.tekton.dev/';
 /** Number of characters of a commit ID that are shown. */
 const SHORT_COMMIT_LENGTH = 7;
 
+/**
+ * The labels of runs that no Git event has started, by the kind of their origin.
+ * @type {Record<string, string | undefined>}
+ */
+const STARTER_LABELS = { person: 'manual', token: 'manual', anonymous: 'manual', schedule: 'scheduled', rerun: 'rerun' };
+
 /** @param {string} branch */
 export const formatBranch = (branch) => sanitize(branch.replace(/^refs\/(tags|heads)\//, (_, kind) => (kind === 'tags' ? 'tag ' : '')));
 
@@ -27,7 +33,7 @@ export function ExternalLink({ url = '', label, children }) {
  * @param {{ run: Run, showsRepository: boolean }} props
  */
 export function OriginLine({ run, showsRepository }) {
-  const parts = [runLabel(run), formatBranch(run.branch ?? ''), sanitize(run.commit?.slice(0, SHORT_COMMIT_LENGTH)), sanitize(run.author)];
+  const parts = [runLabel(run), run.repository && STARTER_LABELS[run.origin?.kind ?? ''], formatBranch(run.branch ?? ''), sanitize(run.commit?.slice(0, SHORT_COMMIT_LENGTH)), sanitize(run.author)];
   return html`<span class="origin muted">${showsRepository && html`<b>${sanitize(run.repository || run.namespace)}</b> `}${parts.filter(Boolean).join(' · ')}</span>`;
 }
 
