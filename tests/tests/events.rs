@@ -1,6 +1,8 @@
 //! Tests of the guarantees of the event stream: order, numbers without gaps, and identical bytes
 //! when it is read again.
 
+mod context;
+
 use std::collections::BTreeMap;
 
 use serde_json::Value;
