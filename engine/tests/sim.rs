@@ -11,6 +11,8 @@ use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
 use tenon_engine::{AttemptId, Command, Engine, RunId, RunOutcome, Time, Work};
 
+use crate::event_schema::assert_matches_schema;
+
 /// The behaviour of the simulated agent for an attempt.
 #[derive(Clone, Debug)]
 pub(super) enum AgentBehavior {
@@ -168,6 +170,9 @@ impl Sim {
 
     pub(super) fn apply(&mut self, command: Command) {
         let events = self.engine.apply(command);
+        for event in &events {
+            assert_matches_schema(&serde_json::to_value(event).expect("an event is JSON"));
+        }
         self.events.extend(events);
         if self.moves {
             let mut moved = Engine::starting_at(self.engine.next_seq());
