@@ -44,8 +44,11 @@ function PullRequests({ details: { pullRequests }, repository }) {
   // Visitors arrive from the commit status of a waiting pull request, but cannot list such pull requests.
   const linkedNumber = Number(currentRoute.use().query.get('request'));
   const awaitsApproval = !repository.isMember && linkedNumber > 0;
+  const hasRuns = pullRequests.some(({ pullRequest }) => pullRequest === linkedNumber);
   return html`<h2>Recent pull requests</h2>
-    ${awaitsApproval && html`<div class="notice is-wait"><p>The runs of pull request ${linkedNumber} appear here after a maintainer has approved its latest commit.</p></div>`}
+    ${awaitsApproval && (hasRuns
+      ? html`<p class="muted">Each new commit of pull request ${linkedNumber} needs the approval of a maintainer before its runs appear.</p>`
+      : html`<div class="notice is-wait"><p>The runs of pull request ${linkedNumber} appear here after a maintainer has approved its latest commit.</p></div>`)}
     ${heldRows.length + rows.length
       ? html`<ul class="refs">${heldRows}${rows}</ul>`
       : !awaitsApproval && html`<div class="notice"><p>No pull request has runs yet. Open one to start the pipelines whose <code>on-event</code> contains <code>pull_request</code>.</p></div>`}`;

@@ -157,7 +157,8 @@ pub fn find_withheld_credentials(
     let needs_token = ["git_auth_secret", "git-clone", CHECKOUT_ANNOTATION]
         .iter()
         .any(|word| files.iter().any(|file| file.text.contains(word)));
-    if needs_token && repository.token.is_some() && repository.fork_token.is_none() {
+    let lacks_token = repository.token.is_some() && repository.fork_token.is_none();
+    if needs_token && lacks_token && !repository.is_public {
         remarks.push(format!(
             "git_auth_secret is empty for forks; if the repository is private, add a read-only \
              token with {command} --fork-token-file FILE"

@@ -100,7 +100,7 @@ fn error_page(fault: &Fault) -> Response {
         [&fault.0.message, &fault.0.hint, &fault.0.code].map(|text| escape_html(text));
     let hint = if hint.is_empty() { hint } else { format!("<p>Hint: {hint}.</p>") };
     let body = format!(
-        "<p role=\"alert\">Error: {message} <code>[{code}]</code></p>{hint}<p><a href=\"/signin\">Back to sign-in</a></p>"
+        "<p role=\"alert\">Error: {message} <code>[{code}]</code></p>{hint}<p><a href=\"/signin\">Back to sign-in</a> · <a href=\"/\">First page</a></p>"
     );
     let mut response = (http_status(fault), page("Sign-in failed", "", &body)).into_response();
     response.extensions_mut().insert(AuditOutcome(fault.code().to_owned()));

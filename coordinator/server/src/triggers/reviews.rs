@@ -259,7 +259,9 @@ fn pull_request_item(repository: &Repository, held: &HeldRequest) -> WaitingItem
         namespace: repository.namespace.clone(),
         since: Time(held.since_ms).to_string(),
         title: event.title.clone(),
-        approvers: PULL_REQUEST_APPROVERS.to_owned(),
+        // After a further push, only a comment with the commit is accepted.
+        approvers: PULL_REQUEST_APPROVERS
+            .replace("/ok-to-test", &format!("/ok-to-test {}", event.commit)),
         pull_request: Some(WaitingPullRequest {
             repository: repository.name.clone(),
             number: event.number.unwrap_or_default(),
