@@ -14,24 +14,25 @@ import { buildPath, navigate } from './route.js';
 /** @typedef {import('./api.js').ApiError} ApiError */
 
 /** @param {{ details: Schemas['RepositoryDetails'], repository: Schemas['RepositorySummary'] }} props */
-export default function PipelinesTab({ details: { pipelineNames }, repository: { name, namespace, pipelines } }) {
+export default function PipelinesTab({ details: { pipelineNames, branches, tags, pullRequests }, repository: { name, namespace, pipelines } }) {
   const denialReason = useDenialReason(namespace)('startRepositoryRun');
   const user = currentUser.use();
+  const newestFirst = [...branches, ...tags, ...pullRequests].flatMap((ref) => ref.runs).sort((a, b) => (a.id < b.id ? 1 : -1));
   const rows = pipelineNames.map((pipeline) => {
-    const run = pipelines.find((candidate) => candidate.name === pipeline)?.run;
+    const run = pipelines.find((candidate) => candidate.name === pipeline)?.run ?? newestFirst.find((candidate) => candidate.pipelineName === pipeline);
     return html`<${RefRow} key=${pipeline} heading=${pipeline} href=${repositoryUrl(name) + buildQuery({ pipeline })} runs=${run ? [run] : []}
-      facts=${run ? `${formatBranch(run.branch)} · ${runTitle(run)}` : 'No runs on the main branch'} />`;
+      facts=${run ? `${formatBranch(run.branch)} · ${runTitle(run)}` : 'No recent runs'} />`;
   });
   return html`${rows.length > 0 && html`<h2>Pipelines</h2><ul class="refs">${rows}</ul>`}
     <h2>Start a pipeline</h2>
-    ${denialReason ? html`<p class="muted">You cannot start pipelines: ${denialReason}.</p>` : user && html`<${StartForm} repository=${name} />`}`;
+    ${denialReason ? html`<p class="muted">You cannot start pipelines: ${denialReason}.</p>` : user && html`<${StartForm} repository=${name} usual=${pipelines.map((pipeline) => pipeline.name)} />`}`;
 }
 
 /**
  * Lets the user choose a branch or tag, and shows its pipelines.
- * @param {{ repository: string }} props
+ * @param {{ repository: string, usual: string[] }} props `usual` are the pipelines that have run on the main branch
  */
-function StartForm({ repository }) {
+function StartForm({ repository, usual }) {
   // A new object loads the same branch again, which may have a new commit.
   const [choice, setChoice] = useState({ gitRef: '' });
   const [result, setResult] = useState(/** @type {{ revision?: Schemas['ListRepositoryPipelinesResponse'], error?: ApiError }} */ ({}));
@@ -51,7 +52,7 @@ function StartForm({ repository }) {
   };
   const { revision, error } = result;
   // The pipelines of the previous branch must not start while the field names another one.
-  const content = revision ? html`<${PipelineForm} repository=${repository} revision=${revision} />` : error ? html`<${ErrorNotice} error=${error} />` : html`<${Loading} />`;
+  const content = revision ? html`<${PipelineForm} repository=${repository} revision=${revision} usual=${usual} />` : error ? html`<${ErrorNotice} error=${error} />` : html`<${Loading} />`;
   return html`<div class="form start-form">
     <form onSubmit=${load} aria-label="Choose a branch or tag of ${sanitize(repository)}">
       <label class="field">Branch or tag<input placeholder="the main branch" autocomplete="off" autocapitalize="none" spellcheck=${false}
@@ -61,10 +62,10 @@ function StartForm({ repository }) {
     ${typedRef === choice.gitRef && content}</div>`;
 }
 
-/** @param {{ repository: string, revision: Schemas['ListRepositoryPipelinesResponse'] }} props */
-function PipelineForm({ repository, revision }) {
+/** @param {{ repository: string, revision: Schemas['ListRepositoryPipelinesResponse'], usual: string[] }} props */
+function PipelineForm({ repository, revision, usual }) {
   const { gitRef, commit, commitTitle, pipelines } = revision;
-  const [pipeline, setPipeline] = useState(pipelines[0]);
+  const [pipeline, setPipeline] = useState(pipelines.find(({ name }) => usual.includes(name)) ?? pipelines[0]);
   const paramsRefusal = pipeline.params.length > 0 && (revision.paramsRefusal || pipeline.paramsRefusal);
   const lacksValue = Boolean(paramsRefusal) && pipeline.params.some((param) => param.value === undefined);
   const [idempotencyKey, setIdempotencyKey] = useState(createIdempotencyKey);
@@ -92,7 +93,7 @@ function PipelineForm({ repository, revision }) {
   return html`<form onSubmit=${submit} onChange=${() => setIdempotencyKey(createIdempotencyKey())} aria-label="Start a pipeline of ${sanitize(repository)}">
     <p><b>${formatBranch(gitRef)}</b> at <code>${sanitize(commit.slice(0, 7))}</code> ${sanitize(commitTitle)}</p>
     <label class="field">Pipeline<select onChange=${(/** @type {any} */ event) => setPipeline(pipelines[event.target.selectedIndex])}>
-      ${pipelines.map(({ name }) => html`<option>${sanitize(name)}</option>`)}</select></label>
+      ${pipelines.map(({ name }) => html`<option selected=${name === pipeline.name}>${sanitize(name)}</option>`)}</select></label>
     ${paramsRefusal && html`<div class="notice"><p><b>${lacksValue ? 'You cannot start this pipeline, because it needs params' : 'You cannot change the params'}</b>: ${sanitize(paramsRefusal)}.</p></div>`}
     <fieldset key=${pipeline.name} disabled=${Boolean(paramsRefusal)}><legend class="visually-hidden">Params</legend>
       ${pipeline.params.map((param) => html`<${ParamField} param=${param} />`)}</fieldset>

@@ -138,7 +138,7 @@ fn format_row(run: &Run, project: Option<String>) -> Row {
     };
     [
         run.id.clone(),
-        run.status.clone(),
+        if run.needs_approval { "needs approval".to_owned() } else { run.status.clone() },
         parse_time(began).map(format_age).unwrap_or_default(),
         format_run_duration(run),
         format_task_counts(run.tasks.unwrap_or_default()),
