@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "spans")]
 pub mod critical_path;
 pub mod filter;
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Tests of the critical path that `tenon runs explain` shows for a finished run.
 
-use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 
 const PIPELINE: &str = r#"
@@ -27,8 +26,8 @@ fn the_critical_path_accounts_for_the_whole_run() {
 
     let explained = fleet.json(&["runs", "explain", "latest"]);
     let segments = explained["criticalPath"].as_array().unwrap();
-    let is_step = |segment: &&Value| segment["activity"] == "step";
-    let steps: Vec<_> = segments.iter().filter(is_step).map(|step| &step["name"]).collect();
+    let activities = segments.iter().map(|segment| segment["activity"].as_str().unwrap());
+    let steps: Vec<&str> = activities.filter_map(|name| name.strip_prefix("step ")).collect();
     assert_eq!(steps, ["compile", "check", "send"]);
     let total: i64 = segments.iter().map(|segment| segment["durationMs"].as_i64().unwrap()).sum();
     assert_eq!(explained["run"]["durationMs"], total);

@@ -14,11 +14,11 @@ export function CriticalPath({ segments = [] }) {
   const rest = shown.reduce((sum, segment) => sum - segment.durationMs, total);
   /**
    * @param {string | null | undefined} task
-   * @param {string} description
+   * @param {string} activity
    * @param {number} ms
    */
-  const row = (task, description, ms) => html`<li>
-    <span>${task && html`<b>${sanitize(task)}</b> `}${sanitize(description)}</span>
+  const row = (task, activity, ms) => html`<li>
+    <span>${task && html`<b>${sanitize(task)}</b> `}${sanitize(activity)}</span>
     <span class="muted">${formatDuration(ms)} · ${Math.round((100 * ms) / total)}%</span>
     <i style=${{ width: `${(100 * ms) / total}%` }}></i>
   </li>`;
@@ -26,7 +26,7 @@ export function CriticalPath({ segments = [] }) {
     <summary>Where the time went</summary>
     <p class="muted">The critical path: the tasks and waits that determined the end of this run.</p>
     <ol>
-      ${shown.map((segment) => row(segment.task, segment.description, segment.durationMs))}
+      ${shown.map((segment) => row(segment.task, segment.activity, segment.durationMs))}
       ${rest >= total * MIN_SHARE && row(undefined, 'shorter activities', rest)}
     </ol>
   </details>`;

@@ -1,19 +1,21 @@
 //! Finds out where the time of a finished run went.
 //!
 //! The critical path is the chain of tasks that determined the end of the run: the task that ended
-//! last, its dependency that ended last, and so on. Each moment of the run belongs to exactly one
-//! segment of this path, so the durations of the segments add up to that of the run.
+//! last, its dependency that ended last, and so on. Its segments are the innermost spans of these
+//! tasks and of the run's own waits, so they have the same names as in a trace. Each moment of the
+//! run belongs to exactly one segment.
 
-mod task_timeline;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use task_timeline::TaskTimeline;
 use tenon_engine::{Event, Kind, Time};
+
+use crate::pretty::label;
+use crate::spans::{RunTrace, SCHEDULE_TASKS, Span, SpanKind};
 
 /// A period of a run in which one activity delayed the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -23,104 +25,72 @@ pub struct PathSegment {
     /// belongs to the run itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
-    pub activity: Activity,
-    /// The name of the step or image, or the kind of the custom task.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// A description of the activity for people, such as `step compile`.
-    pub description: String,
-    /// The time from the first event of the run to the start of the segment, in milliseconds.
+    /// `step NAME`, or the name of another span of the run's trace, such as `wait for agent`.
+    pub activity: String,
+    /// The time from the start of the first segment to the start of this one, in milliseconds.
     pub after_ms: i64,
     /// The duration of the segment, in milliseconds.
     pub duration_ms: i64,
 }
 
-/// The activity of a run during a segment of its critical path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Activity {
-    /// The run waited for its concurrency group, or to be released.
-    RunQueue,
-    /// No task of the path was waiting or running.
-    Scheduling,
-    /// The task waited for an agent, a quota or an executor.
-    TaskQueue,
-    /// The agent created the directories and containers of the task.
-    Preparation,
-    ImagePull,
-    WorkspaceRestore,
-    Step,
-    /// An executor carried out a custom task, such as an approval.
-    CustomTask,
-    WorkspaceSave,
-    ArtifactUpload,
-    /// The agent stopped the sidecars and reported the result.
-    Completion,
+/// The data of a span that the path needs.
+struct Node {
+    id: String,
+    activity: String,
+    start: Time,
+    end: Time,
+    /// Set for the span of a task.
+    task: Option<Task>,
 }
 
-impl Activity {
-    /// Describes the activity for people. `name` is that of [`PathSegment::name`].
-    pub fn describe(self, name: Option<&str>) -> String {
-        let text = match self {
-            Activity::RunQueue => "wait for the start of the run",
-            Activity::Scheduling => "scheduling",
-            Activity::TaskQueue => "wait in the queue",
-            Activity::Preparation => "prepare the containers",
-            Activity::ImagePull => "pull image",
-            Activity::WorkspaceRestore => "restore workspaces",
-            Activity::Step => "step",
-            Activity::CustomTask => "custom task",
-            Activity::WorkspaceSave => "save workspaces",
-            Activity::ArtifactUpload => "upload artifacts",
-            Activity::Completion => "finish the task",
-        };
-        name.map_or_else(|| text.to_owned(), |name| format!("{text} {name}"))
-    }
+struct Task {
+    name: String,
+    /// The name with the params of the matrix combination.
+    label: String,
+    after: Vec<String>,
+    is_finally: bool,
+    is_skipped: bool,
 }
 
 /// The start of an activity, which lasts until the next mark.
-#[derive(Clone, Debug)]
-struct Mark {
+struct Mark<'a> {
     time: Time,
-    activity: Activity,
-    name: Option<String>,
-}
-
-impl Mark {
-    fn new(time: Time, activity: Activity) -> Mark {
-        Mark { time, activity, name: None }
-    }
+    task: Option<&'a str>,
+    activity: &'a str,
 }
 
 /// Collects the events of one run, and computes its critical path.
 #[derive(Default)]
 pub struct CriticalPath {
-    run_marks: Vec<Mark>,
-    end: Option<Time>,
+    trace: RunTrace,
     /// Whether the events name the dependencies of tasks. Those of older releases do not.
     has_dependencies: bool,
-    /// The tasks that have not ended, by the name of their TaskRun.
-    running: BTreeMap<String, TaskTimeline>,
-    /// The tasks that have ended or were skipped, in the order of their last events.
-    ended: Vec<TaskTimeline>,
+    /// The span of the run, after it has ended.
+    run: Option<Node>,
+    /// The spans by the ID of their parent, in the order of their last events.
+    children: HashMap<String, Vec<Node>>,
 }
 
 impl CriticalPath {
     /// Adds the next event of the run.
     pub fn add_event(&mut self, event: &Event) {
-        match event.kind {
-            Kind::RunQueued => self.run_marks.push(Mark::new(event.time, Activity::RunQueue)),
-            Kind::RunStart => {
-                self.has_dependencies = event.history_name.is_some();
-                self.run_marks.push(Mark::new(event.time, Activity::Scheduling));
-            }
-            Kind::RunEnd => self.end = Some(event.time),
-            _ => {
-                let Some(key) = event.task_run.as_ref().or(event.task.as_ref()) else { return };
-                self.running.entry(key.clone()).or_default().add_event(event);
-                if matches!(event.kind, Kind::TaskEnd | Kind::TaskSkip) {
-                    self.ended.extend(self.running.remove(key));
-                }
+        self.has_dependencies |= event.history_name.is_some();
+        // Sampling only concerns the export of spans.
+        let unsampled = event.trace_flags.as_ref();
+        let sampled = unsampled.map(|_| Event { trace_flags: None, ..event.clone() });
+        let spans = self.trace.add(sampled.as_ref().unwrap_or(event));
+        // Sidecars run beside the steps.
+        if event.kind == Kind::SidecarEnd {
+            return;
+        }
+        let task_span = find_task_span_id(event);
+        for Span { span_id: id, parent, kind, name, start, end, .. } in spans {
+            let activity = if event.kind == Kind::StepEnd { format!("step {name}") } else { name };
+            let task = (Some(&id) == task_span.as_ref()).then(|| Task::from_end(event));
+            let node = Node { id, activity, start, end, task };
+            match parent.filter(|_| kind != SpanKind::Server) {
+                Some(parent) => self.children.entry(parent).or_default().push(node),
+                None => self.run = Some(node),
             }
         }
     }
@@ -128,63 +98,102 @@ impl CriticalPath {
     /// Returns the segments of the critical path in chronological order, or none if the run has not
     /// ended.
     pub fn segments(&self) -> Vec<PathSegment> {
-        let (Some(first), Some(end)) = (self.run_marks.first(), self.end) else {
-            return Vec::new();
-        };
-        let mut marks: Vec<(Option<&str>, &Mark)> =
-            self.run_marks.iter().map(|mark| (None, mark)).collect();
-        for task in self.find_path().into_iter().rev() {
-            let label =
-                |mark: &Mark| (mark.activity != Activity::Scheduling).then_some(&*task.label);
-            marks.extend(task.marks.iter().map(|mark| (label(mark), mark)));
-        }
+        let Some(run) = &self.run else { return Vec::new() };
+        let mut marks = Vec::new();
+        self.add_marks(run, None, (run.start, run.end), &mut marks);
+        let ends = marks.iter().skip(1).map(|mark| mark.time).chain([run.end]);
         let mut segments: Vec<PathSegment> = Vec::new();
-        let mut position = first.time;
-        for (index, (task, mark)) in marks.iter().enumerate() {
-            // The clocks of agents and coordinators can differ, so marks can be out of order.
-            let next = marks.get(index + 1).map_or(end, |(_, next)| next.time.min(end));
-            let duration_ms = next.0.saturating_sub(position.0);
-            if duration_ms <= 0 {
+        let mut position = run.start;
+        for (mark, end) in marks.iter().zip(ends) {
+            // Spans can overlap, for example if images are pulled in parallel.
+            if end <= position {
                 continue;
             }
+            let duration_ms = end.0 - position.0;
             match segments.last_mut() {
                 Some(last)
-                    if last.task.as_deref() == *task
-                        && last.activity == mark.activity
-                        && last.name == mark.name =>
+                    if last.task.as_deref() == mark.task && last.activity == mark.activity =>
                 {
                     last.duration_ms += duration_ms;
                 }
                 _ => segments.push(PathSegment {
-                    task: task.map(str::to_owned),
-                    activity: mark.activity,
-                    name: mark.name.clone(),
-                    description: mark.activity.describe(mark.name.as_deref()),
-                    after_ms: position.0.saturating_sub(first.time.0),
+                    task: mark.task.map(str::to_owned),
+                    activity: mark.activity.to_owned(),
+                    after_ms: position.0 - run.start.0,
                     duration_ms,
                 }),
             }
-            position = next;
+            position = end;
         }
         segments
     }
 
-    /// Returns the tasks of the critical path, beginning with the last one.
-    fn find_path(&self) -> Vec<&TaskTimeline> {
-        let mut path: Vec<&TaskTimeline> = Vec::new();
-        for task in self.ended.iter().rev() {
+    /// Adds the marks for a span. `bounds` is the time of its parent, because the clocks of agents
+    /// and coordinators can differ.
+    fn add_marks<'a>(
+        &'a self,
+        node: &'a Node,
+        task: Option<&'a str>,
+        bounds: (Time, Time),
+        marks: &mut Vec<Mark<'a>>,
+    ) {
+        let [start, end] = [node.start, node.end].map(|time| time.max(bounds.0).min(bounds.1));
+        let own_task = node.task.as_ref().map(|task| task.label.as_str()).or(task);
+        let children = self.children.get(&node.id).map_or(&[][..], Vec::as_slice);
+        let mut parts = self.find_path(children);
+        parts.extend(children.iter().filter(|child| child.task.is_none()));
+        parts.retain(|part| part.start < part.end);
+        parts.sort_by_key(|part| part.start);
+        if parts.is_empty() {
+            marks.push(Mark { time: start, task: own_task, activity: &node.activity });
+        }
+        for part in parts {
+            self.add_marks(part, own_task, (start, end), marks);
+        }
+        if node.task.is_some() {
+            marks.push(Mark { time: end, task, activity: SCHEDULE_TASKS });
+        }
+    }
+
+    /// Returns the tasks among `nodes` that are on the critical path, beginning with the last one.
+    fn find_path<'a>(&self, nodes: &'a [Node]) -> Vec<&'a Node> {
+        let mut path: Vec<(&Node, &Task)> = Vec::new();
+        for (node, task) in nodes.iter().rev().filter_map(|node| Some((node, node.task.as_ref()?)))
+        {
             let is_on_path = match path.last() {
                 // Tasks that never ran get their event at the end of the run, but did not delay it.
-                _ if task.marks.is_empty() && (path.is_empty() || !self.has_dependencies) => false,
-                None => true,
-                Some(next) if !self.has_dependencies => task.end() <= next.start(),
-                Some(next) if next.is_finally => !task.is_finally && !task.marks.is_empty(),
-                Some(next) => next.after.contains(&task.name),
+                None => !task.is_skipped,
+                Some((next, _)) if !self.has_dependencies => {
+                    !task.is_skipped && node.end <= next.start
+                }
+                Some((_, next)) if next.is_finally => !task.is_finally && !task.is_skipped,
+                Some((_, next)) => next.after.contains(&task.name),
             };
             if is_on_path {
-                path.push(task);
+                path.push((node, task));
             }
         }
-        path
+        path.into_iter().map(|(node, _)| node).collect()
     }
+}
+
+impl Task {
+    /// Reads a `task-end` or `task-skip` event.
+    fn from_end(event: &Event) -> Task {
+        let name = event.task.clone().unwrap_or_default();
+        Task {
+            label: label(&name, event.matrix.as_ref(), usize::MAX),
+            name,
+            after: event.after.clone(),
+            is_finally: event.finally,
+            is_skipped: event.kind == Kind::TaskSkip,
+        }
+    }
+}
+
+/// Returns the ID of the task's span if `event` ends or skips a task.
+fn find_task_span_id(event: &Event) -> Option<String> {
+    let name = event.task_run.as_ref().or(event.task.as_ref())?;
+    let run = event.run_id.filter(|_| matches!(event.kind, Kind::TaskEnd | Kind::TaskSkip))?;
+    Some(run.task_span_id(name))
 }

@@ -15,6 +15,7 @@ mod task;
 
 pub use run::RunTrace;
 pub use span::{Span, SpanKind, Value};
+pub(crate) use task::SCHEDULE_TASKS;
 
 /// The approximate maximum size of the spans in one export request, in bytes. Collectors accept at
 /// most 4 MiB by default.

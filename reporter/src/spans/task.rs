@@ -8,7 +8,7 @@ use super::gaps::find_gaps;
 use super::span::{Interval, Span, shorten};
 
 /// The name of the time between the tasks of a pipeline.
-pub(super) const SCHEDULE_TASKS: &str = "schedule tasks";
+pub(crate) const SCHEDULE_TASKS: &str = "schedule tasks";
 /// The maximum number of characters of a matrix value in the name of a span.
 const MAX_MATRIX_VALUE_CHARS: usize = 40;
 /// The maximum number of changes of the reason for waiting that are recorded for a task.

@@ -11,17 +11,17 @@ pub fn format_critical_path(segments: &[PathSegment]) -> String {
     if total == 0 {
         return String::new();
     }
-    let row = |millis: i64, task: &str, description: &str| {
+    let row = |millis: i64, task: &str, activity: &str| {
         let share = format!("{}%", (millis * 100 + total / 2) / total);
-        [duration(millis), share, task.to_owned(), description.to_owned()]
+        [duration(millis), share, task.to_owned(), activity.to_owned()]
     };
     let mut rows = Vec::new();
     let mut rest = 0;
-    for PathSegment { duration_ms, task, description, .. } in segments {
+    for PathSegment { duration_ms, task, activity, .. } in segments {
         if duration_ms * 100 < total {
             rest += duration_ms;
         } else {
-            rows.push(row(*duration_ms, task.as_deref().unwrap_or("-"), description));
+            rows.push(row(*duration_ms, task.as_deref().unwrap_or("-"), activity));
         }
     }
     if rest * 100 >= total {

@@ -184,7 +184,9 @@ impl Api {
                 StreamItem::Batch(batch) => {
                     for decoded in batch.iter() {
                         states.apply(&decoded.event);
-                        critical_path.add_event(&decoded.event);
+                        if run.ended_at.is_some() {
+                            critical_path.add_event(&decoded.event);
+                        }
                     }
                     view.seq = view.seq.max(events.seq());
                 }
