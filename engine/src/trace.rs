@@ -93,6 +93,12 @@ pub fn continue_trace(run: &mut RunObject, traceparent: &str) {
     run.metadata_mut().annotations.entry(key).or_insert(value);
 }
 
+/// Removes the trace context that the files of a run have set, so that the run starts a new trace.
+pub fn start_own_trace(run: &mut RunObject) {
+    let key = annotation(run);
+    run.metadata_mut().annotations.remove(key);
+}
+
 /// Returns the key of the annotation with the trace context of a run.
 pub(crate) fn annotation(run: &RunObject) -> &'static str {
     match run {

@@ -264,6 +264,10 @@ impl Handle {
             RunObject::PipelineRun(_) => "PipelineRun",
             RunObject::TaskRun(_) => "TaskRun",
         };
+        if origin.from_fork {
+            // The steps of a fork could otherwise add spans to any trace.
+            tenon_engine::trace::start_own_trace(&mut submission.run);
+        }
         let metadata = submission.run.metadata_mut();
         add_annotations(
             metadata,

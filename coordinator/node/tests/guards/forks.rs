@@ -188,6 +188,29 @@ async fn a_fork_gets_only_the_credentials_that_an_operator_allows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fork_cannot_choose_the_trace_of_its_run() {
+    let chosen = format!("00-{}-{}-01", "1".repeat(32), "2".repeat(16));
+    let annotation = format!("  annotations:\n    tekton.dev/pipelinerunSpanContext: {chosen}\n");
+    let events = [("on-event", "[push, pull_request]"), ON_REQUEST[1]];
+    let check = run("check", &events).replace("  annotations:\n", &annotation);
+    let mut project = Project::add(&[(".tekton/check.yaml", &*check)]).await.process();
+    let mut agent = TestAgent::dial(&project.node.url, hello("a", "x")).await.unwrap();
+    let mut uses_chosen_trace = async || loop {
+        let Message::Start(start) = agent.hear().await.unwrap() else { continue };
+        agent.succeed(&start.attempt.unwrap()).await;
+        return start.traceparents["step-say"][..35] == chosen[..35];
+    };
+
+    let commit = project.repository.commit(&[]);
+    project.deliver("push", push("refs/heads/main", "", &commit)).await;
+    assert!(uses_chosen_trace().await);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    project.deliver("approve", maintainer_comment(&commit, "/ok-to-test")).await;
+    assert!(!uses_chosen_trace().await);
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_repository_does_not_inherit_the_id_tokens_for_forks() {
     let mut project = Project::add(&[]).await;
     let allowed = project.node.post("/v1/id-tokens", json!({"allowForks": ["app"]})).await;
