@@ -3,6 +3,8 @@
 
 use tenon_tests::{CommandOutput, Tenon, finish};
 
+use crate::repositories::world::{World, runs};
+
 /// The exit code of `tenon run` for a failed run.
 const FAILED: i32 = 5;
 const WORKFLOW: &str = ".github/workflows/ci.yml";
@@ -62,8 +64,12 @@ fn compare_with_recorded_results(cases: &str) {
         let expected = field("documented: ").or(field("recorded: ")).unwrap();
         let (project, report) =
             Project::import(sections.map(|file| file.split_once('\n').unwrap()));
+        let has_gaps = field("accepted: ").is_some();
+        if has_gaps {
+            project.accept_gaps();
+        }
         let result = project.result();
-        if result != expected || report.contains("not-imported") {
+        if result != expected || report.contains("not-imported") != has_gaps {
             differences.push(format!("{header}\ntenon: {result}\n{report}"));
         }
     }
@@ -106,6 +112,38 @@ jobs:
         project.accept_gaps();
     }
     assert_eq!(project.result(), "green @tested");
+}
+
+#[test]
+fn a_check_for_pushes_fails_on_the_main_branch_of_a_connected_repository() {
+    let workflow = r#"
+on: {push: {branches: [main]}, pull_request: }
+jobs:
+  test:
+    steps:
+    - uses: actions/checkout@v4
+    - run: echo "@$GITHUB_EVENT_NAME ${{ github.ref }} $GITHUB_SHA"
+    - run: if [ "$GITHUB_EVENT_NAME" = push ]; then test -f CHANGELOG.md; fi
+"#;
+    let world = World::start();
+    let app = world.repository("app", &["--forge", "github"], &[(WORKFLOW, workflow)]);
+    for command in ["init", "run"] {
+        let mut command = world.fleet.tenon.command(&[command]);
+        finish(command.current_dir(&app.work).spawn().unwrap()).expect(0);
+    }
+    let assert_run = |delivery: &serde_json::Value, status: &str, line: &str| {
+        let run = runs(delivery)[0].1;
+        let (ended, log) = (world.ended(run), world.log(run));
+        assert!(ended["status"] == status && log.contains(line), "{ended:#}\n{log}");
+    };
+
+    let commit = app.commit("main", &[], "Add the pipeline");
+    let pushed = app.tells("push", &app.push("main", &"0".repeat(40), &commit));
+    assert_run(&pushed, "failed", &format!("@push refs/heads/main {commit}"));
+
+    let commit = app.commit("topic-7", &[("notes.txt", "text")], "Propose it");
+    let opened = app.changed("opened", &app.request(7, "main", &[]));
+    assert_run(&opened, "succeeded", &format!("@pull_request refs/pull/7/merge {commit}"));
 }
 
 #[test]

@@ -35,10 +35,17 @@ fn unknown_parts_of_a_step_fail_the_task() {
         ("run: 'make ${{ github.actor }}'", "`github.actor`"),
         ("run: make, if: github.event.pull_request.commits > 1", "pull_request.commits"),
         ("run: make, if: \"hashFiles('a') != ''\"", "hashFiles"),
-        ("run: make, if: github.event_name == 'push'", "only for some of the pushes"),
+        ("run: make, if: github.event_name == 'push'", "only for some branches"),
         ("run: make, env: {A: '${{ github.actor }}'}", "A is not set"),
         ("run: make, if: vars.FULL", "the params that replace `vars`"),
-        ("run: make test, if: github.ref_name == 'main'", "only for some branches"),
+        ("run: ./ship, if: github.ref_name == 'main'", "only for some branches"),
+        ("uses: a/b@v1, if: \"startsWith(github.ref, 'refs/tags')\"", "only for some branches"),
+        ("run: make, if: github.event.pull_request.draft", "only for some branches"),
+        ("run: make test, if: github.event.pull_request.draft", "pull_request.draft"),
+        ("run: 'make ${{ github.run_number }}'", "`github.run_number`"),
+        ("run: make $GITHUB_RUN_NUMBER", "$GITHUB_RUN_NUMBER"),
+        ("run: \"make '${{ github.head_ref }}'\"", "would become code"),
+        ("run: make, continue-on-error: '${{ !github.head_ref }}'", "is not constant"),
         ("run: make, shell: pwsh", "shell pwsh"),
         ("run: make $GITHUB_REPOSITORY", "$GITHUB_REPOSITORY"),
         ("run: make GITHUB_ACTOR=$GITHUB_ACTOR", "$GITHUB_ACTOR"),
@@ -64,16 +71,17 @@ fn unknown_parts_of_a_job_fail_the_pipeline() {
         ("a: {runs-on: ubuntu-24.04-arm", "runner `ubuntu-24.04-arm`"),
         ("a: {runs-on: {group: large}", "key `group`"),
         ("a: {needs: missing", "unknown job"),
-        ("a: {if: github.event_name == 'push'", "only for some of the pushes"),
+        ("a: {if: github.event_name == 'push'", "only for some branches"),
         ("a: {strategy: {matrix: '${{ fromJSON(vars.M) }}'}", "computed at run time"),
         ("a: {container: {image: debian, options: --user 1}", "key `options`"),
         ("a: {services: {db: {image: redis, options: --read-only}}", "`--read-only`"),
         ("a: {services: {db: {image: redis, env: {A: '{{ revision }}'}}}", "double braces"),
         ("e2e: {if: \"startsWith(github.head_ref, 'feature/')\"", "only for some branches"),
         ("a: {if: vars.RUN_TESTS == 'true'", "the params that replace `vars`"),
+        ("a: {if: \"startsWith(github.ref, 'refs/tags/')\"", "only for some branches"),
         ("test: {environment: staging", "-p enable=test"),
         ("ci: {name: Test and publish", "-p enable=ci"),
-        ("e2e: {if: \"github.ref == 'refs/heads/main'\"", "only for the main branch"),
+        ("e2e: {if: \"github.ref == 'refs/heads/main'\"", "only for some branches"),
     ] {
         let created = import_job(&format!("{job}, steps: [{{run: make}}]}}"));
         assert_fails(&created, &format!("{WORKFLOW}:4:"), cause);
@@ -139,10 +147,11 @@ fn parts_that_cannot_affect_the_result_are_accepted() {
         "a: {if: github.actor != 'bot', steps: [{run: make}]}",
         "a: {steps: [{run: make}, {uses: codecov/codecov-action@v5, if: github.actor}]}",
         "a: {steps: [{run: make}, {run: pip install coveralls; coveralls --service=github}]}",
-        "a: {steps: [{run: make}, {uses: a/b@v1, if: \"startsWith(github.ref, 'refs/tags')\"}]}",
+        "a: {steps: [{run: make}, {uses: a/release@v1, if: github.ref_type == 'tag'}]}",
+        "a: {steps: [{run: make}, {uses: a/b@v1, if: github.event_name == 'schedule'}]}",
         "a: {steps: [{uses: actions/checkout@v4, with: {fetch-depth: 0, lfs: false}}, {run: make}]}",
         "a: {if: vars.SKIP != 'true', steps: [{run: make}]}",
-        "build: {if: \"startsWith(github.ref, 'refs/tags/')\", steps: [{run: make}]}",
+        "release: {if: \"startsWith(github.ref, 'refs/tags/')\", steps: [{run: make}]}",
         "deploy: {steps: [{uses: a/b@v1}]}",
     ] {
         let created = import_job(job);
@@ -171,7 +180,20 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("a: {script: [npm test], environment: staging}", "-p enable=a"),
         ("a: {script: [npm test], only: [/^feature/]}", "only for some branches"),
         ("test: {script: [a], rules: [{if: $CI_COMMIT_BRANCH == 'b'}]}", "only for some branches"),
-        ("a: {script: [npm test], only: [main]}", "only for the main branch"),
+        ("a: {script: [make], only: [tags]}", "only for some branches"),
+        ("a: {script: [make], rules: [{if: $CI_COMMIT_TITLE =~ /e2e/}]}", "only for some branches"),
+        ("a: {script: [make $CI_PIPELINE_IID]}", "$CI_PIPELINE_IID"),
+        ("a: {script: [make], variables: {CI_COMMIT_TAG: v1}}", "CI_COMMIT_TAG is replaced"),
+        (
+            "a: {script: [a], rules: [{if: $CI_COMMIT_TAG, variables: {A: b}}, {if: $CI}]}",
+            "several",
+        ),
+        ("a: {script: [make $CI_MERGE_REQUEST_TITLE], rules: [{if: $CI}]}", "REQUEST_TITLE"),
+        (
+            "a: {script: [a], parallel: {matrix: [{A: [b, c]}]}, rules: [{if: $CI_COMMIT_TAG || $A == 'b'}]}",
+            "1 of 2 combinations",
+        ),
+        ("a: {script: [npm test], only: [main]}", "only for some branches"),
     ] {
         let created = create(&[(GITLAB, &format!("first: {{script: [make]}}\n{line}"))]);
         assert_fails(&created, &format!("{GITLAB}:2:"), cause);
@@ -187,10 +209,11 @@ test: {script: [make]}";
 }
 
 #[test]
-fn checks_for_tags_and_schedules_are_accepted() {
+fn releases_and_scheduled_checks_are_accepted() {
     let text = "\
 unit-test: {script: [make]}
-release-test: {script: [make], only: [tags, schedules]}
+release: {script: [make], only: [tags]}
+weekly-test: {script: [make], only: [schedules]}
 nightly-test: {script: [make], rules: [{if: $CI_COMMIT_BRANCH && $NIGHTLY}]}";
     assert_eq!(create(&[(GITLAB, text)]).plan.gaps, []);
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod detection;
+mod events;
 mod gaps;
 mod github;
 mod gitlab;
@@ -96,10 +97,9 @@ impl Created {
         let mut command = Command::new("bash");
         command.args(["-c", self.script(task, "run")]).current_dir(&directory);
         for variable in self.task(task)["taskSpec"]["stepTemplate"]["env"].as_array().unwrap() {
-            command.env(
-                variable["name"].as_str().unwrap(),
-                variable["value"].as_str().unwrap_or_default(),
-            );
+            let value =
+                variable["value"].as_str().filter(|it| !it.starts_with("$(params.trigger-"));
+            command.env(variable["name"].as_str().unwrap(), value.unwrap_or_default());
         }
         let output =
             command.env("TMPDIR", directory.path()).envs(env.iter().copied()).output().unwrap();

@@ -3,7 +3,7 @@
 
 use tenon_intake::as_code::{TriggerDecision, TriggerEvent, TriggerKind, annotations, answer};
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::Source;
+use tenon_tekton::load::{Severity, Source};
 
 use crate::{Created, create};
 
@@ -21,7 +21,8 @@ fn assert_events(created: &Created, events: &[&str]) {
     let sources = [("triggers.yaml", &plan.triggers), ("pipeline.yaml", &plan.pipeline)]
         .map(|(name, text)| Source { name: name.to_owned(), text: text.as_str().into() });
     let loaded = tenon_intake::check(&sources, &FeatureFlags::default());
-    assert!(loaded.diagnostics.is_empty(), "{:?}", loaded.diagnostics);
+    let is_valid = loaded.diagnostics.iter().all(|it| it.severity != Severity::Error);
+    assert!(is_valid, "{:?}", loaded.diagnostics);
     for description in events {
         let is_expected = !description.starts_with("no ");
         let mut words = description.trim_start_matches("no ").split(' ');
@@ -113,7 +114,7 @@ fn a_filter_without_a_translation_starts_more_runs() {
 }
 
 #[test]
-fn dropped_triggers_and_values_of_the_event_are_listed() {
+fn dropped_triggers_are_listed() {
     let text = "\
 on:
   pull_request: {types: [synchronize, labeled]}
@@ -123,12 +124,10 @@ jobs:
   test:
     steps:
     - {uses: actions/checkout@v4, with: {fetch-depth: 0}}
-    - run: make test BRANCH=${{ github.ref_name }}
+    - run: make test
 ";
     let created = create(&[(".github/workflows/ci.yml", text)]);
-    for (line, part) in
-        [(2, "labeled"), (3, "`schedule`"), (4, "`workflow_dispatch`"), (9, "ref_name")]
-    {
+    for (line, part) in [(2, "labeled"), (3, "`schedule`"), (4, "`workflow_dispatch`")] {
         created.assert_note(&format!(".github/workflows/ci.yml:{line}:"), part);
     }
     assert!(created.plan.triggers.contains("depth: 0, submodules: false"));

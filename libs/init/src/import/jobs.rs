@@ -43,12 +43,9 @@ pub enum Disabled {
     Uncertain(String),
 }
 
-/// The reason for not running a job that checks the project after a push to the main branch.
-pub const ONLY_FOR_MAIN_BRANCH: &str = "it runs only for the main branch";
-/// The reason for not running a job that checks the project if the branch has a certain name.
-pub const ONLY_FOR_SOME_BRANCHES: &str = "it runs only for some branches";
-/// The usual names of a main branch.
-pub const MAIN_BRANCHES: [&str; 2] = ["main", "master"];
+/// The reason for not running a job or step that the CI system skips for a feature branch, but may
+/// run for another push or pull request.
+pub const ONLY_FOR_SOME_EVENTS: &str = "it runs only for some branches, tags or pull requests";
 
 /// Returns whether the names or commands of a job suggest that it checks the project.
 pub fn seems_to_check(id: &str, job: &Node) -> bool {
@@ -106,7 +103,8 @@ impl Variant {
 pub fn to_param(name: &str, value: &str, params: &mut Params) -> String {
     let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || " ._-+=:,/@".contains(c));
     let mut name = to_name(name, "value");
-    if name == IMAGE_PARAM || name.starts_with(|c: char| c.is_ascii_digit()) || name == "enable" {
+    let is_reserved = name == IMAGE_PARAM || name == "enable" || name.starts_with("trigger-");
+    if is_reserved || name.starts_with(|c: char| c.is_ascii_digit()) {
         name.insert_str(0, "matrix-");
     }
     if is_plain && params.entry(name.clone()).or_insert_with(|| value.to_owned()) == value {

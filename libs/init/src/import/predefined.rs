@@ -4,8 +4,8 @@ use crate::pipeline::Task;
 use crate::shell;
 
 /// Shell code for the commit of the project.
-pub const COMMIT: &str = "$(git rev-parse HEAD 2>/dev/null || echo unknown)";
-/// The branch for which conditions are evaluated.
+pub const COMMIT: &str = "${TRIGGER_COMMIT:-$(git rev-parse HEAD 2>/dev/null || echo unknown)}";
+/// The branch that is assumed if no push or pull request has started the run.
 pub const BRANCH: &str = "local";
 /// The line length above which an `export` command is continued in a new command.
 const LINE_LENGTH: usize = 90;
@@ -20,6 +20,9 @@ pub struct Predefined {
     /// The variables that the CI system does not set for this job either. A name that ends with `_`
     /// is a prefix.
     pub unset: Vec<&'static str>,
+    /// The definition and the call of a shell function that replaces the assumed values with those
+    /// of the real event.
+    pub event_reader: Option<(&'static str, &'static str)>,
 }
 
 impl Predefined {

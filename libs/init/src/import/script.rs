@@ -16,6 +16,7 @@ use crate::toolchain::{
     COMPOSER_DIRECTORY, GENERAL_IMAGE, Language, composer_step, gradle_image, install_if_missing,
     install_missing_programs,
 };
+use crate::triggers::EVENT_PARAMS;
 use crate::{Note, codes};
 
 /// The directory in which a job runs. It is not shared with other tasks.
@@ -29,7 +30,7 @@ const COPY_PROJECT: &str = include_str!("functions/copy_project.sh");
 
 /// The definitions of shell functions. A generated script includes a definition only if it calls one
 /// of the names next to it.
-const FUNCTIONS: [(&[&str], &str); 18] = [
+const FUNCTIONS: [(&[&str], &str); 19] = [
     (&["check_out"], COPY_PROJECT),
     (&["check_out"], include_str!("functions/check_out.sh")),
     (
@@ -39,6 +40,7 @@ const FUNCTIONS: [(&[&str], &str); 18] = [
     (&["end_step"], include_str!("functions/load_variables.sh")),
     (&["compare_text"], include_str!("functions/compare_text.sh")),
     (&["compare_numbers"], include_str!("functions/compare_numbers.sh")),
+    (&["require_plain_names"], include_str!("functions/require_plain_names.sh")),
     (&["checksum_files"], include_str!("functions/checksum_files.sh")),
     (&["has_cache"], include_str!("functions/has_cache.sh")),
     (&["restore_cache"], include_str!("functions/restore_cache.sh")),
@@ -115,6 +117,7 @@ impl JobScript {
         let image = self.select_image(&languages, &resolved);
         let mut head = shebang(&image);
         head.extend(self.predefined.export_commands(&self.task));
+        head.extend(self.read_event(job));
         let gaps = unknown_variables::find_gaps(&self, &resolved, job, project);
         self.task.gaps.extend(gaps);
         let words: BTreeSet<&str> = resolved.split(|c| !shell::is_name_character(c)).collect();
@@ -183,6 +186,25 @@ impl JobScript {
         self.task.set_default_env("CI", EnvValue::Text("true".to_owned()));
         let working_dir = PROJECT_DIRECTORY.to_owned();
         (Task { image, working_dir, is_source_read_only, ..self.task }, self.params)
+    }
+
+    /// Passes the event to the task, and returns the commands that set the predefined variables from
+    /// it. Outsiders choose some of its values, so they only reach steps as environment variables.
+    fn read_event(&mut self, job: &Node) -> Vec<String> {
+        let Some((function, call)) = self.predefined.event_reader else { return Vec::new() };
+        let words: BTreeSet<&str> = function.split(|c| !shell::is_name_character(c)).collect();
+        let is_replaced = |name: &str| name.contains('_') && words.contains(name);
+        for (name, _) in self.task.env.iter().filter(|(name, _)| is_replaced(name)) {
+            let message = format!("{name} is replaced with a value of the event");
+            self.task.gaps.push(job.location.note(codes::INIT_EVENT, message));
+        }
+        // These variables come first, because `$(NAME)` in a value expands to an earlier variable.
+        let mut env = Vec::from(EVENT_PARAMS.map(|(name, _)| {
+            (shell::to_variable_name(name).to_ascii_uppercase(), EnvValue::Param(name.to_owned()))
+        }));
+        env.append(&mut self.task.env);
+        self.task.env = env;
+        vec![function_text(function), format!("[ -z \"$TRIGGER_EVENT\" ] || {call}")]
     }
 
     /// Returns the script, preceded by a line `export NAME=VALUE` for each variable of the task.

@@ -23,7 +23,7 @@ const INTERPRETERS: &str = ". bash dash node perl php python python3 ruby sh sou
 /// The beginnings of names that count as variables even without `$`, as in `os.environ["NAME"]`.
 const WELL_KNOWN_PREFIXES: &str = "CI_API_ CI_COMMIT_ CI_DEFAULT_BRANCH CI_JOB_ CI_MERGE_REQUEST_ \
     CI_PIPELINE_ CI_PROJECT_ CI_SERVER_ GITHUB_ACTOR GITHUB_BASE_REF GITHUB_EVENT_PATH \
-    GITHUB_REPOSITORY GITHUB_SERVER_URL RUNNER_TOOL_CACHE";
+    GITHUB_REPOSITORY GITHUB_RUN_NUMBER GITHUB_SERVER_URL RUNNER_TOOL_CACHE";
 /// Texts with which a script changes later steps of a GitHub job, in a way that is only noticed in
 /// the workflow itself.
 const STEP_COMMANDS: [&str; 4] = ["::set-output", "::set-env", "::add-path", "BASH_ENV="];

@@ -17,23 +17,15 @@ const MAX_CONDITION_BYTES: usize = 4_000;
 const PUSH: &str = "event == \"push\"";
 const PULL_REQUEST: &str = "event == \"pull_request\"";
 
-/// Parts of expressions and variable names whose values differ between events. Imported jobs get
-/// the same values for all events.
-const EVENT_VALUES: [&str; 14] = [
-    "github.ref",
-    "github.head_ref",
-    "github.base_ref",
-    "github.event",
-    "GITHUB_REF",
-    "GITHUB_HEAD_REF",
-    "GITHUB_BASE_REF",
-    "GITHUB_EVENT",
-    "CI_COMMIT_BRANCH",
-    "CI_COMMIT_REF",
-    "CI_COMMIT_TAG",
-    "CI_MERGE_REQUEST",
-    "CI_OPEN_MERGE_REQUESTS",
-    "CI_PIPELINE_SOURCE",
+/// The params through which imported tasks learn what has started the run, with their values in the
+/// PipelineRun. A `cel:` placeholder is empty if the event lacks the value.
+pub const EVENT_PARAMS: [(&str, &str); 6] = [
+    ("trigger-event", "{{ event }}"),
+    ("trigger-target-branch", "{{ cel: pac.target_branch }}"),
+    ("trigger-source-branch", "{{ cel: pac.source_branch }}"),
+    ("trigger-pull-request", "{{ cel: pac.pull_request_number }}"),
+    ("trigger-commit", "{{ cel: pac.revision }}"),
+    ("trigger-sender", "{{ cel: pac.sender }}"),
 ];
 
 /// A kind of event with its filters. Each field is a CEL condition.
@@ -91,7 +83,6 @@ pub fn create_run(
             let message = "the jobs of this file now also run for other events, because all tasks share the condition in .tekton/triggers.yaml";
             notes.push(location.note(codes::INIT_EVENT, message));
         }
-        notes.extend(describe_event_values(root));
     }
     let mut condition = combine(&triggers);
     if condition.len() > MAX_CONDITION_BYTES {
@@ -100,7 +91,7 @@ pub fn create_run(
         let message = "the filters for branches, tags and paths are ignored, because they are too long for one condition";
         notes.extend(roots.first().map(|root| root.location.note(codes::INIT_EVENT, message)));
     }
-    render(&condition, &describe_checkout(&roots), pipeline.uses_cache())
+    render(&condition, &describe_checkout(&roots), pipeline)
 }
 
 /// Returns the CI files from which the tasks were created. Files whose tasks are all disabled are
@@ -182,24 +173,6 @@ fn descendants(root: &Node) -> Vec<&Node> {
     nodes
 }
 
-/// Returns a note about the first place at which the jobs of a file depend on the event.
-fn describe_event_values(root: &Node) -> Option<Note> {
-    let is_unused = |key: &str| ["on", "concurrency", "run-name", "workflow"].contains(&key);
-    let entries = root.entries().iter().filter(|(key, _)| !is_unused(key));
-    let (node, name) = entries.flat_map(|(_, node)| descendants(node)).find_map(|node| {
-        let words = node.text().unwrap_or_default();
-        let mut words = words.split(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c));
-        let name = words.find(|word| EVENT_VALUES.iter().any(|start| word.starts_with(start)));
-        let keyword =
-            ["only", "except"].into_iter().find(|key| !root.is_workflow() && node.has(key));
-        Some((node, name.or(keyword)?))
-    })?;
-    let message = format!(
-        "`{name}` does not follow the real event: the jobs of this file always run as for a feature branch, even after a push to the main branch or of a tag"
-    );
-    Some(node.location.note(codes::INIT_EVENT, message))
-}
-
 /// Returns the value of the annotation `tenon.dev/checkout`. The checkout has as much history, and
 /// as many submodules, as any job needs.
 fn describe_checkout(roots: &[Node]) -> String {
@@ -233,9 +206,15 @@ fn combine(triggers: &[Trigger]) -> String {
     conditions.join("\n|| ")
 }
 
-fn render(condition: &str, checkout: &str, uses_cache: bool) -> String {
+fn render(condition: &str, checkout: &str, pipeline: &Pipeline) -> String {
     let condition = condition.replace('\n', "\n      ");
-    let cache = if uses_cache { "  - {name: cache, emptyDir: {}}\n" } else { "" };
+    let cache = if pipeline.uses_cache() { "  - {name: cache, emptyDir: {}}\n" } else { "" };
+    let declared = pipeline.params();
+    let mut params = String::new();
+    for (name, value) in EVENT_PARAMS.iter().filter(|(name, _)| declared.contains(name)) {
+        params.push_str(if params.is_empty() { "  params:\n" } else { "" });
+        params.extend(["  - {name: ", *name, ", value: \"", *value, "\"}\n"]);
+    }
     format!(
         r#"# yaml-language-server: $schema=.schema.json
 #
@@ -252,7 +231,7 @@ metadata:
     tenon.dev/checkout: {checkout}
 spec:
   pipelineRef: {{name: ci}}
-  workspaces:
+{params}  workspaces:
   - name: source
     volumeClaimTemplate:
       spec:

@@ -94,7 +94,7 @@ fn checkout(context: &mut JobContext<'_>, step: &Node, inputs: &Node) -> Result<
         let git = format!("git -C {}", shell::quote(&path));
         return Ok(Action::Setup(vec![
             format!("git init --quiet {}", shell::quote(&path)),
-            format!("{git} fetch --quiet --depth 1 {url} {reference}"),
+            format!("{git} fetch --quiet --depth 1 -- {url} {reference}"),
             format!("{git} checkout --quiet FETCH_HEAD"),
         ]));
     }

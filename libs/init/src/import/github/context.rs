@@ -14,8 +14,8 @@ use crate::import::yaml::Node;
 use crate::pipeline::EnvValue;
 use crate::{Note, codes, shell};
 
-/// Maximum number of branch names for which a false condition is evaluated again.
-const MAX_TESTED_BRANCHES: usize = 10;
+/// The branch of an [`Event`] that stands for all pushes or all pull requests.
+pub const ANY_BRANCH: &str = "*";
 
 /// The context into which a GitHub Actions expression is expanded.
 #[derive(Clone, Copy, PartialEq)]
@@ -77,7 +77,8 @@ impl UnknownExpression {
 /// The state for translating a GitHub Actions job for one matrix combination.
 pub struct JobContext<'a> {
     pub workflow: &'a Workflow<'a>,
-    pub event: Event<'a>,
+    /// The event for which expressions are evaluated, or `None` if they follow the real event.
+    pub event: Option<Event<'a>>,
     pub id: &'a str,
     pub job: &'a Node,
     pub matrix: Json,
@@ -118,7 +119,7 @@ impl<'a> JobContext<'a> {
     pub fn new(workflow: &'a Workflow<'a>, id: &'a str, job: &'a Node, matrix: Json) -> Self {
         JobContext {
             workflow,
-            event: workflow.event,
+            event: workflow.real_events.is_empty().then_some(workflow.event),
             id,
             job,
             matrix,
@@ -156,8 +157,24 @@ impl<'a> JobContext<'a> {
         self.script.task.gaps.extend(node.into_iter().flat_map(|node| node.unknown_keys(known)));
     }
 
-    /// Evaluates an `if` condition.
+    /// Evaluates an `if` condition so that it follows the real event. If that is not possible, a
+    /// condition that is true for the assumed event is always true.
     pub fn condition(&mut self, condition: &str, status: Status) -> Value {
+        let value = self.evaluate_condition(condition, status);
+        let is_true = value == Value::Unknown
+            && self.condition_for(self.workflow.event, condition, status).truth() == Some(true);
+        if is_true { Value::Known(true.into()) } else { value }
+    }
+
+    /// Evaluates an `if` condition for one event.
+    pub fn condition_for(&mut self, event: Event<'a>, condition: &str, status: Status) -> Value {
+        let previous = self.event.replace(event);
+        let value = self.evaluate_condition(condition, status);
+        self.event = previous;
+        value
+    }
+
+    fn evaluate_condition(&mut self, condition: &str, status: Status) -> Value {
         self.status = Some(status);
         self.has_read_status = false;
         let value = match split_template(condition) {
@@ -177,41 +194,22 @@ impl<'a> JobContext<'a> {
         }
     }
 
-    /// Returns whether a condition can be true for the workflow's other ordinary event.
-    pub fn holds_for_other_event(&mut self, condition: &str) -> bool {
-        self.workflow.other_event.is_some_and(|event| self.holds_for(event, condition))
-    }
-
-    /// Returns whether a condition may be true for a branch that it names, such as `feature/`.
-    pub fn holds_for_some_branch(&mut self, condition: &'a str) -> bool {
-        let literals = condition.split('\'').skip(1).step_by(2);
-        let names = literals.map(|literal| literal.trim_start_matches("refs/heads/"));
-        let branches = names.filter(|name| !name.is_empty() && !name.contains("tags"));
-        let events = [self.workflow.event.name, "push"];
-        branches.take(MAX_TESTED_BRANCHES).any(|branch| {
-            // The condition must depend on the branch, and not only on the kind of event.
-            events.into_iter().any(|name| {
-                self.holds_for(Event { name, branch }, condition)
-                    && !self.holds_for(Event::on_feature_branch(name), condition)
-            })
+    /// Returns whether a condition may be true for the assumed event, or for any push or pull request
+    /// that starts the workflow.
+    pub fn may_hold(&mut self, condition: &str) -> bool {
+        let workflow = self.workflow;
+        workflow.real_events.iter().chain([&workflow.event]).any(|event| {
+            self.condition_for(*event, condition, Status::Success).truth() != Some(false)
         })
-    }
-
-    /// Returns whether a condition may be true for this event.
-    pub fn holds_for(&mut self, event: Event<'a>, condition: &str) -> bool {
-        self.event = event;
-        let truth = self.condition(condition, Status::Success).truth();
-        self.event = self.workflow.event;
-        truth != Some(false)
     }
 
     /// Adds a gap if a job or step is skipped only because the values of GitHub's `vars` are missing.
     pub fn check_default_params(&mut self, owner: &Node) {
         let Some(node) = owner.get("if").filter(|node| node.mentions("vars")) else { return };
         let condition = node.text().unwrap_or_default();
-        let is_undecided = self.condition(condition, Status::Success).truth().is_none();
+        let is_undecided = self.may_hold(condition);
         self.has_default_params = true;
-        let is_skipped = self.condition(condition, Status::Success).truth() == Some(false);
+        let is_skipped = !self.may_hold(condition);
         self.has_default_params = false;
         if is_undecided && is_skipped {
             let message = "the condition is false, unless you set the params that replace `vars`";

@@ -3,18 +3,20 @@
 
 use serde_json::{Value as Json, json};
 
-use super::context::{JobContext, Status, StepState, output_variable, step_name};
+use super::context::{
+    ANY_BRANCH, Event, JobContext, Status, StepState, output_variable, step_name,
+};
 use super::expression::select;
 use super::matrix::to_json;
 use super::value::{Value, to_text};
 use crate::import::exchange::directory_name;
-use crate::import::predefined::{COMMIT, Predefined};
+use crate::import::predefined::{BRANCH, COMMIT, Predefined};
 use crate::import::script::PROJECT_DIRECTORY;
 use crate::pipeline::EnvValue;
 use crate::{codes, shell};
 
 /// The predefined variables that have the same value as a property of a context.
-const VARIABLES: [(&str, [&str; 2]); 15] = [
+const VARIABLES: [(&str, [&str; 2]); 14] = [
     ("GITHUB_WORKSPACE", ["github", "workspace"]),
     ("GITHUB_EVENT_NAME", ["github", "event_name"]),
     ("GITHUB_WORKFLOW", ["github", "workflow"]),
@@ -25,7 +27,6 @@ const VARIABLES: [(&str, [&str; 2]); 15] = [
     ("GITHUB_HEAD_REF", ["github", "head_ref"]),
     ("GITHUB_BASE_REF", ["github", "base_ref"]),
     ("GITHUB_RUN_ID", ["github", "run_id"]),
-    ("GITHUB_RUN_NUMBER", ["github", "run_number"]),
     ("GITHUB_RUN_ATTEMPT", ["github", "run_attempt"]),
     ("RUNNER_OS", ["runner", "os"]),
     ("RUNNER_ARCH", ["runner", "arch"]),
@@ -34,19 +35,26 @@ const VARIABLES: [(&str, [&str; 2]); 15] = [
 /// The predefined variables that name a file to which steps write.
 const FILE_VARIABLES: [&str; 4] =
     ["GITHUB_ENV", "GITHUB_PATH", "GITHUB_OUTPUT", "GITHUB_STEP_SUMMARY"];
+/// The properties of the context `github` that `read_github_event` sets as variables.
+const EVENT_PROPERTIES: [&str; 7] =
+    ["event_name", "ref", "ref_name", "ref_type", "head_ref", "base_ref", "run_id"];
+const READ_EVENT: &str = include_str!("../functions/read_github_event.sh");
 
 impl JobContext<'_> {
     /// Returns the variables that GitHub sets for every step.
     pub fn predefined_variables(&mut self) -> Predefined {
         let mut values = vec![("GITHUB_ACTIONS", "true".to_owned()), ("GITHUB_SHA", COMMIT.into())];
+        let previous = self.event.replace(self.workflow.event);
         for (name, path) in VARIABLES {
             if let Value::Known(value) = self.lookup(&path.map(str::to_owned)) {
                 values.push((name, shell::escape(&to_text(&value))));
             }
         }
+        self.event = previous;
+        let event_reader = previous.is_none().then_some((READ_EVENT, "read_github_event"));
         values.extend(FILE_VARIABLES.map(|name| (name, "$(mktemp)".to_owned())));
         let unset = vec!["GITHUB_TOKEN", "RUNNER_DEBUG"];
-        Predefined { prefixes: &["GITHUB_", "RUNNER_"], values, unset }
+        Predefined { prefixes: &["GITHUB_", "RUNNER_"], values, unset, event_reader }
     }
 
     /// Returns a copy of the value of a property, or `Unknown` if the budget is exceeded.
@@ -90,8 +98,19 @@ impl JobContext<'_> {
             ["runner", "arch"] => Value::text("X64"),
             ["runner", "temp"] => Value::text("/tmp"),
             ["runner", "debug"] => Value::Known(Json::Null),
-            ["github", "event", ref property @ ..] => self.event_property(property),
-            ["github", name] => self.github_property(name),
+            ["github", "event", ref property @ ..] => match self.event {
+                Some(event) => self.event_property(event, property),
+                None => self.real_event_property(property),
+            },
+            ["github", name] => {
+                let value = self.github_property(self.event.unwrap_or(self.workflow.event), name);
+                let follows = self.event.is_none() && EVENT_PROPERTIES.contains(&name);
+                if follows && value != Value::Unknown {
+                    Value::variable(&format!("GITHUB_{}", name.to_ascii_uppercase()))
+                } else {
+                    value
+                }
+            }
             ["job", "status"] if self.status == Some(Status::Success) => Value::text("success"),
             ["job", "status"] if self.status == Some(Status::Failure) => Value::text("failure"),
             [function] => self.status_function(function),
@@ -111,9 +130,14 @@ impl JobContext<'_> {
         Value::Known(result.into())
     }
 
-    fn github_property(&self, name: &str) -> Value {
-        let branch = self.event.branch;
-        match (name, self.event.name == "pull_request") {
+    fn github_property(&self, event: Event<'_>, name: &str) -> Value {
+        let branch = event.branch;
+        match (name, event.name == "pull_request") {
+            ("ref" | "ref_name" | "ref_type", false) | ("head_ref", true)
+                if branch == ANY_BRANCH =>
+            {
+                Value::Unknown
+            }
             ("workspace", _) => Value::text(PROJECT_DIRECTORY),
             ("sha", _) => Value::variable("GITHUB_SHA"),
             ("job", _) => Value::text(self.id),
@@ -121,42 +145,66 @@ impl JobContext<'_> {
                 let root = self.workflow.root;
                 Value::text(root.text_of("name").unwrap_or(&root.location.file))
             }
-            ("event_name", _) => Value::text(self.event.name),
+            ("event_name", _) => Value::text(event.name),
             ("ref", true) => Value::text("refs/pull/1/merge"),
             ("ref", false) => Value::text(&format!("refs/heads/{branch}")),
             ("ref_name", true) => Value::text("1/merge"),
             ("ref_name", false) | ("head_ref", true) => Value::text(branch),
             ("head_ref" | "base_ref", false) => Value::text(""),
             ("ref_type", _) => Value::text("branch"),
-            ("run_id" | "run_number" | "run_attempt", _) => Value::text("1"),
+            ("run_id" | "run_attempt", _) => Value::text("1"),
             _ => Value::Unknown,
         }
     }
 
-    /// Returns a property of an ordinary event. A pull request is open, comes from the repository
+    /// Returns a property of the event that starts the run. It is unknown unless the task receives
+    /// it, or all events of the workflow have the same value.
+    fn real_event_property(&self, property: &[&str]) -> Value {
+        let assumed = self.event_property(self.workflow.event, property);
+        let mut events = self.workflow.real_events.iter();
+        let shell_code = match property {
+            _ if events.all(|event| self.event_property(*event, property) == assumed) => {
+                return assumed;
+            }
+            ["pull_request", "head", "ref"] => "${GITHUB_HEAD_REF-}",
+            ["pull_request", "head", "sha"] => "${GITHUB_HEAD_REF:+$GITHUB_SHA}",
+            ["ref"] => "$([ -n \"$GITHUB_HEAD_REF\" ] || printf %s \"$GITHUB_REF\")",
+            _ => return Value::Unknown,
+        };
+        Value::dynamic_text(shell_code.to_owned())
+    }
+
+    /// Returns a property of an event. The assumed pull request is open, comes from the repository
     /// itself, and has no labels. Its title and the commit message contain no keywords.
-    fn event_property(&self, property: &[&str]) -> Value {
+    fn event_property(&self, event: Event<'_>, property: &[&str]) -> Value {
         let is_condition = self.status.is_some();
-        match (self.event.name, property) {
-            ("pull_request", ["pull_request", "draft" | "merged"])
-            | ("pull_request", ["pull_request", "head", "repo", "fork"])
+        let is_assumed = event.branch == BRANCH;
+        match (event.name, property) {
+            ("pull_request", ["pull_request", "merged"])
             | ("push", ["deleted"])
             | (_, ["repository", "fork"]) => Value::Known(false.into()),
-            ("pull_request", ["pull_request", "labels", "*", "name"]) => Value::Known(json!([])),
             ("pull_request", ["pull_request", "head", "sha"]) => Value::variable("GITHUB_SHA"),
-            ("pull_request", ["pull_request", "head", "ref"]) => Value::text(self.event.branch),
+            ("pull_request", ["pull_request", "head", "ref"]) => {
+                self.github_property(event, "head_ref")
+            }
+            ("push", ["ref"]) => self.github_property(event, "ref"),
+            ("pull_request", ["ref" | "head_commit" | "commits" | "label", ..])
+            | ("push", ["pull_request" | "action" | "number" | "label", ..])
+            | ("push" | "pull_request", ["release" | "schedule" | "workflow_run", ..]) => {
+                Value::Known(Json::Null)
+            }
+            _ if !is_assumed => Value::Unknown,
+            ("pull_request", ["pull_request", "draft"])
+            | ("pull_request", ["pull_request", "head", "repo", "fork"]) => {
+                Value::Known(false.into())
+            }
+            ("pull_request", ["pull_request", "labels", "*", "name"]) => Value::Known(json!([])),
             ("pull_request", ["action"]) => Value::text("synchronize"),
             ("pull_request", ["pull_request", "title" | "body"])
             | ("push", ["head_commit", "message"])
                 if is_condition =>
             {
                 Value::text("")
-            }
-            ("push", ["ref"]) => self.github_property("ref"),
-            ("pull_request", ["ref" | "head_commit" | "commits" | "label", ..])
-            | ("push", ["pull_request" | "action" | "number" | "label", ..])
-            | ("push" | "pull_request", ["release" | "schedule" | "workflow_run", ..]) => {
-                Value::Known(Json::Null)
             }
             _ => Value::Unknown,
         }
@@ -242,7 +290,8 @@ impl JobContext<'_> {
 
     /// Returns the default value of an input of the workflow's event.
     fn input(&self, name: &str) -> Value {
-        let event = self.workflow.root.get("on").and_then(|on| on.get(self.event.name));
+        let trigger = self.event.unwrap_or(self.workflow.event).name;
+        let event = self.workflow.root.get("on").and_then(|on| on.get(trigger));
         match event.and_then(|event| event.get("inputs")?.get(name)) {
             Some(input) if input.text_of("required") == Some("true") && !input.has("default") => {
                 Value::Unknown

@@ -1,7 +1,8 @@
 //! Translates the jobs of a GitHub Actions workflow.
 //!
-//! Each combination of a matrix is translated separately. Conditions are evaluated for a pull
-//! request, or for a push to a branch other than the default one.
+//! Each combination of a matrix is translated separately. Expressions follow the event that starts
+//! the run. Without one, a pull request or a push to a feature branch is assumed. This assumed event
+//! also decides which jobs are enabled.
 
 mod actions;
 mod artifacts;
@@ -24,8 +25,8 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 
 use super::jobs::{
-    Disabled, Job, MAIN_BRANCHES, ONLY_FOR_MAIN_BRANCH, ONLY_FOR_SOME_BRANCHES, Variant,
-    check_job_count, seems_to_check, sort_by_dependencies,
+    Disabled, Job, ONLY_FOR_SOME_EVENTS, Variant, check_job_count, seems_to_check,
+    sort_by_dependencies,
 };
 use super::limits::charge_job;
 use super::services::add_host_names;
@@ -33,19 +34,19 @@ use super::yaml::Node;
 use crate::deployment::is_deployment_name;
 use crate::project::Project;
 use crate::{Note, codes};
-use context::{Event, JobContext, Status, Target};
+use context::{ANY_BRANCH, Event, JobContext, Status, Target};
 use value::{Value, to_text};
 
-/// The reason for not running a job or step whose condition only holds for [`Workflow::other_event`].
-const ONLY_FOR_PUSHES: &str = "it runs only for some of the pushes that start the workflow";
+/// Maximum number of branches for which a condition is evaluated separately.
+const MAX_NAMED_BRANCHES: usize = 10;
 
 struct Workflow<'a> {
     project: &'a Project<'a>,
     root: &'a Node,
-    /// The event for which conditions are evaluated.
+    /// The event that is assumed if no push or pull request has started the run.
     event: Event<'a>,
-    /// A push that is as ordinary for this workflow as `event`, but may run other jobs or steps.
-    other_event: Option<Event<'a>>,
+    /// The pushes and pull requests that start the workflow.
+    real_events: Vec<Event<'a>>,
     /// The jobs that other jobs need.
     needed: BTreeSet<&'a str>,
     /// The jobs that GitHub skips for `event`, among those that have been translated so far.
@@ -119,7 +120,7 @@ pub fn translate(
         project,
         root,
         event: Event::on_feature_branch(event),
-        other_event: other_event(root, event, &events),
+        real_events: real_events(root, &events),
         needed: nodes.iter().flat_map(|(_, node)| node.texts_of("needs")).collect(),
         skipped: BTreeSet::new(),
         after_skip: BTreeSet::new(),
@@ -170,18 +171,21 @@ fn checks_changes(root: &Node, event: &str, events: &[&str]) -> bool {
     (has_branches || !filter.has("tags")) && is_for_commits
 }
 
-/// Returns a push to a feature branch if it starts the workflow in addition to the pull request. If
-/// only pushes to named branches start the workflow, returns a push to the first of them.
-fn other_event<'a>(root: &'a Node, event: &str, events: &[&str]) -> Option<Event<'a>> {
+/// Returns the pushes and pull requests that start a workflow with these triggers.
+fn real_events<'a>(root: &'a Node, triggers: &[&str]) -> Vec<Event<'a>> {
     let filter = root.get("on").and_then(|on| on.get("push"));
-    let branches = filter.map(|filter| filter.texts_of("branches")).unwrap_or_default();
-    let has_any_branch = branches.is_empty() || branches.iter().any(|name| name.starts_with('*'));
-    match (event, has_any_branch) {
-        _ if !checks_changes(root, "push", events) => None,
-        ("pull_request", true) => Some(Event::on_feature_branch("push")),
-        ("push", false) => Some(Event { name: "push", branch: branches.first()? }),
-        _ => None,
+    let mut branches = filter.map(|filter| filter.texts_of("branches")).unwrap_or_default();
+    if !(1..=MAX_NAMED_BRANCHES).contains(&branches.len())
+        || branches.iter().any(|name| name.contains(['*', '?', '+', '[', '!', '\\']))
+        || filter.is_some_and(|filter| filter.has("tags") || filter.has("tags-ignore"))
+    {
+        branches = vec![ANY_BRANCH];
     }
+    let mut events: Vec<Event<'a>> =
+        branches.into_iter().map(|branch| Event { name: "push", branch }).collect();
+    events.push(Event { name: "pull_request", branch: ANY_BRANCH });
+    events.retain(|event| triggers.contains(&event.name));
+    events
 }
 
 /// Evaluates a job's `if` condition, and disables the job if necessary. Returns the value of
@@ -199,24 +203,18 @@ fn check_condition(
     let mut context = JobContext::new(workflow, &id, node, Json::Null);
     let condition = node.text_of("if").unwrap_or("true");
     let status = workflow.needs_status(node);
-    let value = context.condition(condition, status);
+    let value = context.condition_for(workflow.event, condition, status);
     if value.truth() == Some(false) {
         job.disabled = Some(if status == Status::Skipped {
             Disabled::Skipped("it needs a job that does not run by default".to_owned())
-        } else if !is_deployment && context.holds_for_other_event(condition) {
-            Disabled::Uncertain(ONLY_FOR_PUSHES.to_owned())
-        } else if seems_to_check(&id, node)
-            && (MAIN_BRANCHES.into_iter())
-                .any(|branch| context.holds_for(Event { name: "push", branch }, condition))
-        {
-            Disabled::Uncertain(ONLY_FOR_MAIN_BRANCH.to_owned())
-        } else if seems_to_check(&id, node) && context.holds_for_some_branch(condition) {
-            Disabled::Uncertain(ONLY_FOR_SOME_BRANCHES.to_owned())
+        } else if (!is_deployment || seems_to_check(&id, node)) && context.may_hold(condition) {
+            Disabled::Uncertain(ONLY_FOR_SOME_EVENTS.to_owned())
         } else {
             Disabled::Skipped(workflow.false_condition_reason())
         });
         return value;
     }
+    let value = context.condition(condition, status);
     let needs = std::mem::take(&mut job.needs).into_iter();
     (job.after, job.needs) = needs.partition(|need| workflow.skipped.contains(need));
     let location = &node.get("if").unwrap_or(node).location;
@@ -224,7 +222,7 @@ fn check_condition(
         let message = "the condition cannot be evaluated, so the task always runs";
         notes.push(location.note(codes::INIT_CONDITION, message));
     } else if node.has("needs")
-        && context.condition(condition, Status::Failure).truth() == Some(true)
+        && context.condition_for(workflow.event, condition, Status::Failure).truth() == Some(true)
     {
         let message = "the task does not run after a failure of an earlier task";
         notes.push(location.note(codes::INIT_CONDITION, message));
@@ -365,10 +363,18 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
     }
     context.check_keys(container, known::CONTAINER_KEYS);
     context.script.predefined = context.predefined_variables();
-    // Jobs that need this one could not tell that it has ended early.
+    let names = ["event_name", "EVENT_NAME", "github.ref", "GITHUB_REF"];
+    if let Some(on) = root.get("on").filter(|on| on.mentions("pull_request_target"))
+        && names.iter().any(|name| job.mentions(name))
+    {
+        let message = "the job reads the event or the ref, which differ for `pull_request_target`";
+        context.gap(on, codes::INIT_EVENT, message);
+    }
+    // Jobs that need this one could not tell that it has ended early. A disabled job runs on request.
+    let (assumed, status) = (context.workflow.event, context.workflow.needs_status(job));
     if let Some(text) = job.text_of("if").filter(|_| !context.workflow.is_needed(context.id))
-        && let Value::Dynamic { condition, .. } =
-            context.condition(text, context.workflow.needs_status(job))
+        && context.condition_for(assumed, text, status).truth() != Some(false)
+        && let Value::Dynamic { condition, .. } = context.condition(text, status)
     {
         context.check_default_params(job);
         let skip = "echo 'The condition of the job is false.'; exit 0";

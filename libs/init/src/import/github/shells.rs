@@ -1,6 +1,7 @@
 //! Translates the script of a `run` step, so that it runs with the shell and options of the step.
 
 use super::context::{JobContext, Target};
+use super::expression::split_template;
 use super::steps::Omission;
 use crate::import::script::{SUDO, function_text};
 use crate::import::yaml::Node;
@@ -9,6 +10,15 @@ use crate::{codes, shell};
 
 const SECONDS_PER_MINUTE: f64 = 60.0;
 const DEFAULT_SHELL: &str = "bash -e {0}";
+/// The properties that contain the name of a branch or tag, which outsiders can choose.
+const NAME_PROPERTIES: [&str; 6] = [
+    "github.ref",
+    "github.ref_name",
+    "github.head_ref",
+    "github.base_ref",
+    "github.event.ref",
+    "github.event.pull_request.head.ref",
+];
 
 /// Returns the shell commands that run the script of a step, in a shell with `set -e`.
 pub fn translate(
@@ -29,6 +39,8 @@ pub fn translate(
     let name = context.expand(&setting("shell").unwrap_or_default(), Target::Constant)?;
     let has_container = context.script.own_image.is_some();
     let template = shell_template(name.trim(), has_container)?;
+    let is_shell = ["bash", "sh"].contains(&program(template));
+    let script = &pass_names_as_variables(context, script, is_shell, &mut lines)?;
     // GitHub inserts values into the text of a script, before the shell reads it.
     // Quoting the whole script also protects text such as `{{ revision }}`.
     let is_quoted =
@@ -55,7 +67,6 @@ pub fn translate(
         return Ok(lines);
     }
     lines.push("_script=$(mktemp); export _script".to_owned());
-    let is_shell = ["bash", "sh"].contains(&program(template));
     if is_shell && !has_container && text.contains("sudo ") {
         lines.push(format!("echo {} > \"$_script\"", shell::quote(&function_text(SUDO))));
     }
@@ -63,6 +74,48 @@ pub fn translate(
     let limit = timeout.map(|seconds| format!("timeout -s KILL {seconds} ")).unwrap_or_default();
     lines.push(format!("{limit}{}", template.replace("{0}", "\"$_script\"")));
     Ok(lines)
+}
+
+/// Replaces the expressions for names of branches and tags with variables, so that a name cannot
+/// become code. Adds the commands that must precede the script to `lines`.
+fn pass_names_as_variables(
+    context: &mut JobContext<'_>,
+    mut rest: &str,
+    is_shell: bool,
+    lines: &mut Vec<String>,
+) -> Result<String, Omission> {
+    let mut script = String::new();
+    let (mut is_expanded, mut may_contain_name) = (is_shell, false);
+    while let Some((before, expression, after)) = split_template(rest) {
+        script.push_str(before);
+        // A shell may not expand a variable after these characters.
+        is_expanded &=
+            !before.contains('\'') && !before.contains("<<") && !before.ends_with(['\\', '$']);
+        let template = &rest[before.len()..rest.len() - after.len()];
+        let lowercase = expression.to_ascii_lowercase();
+        let is_name = lowercase.split("||").all(|part| NAME_PROPERTIES.contains(&part.trim()));
+        if !context.is_dynamic(template) {
+            script.push_str(template);
+        } else if !is_name {
+            may_contain_name |= ["env", "outputs", "ref"].iter().any(|it| lowercase.contains(it));
+            script.push_str(template);
+        } else if is_expanded {
+            let variable = format!("_name_{}", lines.len());
+            lines.push(format!("export {variable}={}", context.word(template)?));
+            script.extend(["${", variable.as_str(), "}"]);
+        } else {
+            let reason = format!(
+                "`{}` would become code in its script; pass the value through `env`",
+                expression.trim()
+            );
+            return Err(Omission::gap(codes::INIT_EVENT, reason));
+        }
+        rest = after;
+    }
+    if may_contain_name && context.event.is_none() {
+        lines.push("require_plain_names".to_owned());
+    }
+    Ok(script + rest)
 }
 
 /// Returns the command line for the value of `shell`. `{0}` stands for the file with the script.

@@ -12,7 +12,7 @@ use crate::deployment::{
     find_deployment_command, is_coverage_upload, is_deployment_name, runs_checks,
 };
 use crate::gaps::to_script_line;
-use crate::import::jobs::ONLY_FOR_SOME_BRANCHES;
+use crate::import::jobs::ONLY_FOR_SOME_EVENTS;
 use crate::import::limits::charge_script;
 use crate::import::yaml::Node;
 use crate::{codes, shell};
@@ -125,24 +125,31 @@ fn translate_step<'a>(
         context.step_env.insert(definition.name.clone(), value);
     }
     let condition = step.text_of("if").unwrap_or("true");
-    let values =
-        [Status::Success, Status::Failure].map(|status| context.condition(condition, status));
-    let is_skipped = values.iter().all(|value| value.truth() == Some(false));
+    let statuses = [Status::Success, Status::Failure];
+    let assumed = context.workflow.event;
+    let is_skipped = (statuses.iter())
+        .all(|status| context.condition_for(assumed, condition, *status).truth() == Some(false));
     let deployment =
         script.filter(|_| !is_deployment).and_then(|text| deployment(context, step, text));
     if is_skipped {
-        let is_check = script.is_some() && !is_deployment && deployment.is_none();
-        if is_check && context.holds_for_other_event(condition) {
-            return Err(Omission::gap(codes::INIT_CONDITION, super::ONLY_FOR_PUSHES));
+        let is_check = script.is_some_and(runs_checks);
+        let mut names = ["uses", "name"].into_iter().filter_map(|key| step.text_of(key));
+        let publishes = deployment.is_some() || script.is_none() && names.any(is_deployment_name);
+        if is_deployment || publishes && !is_check || !context.may_hold(condition) {
+            return Ok(None);
         }
-        if is_check && script.is_some_and(runs_checks) && context.holds_for_some_branch(condition) {
-            return Err(Omission::gap(codes::INIT_CONDITION, ONLY_FOR_SOME_BRANCHES));
+        // Any other step that a feature branch skips may be a deployment, so it must not run.
+        let stores_files = known::action_of(step).is_some_and(|(name, _)| {
+            name.starts_with("actions/cache") || name == "actions/upload-artifact"
+        });
+        if !is_check && !stores_files {
+            return Err(Omission::gap(codes::INIT_CONDITION, ONLY_FOR_SOME_EVENTS));
         }
-        return Ok(None);
     }
     if let Some(omission) = deployment {
         return Err(omission);
     }
+    let values = statuses.map(|status| context.condition(condition, status));
     let [Some(on_success), Some(on_failure)] = values.each_ref().map(Value::to_condition) else {
         let reason = UnknownExpression(condition.to_owned()).reason();
         return Err(Omission::Gap(codes::INIT_CONDITION, reason));

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use regex_lite::RegexBuilder;
 use tenon_tekton::budget::Budget;
 
-use super::known::predefined_variables;
+use super::known::{UNKNOWN_VALUES, predefined_variables};
+use super::rules::Scenario;
 use crate::import::predefined::{BRANCH, Predefined};
 use crate::import::yaml::Node;
 use crate::project::{Project, is_inside};
@@ -29,8 +30,9 @@ const ASSUMED_VARIABLES: [(&str, &str); 7] = [
     ("CI_MERGE_REQUEST_TITLE", "Change"),
 ];
 
-/// The variables that contain the name of the branch.
-const BRANCH_VARIABLES: [&str; 4] = [
+/// The variables that contain the name of the branch or tag.
+const BRANCH_VARIABLES: [&str; 5] = [
+    "CI_COMMIT_TAG",
     "CI_COMMIT_BRANCH",
     "CI_COMMIT_REF_NAME",
     "CI_COMMIT_REF_SLUG",
@@ -41,8 +43,9 @@ const OTHER_EVENTS: &str = "api chat external external_pull_requests pipelines s
     triggers web";
 
 pub struct Evaluator<'a> {
-    /// True if comparisons with the name of the branch have no known result.
-    pub is_any_branch: bool,
+    /// True if the name of the branch or tag, and the other details of the event, are unknown.
+    is_any_branch: bool,
+    is_tag: bool,
     project: &'a Project<'a>,
     own: BTreeMap<&'a str, &'a str>,
     predefined: Predefined,
@@ -67,10 +70,12 @@ impl<'a> Evaluator<'a> {
     pub fn new(
         project: &'a Project<'a>,
         own: BTreeMap<&'a str, &'a str>,
-        is_merge_request: bool,
+        scenario: &Scenario<'_>,
     ) -> Evaluator<'a> {
+        let Scenario { is_merge_request, is_any_branch, is_tag, .. } = *scenario;
         Evaluator {
-            is_any_branch: false,
+            is_any_branch,
+            is_tag,
             project,
             own,
             predefined: predefined_variables(is_merge_request),
@@ -103,7 +108,10 @@ impl<'a> Evaluator<'a> {
     /// Evaluates the older keywords `only` and `except`.
     pub fn matches_filters(&self, job: &Node) -> Option<bool> {
         let matches_ref = |name: &&str| match *name {
-            "branches" | "pushes" => Some(!self.is_merge_request),
+            "branches" => Some(!self.is_merge_request && !self.is_tag),
+            "pushes" => Some(!self.is_merge_request),
+            "tags" => Some(self.is_tag),
+            _ if self.is_tag && name.starts_with("tags@") => None,
             "merge_requests" => Some(self.is_merge_request),
             _ if name.starts_with("branches@") => None,
             _ if OTHER_EVENTS.split(' ').any(|event| name.split('@').next() == Some(event)) => {
@@ -175,6 +183,17 @@ impl<'a> Evaluator<'a> {
     }
 
     fn variable(&self, name: &str) -> Option<Option<&str>> {
+        if self.is_any_branch && !self.own.contains_key(name) {
+            let is_assumed = ASSUMED_VARIABLES.iter().any(|(other, _)| *other == name);
+            match name {
+                "CI" | "CI_DEFAULT_BRANCH" => {}
+                "CI_COMMIT_BRANCH" if self.is_tag => return Some(None),
+                "CI_COMMIT_TAG" if self.is_tag => return Some(Some(BRANCH)),
+                _ if name.starts_with("CI_MERGE_REQUEST_") && !self.is_merge_request => {}
+                _ if is_assumed || UNKNOWN_VALUES.contains(&name) => return None,
+                _ => {}
+            }
+        }
         let predefined = self.predefined.values.iter().map(|(name, value)| (*name, value.as_str()));
         let assumed = ASSUMED_VARIABLES
             .into_iter()

@@ -1,6 +1,7 @@
 //! The keys and predefined variables of GitLab CI that are translated exactly, or that cannot affect
 //! the result of a job. Everything that is not listed here is a gap.
 
+use super::rules::Decision;
 use crate::import::predefined::{BRANCH, COMMIT, Predefined};
 use crate::import::script::PROJECT_DIRECTORY;
 use crate::import::yaml::Node;
@@ -34,6 +35,14 @@ const RUNNER_SETTINGS: [(&str, &[&str]); 6] = [
     ("GIT_CLONE_PATH", &[]),
     ("GIT_STRATEGY", &["clone", "fetch", "none", "empty"]),
     ("GIT_SUBMODULE_STRATEGY", &["none"]),
+];
+/// The variables that differ between real events, but whose values a task does not receive.
+pub const UNKNOWN_VALUES: [&str; 5] = [
+    "CI_COMMIT_REF_PROTECTED",
+    "CI_COMMIT_TAG_MESSAGE",
+    "CI_MERGE_REQUEST_LABELS",
+    "CI_OPEN_MERGE_REQUESTS",
+    "CI_PIPELINE_IID",
 ];
 
 /// Returns the gaps for the unknown keys and settings of a job.
@@ -120,5 +129,22 @@ pub fn predefined_variables(is_merge_request: bool) -> Predefined {
         unset.extend(["CI_MERGE_REQUEST_", "CI_OPEN_MERGE_REQUESTS"]);
     }
     let values = values.into_iter().map(|(name, value)| (name, value.to_owned())).collect();
-    Predefined { prefixes: &["CI_", "GITLAB_"], values, unset }
+    Predefined { prefixes: &["CI_", "GITLAB_"], values, unset, event_reader: None }
+}
+
+/// Returns the predefined variables for the script of a job. They follow the real event, so those
+/// that a task does not receive are unknown.
+pub fn script_variables(decision: &Decision<'_>) -> Predefined {
+    let mut variables = predefined_variables(decision.scenario.is_merge_request);
+    variables.values.retain(|(name, _)| !UNKNOWN_VALUES.contains(name));
+    variables.unset.retain(|name| !UNKNOWN_VALUES.contains(name));
+    let mut call = "read_gitlab_event branch";
+    if decision.is_for_merge_requests {
+        call = "read_gitlab_event merge-request";
+        variables.unset.retain(|name| *name != "CI_MERGE_REQUEST_");
+        let all = predefined_variables(true).values.into_iter().map(|(name, _)| name);
+        variables.unset.extend(all.filter(|name| name.starts_with("CI_MERGE_REQUEST_")));
+    }
+    variables.event_reader = Some((include_str!("../functions/read_gitlab_event.sh"), call));
+    variables
 }

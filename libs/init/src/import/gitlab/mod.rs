@@ -15,8 +15,7 @@ use tenon_tekton::budget::{Budget, Exceeded};
 use super::MAX_COMBINATIONS;
 use super::exchange::directory_name;
 use super::jobs::{
-    Disabled, Job, ONLY_FOR_MAIN_BRANCH, ONLY_FOR_SOME_BRANCHES, Variant, seems_to_check,
-    sort_by_dependencies, to_param,
+    Disabled, Job, ONLY_FOR_SOME_EVENTS, Variant, seems_to_check, sort_by_dependencies, to_param,
 };
 use super::limits::{charge_job, charge_script, limit_note};
 use super::script::JobScript;
@@ -45,6 +44,8 @@ struct PlannedJob<'a> {
     instances: Vec<Instance<'a>>,
     /// The number of instances, including those that the rules exclude.
     total: usize,
+    /// True if the rules may start an excluded instance for another push or merge request.
+    lacks_instances: bool,
     disabled: Option<Disabled>,
 }
 
@@ -121,29 +122,24 @@ fn plan_job<'a>(
         instances.push(Instance { index, combination, decision });
     }
     let total = instances.len();
+    let is_missed = (instances.iter())
+        .any(|instance| instance.decision.inactive.is_some() && instance.decision.may_start);
     if instances.iter().any(|instance| instance.decision.inactive.is_none()) {
         instances.retain(|instance| instance.decision.inactive.is_none());
     }
-    let inactive = instances.first().and_then(|instance| instance.decision.inactive);
-    let disable = |reason: &str| {
-        let is_excluded_check = reason == rules::EXCLUDED && seems_to_check(id, node);
-        if is_excluded_check && rules::name_main_branch(node) {
-            Disabled::Uncertain(ONLY_FOR_MAIN_BRANCH.to_owned())
-        } else if is_excluded_check
-            && rules::may_start_for_some_branch((node, file.root), scenarios, file.project)
-        {
-            Disabled::Uncertain(ONLY_FOR_SOME_BRANCHES.to_owned())
-        } else {
-            Disabled::Skipped(reason.to_owned())
+    let deployment = instances
+        .iter()
+        .find_map(|instance| deployment_reason(id, node, &instance.constants(node, file)));
+    let disabled = match instances.first().and_then(|instance| instance.decision.inactive) {
+        Some(_) if is_missed && (deployment.is_none() || seems_to_check(id, node)) => {
+            Some(Disabled::Uncertain(ONLY_FOR_SOME_EVENTS.to_owned()))
         }
+        Some(reason) => Some(Disabled::Skipped(reason.to_owned())),
+        None => deployment,
     };
-    let disabled = inactive.map(disable).or_else(|| {
-        instances
-            .iter()
-            .find_map(|instance| deployment_reason(id, node, &instance.constants(node, file)))
-    });
+    let lacks_instances = is_missed && disabled.is_none();
     let stage = stages.iter().position(|stage| *stage == node.text_of("stage").unwrap_or("test"));
-    Ok(PlannedJob { definition, stage, instances, total, disabled })
+    Ok(PlannedJob { definition, stage, instances, total, lacks_instances, disabled })
 }
 
 impl Instance<'_> {
@@ -190,7 +186,8 @@ fn translate_job(
         let (omitted, total) = (planned.total - planned.instances.len(), planned.total);
         let message =
             format!("the rules of job {id} do not start {omitted} of {total} combinations");
-        notes.push(node.location.note(codes::INIT_MATRIX, message));
+        let list = if planned.lacks_instances { &mut job.gaps } else { notes };
+        list.push(node.location.note(codes::INIT_MATRIX, message));
     }
     Ok(job)
 }
@@ -269,7 +266,7 @@ fn translate_instance(
 ) -> Result<Variant, String> {
     let Definition { id, node, .. } = planned.definition;
     let Instance { index, combination, decision } = instance;
-    let predefined = known::predefined_variables(decision.scenario.is_merge_request);
+    let predefined = known::script_variables(decision);
     let mut script = JobScript { instance: *index, predefined, ..JobScript::default() };
     define_job_variables(planned, instance, &mut script);
     let constants = instance.constants(node, file);

@@ -1,5 +1,5 @@
 //! Decides whether GitLab would run a job for a merge request, or for a push to a branch other than
-//! the default one.
+//! the default one, and whether other pushes and merge requests may lead to another decision.
 //!
 //! If a rule cannot be evaluated, the job runs whenever GitLab might run it. That can only reveal
 //! more failures, unless the rules also select variables or allow the job to fail.
@@ -7,7 +7,6 @@
 use super::conditions::Evaluator;
 use super::config::inherits;
 use super::variables::{Combination, Variables};
-use crate::import::jobs::MAIN_BRANCHES;
 use crate::import::yaml::Node;
 use crate::project::Project;
 use crate::{Note, codes};
@@ -18,12 +17,14 @@ pub const EXCLUDED: &str =
 /// The keys of a rule that affect the result of a job.
 const SETTINGS: [&str; 2] = ["variables", "allow_failure"];
 
-/// A pipeline that GitLab creates for an ordinary change.
+/// A pipeline that GitLab creates for a push or a merge request.
 #[derive(Clone, Copy, Default)]
 pub struct Scenario<'a> {
     pub is_merge_request: bool,
-    /// True if the name of the branch is unknown, so that it may match any name or pattern.
-    is_any_branch: bool,
+    /// True if the name of the branch is unknown, so that it may match any name or pattern. Otherwise,
+    /// the scenario is an ordinary change of a feature branch.
+    pub is_any_branch: bool,
+    pub is_tag: bool,
     /// The entry of `workflow:rules` that creates the pipeline.
     workflow_rule: Option<&'a Node>,
 }
@@ -40,17 +41,23 @@ pub struct Decision<'a> {
     pub unknown: Option<&'a Node>,
     /// True if another rule with other settings may apply as well.
     pub is_ambiguous: bool,
+    /// True if the instance may start automatically for some push or merge request.
+    pub may_start: bool,
+    /// True if the instance may be part of a merge request pipeline.
+    pub is_for_merge_requests: bool,
 }
 
-/// Returns the pipelines that `workflow:rules` allows. If it allows none, all are returned, so that
-/// the jobs can still be tried.
+/// Returns the pipelines that `workflow:rules` allows. If it allows no ordinary change, those are
+/// returned as well, so that the jobs can still be tried.
 pub fn scenarios<'a>(
     root: &'a Node,
     project: &Project<'_>,
     gaps: &mut Vec<Note>,
 ) -> Vec<Scenario<'a>> {
-    let all =
+    let ordinary =
         [false, true].map(|is_merge_request| Scenario { is_merge_request, ..Scenario::default() });
+    let [push, request] = ordinary.map(|scenario| Scenario { is_any_branch: true, ..scenario });
+    let all = [ordinary[0], ordinary[1], push, request, Scenario { is_tag: true, ..push }];
     let Some(workflow) = root.get("workflow").filter(|workflow| workflow.has("rules")) else {
         return all.to_vec();
     };
@@ -59,18 +66,22 @@ pub fn scenarios<'a>(
     let mut allowed = Vec::new();
     let mut is_certain = true;
     for scenario in all {
-        let evaluator = Evaluator::new(project, variables.to_map(), scenario.is_merge_request);
+        let evaluator = Evaluator::new(project, variables.to_map(), &scenario);
         let (rule, unknown) = find_rule(workflow, &evaluator);
         is_certain &= unknown.is_none();
         if let Some(rule) = rule.filter(|rule| rule.text_of("when") != Some("never")) {
             allowed.push(Scenario { workflow_rule: Some(rule), ..scenario });
         }
     }
-    if (!is_certain || allowed.is_empty()) && has_settings(workflow) {
+    let allows_ordinary = allowed.iter().any(|scenario| !scenario.is_any_branch);
+    if (!is_certain || !allows_ordinary) && has_settings(workflow) {
         let message = "it is not known which variables of `workflow:rules` apply";
         gaps.push(workflow.location.note(codes::INIT_CONDITION, message));
     }
-    if allowed.is_empty() { all.to_vec() } else { allowed }
+    if !allows_ordinary {
+        allowed.extend(ordinary);
+    }
+    allowed
 }
 
 /// Returns the variables of an instance of a job, without those of its matrix. Later definitions
@@ -91,7 +102,7 @@ pub fn variables(
     variables
 }
 
-/// Decides how an instance of a job runs. It uses the first pipeline in which it starts.
+/// Decides how an instance of a job runs. It uses the first ordinary change for which it starts.
 pub fn decide<'a>(
     (job, root): (&'a Node, &Node),
     combination: &Combination,
@@ -103,8 +114,7 @@ pub fn decide<'a>(
         let mut decision = Decision { scenario: *scenario, ..Decision::default() };
         let mut variables = variables(job, root, &decision, project);
         combination.iter().for_each(|(name, value)| variables.set(name, value));
-        let mut evaluator = Evaluator::new(project, variables.to_map(), scenario.is_merge_request);
-        evaluator.is_any_branch = scenario.is_any_branch;
+        let evaluator = Evaluator::new(project, variables.to_map(), scenario);
         let is_included = if job.get("rules").is_some() {
             (decision.rule, decision.unknown) = find_rule(job, &evaluator);
             decision.rule.is_some()
@@ -121,32 +131,22 @@ pub fn decide<'a>(
         decision.is_ambiguous = decision.unknown.is_some() && has_settings(job);
         decisions.push(decision);
     }
-    decisions
-        .sort_by_key(|decision| (decision.inactive.is_some(), decision.inactive == Some(EXCLUDED)));
+    let may_start = decisions.iter().any(|decision| decision.inactive.is_none());
+    let is_for_merge_requests = (decisions.iter())
+        .any(|decision| decision.scenario.is_merge_request && decision.inactive != Some(EXCLUDED));
+    decisions.sort_by_key(|decision| {
+        let Decision { scenario, inactive, .. } = decision;
+        (scenario.is_any_branch, inactive.is_some(), *inactive == Some(EXCLUDED))
+    });
     let mut decisions = decisions.into_iter();
     let mut first = decisions.next().unwrap_or_default();
-    if decisions.any(|other| other.inactive.is_none() && settings(&other) != settings(&first)) {
+    let differs = |other: Decision<'a>| {
+        other.inactive.is_none() && (other.is_ambiguous || settings(&other) != settings(&first))
+    };
+    if first.inactive.is_none() && decisions.any(differs) {
         first.is_ambiguous = true;
     }
-    first
-}
-
-/// Returns whether a job may start for a branch with a suitable name.
-pub fn may_start_for_some_branch(
-    (job, root): (&Node, &Node),
-    scenarios: &[Scenario<'_>],
-    project: &Project<'_>,
-) -> bool {
-    let scenarios: Vec<Scenario<'_>> =
-        scenarios.iter().map(|scenario| Scenario { is_any_branch: true, ..*scenario }).collect();
-    decide((job, root), &Combination::new(), &scenarios, project).inactive.is_none()
-}
-
-/// Returns whether the `rules` or the `only` filter of a job mention the main branch.
-pub fn name_main_branch(job: &Node) -> bool {
-    let filters = || ["rules", "only"].into_iter().filter_map(|key| job.get(key));
-    let mut names = MAIN_BRANCHES.into_iter().chain(["CI_DEFAULT_BRANCH"]);
-    names.any(|name| filters().any(|filter| filter.find_text(name).is_some()))
+    Decision { may_start, is_for_merge_requests, ..first }
 }
 
 /// Returns the variables and the value of `allow_failure` that the rules of a decision select.
