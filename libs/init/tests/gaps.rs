@@ -121,6 +121,9 @@ fn unknown_variables_are_found_in_the_files_that_a_job_runs() {
         ("check.py", "GITHUB_REPOSITORY = os.environ.get('GITHUB_REPOSITORY')"),
         ("package.json", r#"{"scripts": {"test": "lint --since $GITHUB_BASE_REF"}}"#),
         ("Makefile", "RUNNER_FLAGS ?= -v\ntest:\n\trun ${RUNNER_FLAGS} $(GITHUB_ORG)"),
+        ("web/package.json", r#"{"scripts": {"test": "node since.js", "a": "b"}}"#),
+        ("web/since.js", "check(process.env.GITHUB_EVENT_PATH)"),
+        ("conftest.py", "number = os.getenv('GITHUB_RUN_NUMBER')"),
         ("README.md", "Set $GITHUB_ACTOR."),
     ];
     let import = |command: &str| {
@@ -133,6 +136,9 @@ fn unknown_variables_are_found_in_the_files_that_a_job_runs() {
         ("cd sub; make", "sub/Makefile:3:", "$GITHUB_ACTOR"),
         ("make -C sub", "check.py:1:", "$GITHUB_REPOSITORY"),
         ("npm test", "package.json:1:", "$GITHUB_BASE_REF"),
+        ("cd web; npm test", "web/since.js:1:", "$GITHUB_EVENT_PATH"),
+        ("uv run check.py", "check.py:1:", "$GITHUB_REPOSITORY"),
+        ("pytest", "conftest.py:1:", "$GITHUB_RUN_NUMBER"),
         ("printenv GITHUB_ACTOR", WORKFLOW, "$GITHUB_ACTOR"),
     ] {
         assert_fails(&import(command), location, name);

@@ -79,7 +79,13 @@ pub fn find_gaps(script: &JobScript, text: &str, job: &Node, project: &Project<'
             }
         }
         if is_small {
-            pending.extend(find_started_files(&text));
+            // A build file names scripts relative to its own directory.
+            let parent = file.rsplit_once('/').map(|(parent, _)| parent);
+            for path in find_started_files(&text) {
+                let beside = parent.map(|parent| format!("{parent}/{path}"));
+                pending.extend(beside.filter(|path| project.has(path)));
+                pending.push_back(path);
+            }
         }
     }
     gaps
@@ -129,6 +135,7 @@ fn is_assignment(name: &str, rest: &str) -> bool {
 fn find_started_files(script: &str) -> Vec<String> {
     let mut paths = BTreeSet::new();
     let mut directory = String::new();
+    let is_interpreter = |word: &str| INTERPRETERS.split(' ').any(|name| name == word);
     for words in shell::commands(script) {
         let program = words[0].trim_start_matches('@');
         let argument = words[1..].iter().map(String::as_str).find(|word| !word.starts_with('-'));
@@ -136,10 +143,22 @@ fn find_started_files(script: &str) -> Vec<String> {
             "make" => MAKEFILES.to_vec(),
             "just" => JUSTFILES.to_vec(),
             "npm" | "pnpm" | "yarn" => vec!["package.json"],
-            _ if INTERPRETERS.split(' ').any(|name| name == program) => Vec::from_iter(argument),
+            "nox" => vec!["noxfile.py"],
+            "pytest" => vec!["conftest.py", "tests/conftest.py"],
+            "rake" => vec!["Rakefile"],
+            "tox" => vec!["tox.ini"],
+            _ if is_interpreter(program) => Vec::from_iter(argument),
             _ => Vec::from_iter(program.contains('/').then_some(program)),
         };
-        files.extend(words.iter().map(String::as_str).filter(|word| word.ends_with(".sh")));
+        // A script can also follow a wrapper such as `uv run`, or a key in `package.json`.
+        for pair in words.windows(2) {
+            let path = pair[1].trim_end_matches(['"', ',', '}']);
+            let is_script = path.ends_with(".sh")
+                || path.ends_with(".py")
+                || path.starts_with("./") && pair[0].ends_with(':');
+            files.extend((is_script || is_interpreter(&pair[0])).then_some(path));
+        }
+        files.extend(program.ends_with(".sh").then_some(program));
         if program == "cd" || program == "make" && words.iter().any(|word| word == "-C") {
             directory =
                 format!("{}/", relative(argument.unwrap_or_default()).trim_end_matches('/'));
