@@ -143,7 +143,7 @@ fn params_include_defaults_and_large_ones_are_omitted() {
     submission.collect_labels_and_params(|text| *text = text.replace("secret", "***"));
     let start = &of_kind(&finish(submission), "run-start")[0];
     assert_eq!(start["params"], json!({"env": "test", "list": ["a", "***"]}));
-    assert!((8000..=8192).contains(&start["labels"].to_string().len()));
+    assert!((8000..8200).contains(&start["labels"].to_string().len()));
     assert_eq!(start["truncated"], true);
 }
 

@@ -261,12 +261,15 @@ fn events_are_complete_if_only_the_end_is_reported() {
 /// Checks the JSON of events byte by byte, because old events remain stored.
 #[test]
 fn the_json_of_events_never_changes() {
-    let mut sim = Sim::new(pipeline(json!({"tasks": [
+    let mut submission = pipeline(json!({"tasks": [
         task("build", &["r"], json!({"matrix": {"params": [{"name": "m", "value": ["x", "y"]}]}})),
         task("skip", &[], json!({"when": [{"input": "a", "operator": "in", "values": ["b"]}]})),
-    ]})))
-    .does("build-0", &[AgentBehavior::Succeeds(writes(&[("r", "v")]))])
-    .does("build-1", &[fails()]);
+    ]}));
+    // The submissions of older releases must keep producing exactly these bytes.
+    submission.context = None;
+    let mut sim = Sim::new(submission)
+        .does("build-0", &[AgentBehavior::Succeeds(writes(&[("r", "v")]))])
+        .does("build-1", &[fails()]);
     sim.finish();
     let lines: Vec<String> = sim
         .events

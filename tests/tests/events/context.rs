@@ -74,7 +74,7 @@ fn check_run_with_sidecar(events: &[Value]) {
 
     let task = of_kind(events, "task-end")[0];
     assert!(task["queuedMs"].is_u64(), "{task}");
-    assert_eq!(task["agentLabels"]["kubernetes.io/os"], "linux", "{task}");
+    assert_eq!(task["agentLabels"]["tenon.dev/backend-docker"], "true", "{task}");
     assert!(task["sidecarUsage"]["memoryPeakBytes"].as_u64() > Some(0), "{task}");
     assert_eq!(task["sidecarUsage"], of_kind(events, "sidecar-end")[0]["usage"]);
     assert_eq!(task["usage"], of_kind(events, "step-end")[0]["usage"]);
