@@ -10,6 +10,9 @@ use std::sync::LazyLock;
 use boon::{Compiler, SchemaIndex, Schemas};
 use serde_json::Value;
 
+/// The number of log lines that are checked in one output. Some tests print millions of them.
+const MAX_CHECKED_LOG_LINES: usize = 1000;
+
 struct StrictSchema {
     document: Value,
     compiled: Schemas,
@@ -61,5 +64,27 @@ pub fn find_schema_violation(event: &Value) -> Option<String> {
 pub fn assert_matches_schema(event: &Value) {
     if let Some(why) = find_schema_violation(event) {
         panic!("{event} does not match docs/events.schema.json: {why}");
+    }
+}
+
+/// Panics unless all events in the output of a command or an API stream match the schema. Other lines
+/// are ignored, and so is a last line that was cut off.
+#[allow(dead_code, reason = "the tests of the engine have no output")]
+pub fn assert_events_match_schema(output: &str) {
+    let lines = output.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+    let mut log_lines = 0;
+    for line in lines.map(|line| line.strip_prefix("data: ").unwrap_or(line)) {
+        // Each event begins with the keys `kind`, `time` and `seq`.
+        let parts: Vec<&str> = line.splitn(11, '"').collect();
+        let ["{", "kind", ":", kind, ",", "time", ":", _, ",", "seq", _] = parts[..] else {
+            continue;
+        };
+        if kind.ends_with("-log") {
+            log_lines += 1;
+            if log_lines > MAX_CHECKED_LOG_LINES {
+                continue;
+            }
+        }
+        assert_matches_schema(&serde_json::from_str(line).expect("an event is JSON"));
     }
 }

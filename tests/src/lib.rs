@@ -288,7 +288,8 @@ impl Drop for KillOnPanic {
     }
 }
 
-/// Waits for a child process and returns its output. Kills the process after [`LIMIT`].
+/// Waits for a child process and returns its output. Kills the process after [`LIMIT`]. Panics
+/// if it has printed an event that does not match the schema.
 pub fn finish(child: Child) -> CommandOutput {
     let pid = child.id();
     let (done, over) = std::sync::mpsc::channel();
@@ -305,11 +306,9 @@ pub fn finish(child: Child) -> CommandOutput {
         use std::os::unix::process::ExitStatusExt;
         128 + output.status.signal().unwrap_or(0)
     });
-    CommandOutput {
-        code,
-        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    event_schema::assert_events_match_schema(&stdout);
+    CommandOutput { code, stdout, stderr: String::from_utf8_lossy(&output.stderr).into_owned() }
 }
 
 /// Sends a signal to a process that the test started.

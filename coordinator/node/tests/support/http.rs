@@ -68,6 +68,7 @@ pub fn parse(bytes: &[u8]) -> Response {
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     let chunked = head.contains("transfer-encoding: chunked");
     let body = if chunked { unchunked(body) } else { body.to_vec() };
+    super::event_schema::assert_events_match_schema(&String::from_utf8_lossy(&body));
     Response { status, head, body }
 }
 

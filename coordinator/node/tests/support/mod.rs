@@ -3,6 +3,8 @@
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
 pub mod agent;
+#[path = "../../../../tests/src/event_schema.rs"]
+mod event_schema;
 pub mod forge;
 pub mod http;
 
