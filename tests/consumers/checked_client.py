@@ -119,7 +119,8 @@ class CheckedClient:
                 known = [
                     one["properties"][key] for one in choices if key in one.get("properties", [])
                 ]
-                assert known, f"{where}.{key} is not documented"
+                is_open = any(one.get("additionalProperties") is True for one in choices)
+                assert known or is_open, f"{where}.{key} is not documented"
                 self.check_completeness({"anyOf": known}, item, f"{where}.{key}")
 
     def alternatives(self, schema: dict[str, Any]) -> Iterator[dict[str, Any]]:

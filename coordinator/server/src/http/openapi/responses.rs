@@ -106,6 +106,7 @@ pub fn untyped_schemas() -> [(String, Value); 3] {
             },
             "message": {"description": "A description of the error.", "type": "string"},
         },
+        "additionalProperties": true,
         "required": ["code", "message"],
     });
     let stream_error = json!({

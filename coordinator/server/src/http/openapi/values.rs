@@ -93,6 +93,7 @@ const TIMES_THAT_CAN_BE_EMPTY: &[&str] = &[
 /// Adds the values and the time formats to the properties of all schemas.
 pub fn describe_properties(schemas: &mut Map<String, Value>) {
     for (schema_name, schema) in schemas {
+        merge_variants(schema);
         let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
         for (name, property) in properties.into_iter().flatten() {
             let full_name = format!("{schema_name}.{name}");
@@ -102,6 +103,23 @@ pub fn describe_properties(schemas: &mut Map<String, Value>) {
             }
         }
     }
+}
+
+/// Converts the schema of a Rust enum with documented variants to one list of values. Generators of
+/// clients do not recognize a `oneOf` of constants as an enum.
+fn merge_variants(schema: &mut Value) {
+    let Some(variants) = schema["oneOf"].as_array() else { return };
+    let mut values = Vec::new();
+    for variant in variants {
+        match (&variant["const"], &variant["enum"]) {
+            (Value::String(_), _) => values.push(variant["const"].clone()),
+            (_, Value::Array(several)) => values.extend(several.iter().cloned()),
+            _ => return,
+        }
+    }
+    remove_key(schema, "oneOf");
+    schema["type"] = "string".into();
+    schema["enum"] = values.into();
 }
 
 /// Adds the values of a property or query parameter to its schema, if [`ENUMS`] lists them.
