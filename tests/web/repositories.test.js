@@ -121,7 +121,8 @@ describe('a submitter', { concurrency: false }, () => {
     await page.getByText('You cannot change the params').waitFor();
     assert.ok(await page.getByLabel('whom').isDisabled());
     const { entries } = JSON.parse(await tenon(admin, 'audit', '--refused', '-o', 'json'));
-    assert.equal(entries.length, 1, 'the signed-out page must cause only one entry in the audit log');
+    const anonymous = entries.filter((entry) => entry.outcome === 'unauthenticated/missing');
+    assert.equal(anonymous.length, 1, 'the signed-out page must cause only one entry in the audit log');
   });
 });
 

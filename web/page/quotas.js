@@ -84,10 +84,10 @@ function UsageList({ starts, usage, period }) {
 function NamespaceUsage({ namespace, entries, starts, top, period }) {
   const bars = starts.map((start) => {
     const ms = entries.find((entry) => entry.start === start)?.agentMs;
-    return html`<i class=${ms == null ? 'is-empty' : ''} style=${{ height: `${(100 * (ms ?? 0)) / top}%` }} />`;
+    return html`<i class=${ms == null ? 'is-idle' : ''} style=${{ height: `${(100 * (ms ?? 0)) / top}%` }} />`;
   });
   return html`<details><summary><span class="name">${sanitize(namespace)} <small class="muted">${pluralize(addUp(entries, 'runs'), 'run')}</small></span>
-      <span class="bars" aria-hidden="true">${bars}</span><span class="figure">${describeTime(entries)}</span></summary>
+      <span class="periods" aria-hidden="true">${bars}</span><span class="figure">${describeTime(entries)}</span></summary>
     <div class="analysis"><table><thead><tr><th>${period === 'day' ? 'Day' : 'Week of'}</th><th>Runs</th><th>Time on agents</th></tr></thead>
       <tbody>${[...entries].reverse().map((entry) => html`<tr key=${entry.start}><th scope="row">${formatWeek(entry.start)}</th>
         <td>${formatCount(entry.runs)}${entry.unmeasuredRuns > 0 && ` (${formatCount(entry.unmeasuredRuns)} not measured)`}</td><td>${describeTime([entry])}</td></tr>`)}</tbody></table></div>

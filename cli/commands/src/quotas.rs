@@ -104,7 +104,7 @@ fn format_usage(all: &[NamespaceUsage], period: &str) -> String {
         return "no run has ended in this period\n".to_owned();
     }
     let row = |usage: &NamespaceUsage| {
-        let minutes = usage.agent_ms.map(|millis| format!("{:.1}", millis as f64 / 60_000.0));
+        let minutes = usage.agent_ms.map(|millis| format!("{:.2}", millis as f64 / 60_000.0));
         let unmeasured = Some(usage.unmeasured_runs).filter(|count| *count > 0);
         [
             usage.namespace.clone(),
