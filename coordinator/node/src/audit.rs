@@ -46,7 +46,7 @@ pub struct Audit {
     /// The directory with the audit log files.
     dir: Arc<Path>,
     reads: RecordedReads,
-    /// The addresses of recent reads without credentials. They must not displace the reads of users.
+    /// Recent connections and reads without credentials. They must not displace the reads of users.
     anonymous_reads: RecordedReads,
     uses: TokenUses,
 }
@@ -131,8 +131,12 @@ impl Audit {
         }
     }
 
-    /// Adds an audit log entry for a connection that was rejected before its first request.
+    /// Adds an audit log entry for a connection that was rejected before its first request. Each
+    /// reason is logged once per address and hour, because a browser opens many connections.
     pub async fn log_refused_connection(&self, from: SocketAddr, why: &str) {
+        if !self.anonymous_reads.is_due(&from.ip().to_string(), "connection", why) {
+            return;
+        }
         let line = AuditLogEntry {
             time: current_time(),
             who: "anybody".to_owned(),

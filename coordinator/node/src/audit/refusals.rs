@@ -83,8 +83,11 @@ mod tests {
     async fn every_refusal_is_written_or_counted_even_if_no_request_follows() {
         let dir = tempfile::tempdir().unwrap();
         let audit = Audit::open(dir.path()).unwrap();
-        let refuse = |_| audit.log_refused_connection("192.0.2.1:7".parse().unwrap(), "test");
-        futures_util::future::join_all((0..500).map(refuse)).await;
+        let from = "192.0.2.1:7".parse().unwrap();
+        // The second round is omitted, because it repeats the reasons.
+        let reasons: Vec<String> = (0..1000).map(|number| (number % 500).to_string()).collect();
+        let refusals = reasons.iter().map(|why| audit.log_refused_connection(from, why));
+        futures_util::future::join_all(refusals).await;
         let count = |line: &str| {
             let entry: super::AuditLogEntry = serde_json::from_str(line).ok()?;
             let Some((count, rest)) = entry.about.split_once(" more refused requests") else {
