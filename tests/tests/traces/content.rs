@@ -128,11 +128,13 @@ fn the_spans_of_a_push_follow_the_semantic_conventions() {
     let commit = run["labels"]["pipelinesascode.tekton.dev/sha"].as_str().unwrap();
     let page = format!("{PUBLIC_URL}/runs/{id}");
     let (task_run, task_page) = (format!("{name}-build"), format!("{page}/{name}-build/-"));
+    let repository = format!("file://{}", served.with_extension("").display());
     let context = ["RUN ci", "build", "lint", "attempt 1"];
-    let conventions: [(&[&str], &str, &str); 21] = [
+    let conventions: [(&[&str], &str, &str); 23] = [
         (&["RUN ci"], "cicd.pipeline.action.name", "RUN"),
         (&["RUN ci"], "cicd.pipeline.result", "failure"),
-        (&["RUN ci", "test"], "error.type", "Failed"),
+        (&["RUN ci"], "error.type", "Failed"),
+        (&["test"], "error.type", "StepFailed"),
         (&["RUN ci", "build", "compile"], "cicd.pipeline.name", "ci"),
         (&["RUN ci", "build", "compile"], "cicd.pipeline.run.id", &id),
         (&context, "cicd.pipeline.run.url.full", &page),
@@ -146,6 +148,7 @@ fn the_spans_of_a_push_follow_the_semantic_conventions() {
         (&["attempt 1", "compile"], "cicd.worker.id", "a1"),
         (&["attempt 1", "compile"], "cicd.worker.name", "a1"),
         (&["unit"], "process.exit.code", "1"),
+        (&context, "vcs.repository.url.full", &repository),
         (&context, "vcs.repository.name", "app"),
         (&context, "vcs.ref.head.name", "main"),
         (&context, "vcs.ref.head.revision", commit),
@@ -202,7 +205,6 @@ spec:
     - name: test
       matrix: {params: [{name: os, value: [linux, mac]}]}
       taskSpec:
-        metadata: {annotations: {tenon.dev/cache: "true"}}
         params: [{name: os}]
         steps: [{name: unit, image: busybox, script: 'echo $(params.os)'}]
     - name: never
@@ -217,7 +219,7 @@ fn a_trace_explains_the_whole_duration_of_a_run() {
     let (received, url, _runtime) = Received::listen();
     let fleet = start_fleet(&received, &url);
     let submit = || fleet.run(RELEASE, &["--detach"]).expect(0).stdout.trim().to_owned();
-    // The first run holds the concurrency group, and fills the cache for the second one.
+    // The first run holds the concurrency group.
     let (first, second) = (submit(), submit());
     for run in [&first, &second] {
         wait_until("the approval", || {
@@ -250,16 +252,40 @@ fn a_trace_explains_the_whole_duration_of_a_run() {
         assert!(paths.contains(&format!("RUN release > {expected}")), "{expected}: {paths:#?}");
     }
     assert_covered(&spans);
-    let value = |span, key| attribute(find(&spans, span), key).unwrap_or_default();
-    assert_eq!(value("Build it", "tenon.tests.passed"), "2");
-    assert_eq!(value("test (mac)", "tenon.cache.status"), "hit");
-    assert_eq!(value("test (mac)", "tenon.cache.source_run"), first);
+    assert_eq!(attribute(find(&spans, "Build it"), "tenon.tests.passed").as_deref(), Some("2"));
 
     let events: Vec<Value> = fleet.ask(&["events", &second]).expect(0).events();
     assert_eq!(events.last().unwrap()["kind"], "run-end");
     for event in events {
         assert!(spans.iter().any(|span| event["spanId"] == hex(&span.span_id)), "{event}");
     }
+}
+
+const CACHED: &str = "
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: cached}
+spec:
+  pipelineSpec:
+    tasks:
+    - name: build
+      taskSpec:
+        metadata: {annotations: {tenon.dev/cache: 'true'}}
+        steps: [{name: compile, image: busybox, script: 'true'}]
+";
+
+#[test]
+fn a_cache_hit_names_the_run_that_did_the_work() {
+    let (received, url, _runtime) = Received::listen();
+    let tenon = Tenon::docker();
+    let first = tenon.run(CACHED, &["-o", "json"]).expect(0).events();
+    tenon.run(CACHED, &["--otlp-endpoint", &url]).expect(0);
+
+    let spans = received.all();
+    let task = find(&spans, "build");
+    assert_eq!(attribute(task, "tenon.cache.status").as_deref(), Some("hit"));
+    assert_eq!(attribute(task, "tenon.cache.source_run").as_deref(), first[0]["runId"].as_str());
+    assert_covered(&spans);
 }
 
 #[test]
