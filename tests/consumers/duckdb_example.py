@@ -122,8 +122,11 @@ def check_views(first: str, events: dict[int, Any]) -> None:
     assert [(seq, json.loads(event)) for seq, event in stored] == sorted(events.items())
 
     queues = {row[0]: row[1:] for row in query("FROM queue_time_by_agent_label")}
-    assert (queues["pool=general"][0], queues["pool=gpu"][0]) == (3 * 7, 2 * 2), queues
-    attempts = [event for event in events.values() if event["kind"] in ("task-retry", "task-end")]
+    # After the restore, an agent can lose an attempt, which then waits again.
+    ends = ("task-retry", "task-lost", "task-end")
+    attempts = [event for event in events.values() if event["kind"] in ends]
+    lost = sum(event["kind"] == "task-lost" for event in attempts)
+    assert (queues["pool=general"][0], queues["pool=gpu"][0]) == (3 * 7, 2 * 2 + lost), queues
     longest = max(event["queuedMs"] for event in attempts if event["agent"] == "gpu")
     assert queues["pool=gpu"][3] == longest / 1000 >= 0.5, queues
 
