@@ -34,7 +34,7 @@ export function useDenialReason(namespace) {
     if (reason || !namespace || !user?.grants.length) return reason;
     const required = OPERATOR_OPERATIONS.includes(operation) ? 'operator' : 'submitter';
     const grants = user.grants.filter(({ namespaces }) => !namespaces.length || namespaces.includes(namespace));
-    const isPermitted = grants.some(({ role }) => ROLES.indexOf(role) >= ROLES.indexOf(required));
+    const isPermitted = grants.some(({ role = '' }) => ROLES.indexOf(role) >= ROLES.indexOf(required));
     return isPermitted ? '' : `you need the role ${required} in the namespace ${sanitize(namespace)}`;
   };
 }
