@@ -276,7 +276,10 @@ fn a_push_and_a_tag_become_green(company: &Company) {
     git(&company.work, &["push", "--quiet", &url, "HEAD:refs/tags/v1"]);
     company.wait_for(&commit, RELEASE, "success");
     let tested = company.fleet.ask(&["repos", "test", "app"]).expect(0).stdout;
-    assert!(tested.contains("has delivered events") && !tested.contains("unknown"), "{tested}");
+    assert!(tested.contains("has delivered events"), "{tested}");
+    // Only the loopback address of this Gitea causes a warning.
+    assert!(tested.contains("clone     unknown"), "{tested}");
+    assert_eq!(tested.matches("unknown").count(), 1, "{tested}");
 }
 
 fn a_member_repeats_a_red_run_and_merges(company: &Company) {
