@@ -171,7 +171,8 @@ impl Handle {
             }
         }
         inspection.checks.extend(check_forge(&client, repository, options.probes_statuses).await);
-        if Url::parse(&repository.url).is_ok_and(|url| is_loopback(&url)) {
+        let is_readable = inspection.checks.iter().any(|check| check.what == "git" && check.good);
+        if is_readable && Url::parse(&repository.url).is_ok_and(|url| is_loopback(&url)) {
             inspection.checks.push(unchecked("clone", LOOPBACK_URL));
         }
         Ok(inspection)
