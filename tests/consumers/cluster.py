@@ -43,6 +43,8 @@ class Cluster:
         self.url = "https://127.0.0.1:0"
 
     def start_process(self, name: str, command: list[str]) -> subprocess.Popen[bytes]:
+        # The process must also end if the test is killed.
+        command = ["setpriv", "--pdeathsig=TERM", "--", *command]
         with open(f"{name}.log", "ab") as log:
             process = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
         self.processes.append(process)
