@@ -241,6 +241,26 @@ fn pipelines_that_are_nested_too_deeply() {
 }
 
 #[test]
+fn many_dependencies_below_a_long_path() {
+    let mut submission = pipeline_run(json!({"pipelineRef": {"name": "p0"}}));
+    for level in 0..16 {
+        let next = json!({"name": format!("p{}", level + 1)});
+        let spec = json!({"tasks": [{"name": "x".repeat(63), "pipelineRef": next}]});
+        add_object(&mut submission.pipelines, &format!("p{level}"), spec);
+    }
+    let names: Vec<String> = (0..380).map(|number| format!("t{number}")).collect();
+    let never = json!([{"input": "x", "operator": "in", "values": ["y"]}]);
+    let skipped = |(index, name): (usize, &String)| {
+        task(name, &[], json!({"runAfter": &names[..index], "when": never}))
+    };
+    let tasks: Vec<Value> = names.iter().enumerate().map(skipped).collect();
+    add_object(&mut submission.pipelines, "p16", json!({"tasks": tasks}));
+    let mut sim = Sim::new(submission);
+    assert_eq!(sim.finish().status, Status::Failed);
+    assert!(sim.events.iter().all(|event| event.after.is_empty()));
+}
+
+#[test]
 fn a_large_ordinary_pipeline_is_within_the_limits() {
     let mut tasks: Vec<Value> =
         numbers(500).iter().map(|name| task(&format!("t{name}"), &[], json!({}))).collect();

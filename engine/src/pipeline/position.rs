@@ -33,6 +33,18 @@ impl TaskPosition {
         position.map_or(Ok(()), |position| budget.charge(&position.after))
     }
 
+    /// Charges the prefix `path` of a child Pipeline for all its dependencies. The size of the
+    /// Pipeline only covers their names, but the events of skipped tasks also show the prefix.
+    pub(crate) fn charge_prefixes(
+        pipeline: &PipelineState,
+        path: &str,
+        budget: &Budget,
+    ) -> Result<(), Exceeded> {
+        let graph = &pipeline.graph;
+        let count: usize = (0..graph.len()).map(|task| graph.predecessors(task).len()).sum();
+        budget.charge_size(count.saturating_mul(path.len()))
+    }
+
     /// Adds the position to an event, if its kind has these keys.
     pub(crate) fn add_to(&self, event: &mut Event) {
         if matches!(event.kind, Kind::TaskStart | Kind::TaskEnd | Kind::TaskSkip) {

@@ -23,7 +23,7 @@ use crate::command::CancelMode;
 use crate::event::{Event, Kind, Status};
 use crate::event_buffer::{EventBuffer, non_empty};
 use crate::outcome::RunOutcome;
-use crate::pipeline::{Child, ConditionStatus, PipelineState};
+use crate::pipeline::{Child, ConditionStatus, PipelineState, TaskPosition};
 use crate::resolved::MAX_PIPELINE_DEPTH;
 use crate::taskrun::TaskRunOutcomeKind;
 use crate::work::StopReason;
@@ -222,7 +222,11 @@ impl Run {
         event.message = Some("started as a child PipelineRun".to_owned());
         log.push(&mut self.header, event);
         let mut state = new_pipeline_state(object);
-        let found = self.resolve_child_pipeline(&mut state);
+        let mut found = self.resolve_child_pipeline(&mut state);
+        if found.is_ok() && self.header.is_described() {
+            let budget = &self.materials.budget;
+            found = TaskPosition::charge_prefixes(&state, &path, budget).map_err(Rejection::from);
+        }
         if let Err(why) = found {
             if why.reason == "CreateRunFailed" {
                 return Err(why);
