@@ -16,6 +16,7 @@ use prost::Message as _;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use super::elements::{MAX_ELEMENTS, is_json_too_large, is_protobuf_too_large};
 use super::rewrite::{SpanCounts, SpanOrigin};
 use super::{ExportOutcome, SpanForwarder};
 use crate::http_server::{Handler, Request, Response, error_response, response};
@@ -200,6 +201,14 @@ impl Format {
     }
 
     fn decode(self, body: &[u8]) -> Result<ExportTraceServiceRequest, Refusal> {
+        let is_too_large =
+            if self.is_json { is_json_too_large(body) } else { is_protobuf_too_large(body) };
+        if is_too_large {
+            let message = format!(
+                "the request exceeds {MAX_ELEMENTS} elements; lower OTEL_BSP_MAX_EXPORT_BATCH_SIZE"
+            );
+            return Err((StatusCode::PAYLOAD_TOO_LARGE, message));
+        }
         if self.is_json {
             serde_json::from_slice(body).map_err(|error| invalid(&error))
         } else {

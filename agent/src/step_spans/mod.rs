@@ -8,6 +8,7 @@
 //! Everything that arrives is untrusted. It is decoded, limited ([`endpoint`]), and moved into the
 //! trace of the run ([`rewrite`]). Steps never learn the backend's address, credentials or messages.
 
+mod elements;
 mod endpoint;
 mod rewrite;
 
