@@ -17,6 +17,9 @@ use tenon_engine::{Event, Kind, Time};
 use crate::pretty::label;
 use crate::spans::{RunTrace, SCHEDULE_TASKS, Span, SpanKind};
 
+/// The maximum number of characters of a task's label, which each of its segments repeats.
+const MAX_LABEL_CHARS: usize = 200;
+
 /// A period of a run in which one activity delayed the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -181,8 +184,13 @@ impl Task {
     /// Reads a `task-end` or `task-skip` event.
     fn from_end(event: &Event) -> Task {
         let name = event.task.clone().unwrap_or_default();
+        let full_label = label(&name, event.matrix.as_ref(), usize::MAX);
+        let label = match full_label.char_indices().nth(MAX_LABEL_CHARS) {
+            Some((end, _)) => format!("{}…", &full_label[..end]),
+            None => full_label,
+        };
         Task {
-            label: label(&name, event.matrix.as_ref(), usize::MAX),
+            label,
             name,
             after: event.after.clone(),
             is_finally: event.finally,

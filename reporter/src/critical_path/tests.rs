@@ -149,6 +149,12 @@ fn events_of_older_releases_are_connected_by_their_times() {
 }
 
 #[test]
+fn segments_do_not_repeat_a_long_label() {
+    let events = run(&[task(&"x".repeat(10_000), &[], 0, 50)], 50);
+    assert_eq!(explain(&events), [format!("{}…: step work 50", "x".repeat(MAX_LABEL_CHARS))]);
+}
+
+#[test]
 fn a_run_in_progress_has_no_critical_path() {
     let mut path = CriticalPath::default();
     path.add_event(&run_event(Kind::RunStart, 0));

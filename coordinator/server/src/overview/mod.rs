@@ -179,12 +179,13 @@ impl Api {
         let mut events = self.subscribe::<DecodedEvents>(request, &context).await?;
         let mut states = TaskStates::new(std::mem::take(&mut view.tasks));
         let mut critical_path = CriticalPath::default();
+        let shows_path = run.ended_at.is_some() && context.caller.public_repository.is_none();
         loop {
             match self.before_deadline(&context, events.next()).await? {
                 StreamItem::Batch(batch) => {
                     for decoded in batch.iter() {
                         states.apply(&decoded.event);
-                        if run.ended_at.is_some() {
+                        if shows_path {
                             critical_path.add_event(&decoded.event);
                         }
                     }
