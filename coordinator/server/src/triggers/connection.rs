@@ -111,6 +111,15 @@ impl Api {
         is_new: bool,
         context: &RequestContext,
     ) -> Result<()> {
+        // The operators of a namespace may replace the token for a private server, but must not
+        // probe that server.
+        if !context.caller.can_access_all() && !repository.has_restricted_addresses {
+            let check = self.node.check_public_addresses(repository);
+            match self.before_deadline(context, check).await {
+                Err(fault) if fault.code() == codes::DENIED_ADDRESS => return Ok(()),
+                result => result?,
+            }
+        }
         let problem =
             self.before_deadline(context, self.node.find_access_problem(repository)).await?;
         let Some(problem) = problem else { return Ok(()) };
