@@ -1,3 +1,5 @@
+//! Tests of the critical path.
+
 use tenon_engine::preparation::{Preparation, Pull};
 use tenon_engine::report::{Transfer, WorkspaceUse};
 
