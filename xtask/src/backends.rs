@@ -50,10 +50,18 @@ impl Server {
     }
 }
 
+/// Arize Phoenix does not limit the versions of OpenTelemetry, and does not start with all of them.
+const PHOENIX_PACKAGES: [&str; 4] = [
+    "arize-phoenix",
+    "opentelemetry-sdk==1.45.0",
+    "opentelemetry-exporter-otlp==1.45.0",
+    "opentelemetry-instrumentation==0.66b0",
+];
+
 /// Tests the export of traces: sends the trace of a run to the server Arize Phoenix, and reads it
 /// back.
 pub fn test_traces() -> Result {
-    let (dir, program) = install_python_package("arize-phoenix", "phoenix")?;
+    let (dir, program) = install_python_packages(&PHOENIX_PACKAGES, "phoenix")?;
     run(cargo(&["build", "--locked", "--package", "tenon"]))?;
     let (http_port, grpc_port) = (find_free_port()?, find_free_port()?);
     let data_dir = dir.join("work");
@@ -78,7 +86,7 @@ pub fn test_traces() -> Result {
 /// Tests the storage in Amazon S3: stores workspaces and old events in Moto, a server with the same
 /// API.
 pub fn test_blobs() -> Result {
-    let (_, program) = install_python_package("moto[server]", "moto_server")?;
+    let (_, program) = install_python_packages(&["moto[server]"], "moto_server")?;
     run(cargo(&["build", "--locked", "--package", "tenon"]))?;
     let port = find_free_port()?;
     let mut moto = Command::new(program);
@@ -100,16 +108,16 @@ pub fn test_blobs() -> Result {
     run(events)
 }
 
-/// Installs a Python package in its own virtual environment, if it is not installed yet. Returns
-/// the directory of this environment, and the path of a program from the package.
-fn install_python_package(package: &str, program: &str) -> Result<(PathBuf, PathBuf)> {
-    let dir = target_dir().join("backends").join(program);
-    let program = dir.join("bin").join(program);
+/// Installs Python packages in their own virtual environment, if they are not installed yet.
+/// Returns the directory of this environment, and the path of a program from the packages.
+fn install_python_packages(packages: &[&str], name: &str) -> Result<(PathBuf, PathBuf)> {
+    let dir = target_dir().join("backends").join(name);
+    let program = dir.join("bin").join(name);
     if !program.is_file() {
-        let step = Step::start(&format!("{package} from the Python package index"));
+        let step = Step::start(&format!("{name} from the Python package index"));
         run(command("python3", [Path::new("-m"), Path::new("venv"), &dir]))?;
         let pip = dir.join("bin/pip").display().to_string();
-        read_output(command(&pip, ["install", "--quiet", package]))?;
+        read_output(command(&pip, ["install", "--quiet"].iter().chain(packages)))?;
         step.finish();
     }
     Ok((dir, program))
