@@ -58,7 +58,7 @@ test('every ANSI colour gets enough contrast on light and dark backgrounds', () 
 });
 
 test('durations, relative times and untrusted names are formatted for display', () => {
-  assert.deepEqual([20, 900, 9960, 192_000, 7_500_000, 90_000_000].map(formatDuration), ['<0.1s', '0.9s', '10s', '3m 12s', '2h 05m', '1d 1h']);
+  assert.deepEqual([20, 190, 900, 9960, 59_900, 192_900, 7_500_000, 90_000_000].map(formatDuration), ['<0.1s', '0.1s', '0.9s', '9.9s', '59s', '3m 12s', '2h 05m', '1d 1h']);
   assert.equal(formatRelativeTime('2026-01-01T00:00:00Z', Date.parse('2026-01-01T00:04:10Z')), '4 min ago');
   assert.deepEqual([[400_000, 100_000], [90_000, 60_000], [72_000, 80_000]].map(([usual, passed]) => formatRemainingTime(usual, passed)), ['about 5 min left', 'less than a minute left', 'usually takes 1m 12s']);
   assert.equal(sanitize('ev\u202eil\nname\u0000'), 'ev\ufffdil name\ufffd');

@@ -17,14 +17,13 @@ export const formatCount = (number) => String(number).replace(/\B(?=(\d{3})+$)/g
 export const pluralize = (number, singular, plural = `${singular}s`) => `${formatCount(number)} ${number === 1 ? singular : plural}`;
 
 /**
- * Formats a duration, such as `41s`, `3m 12s` or `2h 05m`.
+ * Formats a duration, such as `41s`, `3m 12s` or `2h 05m`. Like the command line, it rounds down.
  * @param {number} ms
  */
 export function formatDuration(ms) {
   if (ms < 100) return '<0.1s';
-  const seconds = ms / 1000;
-  if (seconds < 9.95) return `${seconds.toFixed(1)}s`;
-  const wholeSeconds = Math.round(seconds);
+  if (ms < 10_000) return `${(Math.floor(ms / 100) / 10).toFixed(1)}s`;
+  const wholeSeconds = Math.floor(ms / 1000);
   if (wholeSeconds < 60) return `${wholeSeconds}s`;
   const [days, hours, minutes] = [Math.floor(wholeSeconds / 86400), Math.floor(wholeSeconds / 3600) % 24, Math.floor(wholeSeconds / 60) % 60];
   if (days) return `${days}d ${hours}h`;
