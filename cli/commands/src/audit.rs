@@ -2,6 +2,7 @@
 //! read what.
 
 use tenon_proto::control::v1::{AuditEntry, AuditRequest};
+use tenon_reporter::pretty::{truncate, width};
 use tenon_tekton::duration::GoDuration;
 
 use crate::args::AuditArgs;
@@ -9,6 +10,11 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
 use crate::terminal;
+
+/// The widths that the columns keep if their texts do not all fit into 80 columns.
+const MIN_WHO_WIDTH: usize = 16;
+const MIN_WHAT_WIDTH: usize = 20;
+const MIN_ABOUT_WIDTH: usize = 19;
 
 /// Executes the command `tenon audit`.
 pub fn audit(args: &AuditArgs, server: Option<&str>) -> Result<Exit, Failure> {
@@ -57,8 +63,22 @@ fn parse_stored_caller(who: &str) -> &str {
     }
 }
 
+/// Shortens the callers and operations as far as necessary for a table with this many columns.
+fn shorten_names(rows: &mut [[String; 4]], columns: usize) {
+    let [time, who, what, about] = [0, 1, 2, 3]
+        .map(|column: usize| rows.iter().map(|row| width(&row[column])).max().unwrap_or_default());
+    // Two spaces separate the columns of the table.
+    let room = columns.saturating_sub(time + about.min(MIN_ABOUT_WIDTH) + 6);
+    let what_limit = room.saturating_sub(who).max(MIN_WHAT_WIDTH);
+    let who_limit = room.saturating_sub(what.min(what_limit)).max(MIN_WHO_WIDTH);
+    for row in rows {
+        row[1] = truncate(&row[1], who_limit).into_owned();
+        row[2] = truncate(&row[2], what_limit).into_owned();
+    }
+}
+
 fn format_entries(entries: &[AuditEntry]) -> String {
-    let rows: Vec<[String; 4]> = entries
+    let mut rows: Vec<[String; 4]> = entries
         .iter()
         .map(|entry| {
             // The JSON output also contains the milliseconds, the name of the service, and the ID
@@ -70,14 +90,32 @@ fn format_entries(entries: &[AuditEntry]) -> String {
                 (outcome, "") => outcome.to_owned(),
                 (outcome, about) => format!("{outcome}: {about}"),
             };
-            // Long names are cut so that the columns fit on one line.
-            let who = parse_stored_caller(&entry.who).chars().take(16).collect();
-            let what = what.chars().take(20).collect();
-            [time, who, what, how]
+            [time, parse_stored_caller(&entry.who).to_owned(), what.to_owned(), how]
         })
         .collect();
+    shorten_names(&mut rows, terminal::size().columns);
     match rows.is_empty() {
         true => "no matching entries\n".to_owned(),
         false => format_table(&["TIME", "WHO", "WHAT", "ABOUT"], &rows),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_only_shortened_if_the_line_is_full() {
+        let shorten = |who: &str, about: &str, columns: usize| {
+            let row = ["2026-11-30 09:00:00", who, "StartRepositoryPipeline", about];
+            let mut rows = [row.map(str::to_owned)];
+            shorten_names(&mut rows, columns);
+            format!("{} {}", rows[0][1], rows[0][2])
+        };
+        let (who, about) = ("maria.schmidt@example.com", "repository shop, branch main");
+        assert_eq!(shorten("admin", about, 80), "admin StartRepositoryPipeline");
+        assert_eq!(shorten(who, "shop", 80), format!("{who} StartRepositoryPipeline"));
+        assert_eq!(shorten(who, about, 120), format!("{who} StartRepositoryPipeline"));
+        assert_eq!(shorten(who, about, 80), "maria.schmidt@e… StartRepositoryPipe…");
     }
 }
