@@ -115,6 +115,23 @@ jobs:
 }
 
 #[test]
+fn a_script_that_reads_an_unset_variable_fails_even_if_no_job_names_it() {
+    let check = r#"if [ "$CI_COMMIT_BRANCH" = "$CI_DEFAULT_BRANCH" ]; then exit 1; fi"#;
+    let (project, report) = Project::import([
+        (GITLAB, "test:\n  script:\n  - for file in .ci/*.sh; do sh $file; done"),
+        (".ci/branch.sh", check),
+        (".gitignore", "out/"),
+        ("out/ignored.sh", check),
+        ("vendor/foreign.sh", check),
+    ]);
+    let gaps: Vec<&str> = report.lines().filter(|it| it.contains("$CI_DEFAULT_BRANCH")).collect();
+    assert!(gaps.len() == 1 && gaps[0].starts_with("  .ci/branch.sh:1: "), "{report}");
+    assert_eq!(project.result(), "red");
+    project.accept_gaps();
+    assert_eq!(project.result(), "green");
+}
+
+#[test]
 fn a_check_for_pushes_fails_on_the_main_branch_of_a_connected_repository() {
     let workflow = r#"
 on: {push: {branches: [main]}, pull_request: }

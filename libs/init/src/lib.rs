@@ -26,7 +26,7 @@ use serde::Serialize;
 use detect::dockerfile;
 pub use import::{GITHUB_DIRECTORY, GITLAB_FILE};
 use pipeline::Pipeline;
-pub use project::{Project, is_generated_directory};
+pub use project::{MAX_SOURCE_FILES, Project, is_generated_directory};
 
 /// Selects the files from which the pipeline is created.
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +112,7 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
         Origin::BuildFiles => None,
     };
     let mut pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
+    gaps.extend(import::source_search::find_gaps(project, &pipeline));
     pipeline.gaps.extend(gaps);
     let gaps = gaps::add_failing_steps(&mut pipeline, &mut notes);
     let triggers = triggers::create_run(project, origin, &pipeline, &mut notes);

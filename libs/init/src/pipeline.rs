@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::import::JobVariables;
 use crate::render::has_placeholder;
 use crate::{Note, TaskOrigin};
 
@@ -59,6 +60,8 @@ pub struct Task {
     pub test_reports: Vec<String>,
     /// The untranslated parts of the job that can affect its result.
     pub gaps: Vec<Note>,
+    /// The variables of an imported job. `None` if the job starts without the project's files.
+    pub variables: Option<JobVariables>,
 }
 
 /// Files that Tenon saves at the end of a task, so that users can download them.

@@ -4,12 +4,16 @@ use std::rc::Rc;
 
 use tenon_tekton::budget::Budget;
 
+/// Maximum number of files that are searched for the variables of a CI system.
+pub const MAX_SOURCE_FILES: usize = 20_000;
+
 /// The files in a directory of a project and in its subdirectories.
 pub struct Project<'a> {
     /// The path of this directory relative to the project root, with a trailing slash. Empty for
     /// the root itself.
     prefix: String,
     paths: Vec<String>,
+    source_files: Vec<String>,
     read: &'a dyn Fn(&str) -> Result<String, String>,
     /// Limits the import of all CI files of the project.
     pub(crate) budget: Rc<Budget>,
@@ -22,7 +26,25 @@ impl<'a> Project<'a> {
     /// files that are not in `paths`.
     pub fn new(mut paths: Vec<String>, read: &'a dyn Fn(&str) -> Result<String, String>) -> Self {
         paths.sort();
-        Project { prefix: String::new(), paths, read, budget: Rc::default() }
+        let source_files = Vec::new();
+        Project { prefix: String::new(), paths, source_files, read, budget: Rc::default() }
+    }
+
+    /// Sets the files that are searched for the variables of a CI system. By default, only the files
+    /// that a job names are searched. More than [`MAX_SOURCE_FILES`] files make an imported pipeline
+    /// fail.
+    pub fn with_source_files(self, source_files: Vec<String>) -> Self {
+        Project { source_files, ..self }
+    }
+
+    pub(crate) fn source_files(&self) -> &[String] {
+        &self.source_files
+    }
+
+    /// Returns the text of a source file, or an empty string if the file is unreadable or binary.
+    /// This does not charge the budget, so the caller must limit the number of bytes.
+    pub(crate) fn source_text(&self, path: &str) -> String {
+        (self.read)(path).unwrap_or_default()
     }
 
     pub(crate) fn subdirectory(&self, name: &str) -> Project<'a> {
@@ -30,7 +52,8 @@ impl<'a> Project<'a> {
         let paths = self.paths().filter_map(|path| path.strip_prefix(&prefix));
         let paths = paths.map(str::to_owned).collect();
         let prefix = format!("{}{prefix}", self.prefix);
-        Project { prefix, paths, read: self.read, budget: Rc::clone(&self.budget) }
+        let budget = Rc::clone(&self.budget);
+        Project { prefix, paths, source_files: Vec::new(), read: self.read, budget }
     }
 
     pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {

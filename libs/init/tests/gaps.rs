@@ -9,7 +9,7 @@ const GITLAB: &str = ".gitlab-ci.yml";
 fn import_job(job: &str) -> Created {
     let text =
         format!("on: [push, pull_request]\njobs:\n  first: {{steps: [{{run: make}}]}}\n  {job}");
-    create(&[(WORKFLOW, &text), ("pages.sh", "\necho $GITHUB_ACTOR")])
+    create(&[(WORKFLOW, &text)])
 }
 
 /// Asserts that a step that runs by default names the location and the cause, and then fails.
@@ -59,7 +59,9 @@ fn unknown_parts_of_a_step_fail_the_task() {
         assert_fails(&created, &format!("{WORKFLOW}:4:"), cause);
         assert_eq!(created.names(), ["first", "a"]);
     }
-    assert_fails(&import_job("a: {steps: [{run: sh ./pages.sh}]}"), "pages.sh:2:", "$GITHUB_ACTOR");
+    let workflow = "on: push\njobs: {a: {steps: [{run: sh ./pages.sh}]}}";
+    let created = create(&[(WORKFLOW, workflow), ("pages.sh", "\necho $GITHUB_ACTOR")]);
+    assert_fails(&created, "pages.sh:2:", "$GITHUB_ACTOR");
 }
 
 #[test]
@@ -144,6 +146,50 @@ fn unknown_variables_are_found_in_the_files_that_a_job_runs() {
         assert_fails(&import(command), location, name);
     }
     assert_eq!(import("make test; cat README.md").plan.gaps, []);
+}
+
+#[test]
+fn unknown_variables_are_found_in_code_that_no_job_names() {
+    let gitlab = (GITLAB, "test: {script: [./run]}");
+    let github =
+        (WORKFLOW, "on: push\njobs: {a: {steps: [{uses: actions/checkout@v4}, {run: ./run}]}}");
+    for (ci_file, path, text, name) in [
+        (gitlab, "ci/a.sh", "\n[ $CI_COMMIT_BRANCH = $CI_DEFAULT_BRANCH ]", "$CI_DEFAULT_BRANCH"),
+        (
+            gitlab,
+            "ci/a",
+            "#!/bin/sh\n[ $CI_PIPELINE_IID ] || CI_PIPELINE_IID=1",
+            "$CI_PIPELINE_IID",
+        ),
+        (gitlab, "a.py", "import os\nos.getenv('CI_COMMIT_MESSAGE')", "$CI_COMMIT_MESSAGE"),
+        (github, "a.test.ts", "\nread(process.env.GITHUB_EVENT_PATH)", "$GITHUB_EVENT_PATH"),
+        (github, "rules.mk", "\nGITHUB_RUN_NUMBER ?= 0", "$GITHUB_RUN_NUMBER"),
+    ] {
+        assert_fails(&create(&[ci_file, (path, text)]), &format!("{path}:2:"), name);
+    }
+    let named = create(&[gitlab, ("run", "#!/bin/sh\necho $CI_DEFAULT_BRANCH")]);
+    assert_eq!((named.names(), named.plan.gaps.len()), (vec!["test"], 1));
+}
+
+#[test]
+fn harmless_mentions_of_variables_are_accepted() {
+    let created = create(&[
+        (GITLAB, "test: {script: [./run], variables: {CI_PROJECT_NAME: shop}}"),
+        ("README.md", "$CI_DEFAULT_BRANCH"),
+        ("NOTES", "$CI_DEFAULT_BRANCH"),
+        ("release.sh", "echo $CI_DEFAULT_BRANCH"),
+        ("a.js", "// CI_DEFAULT_BRANCH\nconst CI_JOB_LIMIT = 3\nuse(CI_JOB_LIMIT)"),
+        ("a.sh", "echo $CI_COMMIT_SHA $CI_PROJECT_NAME $CI_FLAGS $CI_JOB_TOKEN $GITHUB_ACTOR"),
+    ]);
+    assert_eq!(created.plan.gaps, []);
+}
+
+#[test]
+fn files_beyond_the_limit_of_the_search_fail_the_pipeline() {
+    let paths: Vec<String> = (0..20_000).map(|number| format!("{number}.txt")).collect();
+    let mut files = vec![(GITLAB, "test: {script: [./run]}")];
+    files.extend(paths.iter().map(|path| (path.as_str(), "")));
+    assert_fails(&create(&files), "19999.txt:1:", "search for CI variables ends");
 }
 
 #[test]

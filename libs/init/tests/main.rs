@@ -30,7 +30,8 @@ fn try_create(files: &[(&str, &str)], origin: Origin<'_>) -> Result<Created, Vec
         let file = files.iter().find(|(name, _)| *name == path);
         file.map(|(_, text)| (*text).to_owned()).ok_or_else(|| "not found".to_owned())
     };
-    let project = Project::new(files.iter().map(|(name, _)| (*name).to_owned()).collect(), &read);
+    let paths: Vec<String> = files.iter().map(|(name, _)| (*name).to_owned()).collect();
+    let project = Project::new(paths.clone(), &read).with_source_files(paths);
     let plan = tenon_init::plan(&project, origin)?;
     let flags = FeatureFlags::default();
     let source =

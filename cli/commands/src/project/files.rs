@@ -5,10 +5,11 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use tenon_init::is_generated_directory;
+use tenon_init::{MAX_SOURCE_FILES, is_generated_directory};
 
 use crate::exit::{Exit, Failure};
 use crate::input::{self, ProjectDirectory, stays_below};
+use crate::protect::IgnoreRules;
 
 /// The path of the pipeline file that `tenon init` creates.
 pub const PIPELINE_PATH: &str = ".tekton/pipeline.yaml";
@@ -24,6 +25,11 @@ const MAX_DEPTH: usize = 4;
 /// The file count at which the project scan stops. More files would rarely change which tools are
 /// detected.
 const MAX_FILES: usize = 5000;
+/// Maximum size of a source file in bytes. Larger files are usually generated.
+const MAX_SOURCE_FILE_BYTES: u64 = 1 << 20;
+/// The directories that contain none of the project's own code, even if Git tracks them.
+const FOREIGN_DIRECTORIES: &str = ".git .hg .jj .tenon-artifacts .tox .venv .yarn dist \
+    node_modules site-packages target third_party vendor venv";
 
 /// Returns the relative paths of the files in a directory and its subdirectories, except for hidden
 /// directories and build output. Returns none if a link leads out of the project.
@@ -53,6 +59,39 @@ pub fn list_files(root: &Path) -> Vec<String> {
 /// Returns the paths of the files in a subdirectory, relative to the current directory.
 pub fn list_files_below(directory: &str) -> impl Iterator<Item = String> {
     list_files(Path::new(directory)).into_iter().map(move |name| format!("{directory}/{name}"))
+}
+
+/// Returns the relative paths of the project's own files at any depth, except for links and the
+/// files that Git ignores. Stops after the first file beyond [`MAX_SOURCE_FILES`].
+pub fn list_source_files() -> Vec<String> {
+    let mut files = Vec::new();
+    let Ok(root) = Path::new(".").canonicalize() else { return files };
+    let mut rules = IgnoreRules::default();
+    rules.add_top_directory(&root);
+    let mut directories = VecDeque::from([String::new()]);
+    while let Some(directory) = directories.pop_front() {
+        let mut entries: Vec<_> =
+            fs::read_dir(root.join(&directory)).into_iter().flatten().flatten().collect();
+        entries.sort_by_key(fs::DirEntry::file_name);
+        for entry in entries {
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            // For a link, this is the metadata of the link itself.
+            let Ok(metadata) = entry.metadata() else { continue };
+            let path = format!("{directory}{name}");
+            if rules.is_ignored(&root.join(&path), metadata.is_dir()) {
+                continue;
+            }
+            if metadata.is_dir() && !FOREIGN_DIRECTORIES.split(' ').any(|listed| listed == name) {
+                directories.push_back(format!("{path}/"));
+            } else if metadata.is_file() && metadata.len() <= MAX_SOURCE_FILE_BYTES {
+                files.push(path);
+            }
+            if files.len() > MAX_SOURCE_FILES {
+                return files;
+            }
+        }
+    }
+    files
 }
 
 fn open_project() -> io::Result<ProjectDirectory> {

@@ -117,7 +117,7 @@ fn create_plan(args: &InitProjectArgs) -> Result<Plan, Failure> {
         files => Origin::CiFiles(files),
     };
     let read = |path: &str| files::read_project_file(path, &args.from);
-    let project = Project::new(paths, &read);
+    let project = Project::new(paths, &read).with_source_files(files::list_source_files());
     let plan = tenon_init::plan(&project, origin).map_err(|notes| {
         let lines: Vec<String> =
             notes.iter().map(|note| format!("{note} [{}]", note.code)).collect();

@@ -65,6 +65,7 @@ fn generate() -> io::Result<()> {
         });
         text.clone().ok_or_else(|| "the file does not exist".to_owned())
     };
+    // The coordinator fetches each file separately, so this preview searches no source files.
     match tenon_init::plan(&Project::new(paths, &read), Origin::Automatic) {
         Ok(plan) => send(&GeneratorMessage::Pipeline(plan.pipeline)),
         Err(_) => Err(io::Error::other("the files cannot be translated")),

@@ -18,6 +18,7 @@ mod runner_tools;
 mod scalars;
 mod script;
 mod services;
+pub(crate) mod source_search;
 mod unknown_variables;
 pub(crate) mod yaml;
 
@@ -27,6 +28,7 @@ use crate::project::Project;
 use crate::{Note, codes};
 use jobs::{Disabled, Job};
 use limits::limit_note;
+pub(crate) use unknown_variables::JobVariables;
 
 /// The directory with the workflows of GitHub Actions.
 pub const GITHUB_DIRECTORY: &str = ".github/workflows";

@@ -11,7 +11,7 @@ pub const BRANCH: &str = "local";
 const LINE_LENGTH: usize = 90;
 
 /// The predefined variables of one job.
-#[derive(Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Predefined {
     /// The prefixes of all variables that the CI system defines.
     pub prefixes: &'static [&'static str],

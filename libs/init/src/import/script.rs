@@ -118,8 +118,9 @@ impl JobScript {
         let mut head = shebang(&image);
         head.extend(self.predefined.export_commands(&self.task));
         head.extend(self.read_event(job));
-        let gaps = unknown_variables::find_gaps(&self, &resolved, job, project);
-        self.task.gaps.extend(gaps);
+        let variables = unknown_variables::JobVariables::new(&self, &resolved);
+        self.task.gaps.extend(unknown_variables::find_gaps(&variables, &resolved, job, project));
+        self.task.variables = self.checkout.is_some().then_some(variables);
         let words: BTreeSet<&str> = resolved.split(|c| !shell::is_name_character(c)).collect();
         let calls_any = |names: &[&str]| names.iter().any(|name| words.contains(name));
         let functions = FUNCTIONS.iter().filter(|(names, _)| calls_any(names));

@@ -20,15 +20,23 @@ const MAX_CALLER_SIZE: usize = 64 << 10;
 const MAX_VALUE_LENGTH: usize = 200;
 /// Programs whose first argument is a script.
 const INTERPRETERS: &str = ". bash dash node perl php python python3 ruby sh source zsh";
-/// The beginnings of names that count as variables even without `$`, as in `os.environ["NAME"]`.
-const WELL_KNOWN_PREFIXES: &str = "CI_API_ CI_COMMIT_ CI_DEFAULT_BRANCH CI_JOB_ CI_MERGE_REQUEST_ \
-    CI_PIPELINE_ CI_PROJECT_ CI_SERVER_ GITHUB_ACTOR GITHUB_BASE_REF GITHUB_EVENT_PATH \
-    GITHUB_REPOSITORY GITHUB_RUN_NUMBER GITHUB_SERVER_URL RUNNER_TOOL_CACHE";
+/// The names that count as variables even without `$`, as in `os.environ["NAME"]`. A name that ends
+/// with `_` is a prefix.
+const WELL_KNOWN_NAMES: &str = "CI_API_ CI_COMMIT_ CI_CONCURRENT_ CI_CONFIG_PATH CI_DEFAULT_BRANCH \
+    CI_DEFAULT_BRANCH_SLUG CI_JOB_ CI_MERGE_REQUEST_ CI_OPEN_MERGE_REQUESTS CI_PIPELINE_ \
+    CI_PROJECT_ CI_REPOSITORY_URL CI_RUNNER_ CI_SERVER_ GITHUB_ACTOR GITHUB_ACTOR_ID \
+    GITHUB_BASE_REF GITHUB_EVENT_PATH GITHUB_REF_PROTECTED GITHUB_REPOSITORY GITHUB_REPOSITORY_ID \
+    GITHUB_REPOSITORY_OWNER GITHUB_REPOSITORY_OWNER_ID GITHUB_RUN_NUMBER GITHUB_SERVER_URL \
+    GITHUB_TRIGGERING_ACTOR GITHUB_WORKFLOW_REF GITHUB_WORKFLOW_SHA GITLAB_USER_EMAIL \
+    GITLAB_USER_ID GITLAB_USER_LOGIN GITLAB_USER_NAME RUNNER_ENVIRONMENT RUNNER_NAME \
+    RUNNER_TOOL_CACHE";
+/// Each well-known name starts with one of these prefixes.
+const WELL_KNOWN_PREFIXES: [&str; 4] = ["CI_", "GITHUB_", "GITLAB_", "RUNNER_"];
 /// Texts with which a script changes later steps of a GitHub job, in a way that is only noticed in
 /// the workflow itself.
 const STEP_COMMANDS: [&str; 4] = ["::set-output", "::set-env", "::add-path", "BASH_ENV="];
 
-/// The unknown variables in a text.
+/// The uses of variables in a text.
 #[derive(Default)]
 struct Uses<'a> {
     /// The variables that are read, each with the index of its first line.
@@ -36,17 +44,45 @@ struct Uses<'a> {
     assigned: BTreeSet<&'a str>,
 }
 
+/// The variables that a job passes to the programs that it starts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct JobVariables {
+    predefined: Predefined,
+    /// The predefined variables that the job sets itself.
+    defined: BTreeSet<String>,
+}
+
+impl JobVariables {
+    /// Collects the variables of a job. `text` is the job's script.
+    pub fn new(script: &JobScript, text: &str) -> JobVariables {
+        let predefined = script.predefined.clone();
+        let assigned = find_uses(text, &|name| predefined.is_unknown(name)).assigned;
+        let in_task = script.task.env.iter().map(|(name, _)| name.as_str());
+        let in_task = in_task.filter(|name| predefined.is_unknown(name));
+        let defined = in_task.chain(assigned).map(str::to_owned).collect();
+        JobVariables { predefined, defined }
+    }
+
+    /// Returns whether the CI system may set this variable, while the task does not.
+    pub fn is_missing(&self, name: &str) -> bool {
+        self.predefined.is_unknown(name) && !self.defined.contains(name)
+    }
+}
+
 /// Returns a gap for each unknown variable that a job reads. `text` is the job's script.
-pub fn find_gaps(script: &JobScript, text: &str, job: &Node, project: &Project<'_>) -> Vec<Note> {
-    let (predefined, budget) = (&script.predefined, &project.budget);
-    let own = find_uses(text, predefined);
-    let defined: BTreeSet<&str> = script.task.env.iter().map(|(name, _)| name.as_str()).collect();
-    let is_missing = |name: &str| !own.assigned.contains(name) && !defined.contains(name);
+pub fn find_gaps(
+    variables: &JobVariables,
+    text: &str,
+    job: &Node,
+    project: &Project<'_>,
+) -> Vec<Note> {
+    let (predefined, budget) = (&variables.predefined, &project.budget);
+    let is_missing = |name: &str| variables.is_missing(name);
     let to_gap = |name: &str, location: &Location| {
         location.note(codes::INIT_VARIABLE, format!("the job reads ${name}, which is not set"))
     };
     let mut gaps = Vec::new();
-    for name in own.read.keys().filter(|name| is_missing(name)) {
+    for name in find_uses(text, &is_missing).read.into_keys() {
         if budget.charge_operations(job.size()).is_err() {
             return gaps;
         }
@@ -64,9 +100,9 @@ pub fn find_gaps(script: &JobScript, text: &str, job: &Node, project: &Project<'
             break;
         }
         let locate = |index: usize| Location { file: file.as_str().into(), line: index + 1 };
-        let uses = if has_variables { find_uses(&text, predefined) } else { Uses::default() };
+        let uses = if has_variables { find_uses(&text, &is_missing) } else { Uses::default() };
         for (name, index) in &uses.read {
-            if is_missing(name) && !uses.assigned.contains(name) {
+            if !uses.assigned.contains(name) {
                 let gap = to_gap(name, &locate(*index));
                 gaps.extend(budget.charge(&gap).is_ok().then_some(gap));
             }
@@ -91,11 +127,31 @@ pub fn find_gaps(script: &JobScript, text: &str, job: &Node, project: &Project<'
     gaps
 }
 
-fn find_uses<'a>(text: &'a str, predefined: &Predefined) -> Uses<'a> {
+/// Returns the well-known variables that a file reads, each with the index of its first line.
+/// Tokens do not count, because an imported job has no credentials by default.
+pub fn find_well_known_reads(text: &str) -> BTreeMap<&str, usize> {
+    if !WELL_KNOWN_PREFIXES.iter().any(|prefix| text.contains(prefix)) {
+        return BTreeMap::new();
+    }
+    let Uses { mut read, assigned } =
+        find_uses(text, &|name| is_well_known(name) && !name.ends_with("_TOKEN"));
+    read.retain(|name, _| !assigned.contains(name));
+    read
+}
+
+fn is_well_known(name: &str) -> bool {
+    let is_match = |known: &str| name == known || known.ends_with('_') && name.starts_with(known);
+    WELL_KNOWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        && WELL_KNOWN_NAMES.split(' ').any(is_match)
+}
+
+fn find_uses<'a>(text: &'a str, is_wanted: &dyn Fn(&str) -> bool) -> Uses<'a> {
     let mut uses = Uses::default();
     // Comments and the titles of steps read no variables.
-    let is_code =
-        |line: &str| !line.trim_start().starts_with('#') && !line.starts_with("echo '--- ");
+    let is_code = |line: &str| {
+        let code = line.trim_start();
+        !code.starts_with('#') && !code.starts_with("//") && !line.starts_with("echo '--- ")
+    };
     for (index, line) in text.lines().enumerate().filter(|(_, line)| is_code(line)) {
         let mut rest = line;
         while let Some(start) = rest.find(shell::is_name_character) {
@@ -103,15 +159,16 @@ fn find_uses<'a>(text: &'a str, predefined: &Predefined) -> Uses<'a> {
             let name;
             (name, rest) =
                 word.split_at(word.find(|c| !shell::is_name_character(c)).unwrap_or(word.len()));
-            if !predefined.is_unknown(name) {
+            if !is_wanted(name) {
                 continue;
             }
             let has_dollar = before.ends_with('$') || before.ends_with("${");
-            if !has_dollar && is_assignment(name, rest) {
+            // A fallback such as `A ?= b` or `[ -n "$A" ] || A=b` does not replace the real value.
+            let is_fallback = (rest.trim_start().starts_with("?=") || uses.read.contains_key(name))
+                && is_well_known(name);
+            if !has_dollar && !is_fallback && is_assignment(name, rest) {
                 uses.assigned.insert(name);
-            } else if has_dollar
-                || WELL_KNOWN_PREFIXES.split(' ').any(|start| name.starts_with(start))
-            {
+            } else if has_dollar || is_well_known(name) {
                 uses.read.entry(name).or_insert(index);
             }
         }
