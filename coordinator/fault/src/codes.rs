@@ -161,6 +161,7 @@ pub const INVALID_QUOTA: &str = "invalid/quota"; // The name or a limit of the q
 pub const INVALID_REPOSITORY: &str = "invalid/repository"; // The name of the repository is invalid.
 pub const INVALID_REPOSITORY_ACCESS: &str = "invalid/repository-access"; // The cluster cannot access the repository with this URL and these credentials.
 pub const INVALID_REPOSITORY_FILES: &str = "invalid/repository-files"; // The repository's files cannot be read, or do not define the requested PipelineRun.
+pub const INVALID_REPOSITORY_TOKEN: &str = "invalid/repository-token"; // The token of a repository contains a control character.
 pub const INVALID_RESOLVED: &str = "invalid/resolved"; // A reference that the client has fetched is invalid.
 pub const INVALID_RETENTION: &str = "invalid/retention"; // A retention rule or period is invalid.
 pub const INVALID_ROLE: &str = "invalid/role"; // The role is unknown.

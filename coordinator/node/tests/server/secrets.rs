@@ -1,13 +1,19 @@
 //! Tests of the permissions that depend on the content of a request: the Secrets of repositories,
 //! permanent approvals of contributors, and tokens that are limited to a namespace.
 
+use std::sync::{Arc, Mutex};
+
 use axum::http::Request;
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tonic::body::Body;
 use tower::ServiceExt;
 
 use super::Limits;
 use super::permissions::Secured;
+use crate::support::forge::Repository;
 
 /// Sends an HTTP request as one of the test's clients, and returns the JSON response. A request with
 /// a body is a POST request.
@@ -107,5 +113,56 @@ async fn private_addresses_of_repositories_require_a_role_for_the_whole_cluster(
     assert_eq!(refused["code"], "denied/namespace");
     let refused = refused.to_string();
     assert!(refused.contains("--name") && !refused.contains("shop"), "{refused}");
+    secured.server.stop().await;
+}
+
+/// Serves an API that only accepts tokens with the prefix `good-`. Records the head of each request.
+async fn serve_api(listener: TcpListener, requests: Arc<Mutex<Vec<String>>>) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let mut stream = BufReader::new(stream);
+        let mut head = String::new();
+        while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+        let status = if head.contains("good-") { "200 OK" } else { "401 Unauthorized" };
+        requests.lock().unwrap().push(head);
+        let response =
+            format!("HTTP/1.1 {status}\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{{}}");
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_token_for_a_private_server_is_refused_without_details() {
+    let secured = Secured::start(Limits::default()).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let api = format!("http://{}", listener.local_addr().unwrap());
+    let requests: Arc<Mutex<Vec<String>>> = Arc::default();
+    let mut server = JoinSet::new();
+    server.spawn(serve_api(listener, Arc::clone(&requests)));
+    let repository = Repository::new(&[("README", "text")]);
+    let url = repository.url();
+    let add = async |client: char, token: &str, forge: &str| {
+        let body = json!({"url": url, "api": api, "namespace": "team", "poll": "0",
+            "token": token, "forge": forge, "requireAccess": true});
+        send(&secured, client, "/v1/repositories", Some(body)).await
+    };
+    assert_eq!(add('O', "good-first", "gitlab").await["code"], Value::Null);
+
+    // The client `d` is an admin of the namespace `team`. Its type of forge selects no other path.
+    let refused = add('d', "mistyped", "gitea").await;
+    assert_eq!(refused["code"], "invalid/repository-access");
+    let heads = requests.lock().unwrap().clone();
+    assert!(heads.iter().any(|head| head.contains("mistyped")), "{heads:?}");
+    assert!(heads.iter().all(|head| head.starts_with("GET /projects/team%2Fapp ")), "{heads:?}");
+
+    // The stored settings are unchanged, so repeating them needs no check.
+    assert_eq!(add('d', "good-first", "gitlab").await["code"], Value::Null);
+    assert_eq!(*requests.lock().unwrap(), heads);
+    assert_eq!(add('d', "good-second", "gitlab").await["code"], Value::Null);
+
+    // Only an operator of the whole cluster learns why the access fails.
+    drop(repository);
+    assert_eq!(add('d', "good-third", "gitlab").await, refused);
+    let explained = add('O', "good-third", "gitlab").await.to_string();
+    assert!(explained.contains("git cannot read"), "{explained}");
     secured.server.stop().await;
 }

@@ -105,28 +105,65 @@ impl Api {
     }
 
     /// Fails if the cluster cannot access a repository with settings that are not stored yet.
+    /// `stored` is `None` for a new repository.
     pub(super) async fn check_access(
         &self,
         repository: &Repository,
-        is_new: bool,
+        stored: Option<&Repository>,
         context: &RequestContext,
     ) -> Result<()> {
-        // The operators of a namespace may replace the token for a private server, but must not
-        // probe that server.
-        if !context.caller.can_access_all() && !repository.has_restricted_addresses {
-            let check = self.node.check_public_addresses(repository);
-            match self.before_deadline(context, check).await {
-                Err(fault) if fault.code() == codes::DENIED_ADDRESS => return Ok(()),
-                result => result?,
-            }
+        if let Some(stored) = stored
+            && self.is_private_for_caller(repository, context).await?
+        {
+            return self.check_private_access(repository, stored, context).await;
         }
         let problem =
             self.before_deadline(context, self.node.find_access_problem(repository)).await?;
         let Some(problem) = problem else { return Ok(()) };
-        let outcome = if is_new { "was not added" } else { "was not changed" };
+        let outcome = if stored.is_none() { "was not added" } else { "was not changed" };
         let message = format!("the repository {} {outcome}: {problem}", repository.name);
         Err(Fault::new(codes::INVALID_REPOSITORY_ACCESS, message)
             .hint("try again with the correct URL and token"))
+    }
+
+    /// Returns whether a repository has a private address that the caller could not have chosen.
+    async fn is_private_for_caller(
+        &self,
+        repository: &Repository,
+        context: &RequestContext,
+    ) -> Result<bool> {
+        if context.caller.can_access_all() || repository.has_restricted_addresses {
+            return Ok(false);
+        }
+        match self.before_deadline(context, self.node.check_public_addresses(repository)).await {
+            Err(fault) if fault.code() == codes::DENIED_ADDRESS => Ok(true),
+            result => result.map(|()| false),
+        }
+    }
+
+    /// Tries new credentials with the stored settings of a repository on a private server. The caller
+    /// must not probe that server, and therefore only learns whether the credentials work.
+    async fn check_private_access(
+        &self,
+        repository: &Repository,
+        stored: &Repository,
+        context: &RequestContext,
+    ) -> Result<()> {
+        let (token, app) = (repository.token.clone(), repository.app.clone());
+        let checked = Repository { token, app, ..stored.clone() };
+        let problem =
+            self.before_deadline(context, self.node.find_access_problem(&checked)).await?;
+        if problem.is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "the repository {} was not changed: the cluster cannot access it with these credentials",
+            repository.name
+        );
+        Err(Fault::new(codes::INVALID_REPOSITORY_ACCESS, message).hint(
+            "check the token; its server is private, so only an operator of the whole cluster can \
+             see the cause",
+        ))
     }
 
     /// Returns a repository whose server the caller may let the cluster contact. Asks the server for
@@ -243,6 +280,18 @@ pub(super) fn has_same_access(one: &Repository, other: &Repository) -> bool {
         == (&other.token, &other.app, &other.api, other.forge)
 }
 
+/// Fails if a token contains control characters. Git sends some tokens in a header as they are, so a
+/// line break would let the caller add headers or whole requests.
+pub(super) fn check_token(token: Option<&str>, field: &str) -> Result<()> {
+    if token.is_some_and(|token| token.trim().contains(char::is_control)) {
+        let message = "the token contains a line break or another control character";
+        return Err(Fault::new(codes::INVALID_REPOSITORY_TOKEN, message)
+            .hint("specify only the token")
+            .field(field));
+    }
+    Ok(())
+}
+
 /// Fails if the operators of a namespace could learn a secret that an operator of the whole cluster
 /// has set. Such a secret may also authenticate the events of other namespaces.
 fn check_secret_may_be_sent(repository: &Repository, caller: &Caller) -> Result<()> {
@@ -318,6 +367,13 @@ mod tests {
         };
         assert_eq!(check(false).unwrap_err().code(), "denied/credentials");
         check(true).unwrap();
+    }
+
+    #[test]
+    fn a_token_cannot_add_a_header() {
+        let refused = check_token(Some("t\r\nA: b"), "token").unwrap_err();
+        assert_eq!(refused.code(), "invalid/repository-token");
+        check_token(Some("t\n"), "token").unwrap();
     }
 
     #[test]

@@ -16,7 +16,7 @@ use tenon_query::fields;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::names::is_subdomain;
 
-use super::connection::has_same_access;
+use super::connection::{check_token, has_same_access};
 use crate::access::{Caller, now};
 use crate::api::{Api, RequestContext};
 
@@ -108,7 +108,7 @@ impl Api {
         }
         // Other changes, such as making a repository private, must work while its server is down.
         if request.require_access && (is_new || !has_same_access(&repository, &previous)) {
-            self.check_access(&repository, is_new, &context).await?;
+            self.check_access(&repository, (!is_new).then_some(&previous), &context).await?;
         }
         let mut secret = String::new();
         if repository.secret.is_empty() {
@@ -240,6 +240,8 @@ impl Api {
 /// unchanged.
 fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequest) -> Result<()> {
     let text = |text: &Option<String>| text.as_deref().map(str::trim).map(str::to_owned);
+    check_token(request.token.as_deref(), "token")?;
+    check_token(request.fork_token.as_deref(), "forkToken")?;
     if let Some(token) = text(&request.token) {
         repository.token = Some(token).filter(|token| !token.is_empty());
         repository.app = None;
