@@ -88,11 +88,18 @@ impl Submission {
         context.is_truncated = false;
         context.labels = limit_size(labels, String::len, &mut context.is_truncated);
         context.params = limit_size(params, param_size, &mut context.is_truncated);
+        context.labels.values_mut().for_each(&mask);
         for value in context.params.values_mut() {
             match value {
                 ParamValue::String(text) => mask(text),
                 ParamValue::Array(items) => items.iter_mut().for_each(&mask),
-                ParamValue::Object(entries) => entries.values_mut().for_each(&mask),
+                ParamValue::Object(entries) => {
+                    for (mut key, mut text) in std::mem::take(entries) {
+                        mask(&mut key);
+                        mask(&mut text);
+                        entries.insert(key, text);
+                    }
+                }
             }
         }
         self.context = Some(context);

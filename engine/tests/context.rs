@@ -148,6 +148,19 @@ fn params_include_defaults_and_large_ones_are_omitted() {
 }
 
 #[test]
+fn secrets_are_masked_in_labels_and_in_the_keys_of_objects() {
+    let mut submission = pipeline_run(json!({
+        "pipelineSpec": {"tasks": [task("t", &[], json!({}))]},
+        "params": [{"name": "object", "value": {"secret": "a", "b": "secret"}}],
+    }));
+    submission.run.metadata_mut().labels.insert("note".to_owned(), "my-secret".to_owned());
+    submission.collect_labels_and_params(|text| *text = text.replace("secret", "***"));
+    let context = submission.context.unwrap();
+    assert_eq!(context.labels["note"], "my-***");
+    assert_eq!(json!(context.params), json!({"object": {"***": "a", "b": "***"}}));
+}
+
+#[test]
 fn each_placement_has_its_own_queue_time_and_agent_labels() {
     let mut sim = Sim::with_export(task_run(json!({
         "retries": 1,

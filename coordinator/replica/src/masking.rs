@@ -306,10 +306,8 @@ pub(crate) fn mask_event(event: &mut Event) {
     for value in event.matrix.iter_mut().flat_map(|cell| cell.params.values_mut()) {
         mask_value(value);
     }
-    // The params of a run were already masked when it was submitted.
-    for labels in [&mut event.labels, &mut event.requested_labels] {
-        labels.iter_mut().flat_map(|labels| labels.values_mut()).for_each(mask_text);
-    }
+    // The labels and params of a run were already masked when it was submitted.
+    event.requested_labels.iter_mut().flat_map(|labels| labels.values_mut()).for_each(mask_text);
 }
 
 /// Replaces the placeholders for secret values in all strings of a JSON value with `***`.
