@@ -55,6 +55,9 @@ struct TektonResult {
     took_ms: i64,
     /// The time in milliseconds between the submission and the start of the run or task.
     waited_ms: Option<i64>,
+    /// Whether the run belongs to a pull request, or to another branch than the main branch. Such a
+    /// run must neither cause nor silence an alert about its pipeline.
+    is_side_branch: bool,
 }
 
 impl TektonResult {
@@ -74,7 +77,11 @@ impl TektonResult {
             }
         };
         let name = |name: Option<&str>| name.unwrap_or_default().to_owned();
+        let is_side_branch = event.origin.as_ref().is_some_and(|origin| {
+            origin.pull_request.is_some() || (origin.branch.is_some() && !origin.main_branch)
+        });
         Some(TektonResult {
+            is_side_branch,
             namespace: name(event.namespace.as_deref()),
             pipeline: if is_part { name(event.pipeline_name()) } else { String::new() },
             task: match (is_run, is_part) {
@@ -178,10 +185,10 @@ impl RunMetrics {
 
     fn count_for_tekton(&self, fared: TektonResult) {
         let is_run = fared.task.is_empty();
-        if is_run && fared.status != "cancelled" {
+        if is_run && !fared.is_side_branch && fared.status != "cancelled" {
             self.recent.add(&fared.namespace, &fared.pipeline, fared.status == "success");
         }
-        let TektonResult { namespace, pipeline, task, status, took_ms, waited_ms } =
+        let TektonResult { namespace, pipeline, task, status, took_ms, waited_ms, .. } =
             self.limit_names(fared);
         let namespace = KeyValue::new("namespace", namespace);
         let status = KeyValue::new("status", status);
@@ -226,6 +233,7 @@ impl RunMetrics {
 
 #[cfg(test)]
 mod tests {
+    use tenon_engine::event::EventOrigin;
     use tenon_engine::{RunId, Time};
 
     use super::*;
@@ -262,6 +270,24 @@ mod tests {
         ] {
             assert!(text.lines().any(|it| it == line), "{line}\n{text}");
         }
+    }
+
+    #[test]
+    fn pull_requests_and_other_branches_do_not_change_the_recent_results() {
+        let metrics = Metrics::new();
+        for (branch, pull_request) in [("main", None), ("main", Some(7)), ("feature", None)] {
+            let origin = EventOrigin {
+                branch: Some(branch.to_owned()),
+                main_branch: branch == "main" && pull_request.is_none(),
+                pull_request,
+                ..EventOrigin::default()
+            };
+            let event = Event { origin: Some(Box::new(origin)), ..end(Kind::RunEnd, "build") };
+            metrics.runs.count(FinishedRunResult::of(&event).unwrap());
+        }
+        let text = metrics.text(&Gauges::default());
+        let line = r#"tenon_pipeline_recent_failures{namespace="web",pipeline="build"} 1"#;
+        assert!(text.lines().any(|it| it == line), "{text}");
     }
 
     #[test]
