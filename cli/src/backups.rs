@@ -46,7 +46,17 @@ pub fn backup(args: &BackupArgs, to: &Path, server: &str) -> Result<Exit, Failur
              tenon-backups/backups/",
         )
     })?;
-    if !created.missing_files.iter().all(FileOwner::may_lack_files) {
+    if !created.missing_audit_logs.is_empty() {
+        let logs = created.missing_audit_logs.iter();
+        let reasons: Vec<String> = logs.map(|(node, why)| format!("{node}: {why}")).collect();
+        let message = format!("the backup is written, but incomplete: {}", reasons.join("; "));
+        let hint = "start these coordinators and repeat the command; if you remove one instead, \
+                    only older backups contain its audit log";
+        let failure = Failure::new(Exit::Environment, message);
+        return Err(failure.code(tenon_replica::codes::STATE_DAMAGED).hint(hint));
+    }
+    let kept_old_backups = created.deleted.as_ref().is_some_and(|pruned| pruned.backups_postponed);
+    if kept_old_backups || !created.missing_files.iter().all(FileOwner::may_lack_files) {
         let message = "the backup is written, but the cluster has lost some files";
         return Err(Failure::new(Exit::Environment, message).code(codes::NOT_FOUND_CHUNK).hint(
             "remove their owners with `tenon claims remove`, `tenon artifacts remove` or `tenon \
@@ -60,14 +70,14 @@ fn format_created(created: &CreatedBackup) -> String {
     let mut text = String::new();
     if let Some(deleted) = &created.deleted {
         text.extend(deleted.backups.iter().map(|name| format!("deleted the backup {name}\n")));
+        if deleted.backups_postponed {
+            text += "no old backups were deleted, because the new one is incomplete\n";
+        }
         if deleted.chunks_postponed {
             text += "unused data is deleted next time, because another backup may be running\n";
         }
     }
-    for (node, why) in &created.missing_audit_logs {
-        text += &format!("the audit log of {node} is missing or incomplete: {why}\n");
-    }
-    text + &format_missing_files(&created.missing_files)
+    text + &format_missing(&created.missing_files, created.missing_audit_logs.keys())
 }
 
 /// Runs `tenon cluster list-backups`.

@@ -241,6 +241,23 @@ fn backups_share_their_data_and_old_ones_are_deleted() {
 }
 
 #[test]
+fn a_backup_without_an_audit_log_fails_and_deletes_nothing() {
+    let mut cluster = Secured::start(3);
+    let backup = ["backup", "--to", "saved", "--keep", "1"];
+    let complete = cluster.cluster(&backup, 0);
+    assert_eq!(complete["missingAuditLogs"], json!([]));
+
+    drop(cluster.nodes.pop());
+    wait_until("a leader", || cluster.ask(&["cluster", "ready"]).code == 0);
+    let incomplete = cluster.cluster(&backup, 3);
+    assert_eq!(incomplete["missingAuditLogs"], json!(["c3"]));
+    assert_eq!(incomplete["deleted"]["backupsPostponed"], true);
+    assert_eq!(cluster.cluster(&["verify-backup", "saved"], 3)["missingAuditLogs"], json!(["c3"]));
+    let name = complete["name"].as_str().unwrap();
+    cluster.cluster(&["verify-backup", "saved", "--backup", name], 0);
+}
+
+#[test]
 fn missing_and_damaged_data_is_named() {
     let cluster = Secured::start(1);
     let _agent = cluster.agent("a1");

@@ -192,7 +192,8 @@ pub struct TransferArgs {
 /// secrets key, which is not part of the backup. Keep a copy of the key in another place.
 ///
 /// If the cluster lacks the files of an artifact, a claim or a cached task, the backup is written
-/// without them. The exit code is then 3, unless the cluster already lists them as lost.
+/// without them. The exit code is then 3, unless the cluster already lists them as lost. It is also
+/// 3 if the audit log of a coordinator is missing, or if --keep cannot delete old backups.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  tenon cluster backup --to /mnt/backups --keep 14\n  \
     tenon cluster backup --to s3://bucket/ci\n  \
@@ -209,8 +210,8 @@ pub struct BackupArgs {
     #[arg(long, value_name = "DIR|URL")]
     pub to: Option<PathBuf>,
 
-    /// After the backup, delete all but the newest N backups of this cluster from the place in --to
-    /// [default: keep all]
+    /// After the backup, delete all but the newest N backups of this cluster from the place in --to,
+    /// unless the new backup is incomplete [default: keep all]
     #[arg(
         long,
         value_name = "N",

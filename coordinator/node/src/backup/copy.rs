@@ -50,6 +50,13 @@ impl<'a> Target<'a> {
         (self.had)(id) || lock(&self.added).contains(id)
     }
 
+    /// Reads those of the chunks that the store has, and returns the IDs of the intact ones.
+    pub fn find_intact(&self, ids: &[ChunkId]) -> Result<HashSet<ChunkId>> {
+        let present: Vec<ChunkId> = ids.iter().filter(|id| self.has(id)).copied().collect();
+        let intact = read_intact(self.store, &present, &|_, _| {})?;
+        Ok(intact.iter().map(|chunk| chunk.id).collect())
+    }
+
     pub fn added_bytes(&self) -> u64 {
         self.added_bytes.load(Ordering::Relaxed)
     }

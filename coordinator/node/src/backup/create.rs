@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
 use tenon_client::Client;
 use tenon_engine::Time;
@@ -53,11 +53,20 @@ pub struct CreatedBackup {
     pub needs_secrets_key: bool,
     /// The objects whose files the cluster did not have.
     pub missing_files: Vec<FileOwner>,
-    /// The coordinators whose audit log is not complete in the backup, with the reason.
+    /// The coordinators whose audit log is not complete in the backup, with the reason. JSON has
+    /// only the names, like the results of a verification and a restore.
+    #[serde(serialize_with = "serialize_keys")]
     pub missing_audit_logs: BTreeMap<String, String>,
     /// The old data that was deleted afterwards, if that was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted: Option<Pruned>,
+}
+
+fn serialize_keys<S: Serializer>(
+    map: &BTreeMap<String, String>,
+    serializer: S,
+) -> std::result::Result<S::Ok, S::Error> {
+    serializer.collect_seq(map.keys())
 }
 
 /// A state that was written to the destination.

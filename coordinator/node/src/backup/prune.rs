@@ -10,6 +10,7 @@ use super::create::CreatedBackup;
 use super::destination::{Destination, manifest_file};
 use super::error::Result;
 use super::lock::{self, Lock};
+use super::owners::{FileOwner, OwnerKind};
 
 /// The number of chunks that are deleted after one check of the lock.
 const DELETION_BATCH_SIZE: usize = 500;
@@ -20,30 +21,37 @@ const DELETION_BATCH_SIZE: usize = 500;
 pub struct Pruned {
     /// The names of the deleted backups.
     pub backups: Vec<String>,
+    /// Whether old backups were kept, because they may contain data that the new one lacks.
+    pub backups_postponed: bool,
     /// The number of deleted chunks.
     pub chunks: usize,
     /// Whether unused chunks were left for the next time, because another backup was running.
     pub chunks_postponed: bool,
 }
 
-/// Deletes all but `keep` backups of the cluster of `newest`. Never deletes `newest`, or backups of
-/// other clusters.
+/// Deletes the backups of the same cluster that are older than `created`, except for the newest
+/// `keep - 1` of them. Deletes none if `created` is incomplete.
+///
+/// Newer backups always stay, so that concurrent processes cannot delete each other's backups.
 pub fn prune(
     destination: &Destination,
-    newest: &CreatedBackup,
+    created: &CreatedBackup,
     keep: usize,
     progress: Progress<'_>,
 ) -> Result<Pruned> {
-    let others = destination.list()?.into_iter().rev().filter(|backup| {
-        backup.cluster.as_ref() == Some(&newest.cluster) && backup.name != newest.name
+    let older = destination.list()?.into_iter().rev().filter(|backup| {
+        backup.cluster.as_ref() == Some(&created.cluster) && backup.name < created.name
     });
-    let backups: Vec<String> = others.skip(keep.saturating_sub(1)).map(|old| old.name).collect();
+    let backups: Vec<String> = older.skip(keep.saturating_sub(1)).map(|old| old.name).collect();
+    if !backups.is_empty() && !can_replace_older_backups(created) {
+        return Ok(Pruned { backups_postponed: true, ..Pruned::default() });
+    }
     let files: Vec<String> = backups.iter().map(|name| manifest_file(name)).collect();
     destination.store.remove_files(&files)?;
 
     let lock = Lock::acquire(destination, lock::DELETION)?;
     if lock.is_held_by_other(lock::BACKUP)? {
-        return Ok(Pruned { backups, chunks: 0, chunks_postponed: true });
+        return Ok(Pruned { backups, chunks_postponed: true, ..Pruned::default() });
     }
     let mut unused = destination.store.list_chunks()?;
     let source = |ids: &[ChunkId]| destination.read_chunks(ids);
@@ -62,7 +70,14 @@ pub fn prune(
     }
     lock.check()?;
     remove_partial_chunks(&destination.store);
-    Ok(Pruned { backups, chunks: files.len(), chunks_postponed: false })
+    Ok(Pruned { backups, chunks: files.len(), ..Pruned::default() })
+}
+
+fn can_replace_older_backups(created: &CreatedBackup) -> bool {
+    // Even if the loss of a claim is known, an older backup may have its last remaining version.
+    let is_dispensable =
+        |owner: &FileOwner| owner.may_lack_files() && owner.kind != OwnerKind::Claim;
+    created.missing_audit_logs.is_empty() && created.missing_files.iter().all(is_dispensable)
 }
 
 /// Deletes the temporary files `ID#N` that a killed backup leaves in a directory. The store neither

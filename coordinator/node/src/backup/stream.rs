@@ -37,7 +37,9 @@ impl From<StoredId> for String {
 /// The chunks of a sequence of bytes, in their order.
 pub(super) type StoredStream = Vec<StoredId>;
 
-/// Splits bytes into chunks, and writes the new ones to a store.
+/// Splits bytes into chunks, and writes those that a store lacks or that are damaged there.
+///
+/// One damaged chunk of the events prevents a restore, so later backups must not inherit it.
 pub(super) struct StreamWriter<'a> {
     target: &'a Target<'a>,
     buffer: Vec<u8>,
@@ -66,13 +68,14 @@ impl<'a> StreamWriter<'a> {
             ranges.pop();
         }
         let stored_bytes = ranges.last().map_or(0, |range| range.end);
+        let ids: Vec<ChunkId> =
+            ranges.iter().map(|range| ChunkId::of(&self.buffer[range.clone()])).collect();
+        let intact = self.target.find_intact(&ids)?;
         let mut new = Vec::new();
-        for range in ranges {
-            let content = &self.buffer[range];
-            let id = ChunkId::of(content);
+        for (id, range) in ids.into_iter().zip(ranges) {
             self.chunks.push(StoredId(id));
-            if !self.target.has(&id) {
-                new.push(EncodedChunk::new(content)?);
+            if !intact.contains(&id) {
+                new.push(EncodedChunk::new(&self.buffer[range])?);
             }
         }
         self.buffer.drain(..stored_bytes);
