@@ -55,6 +55,17 @@ async fn resource_usage_is_reported() {
 }
 
 #[tokio::test]
+async fn resource_usage_includes_children_that_outlive_a_stopped_shell() {
+    let machine = Machine::new();
+    // The child works, stops the shell, and is still running when the shell has ended.
+    let script =
+        "(i=0; while [ $i -lt 200000 ]; do i=$((i + 1)); done; kill $$; sleep 3000) & wait";
+    let reports = machine.steps(json!([step("stopped", script)])).await;
+    let usage = reports.steps()["stopped"].usage.unwrap_or_default();
+    assert!(usage.cpu_micros > Some(20_000), "{usage:?}");
+}
+
+#[tokio::test]
 async fn default_permissions_are_minimal() {
     let machine = Machine::new();
     let status = "grep -E '^(CapBnd|NoNewPrivs):' /proc/self/status | tr -d '\\t'";

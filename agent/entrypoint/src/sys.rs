@@ -169,6 +169,29 @@ pub fn reap() -> Option<(i32, Exit)> {
     Some((pid, exit))
 }
 
+/// Returns whether this process has child processes that are still running. Removes the others from
+/// the kernel's process table.
+pub fn has_running_children() -> bool {
+    loop {
+        // SAFETY: waitpid accepts a null pointer for the status.
+        let pid = unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) };
+        if pid <= 0 {
+            return pid == 0;
+        }
+    }
+}
+
+/// Kills all other processes of the container, as the kernel does when its first process exits.
+/// Returns false and does nothing if this process is not the first one.
+pub fn kill_rest_of_container() -> bool {
+    if std::process::id() != 1 {
+        return false;
+    }
+    // SAFETY: kill does not access memory. It only reaches the PID namespace of this process.
+    unsafe { libc::kill(-1, libc::SIGKILL) };
+    true
+}
+
 /// The way in which a process ended: with an exit code, or killed by a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {

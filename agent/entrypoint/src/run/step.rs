@@ -326,7 +326,7 @@ fn finish(
         step_artifacts: results.step_artifacts,
         task_artifacts: results.task_artifacts,
         message: std::mem::take(message),
-        usage: usage::usage(spec.own_cgroup),
+        usage: usage::final_usage(spec.own_cgroup),
     };
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });
     if let Err(why) = write_post_file(spec, runs_next_steps, &context.record) {

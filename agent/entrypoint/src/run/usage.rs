@@ -3,24 +3,34 @@
 
 use std::fs;
 use std::mem::MaybeUninit;
+use std::time::{Duration, Instant};
 
 use tenon_entrypoint::frame::Usage;
 
+use crate::sys;
+
 /// The path of the cgroup file system in a container.
 const CGROUP_DIRECTORY: &str = "/sys/fs/cgroup";
+/// The maximum time to wait for killed processes to end.
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between checks whether killed processes have ended.
+const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Returns the resources that the container has used so far. `own_group` says whether the files in
-/// [`CGROUP_DIRECTORY`] describe only this container.
-pub fn usage(own_group: bool) -> Usage {
-    let mut usage = children_usage();
-    if let Ok(text) = fs::read_to_string("/proc/self/io") {
-        // The values include child processes that have ended.
-        (usage.io_read, usage.io_write) = parse_io(&text);
+/// Kills the remaining processes of the container, and returns the resources that it has used.
+/// `own_group` says whether the files in [`CGROUP_DIRECTORY`] describe only this container.
+pub fn final_usage(own_group: bool) -> Usage {
+    let mut usage = Usage::default();
+    // The kernel only counts child processes that have ended. If a shell is stopped together with
+    // its children, it can end before them.
+    if end_children() {
+        usage = children_usage();
+        if let Ok(text) = fs::read_to_string("/proc/self/io") {
+            (usage.io_read, usage.io_write) = parse_io(&text);
+        }
     }
     if own_group {
         let read = |path: &str| fs::read_to_string(format!("{CGROUP_DIRECTORY}/{path}")).ok();
         let number = |path: &str| read(path)?.trim().parse().ok();
-        // Only the cgroup includes daemons that are still running.
         let cpu = read("cpu.stat")
             .and_then(|text| parse_field(&text, "usage_usec "))
             .or_else(|| Some(number("cpuacct/cpuacct.usage")? / 1000));
@@ -29,6 +39,18 @@ pub fn usage(own_group: bool) -> Usage {
         usage.memory_peak = peak.or(usage.memory_peak);
     }
     usage
+}
+
+/// Kills the remaining processes of the container, and returns whether all children have ended.
+fn end_children() -> bool {
+    let deadline = Instant::now() + KILL_TIMEOUT;
+    while sys::has_running_children() {
+        if Instant::now() >= deadline || !sys::kill_rest_of_container() {
+            return false;
+        }
+        sys::sleep(KILL_CHECK_INTERVAL);
+    }
+    true
 }
 
 /// Returns the CPU time of all child processes that have ended, and the peak memory usage of the
