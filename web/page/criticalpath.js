@@ -16,9 +16,10 @@ export function CriticalPath({ segments = [] }) {
    * @param {string | null | undefined} task
    * @param {string} activity
    * @param {number} ms
+   * @param {number | null} [attempt]
    */
-  const row = (task, activity, ms) => html`<li>
-    <span>${task && html`<b>${sanitize(task)}</b> `}${sanitize(activity)}</span>
+  const row = (task, activity, ms, attempt) => html`<li>
+    <span>${task && html`<b>${sanitize(task)}</b> `}${attempt ? `(attempt ${attempt}) ` : ''}${sanitize(activity)}</span>
     <span class="muted">${formatDuration(ms)} · ${Math.round((100 * ms) / total)}%</span>
     <i style=${{ width: `${(100 * ms) / total}%` }}></i>
   </li>`;
@@ -26,7 +27,7 @@ export function CriticalPath({ segments = [] }) {
     <summary>Where the time went</summary>
     <p class="muted">The critical path: the tasks and waits that determined the end of this run.</p>
     <ol>
-      ${shown.map((segment) => row(segment.task, segment.activity, segment.durationMs))}
+      ${shown.map((segment) => row(segment.task, segment.activity, segment.durationMs, segment.attempt))}
       ${rest >= total * MIN_SHARE && row(undefined, 'shorter activities', rest)}
     </ol>
   </details>`;

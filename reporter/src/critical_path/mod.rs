@@ -28,6 +28,10 @@ pub struct PathSegment {
     /// belongs to the run itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
+    /// The number of the attempt, starting at 1. Absent if the task was not retried, and for the
+    /// waits before and between its attempts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<u32>,
     /// `step NAME`, or the name of another span of the run's trace, such as `wait for agent`.
     pub activity: String,
     /// The time from the start of the first segment to the start of this one, in milliseconds.
@@ -42,6 +46,8 @@ struct Node {
     activity: String,
     start: Time,
     end: Time,
+    /// Set for the parts of an attempt.
+    attempt: Option<u32>,
     /// Set for the span of a task.
     task: Option<Task>,
 }
@@ -53,12 +59,14 @@ struct Task {
     after: Vec<String>,
     is_finally: bool,
     is_skipped: bool,
+    is_retried: bool,
 }
 
 /// The start of an activity, which lasts until the next mark.
 struct Mark<'a> {
     time: Time,
-    task: Option<&'a str>,
+    task: Option<&'a Task>,
+    attempt: Option<u32>,
     activity: &'a str,
 }
 
@@ -90,7 +98,9 @@ impl CriticalPath {
         for Span { span_id: id, parent, kind, name, start, end, .. } in spans {
             let activity = if event.kind == Kind::StepEnd { format!("step {name}") } else { name };
             let task = (Some(&id) == task_span.as_ref()).then(|| Task::from_end(event));
-            let node = Node { id, activity, start, end, task };
+            // The last event of a task also completes the waits before its earlier attempts.
+            let attempt = event.attempt.filter(|_| task.is_none() && parent != task_span);
+            let node = Node { id, activity, start, end, attempt, task };
             match parent.filter(|_| kind != SpanKind::Server) {
                 Some(parent) => self.children.entry(parent).or_default().push(node),
                 None => self.run = Some(node),
@@ -113,14 +123,19 @@ impl CriticalPath {
                 continue;
             }
             let duration_ms = end.0 - position.0;
+            let task = mark.task.map(|task| task.label.as_str());
+            let attempt = mark.attempt.filter(|_| mark.task.is_some_and(|task| task.is_retried));
             match segments.last_mut() {
                 Some(last)
-                    if last.task.as_deref() == mark.task && last.activity == mark.activity =>
+                    if last.task.as_deref() == task
+                        && last.attempt == attempt
+                        && last.activity == mark.activity =>
                 {
                     last.duration_ms += duration_ms;
                 }
                 _ => segments.push(PathSegment {
-                    task: mark.task.map(str::to_owned),
+                    task: task.map(str::to_owned),
+                    attempt,
                     activity: mark.activity.to_owned(),
                     after_ms: position.0 - run.start.0,
                     duration_ms,
@@ -136,25 +151,30 @@ impl CriticalPath {
     fn add_marks<'a>(
         &'a self,
         node: &'a Node,
-        task: Option<&'a str>,
+        task: Option<&'a Task>,
         bounds: (Time, Time),
         marks: &mut Vec<Mark<'a>>,
     ) {
         let [start, end] = [node.start, node.end].map(|time| time.max(bounds.0).min(bounds.1));
-        let own_task = node.task.as_ref().map(|task| task.label.as_str()).or(task);
+        let own_task = node.task.as_ref().or(task);
         let children = self.children.get(&node.id).map_or(&[][..], Vec::as_slice);
         let mut parts = self.find_path(children);
         parts.extend(children.iter().filter(|child| child.task.is_none()));
         parts.retain(|part| part.start < part.end);
         parts.sort_by_key(|part| part.start);
         if parts.is_empty() {
-            marks.push(Mark { time: start, task: own_task, activity: &node.activity });
+            marks.push(Mark {
+                time: start,
+                task: own_task,
+                attempt: node.attempt,
+                activity: &node.activity,
+            });
         }
         for part in parts {
             self.add_marks(part, own_task, (start, end), marks);
         }
         if node.task.is_some() {
-            marks.push(Mark { time: end, task, activity: SCHEDULE_TASKS });
+            marks.push(Mark { time: end, task, attempt: None, activity: SCHEDULE_TASKS });
         }
     }
 
@@ -195,6 +215,7 @@ impl Task {
             after: event.after.clone(),
             is_finally: event.finally,
             is_skipped: event.kind == Kind::TaskSkip,
+            is_retried: event.attempt.is_some_and(|attempt| attempt > 1),
         }
     }
 }

@@ -58,7 +58,8 @@ fn explain(events: &[Event]) -> Vec<String> {
         assert_eq!(segment.after_ms, position);
         position += segment.duration_ms;
         let task = segment.task.as_deref().unwrap_or("run");
-        lines.push(format!("{task}: {} {}", segment.activity, segment.duration_ms));
+        let attempt = segment.attempt.map(|number| format!(" #{number}")).unwrap_or_default();
+        lines.push(format!("{task}{attempt}: {} {}", segment.activity, segment.duration_ms));
     }
     assert_eq!(position, events.last().unwrap().time.0 - events[0].time.0);
     lines
@@ -122,12 +123,12 @@ fn waits_retries_and_transfers_have_their_own_segments() {
     let expected = [
         "run: wait for concurrency group 100",
         "build: wait for agent 20",
-        "build: pull rust 10",
-        "build: step work 20",
+        "build #1: pull rust 10",
+        "build #1: step work 20",
         "build: wait for agent 5",
-        "build: restore workspace 5",
-        "build: step work 30",
-        "build: save workspace 10",
+        "build #2: restore workspace 5",
+        "build #2: step work 30",
+        "build #2: save workspace 10",
     ];
     assert_eq!(explain(&events), expected);
 }

@@ -17,11 +17,16 @@ pub fn format_critical_path(segments: &[PathSegment]) -> String {
     };
     let mut rows = Vec::new();
     let mut rest = 0;
-    for PathSegment { duration_ms, task, activity, .. } in segments {
+    for PathSegment { duration_ms, task, attempt, activity, .. } in segments {
         if duration_ms * 100 < total {
             rest += duration_ms;
         } else {
-            rows.push(row(*duration_ms, task.as_deref().unwrap_or("-"), activity));
+            let name = task.as_deref().unwrap_or("-");
+            let label = match attempt {
+                Some(attempt) => format!("{name} (attempt {attempt})"),
+                None => name.to_owned(),
+            };
+            rows.push(row(*duration_ms, &label, activity));
         }
     }
     if rest * 100 >= total {
@@ -29,4 +34,22 @@ pub fn format_critical_path(segments: &[PathSegment]) -> String {
     }
     let table = format_table(&["TIME", "SHARE", "TASK", "ACTIVITY"], &rows);
     format!("\nCritical path ({}):\n{table}", duration(total))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_attempt_of_a_retried_task_is_named() {
+        let segment = |task: &str, attempt: Option<u32>| PathSegment {
+            task: Some(task.to_owned()),
+            attempt,
+            activity: "step run".to_owned(),
+            after_ms: 0,
+            duration_ms: 4000,
+        };
+        let table = format_critical_path(&[segment("build", None), segment("test", Some(1))]);
+        assert!(table.contains("test (attempt 1)") && !table.contains("build ("), "{table}");
+    }
 }
