@@ -93,7 +93,11 @@ describe('the page of a finished run', () => {
   browserTest('shows where the time went', async () => {
     const token = await createToken('eve', '--role', 'viewer', '--namespace', 'web');
     const page = await signIn(`/runs/${runId}`, token, { width: 360 });
-    await page.getByText('Where the time went').click();
+    const summary = page.getByText('Where the time went');
+    const readArrow = () => summary.evaluate((element) => getComputedStyle(element, '::before').content);
+    assert.equal(await readArrow(), '"▸"');
+    await summary.click();
+    assert.equal(await readArrow(), '"▾"');
     assert.match(await page.locator('.critical-path li').first().innerText(), /\d+%/);
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
   });

@@ -111,7 +111,7 @@ function TaskRow({ view, task, span, selection, sortsFailedFirst }) {
       <button class="task group" aria-expanded=${String(isExpanded)} onClick=${() => setOpen(!isExpanded)}>
         <${StatusBadge} status=${taskStatus(task)} short=${true} />
         <span class="name">${isExpanded ? '▾' : '▸'} ${sanitize(task.name)} <span class="muted">×${runs.length}</span></span>
-        <span class="muted wide">${done < runs.length ? `${done} of ${runs.length} done` : ''}</span>
+        ${done < runs.length ? html`<span class="muted wide">${done} of ${runs.length} done</span>` : html`<${MatrixTiming} view=${view} task=${task} span=${span} />`}
       </button>
       ${isExpanded && html`<ul>${sorted.map((run) => html`<li key=${run.name}>${renderLink(run, isSelected && selection.run?.name === run.name)}</li>`)}</ul>`}
     </li>`;
@@ -130,7 +130,27 @@ function TaskLink({ view, task, run, waitReason, span, isSelected }) {
     <${StatusBadge} status=${status} short=${true} />
     <span class="name">${sanitize(run && task.matrix ? matrixLabel(run) : task.name)}${(attempt?.attempt ?? 1) > 1 && html` <span class="muted">attempt ${attempt?.attempt}</span>`}</span>
     ${waitReason && !attempt ? html`<span class="muted wide" title=${sanitize(waitReason)}>${sanitize(waitReason)}</span>` : html`
-      <span class="bars" aria-hidden="true">${bars.map((bar) => html`<i class="is-${bar.kind}" style=${{ left: `${bar.left}%`, width: `${bar.width}%` }} />`)}</span>
-      <span class="took"><${Duration} from=${attempt?.startedAt} to=${attempt?.endedAt} /></span>`}
+      <${Timing} bars=${bars} from=${attempt?.startedAt} to=${attempt?.endedAt} />`}
   </a>`;
+}
+
+/**
+ * Shows the time from the first start to the last end of the combinations of a finished matrix.
+ * @param {{ view: RunTasks, task: Task, span: { from: number, to: number } }} props
+ */
+function MatrixTiming({ view, task, span }) {
+  const runs = task.runs ?? [];
+  const attempts = runs.flatMap((run) => run.attempts ?? []);
+  if (!attempts.length) return null;
+  const times = attempts.flatMap((attempt) => [attempt.startedAt, attempt.endedAt ?? attempt.startedAt])
+    .sort((a, b) => Date.parse(a) - Date.parse(b));
+  const whole = { ...attempts[0], status: taskStatus(task), startedAt: times[0], endedAt: times.at(-1) };
+  const bars = timelineSegments(view, task, /** @type {TaskRun} */ ({ ...runs[0], attempts: [whole] }), span);
+  return html`<${Timing} bars=${bars} from=${whole.startedAt} to=${whole.endedAt} />`;
+}
+
+/** @param {{ bars: ReturnType<typeof timelineSegments>, from?: string, to?: string }} props */
+function Timing({ bars, from, to }) {
+  return html`<span class="bars" aria-hidden="true">${bars.map((bar) => html`<i class="is-${bar.kind}" style=${{ left: `${bar.left}%`, width: `${bar.width}%` }} />`)}</span>
+    <span class="took"><${Duration} from=${from} to=${to} /></span>`;
 }
