@@ -255,6 +255,9 @@ fn a_run_of_this_machine_runs_again_from_what_failed() {
     let first = tenon.tenon(&["runs", "list", "-o", "json"]).expect(0).stdout;
     let first: serde_json::Value = serde_json::from_str(&first).unwrap();
 
+    let detached = tenon.tenon(&["runs", "rerun", "latest", "--detach"]).expect(2);
+    assert!(detached.stderr.contains("needs a cluster"), "{}", detached.stderr);
+
     fs::rename(&secrets, tenon.dir().join("moved.yaml")).unwrap();
     let refused = tenon.tenon(&["runs", "rerun", "latest"]).expect(2);
     assert!(refused.stderr.contains("it is no longer in"), "{}", refused.stderr);

@@ -75,7 +75,7 @@ fn the_same_commands_work_on_a_cluster() {
     assert!(steps.contains("hello") && !steps.contains("second"), "{steps}");
 
     // Rerun the whole run, and then only its failed tasks.
-    let whole = fleet.json(&["runs", "rerun", &run])["id"].as_str().unwrap().to_owned();
+    let whole = fleet.json(&["runs", "rerun", &run, "--detach"])["id"].as_str().unwrap().to_owned();
     let followed = fleet.ask(&["logs", &whole, "--follow", "-o", "json"]).expect(0);
     assert_complete(&followed.events());
     assert_eq!(followed.log().len(), 3);

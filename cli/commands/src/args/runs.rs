@@ -292,6 +292,11 @@ pub struct RunsRerunArgs {
     #[arg(short, long, value_name = "NAME=SOURCE", value_parser = super::run::workspace)]
     pub workspace: Vec<String>,
 
+    /// Print the ID of the new run, and exit without waiting for it to end, which is the default on
+    /// a cluster; requires --server
+    #[arg(long)]
+    pub detach: bool,
+
     /// Any text that identifies the new run, e.g. retry-42; if you repeat the command with the same
     /// key, the cluster does not start another run [default: a random key]
     #[arg(long, value_name = "KEY")]

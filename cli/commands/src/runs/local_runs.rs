@@ -316,6 +316,9 @@ impl RunSource for LocalRuns {
     }
 
     fn rerun(&self, run: &Run, args: &RunsRerunArgs) -> Result<Exit, Failure> {
+        if args.detach {
+            return Err(remote::needs_cluster("runs rerun --detach"));
+        }
         rerun::rerun(&self.store, &self.state_dir, &self.store.summary(parse_id(run)?)?, args)
     }
 
