@@ -12,6 +12,9 @@ SELECT run_id,
     event->>'pipelineName' AS pipeline,
     event->>'$.origin.commit' AS commit_id,
     (event->>'$.origin.commitTime')::TIMESTAMP AS committed_at,
+    event->>'$.origin.parentRun' AS parent_run,
+    event->>'$.origin.rerunOf' AS rerun_of,
+    event->>'params' AS params,
     event->>'$.labels.team' AS team,
     event->>'$.labels.environment' AS environment,
     event->>'status' AS status,
@@ -26,31 +29,44 @@ SELECT run_id,
     event->>'task' AS task,
     event->>'$.matrix.index' AS matrix_index,
     event->>'status' AS status,
+    event->>'customKind' AS custom_kind,
     (event->>'queuedMs')::BIGINT / 1000 AS queued_seconds,
     (event->'agentLabels')::MAP(TEXT, TEXT) AS agent_labels,
+    (event->'requestedLabels')::MAP(TEXT, TEXT) AS requested_labels,
     coalesce((event->>'$.usage.cpuSeconds')::DOUBLE, 0)
         + coalesce((event->>'$.sidecarUsage.cpuSeconds')::DOUBLE, 0) AS cpu_seconds,
     (event->>'$.usage.memoryPeakBytes')::BIGINT AS memory_peak_bytes
 FROM events
 WHERE kind IN ('task-retry', 'task-lost', 'task-end');
 
+-- An attempt that never got an agent counts for the labels that it requested.
 CREATE OR REPLACE VIEW queue_time_by_agent_label AS
 SELECT label.key || '=' || label.value AS agent_label,
     count(*) AS attempts,
     median(queued_seconds) AS median_seconds,
     quantile_cont(queued_seconds, 0.95) AS p95_seconds,
     max(queued_seconds) AS max_seconds
-FROM (SELECT unnest(map_entries(agent_labels)) AS label, queued_seconds FROM attempts)
+FROM (SELECT unnest(map_entries(coalesce(agent_labels, requested_labels))) AS label, queued_seconds FROM attempts)
 GROUP BY ALL
 ORDER BY p95_seconds DESC, agent_label;
 
--- A task is flaky if it has both failed and succeeded for one commit. A run without a commit counts as its own commit.
+-- A task is flaky if it has both succeeded and failed, or timed out on an agent, for one commit. A run without a commit
+-- counts as its own commit, together with its reruns. A rerun that replaces a workspace loses its commit.
 CREATE OR REPLACE VIEW flaky_tasks AS
-WITH outcomes AS (
+WITH RECURSIVE originals(run_id, original, depth) AS (
+    SELECT run_id, run_id, 0 FROM runs
+    UNION ALL
+    SELECT originals.run_id, rerun.rerun_of, depth + 1
+    FROM originals JOIN runs rerun ON rerun.run_id = original JOIN runs earlier ON earlier.run_id = rerun.rerun_of
+    WHERE rerun.commit_id IS NOT DISTINCT FROM earlier.commit_id AND rerun.params IS NOT DISTINCT FROM earlier.params
+), outcomes AS (
     SELECT namespace, repository, pipeline, task, matrix_index,
-        coalesce(commit_id, run_id) AS code,
-        bool_or(attempts.status = 'failed') AND bool_or(attempts.status = 'succeeded') AS is_flaky
+        coalesce(commit_id, original) AS code,
+        bool_or(attempts.status = 'failed' OR attempts.status = 'timeout' AND agent_labels IS NOT NULL)
+            AND bool_or(attempts.status = 'succeeded') AS is_flaky
     FROM attempts JOIN runs USING (run_id)
+        JOIN (SELECT run_id, arg_max(original, depth) AS original FROM originals GROUP BY run_id) USING (run_id)
+    WHERE custom_kind IS DISTINCT FROM 'Approval'
     GROUP BY ALL
 )
 SELECT namespace, repository, pipeline, task,
@@ -61,22 +77,50 @@ GROUP BY ALL
 HAVING flaky_commits > 0
 ORDER BY flaky_commits DESC, task;
 
+-- A nested run without a team belongs to the team of its parent.
 CREATE OR REPLACE VIEW cpu_by_team AS
+WITH RECURSIVE teams(run_id, team) AS (
+    SELECT run_id, team FROM runs WHERE team IS NOT NULL
+    UNION ALL
+    SELECT child.run_id, teams.team FROM teams JOIN runs child ON child.parent_run = teams.run_id AND child.team IS NULL
+)
 SELECT team,
     count(DISTINCT run_id) AS runs,
     round(sum(cpu_seconds), 3) AS cpu_seconds,
     max(memory_peak_bytes) AS memory_peak_bytes
-FROM attempts JOIN runs USING (run_id)
+FROM attempts LEFT JOIN teams USING (run_id)
 GROUP BY ALL
 ORDER BY 3 DESC;
+
+-- One row for each run with an environment that has deployed or failed to. Success needs a task that did work, not just
+-- approvals and `finally` tasks. A run is no failure if it only lacked an approval.
+CREATE OR REPLACE VIEW deployments AS
+WITH tasks AS (
+    SELECT run_id,
+        event->>'status' AS status,
+        event->>'reason' AS reason,
+        (event->>'customKind') IS NOT DISTINCT FROM 'Approval' AS is_approval
+    FROM events
+    WHERE kind IN ('task-end', 'task-skip') AND NOT json_exists(event, '$.finally')
+), outcomes AS (
+    SELECT run_id,
+        bool_or(NOT is_approval AND (status = 'succeeded' OR reason = 'rerun/kept')) AS has_worked,
+        bool_and(is_approval) FILTER (status IN ('failed', 'infrafailed', 'timeout')) AS only_lacks_approval
+    FROM tasks
+    GROUP BY ALL
+)
+SELECT runs.*
+FROM runs LEFT JOIN outcomes USING (run_id)
+WHERE environment IS NOT NULL
+    AND (status = 'succeeded' AND has_worked
+        OR status IN ('failed', 'infrafailed', 'timeout') AND only_lacks_approval IS NOT TRUE);
 
 CREATE OR REPLACE VIEW deployment_frequency AS
 SELECT repository, environment,
     date_trunc('week', ended_at)::DATE AS week,
     count(*) FILTER (status = 'succeeded') AS deployments,
-    count(*) FILTER (status IN ('failed', 'infrafailed', 'timeout')) AS failures
-FROM runs
-WHERE environment IS NOT NULL AND ended_at IS NOT NULL
+    count(*) FILTER (status <> 'succeeded') AS failures
+FROM deployments
 GROUP BY ALL
 ORDER BY ALL;
 
@@ -84,8 +128,8 @@ ORDER BY ALL;
 CREATE OR REPLACE VIEW lead_time AS
 WITH deployed AS (
     SELECT repository, environment, commit_id, epoch(min(ended_at) - min(committed_at)) / 3600 AS hours
-    FROM runs
-    WHERE environment IS NOT NULL AND status = 'succeeded' AND committed_at IS NOT NULL
+    FROM deployments
+    WHERE status = 'succeeded' AND committed_at IS NOT NULL
     GROUP BY ALL
 )
 SELECT repository, environment, count(*) AS commits, median(hours) AS median_hours, max(hours) AS max_hours

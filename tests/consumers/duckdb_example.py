@@ -43,21 +43,24 @@ def select_pool(run: dict[str, Any], pool: str) -> dict[str, Any]:
     return run
 
 
-def push(repository: Repository, release_script: str, age_hours: int) -> str:
+def push(repository: Repository, run: dict[str, Any], age_hours: int) -> str:
     """Pushes a commit, and returns the ID of its run."""
-    run = select_pool(deployment(release_script), "general")
-    body = json.dumps(repository.push(run, age_hours)).encode()
+    body = json.dumps(repository.push(select_pool(run, "general"), age_hours)).encode()
     response = repository.cluster.request("/v1/hooks/app", body, **webhook_headers("push", body))
     delivery = repository.wait_for_delivery(json.loads(response)["id"])
     return str(delivery["runs"][0]["run"])
 
 
+def submit(cluster: Cluster, run: dict[str, Any]) -> str:
+    response = cluster.request("/v1/runs", json.dumps({"manifest": json.dumps(run)}).encode())
+    return str(json.loads(response)["run"]["id"])
+
+
 def train_models(cluster: Cluster) -> None:
     """Runs two tasks on the agent with one slot, so that one of them waits for the other."""
     tasks = [task("small", "sleep 0.5"), task("large", "sleep 0.5")]
-    manifest = json.dumps(select_pool(pipeline_run("train", tasks, team="data"), "gpu"))
-    response = cluster.request("/v1/runs", json.dumps({"manifest": manifest}).encode())
-    assert cluster.wait_for_end(json.loads(response)["run"]["id"]) == "succeeded"
+    run = select_pool(pipeline_run("train", tasks, team="data"), "gpu")
+    assert cluster.wait_for_end(submit(cluster, run)) == "succeeded"
 
 
 def read_events(cluster: Cluster) -> dict[int, Any]:
@@ -75,25 +78,24 @@ def query(sql: str) -> list[tuple[Any, ...]]:
         return connection.execute(sql).fetchall()
 
 
-def run_pipelines(cluster: Cluster) -> tuple[str, dict[int, Any]]:
+def run_pipelines(cluster: Cluster, repository: Repository) -> tuple[str, dict[int, Any]]:
     """Returns the ID of the first deployment, and all events that the cluster has ever had."""
     cluster.start_agent("general", "--label", "pool=general")
     cluster.start_agent("gpu", "--label", "pool=gpu", "--slots", "1")
-    repository = Repository(cluster)
     settings = {"url": repository.url, "forge": "github", "secret": WEBHOOK_SECRET, "poll": "0"}
     cluster.request("/v1/repositories", json.dumps(settings).encode())
 
     # The loader is killed in the middle of a run.
     loader = cluster.start_process("loader", [*LOADER, "--follow"])
-    first = push(repository, "true", age_hours=2)
+    first = push(repository, deployment("true"), age_hours=2)
     wait_until("the first batch", stored_position)
     loader.kill()
     loader.wait()
     assert cluster.wait_for_end(first) == "succeeded"
     assert query("SELECT count(*) FROM events")[0][0] > 0
     loader = cluster.start_process("loader", [*LOADER, "--follow"])
-    assert cluster.wait_for_end(push(repository, "true", age_hours=4)) == "succeeded"
-    assert cluster.wait_for_end(push(repository, "exit 1", age_hours=9)) == "failed"
+    assert cluster.wait_for_end(push(repository, deployment("true"), age_hours=4)) == "succeeded"
+    assert cluster.wait_for_end(push(repository, deployment("exit 1"), age_hours=9)) == "failed"
 
     # The loader has read a run that the backup does not contain.
     cluster.tenon("cluster", "backup", "backup")
@@ -151,6 +153,78 @@ def check_views(first: str, events: dict[int, Any]) -> None:
     assert [name for (name,) in path] == ["lint", "build", "test", "release", "notify"], path
 
 
+def nest(inner: dict[str, Any]) -> dict[str, Any]:
+    """Returns a task that runs `inner` in a nested run."""
+    spec = {"pipelineSpec": {"tasks": [inner]}}
+    return {"name": "nest", "taskSpec": {"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": spec}}
+
+
+def run_special_cases(cluster: Cluster, repository: Repository) -> None:
+    """Runs pipelines whose labels and final status alone would give wrong answers."""
+
+    def start(name: str, *tasks: dict[str, Any], pool: str = "general", **labels: str) -> str:
+        return submit(cluster, select_pool(pipeline_run(name, list(tasks), **labels), pool))
+
+    def rerun(run: str, *options: str) -> str:
+        cluster.wait_for_end(run)
+        return cluster.tenon("runs", "rerun", run, *options)
+
+    def decide(run: str, decision: str) -> str:
+        path = f"/v1/events?kind=task-message&run={run}"
+        wait_until("the request for approval", lambda: cluster.request(path))
+        cluster.tenon("runs", decision, run)
+        return run
+
+    hang = "test $(context.task.retry-count) = 1 || sleep 60"
+    succeeding = [
+        start("hang", task("hang", hang, retries=1, timeout="3s"), pool="gpu"),
+        start("nested", nest(nest(task("inner", BUSY_LOOP))), team="nest"),
+    ]
+    unplaced = start("unplaced", task("wait", "true", timeout="1s"), pool="absent")
+
+    # Only the original fails. Its rerun, and the rerun of that, get names with other suffixes.
+    check = task("check", "test $(context.pipelineRun.name) != manual-xxxxx")
+    manual = pipeline_run("manual", [check])
+    manual["metadata"]["name"] = "manual-xxxxx"
+    original = submit(cluster, select_pool(manual, "general"))
+    succeeding.append(rerun(rerun(original, "--from-failed")))
+
+    gate = {"name": "gate", "taskRef": {"apiVersion": "tenon.dev/v1", "kind": "Approval"}}
+    gated = start("gated", gate, task("ship", "true", runAfter=["gate"]), environment="gated")
+    succeeding.append(decide(rerun(decide(gated, "reject")), "approve"))
+
+    never = [{"input": "a", "operator": "in", "values": ["b"]}]
+    skipped = pipeline_run("deploy", [task("ship", "true", when=never)], environment="skipped")
+    skipped["spec"]["pipelineSpec"]["finally"] = [task("notify", "true")]
+    succeeding.append(push(repository, skipped, age_hours=1))
+
+    assert [cluster.wait_for_end(run) for run in succeeding] == ["succeeded"] * 5
+    assert cluster.wait_for_end(unplaced) == "failed"
+    cluster.run(*LOADER)
+
+
+def check_special_cases() -> None:
+    [(attempts, longest)] = query(
+        "SELECT attempts, max_seconds FROM queue_time_by_agent_label"
+        " WHERE agent_label = 'pool=absent'"
+    )
+    assert attempts == 1 and longest > 0, (attempts, longest)
+
+    # The approval that was rejected and then given is not flaky.
+    flaky = query("SELECT task, flaky_commits, commits FROM flaky_tasks")
+    assert flaky == [("test", 3, 3), ("check", 1, 1), ("hang", 1, 1)], flaky
+
+    [(runs, seconds)] = query("SELECT runs, cpu_seconds FROM cpu_by_team WHERE team = 'nest'")
+    assert runs == 3 and seconds > 0, (runs, seconds)
+
+    totals = "SELECT environment, sum(deployments), sum(failures) FROM deployment_frequency"
+    assert query(f"{totals} GROUP BY ALL ORDER BY ALL") == [("gated", 1, 0), ("production", 2, 1)]
+    assert query("SELECT environment, commits FROM lead_time") == [("production", 2)]
+
+
 if __name__ == "__main__":
     with start_cluster() as started:
-        check_views(*run_pipelines(started))
+        app = Repository(started)
+        check_views(*run_pipelines(started, app))
+        run_special_cases(started, app)
+        check_special_cases()
