@@ -9,7 +9,7 @@ use tenon_proto::agent::v1::{
 };
 use tokio::sync::Semaphore;
 
-use crate::attempt_sink::AttemptSink;
+use crate::attempt_sink::{AttemptMessage, AttemptSink};
 use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
 use crate::clock::now_ms;
@@ -59,6 +59,9 @@ pub(crate) async fn run(
             Ok(ready) => {
                 used = ready;
                 crate::local_claims::prepare(backend, task, sink).await;
+                if let Some(caches) = sink.directory_caches() {
+                    caches.check_backend(sink).await;
+                }
                 backend.run_task(task, sink, cancel).await
             }
             Err(outcome) => outcome,
@@ -77,7 +80,16 @@ async fn end(
     cancel: &Cancel,
 ) {
     let uses = workspaces.save(&mut used, &outcome, sink, cancel).await;
-    sink.end(Ended { outcome: Some(outcome), workspaces: uses }).await;
+    let inputs = sink.inputs_use();
+    let (directory_caches, saves) = match sink.directory_caches() {
+        Some(caches) => caches.release(&sink.attempt, &outcome).await,
+        None => (Vec::new(), None),
+    };
+    sink.end(Ended { outcome: Some(outcome), workspaces: uses, directory_caches, inputs }).await;
+    if let Some(saves) = saves {
+        // The main loop runs longer than the attempts, so the channel is open.
+        let _ = sink.reports.send(AttemptMessage::Save(Box::new(saves))).await;
+    }
     drop(used);
     backend.forget(&sink.attempt).await;
     workspaces.forget(&sink.attempt);

@@ -1,14 +1,15 @@
 //! The channel through which a running attempt sends its reports to the agent's main loop.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures_util::future::BoxFuture;
 use tenon_blobs::ChunkStore;
-use tenon_proto::agent::v1::{AttemptId, Ended, Progress, report};
+use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, report};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::backend::Sink;
 use crate::clock::now_ms;
+use crate::directory_caches::{AttemptCaches, Saves};
 use crate::preparation::PreparationTimer;
 use crate::record::PendingMark;
 use crate::step_spans::SpanForwarder;
@@ -20,6 +21,8 @@ pub(crate) enum AttemptMessage {
     Progress(Progress),
     /// Requests a notification as soon as all earlier reports of this attempt are stored safely.
     Flush(oneshot::Sender<()>),
+    /// Hands over the cached directories of an attempt whose end has been reported.
+    Save(Box<Saves>),
 }
 
 /// A status report from a task attempt, before the main loop assigns it a sequence number.
@@ -40,6 +43,9 @@ pub(crate) struct AttemptSink {
     pub(crate) preparing: PreparationTimer,
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
     pub(crate) chunk_store: OnceLock<Option<Arc<dyn ChunkStore>>>,
+    caches: Option<AttemptCaches>,
+    /// The value of `Ended.inputs`.
+    inputs_use: Mutex<Option<InputsUse>>,
     credentials: CredentialSources,
     span_forwarder: Option<SpanForwarder>,
 }
@@ -47,13 +53,33 @@ pub(crate) struct AttemptSink {
 impl AttemptSink {
     pub(crate) fn new(attempt: AttemptId, reports: mpsc::Sender<AttemptMessage>) -> AttemptSink {
         let (preparing, chunk_store, credentials, span_forwarder) = Default::default();
-        AttemptSink { attempt, reports, preparing, chunk_store, credentials, span_forwarder }
+        let inputs_use = Mutex::default();
+        AttemptSink {
+            attempt,
+            reports,
+            preparing,
+            chunk_store,
+            caches: None,
+            inputs_use,
+            credentials,
+            span_forwarder,
+        }
+    }
+
+    /// Returns the last value that was passed to [`Sink::set_inputs_use`].
+    pub(crate) fn inputs_use(&self) -> Option<InputsUse> {
+        self.inputs_use.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Gives the attempt access to ID tokens, external secrets and the tracing backend.
     pub(crate) fn with_services(self, options: &AgentOptions) -> AttemptSink {
         let span_forwarder = options.span_forwarder.clone();
         AttemptSink { credentials: options.credentials.clone(), span_forwarder, ..self }
+    }
+
+    /// Gives the attempt its cached directories.
+    pub(crate) fn with_caches(self, caches: AttemptCaches) -> AttemptSink {
+        AttemptSink { caches: Some(caches), ..self }
     }
 
     /// Reports the end of the attempt, and waits until the report is stored safely. Only then can
@@ -114,6 +140,14 @@ impl Sink for AttemptSink {
             // The main loop runs longer than the attempts, so the channel is open.
             let _ = self.reports.send(AttemptMessage::Report(Box::new(reported))).await;
         })
+    }
+
+    fn set_inputs_use(&self, inputs_use: InputsUse) {
+        *self.inputs_use.lock().unwrap_or_else(PoisonError::into_inner) = Some(inputs_use);
+    }
+
+    fn directory_caches(&self) -> Option<&AttemptCaches> {
+        self.caches.as_ref()
     }
 
     fn credential_sources(&self) -> CredentialSources {

@@ -34,6 +34,11 @@ pub trait Backend: Send + Sync {
         None
     }
 
+    /// Returns the operations for cached directories, or `None` if steps cannot mount them.
+    fn cache_support(&self) -> Option<&dyn crate::directory_caches::CacheSupport> {
+        None
+    }
+
     /// Creates the resources shared by all attempts of a run, such as the run's directory. The
     /// agent calls this before each attempt, so it is idempotent.
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>>;
@@ -189,6 +194,12 @@ pub trait Sink: Send + Sync {
     }
     /// Returns the chunk store of the cluster for artifacts, or `None` if there is no cluster.
     fn chunk_store(&self) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {
+        None
+    }
+    /// Sets what the report `Ended` says about the declared inputs. The last call counts.
+    fn set_inputs_use(&self, _inputs_use: tenon_proto::agent::v1::InputsUse) {}
+    /// Returns the cached directories of the attempt, or `None` if it cannot have any.
+    fn directory_caches(&self) -> Option<&crate::directory_caches::AttemptCaches> {
         None
     }
     /// Returns the sources from which the attempt gets ID tokens and external secrets.

@@ -23,12 +23,15 @@ use crate::backend::{BackendOptions, Sink};
 use crate::codes;
 use crate::directories::{entries, make_dir, unique_number, user};
 use crate::error::BackendError;
+use crate::inputs::View;
 use crate::owner::{Owner, is_dead};
-use crate::pod::ContainerPlan;
+use crate::pod::{Bind, ContainerPlan};
 
 /// The error message for the usual reason why the helper cannot change the ownership or permissions
 /// of all files in a directory.
 const UNSUPPORTED: &str = "the file system does not support all owners and access control lists";
+
+const NO_ACCESS: &str = "warning: steps that do not run as root may be unable to write";
 
 /// A backend that can run the entrypoint program as the root user of its containers.
 pub trait OwnershipHelper: Sync {
@@ -102,7 +105,15 @@ impl LentDirectories {
     pub async fn is_mounted_by(&self, plan: &ContainerPlan) -> bool {
         let all = self.lent.lock().await;
         let mut writable = plan.binds.iter().filter(|bind| !bind.read_only);
-        writable.any(|bind| all.iter().any(|(_, lent)| bind.source.starts_with(&lent.path)))
+        writable.any(|bind| {
+            all.iter().any(|(_, lent)| bind.source.starts_with(&lent.path))
+                || self.find_view(bind).is_some()
+        })
+    }
+
+    /// Returns the view that a container mounts instead of one of the user's directories.
+    fn find_view(&self, bind: &Bind) -> Option<View> {
+        View::find_lent(self.records_dir.parent()?, &bind.source)
     }
 
     /// Grants a container that runs as another user write access to the user directories it mounts.
@@ -117,6 +128,15 @@ impl LentDirectories {
         let mut all = self.lent.lock().await;
         let mut needs_group = false;
         for bind in plan.binds.iter().filter(|bind| !bind.read_only) {
+            if let Some(view) = self.find_view(bind) {
+                needs_group = true;
+                if view.begin_lending()
+                    && helper.run_helper("lend", &view.files(), &view.note()).await != Ok(true)
+                {
+                    sink.note(&format!("{NO_ACCESS}: {}: {UNSUPPORTED}", bind.target)).await;
+                }
+                continue;
+            }
             let found = all.iter_mut().find(|(_, lent)| bind.source.starts_with(&lent.path));
             let Some((record_path, lent)) = found else { continue };
             needs_group = true;
@@ -131,9 +151,8 @@ impl LentDirectories {
                 Err(error) => Err(error.to_string()),
             };
             if opened != Ok(true) {
-                let what = "warning: steps that do not run as root may be unable to write";
                 let why = opened.err().unwrap_or_else(|| UNSUPPORTED.to_owned());
-                sink.note(&format!("{what}: {}: {why}", lent.path.display())).await;
+                sink.note(&format!("{NO_ACCESS}: {}: {why}", lent.path.display())).await;
             }
         }
         needs_group

@@ -21,6 +21,7 @@ mod departure;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod detect;
 mod directories;
+pub mod directory_caches;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 mod ended_attempts;
@@ -32,6 +33,7 @@ pub mod health;
 pub mod housekeeping;
 mod http_server;
 mod image_map;
+mod inputs;
 pub mod lease;
 mod lending;
 pub mod local_claims;
@@ -42,6 +44,7 @@ mod outgoing;
 pub mod owner;
 pub mod pod;
 pub mod policy;
+pub mod pool;
 mod preparation;
 mod probe;
 mod process;

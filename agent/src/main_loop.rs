@@ -28,7 +28,6 @@ use crate::cancel::Cancel;
 use crate::clock::now_ms;
 use crate::ended_attempts::EndedAttempts;
 use crate::guard::{Guard, OnExpiry};
-use crate::housekeeping::DataInUse;
 use crate::lease::{Lease, SentHeartbeats};
 use crate::outgoing::Outgoing;
 use crate::pod::RecoveredWork;
@@ -38,6 +37,7 @@ use crate::{attempt, codes};
 
 mod lease_manager;
 mod leaving;
+mod saves;
 mod tasks;
 
 use lease_manager::{DeferredCommand, LeaseManager};
@@ -75,6 +75,7 @@ pub(crate) struct MainLoop {
     active: HashMap<AttemptId, Cancel>,
     ended: EndedAttempts,
     tasks: JoinSet<()>,
+    saves: saves::BackgroundSaves,
     task_attempts: HashMap<Id, AttemptId>,
     runs: HashMap<String, RunSpec>,
     ending_runs: Vec<EndRun>,
@@ -100,7 +101,10 @@ impl MainLoop {
     /// Creates the main loop of an agent whose coordinator is in the same process.
     pub(crate) fn local(options: AgentOptions, backend: Arc<dyn Backend>) -> MainLoop {
         let lease_manager = LeaseManager::new(Lease::unlimited(), None, OnExpiry::default());
-        MainLoop::new(options, backend, Workspaces::default(), Spool::default(), lease_manager)
+        let mut work =
+            MainLoop::new(options, backend, Workspaces::default(), Spool::default(), lease_manager);
+        work.start_local_eviction();
+        work
     }
 
     /// Creates the main loop of an agent in a cluster. The agent starts no work before it has
@@ -166,6 +170,7 @@ impl MainLoop {
             active: HashMap::new(),
             ended: EndedAttempts::default(),
             tasks: JoinSet::new(),
+            saves: saves::BackgroundSaves::default(),
             task_attempts: HashMap::new(),
             runs: HashMap::new(),
             ending_runs: Vec::new(),
@@ -212,7 +217,7 @@ impl MainLoop {
             if alone {
                 self.outgoing.spool.abandon();
             }
-            let idle = self.tasks.is_empty() && reported.is_empty();
+            let idle = self.tasks.is_empty() && self.saves.tasks.is_empty() && reported.is_empty();
             let is_done = idle && self.stopping && self.outgoing.spool.is_empty();
             if idle && (alone || self.goodbye_acknowledged) || is_done && !self.needs_goodbye() {
                 return self.end();
@@ -231,6 +236,7 @@ impl MainLoop {
                 biased;
                 () = shutdown.cancelled(), if !self.stopping => {
                     self.stopping = true;
+                    self.saves.exiting.cancel();
                     self.stop_all();
                     // A new hello message reports 0 slots, so that attempts which end now are not
                     // placed on this agent again. This requires a new session. It is unnecessary if
@@ -281,6 +287,7 @@ impl MainLoop {
                 Some(ended) = self.tasks.join_next_with_id(), if !self.tasks.is_empty() => {
                     self.task_ended(ended);
                 }
+                Some(_) = self.saves.tasks.join_next() => {}
                 () = until(farewell) => return self.end(),
                 () = tick(looks.as_mut()), if !self.stopping && self.housekeeping.is_empty() => {
                     self.start_housekeeping();
@@ -302,19 +309,6 @@ impl MainLoop {
             guard.end();
         }
         Ok(())
-    }
-
-    /// Starts a background task that deletes the files of attempts and runs that are no longer
-    /// needed.
-    fn start_housekeeping(&mut self) {
-        if self.lease_manager.lease.is_announced() {
-            let attempts = self.active.keys().chain(self.lease_manager.recovered.keys());
-            let of_others = self.runs.values().flat_map(|run| run.claims_of.values());
-            let runs = self.runs.keys().chain(of_others).cloned();
-            let needed = DataInUse::of(attempts, runs.collect::<Vec<_>>());
-            let backend = self.backend.clone();
-            self.housekeeping.spawn(async move { backend.run_housekeeping(&needed).await });
-        }
     }
 
     fn hello(&self) -> Hello {
@@ -413,6 +407,7 @@ impl MainLoop {
                     let _ = outbox.try_send(AgentMessage { message: Some(message) });
                 }
             }
+            AttemptMessage::Save(saves) => self.start_saves(*saves),
             AttemptMessage::Flush(safe) => {
                 let last_report = self.waiting_flushes.back().map_or(0, |(number, _)| *number);
                 self.waiting_flushes.push_back((last_report.max(self.last_report), safe));

@@ -1,6 +1,7 @@
 //! Maps paths in the containers of an attempt to directories on this machine, so that the agent can
 //! read files that the steps have written.
 
+use crate::directory_caches::start_time;
 use crate::pod::{Bind, PodPlan};
 
 /// The directory in which the steps of a task create its results.
@@ -25,7 +26,8 @@ impl WritableMounts {
         binds.sort_by(|a, b| (&a.target, &a.source).cmp(&(&b.target, &b.source)));
         binds.dedup();
         let working = plan.steps.iter().filter_map(|step| step.working_dir.clone());
-        let workspaces = binds.iter().map(|bind| bind.target.clone());
+        let workspaces = binds.iter().filter(|bind| start_time(bind).is_none());
+        let workspaces = workspaces.map(|bind| bind.target.clone());
         let workspaces = workspaces.filter(|target| target.starts_with(WORKSPACES_DIR));
         let mut bases: Vec<String> = Vec::new();
         for base in working.chain(workspaces).chain([RESULTS_DIR.to_owned()]) {

@@ -113,9 +113,13 @@ impl Engine {
                 if let Some(shared) =
                     self.check_shared_claims(attempt.run, &attempt.task_run, &agent)
                 {
+                    let was_placed = self.agent_of(&attempt).is_some();
                     self.change(attempt.run, now, |run, now| {
                         run.place(now, &mut log, &attempt, (&agent, &labels), &shared);
                     });
+                    if !was_placed {
+                        self.offer_cached_results(&attempt);
+                    }
                 }
             }
             Command::Report { attempt, report, .. } => {

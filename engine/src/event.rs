@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tenon_tekton::names::without_random_suffix;
 use tenon_tekton::v1::ParamValue;
 
+use crate::directory_cache::DirectoryCacheUse;
 pub use crate::event_context::{ArtifactUpload, EventOrigin};
 use crate::event_schema::ParamValues;
 use crate::preparation::Preparation;
@@ -213,6 +214,10 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["task-start", "task-end"]))]
     pub cache: Option<CacheUse>,
+    /// The directories of `tenon.dev/cache-paths`, and the caches from which they started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kinds" = ["task-retry", "task-end", "task-lost"]))]
+    pub directory_caches: Vec<DirectoryCacheUse>,
     /// The `displayName` from the Pipeline or Task.
     #[serde(rename = "display_name", default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["run-*", "task-*", "step-*"]))]
@@ -348,6 +353,7 @@ impl Event {
             workspaces: Vec::new(),
             results: None,
             cache: None,
+            directory_caches: Vec::new(),
             display_name: None,
             description: None,
             agent: None,

@@ -76,6 +76,16 @@ impl EventHeader {
         self.description.is_some()
     }
 
+    /// See [`crate::run_context::RunContext::has_warm_caches`].
+    pub(crate) fn has_warm_caches(&self) -> bool {
+        self.description.as_ref().is_some_and(|description| description.has_warm_caches())
+    }
+
+    /// Returns the name that all runs of the pipeline share. Empty if the run has no context.
+    pub(crate) fn pipeline_name(&self) -> &str {
+        self.description.as_ref().and_then(|it| it.pipeline_name.as_deref()).unwrap_or_default()
+    }
+
     pub(crate) fn trace_state(&self) -> Option<&str> {
         self.description.as_ref()?.trace_state.as_deref()
     }

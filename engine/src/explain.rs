@@ -12,7 +12,7 @@ use crate::event::Status;
 use crate::pipeline::{Child, PipelineState, PipelineTaskState};
 use crate::plan::QUOTA_REASON_PREFIX;
 use crate::run::Run;
-use crate::task_cache::TaskCache;
+use crate::task_cache::{CacheUse, TaskCache};
 use crate::taskrun::{AttemptPhase, TaskRunState};
 use crate::work::Requirements;
 use crate::{RunId, Time};
@@ -341,15 +341,14 @@ impl Run {
             1 => String::new(),
             number => format!(" (attempt {number} of {attempts})"),
         };
-        let uncached = task_run.cached().and_then(|cached| cached.message.as_ref());
-        let uncached = uncached.map(|why| format!("; not cached: {why}")).unwrap_or_default();
+        let cache = task_run.cached().map(CacheUse::explain).unwrap_or_default();
         let waiting = attempt.phase == AttemptPhase::Waiting;
         TaskRunExplanation {
             task_run: task_run.name().to_owned(),
             matrix: task_run.matrix.as_ref().map(|cell| cell.params.clone()).unwrap_or_default(),
             state,
             status: attempt.verdict.as_ref().map(|verdict| verdict.kind.event_status()),
-            message: format!("{message}{retry}{uncached}"),
+            message: format!("{message}{retry}{cache}"),
             attempt: attempt.number,
             attempts,
             placement: attempt.placement,

@@ -14,6 +14,8 @@ pub mod codes;
 pub mod command;
 pub mod custom;
 mod deadline_queue;
+pub mod declared_paths;
+pub mod directory_cache;
 pub mod engine;
 pub mod event;
 mod event_buffer;

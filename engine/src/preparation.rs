@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of image pulls that an event lists.
 const MAX_PULLS: usize = 50;
 /// The longest duration that the engine accepts from an agent, in milliseconds: 30 days.
-const MAX_DURATION_MS: i64 = 30 * 86_400_000;
+pub(crate) const MAX_DURATION_MS: i64 = 30 * 86_400_000;
 
 /// A summary of the setup work that an agent did before an attempt's first step. It is only
 /// reported if the setup took at least a second or pulled images.

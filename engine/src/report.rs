@@ -7,9 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::artifacts::SavedArtifact;
+use crate::directory_cache::{self, DirectoryCacheUse, SavedDirectoryCache};
 use crate::preparation::Preparation;
+use crate::task_cache::InputsUse;
 use crate::test_summary::TestSummary;
 use crate::usage::ResourceUsage;
+
+/// The maximum length of a key, a digest or the ID of a snapshot in a report about caches, in bytes.
+pub(crate) const MAX_ID_BYTES: usize = 128;
+/// The maximum length of a message in a report about caches, in bytes.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 1024;
+
+/// Shortens a text to at most `max_bytes`.
+pub(crate) fn truncate(text: &mut String, max_bytes: usize) {
+    text.truncate(text.floor_char_boundary(max_bytes));
+}
 
 /// A report from an agent about one attempt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -104,7 +116,7 @@ pub enum Report {
         duration_ms: Option<u32>,
     },
     /// The attempt has ended, and the agent has removed everything that it created for the attempt.
-    /// This is the last report about an attempt.
+    /// Only [`Report::DirectoryCachesSaved`] can follow.
     Ended {
         /// The end time of the attempt, by the agent's clock.
         time: Time,
@@ -114,10 +126,55 @@ pub enum Report {
         /// attempt.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         workspaces: Vec<WorkspaceUse>,
+        /// How the agent has prepared the cached directories.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        directory_caches: Vec<DirectoryCacheUse>,
+        /// What the agent has done for a task that declares its inputs.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        inputs: Option<Box<InputsUse>>,
+    },
+    /// The agent has saved the cached directories of a successful attempt. The engine ignores this
+    /// report, because the coordinator stores these caches separately from runs.
+    DirectoryCachesSaved {
+        /// The time at which the directories were saved, by the agent's clock.
+        time: Time,
+        /// The directories that the agent has saved, or tried to save.
+        caches: Vec<SavedDirectoryCache>,
     },
 }
 
 impl Report {
+    /// Creates the last report of an attempt that has used neither claims nor caches.
+    pub fn ended(time: Time, outcome: Outcome) -> Report {
+        Report::ended_with(time, outcome, Vec::new())
+    }
+
+    /// Creates the last report of an attempt that has used claims, but no caches.
+    pub fn ended_with(time: Time, outcome: Outcome, workspaces: Vec<WorkspaceUse>) -> Report {
+        Report::Ended { time, outcome, workspaces, directory_caches: Vec::new(), inputs: None }
+    }
+
+    /// Limits the size of the parts about cached directories and declared inputs. Secrets must be
+    /// masked first, because a part of a Secret cannot be recognized.
+    pub fn limit_cache_details(&mut self) {
+        match self {
+            Report::Ended { directory_caches, inputs, .. } => {
+                directory_cache::limit_uses(directory_caches);
+                inputs.iter_mut().for_each(|inputs| inputs.limit_values());
+            }
+            Report::DirectoryCachesSaved { caches, .. } => directory_cache::limit_saved(caches),
+            _ => {}
+        }
+    }
+
+    /// Removes the parts of [`Report::Ended`] that older releases do not know.
+    pub fn remove_cache_details(&mut self) {
+        if let Report::Ended { directory_caches, inputs, .. } = self {
+            directory_caches.clear();
+            *inputs = None;
+        }
+    }
+
     /// Corrects implausible times and durations, since an agent's clock may be wrong. Implausible
     /// times are replaced with `now`, the coordinator's time.
     pub(crate) fn correct_times(&mut self, now: Time) {
@@ -132,6 +189,7 @@ impl Report {
             | Report::Output { time, .. }
             | Report::SidecarStarted { time, .. }
             | Report::ArtifactsSaved { time, .. }
+            | Report::DirectoryCachesSaved { time, .. }
             | Report::Ended { time, .. } => believe(time),
             Report::SidecarEnded { time, usage, .. } => {
                 believe(time);
@@ -165,6 +223,7 @@ impl Report {
             | Report::Prepared { time, .. }
             | Report::Tested { time, .. }
             | Report::ArtifactsSaved { time, .. }
+            | Report::DirectoryCachesSaved { time, .. }
             | Report::Ended { time, .. } => *time,
         }
     }

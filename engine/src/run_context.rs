@@ -23,8 +23,7 @@ const MAX_MAP_BYTES: usize = 8192;
 /// The bytes that each string needs in JSON besides its content.
 const BYTES_PER_STRING: usize = 3;
 
-/// What the coordinator knows about a run besides its verified origin. It is only displayed, and
-/// never grants access.
+/// What the coordinator knows about a run besides its verified origin. It never grants access.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RunContext {
@@ -50,6 +49,10 @@ pub struct RunContext {
     /// Whether labels or params were omitted because of their size.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,
+    /// Whether all coordinators support cached directories and declared inputs. Otherwise, the
+    /// annotations for them have no effect, as in older releases.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_warm_caches: bool,
 }
 
 /// The details of a commit, as Git reports them.
@@ -75,6 +78,11 @@ pub struct ParentTask {
 }
 
 impl Submission {
+    /// See [`RunContext::has_warm_caches`].
+    pub fn has_warm_caches(&self) -> bool {
+        self.context.as_ref().is_some_and(|context| context.has_warm_caches)
+    }
+
     /// Copies the labels and params of the run into its context, if it has one. Labels and default
     /// values of its Pipeline or Task are included. `mask` removes secrets from a text.
     pub fn collect_labels_and_params(&mut self, mask: impl Fn(&mut String)) {
@@ -194,6 +202,10 @@ impl RunDescription {
             accepted,
             queued_ms: None,
         }))
+    }
+
+    pub(crate) fn has_warm_caches(&self) -> bool {
+        self.context.has_warm_caches
     }
 
     /// Adds the description to `run-queued`, `run-start` or `run-end`.

@@ -98,7 +98,7 @@ impl Sim {
         }
         let uses = self.engine.claim_uses(&attempt).into_iter();
         let workspaces = uses.map(|used| workspace_use(used.name, snapshot)).collect();
-        self.report(&attempt, Report::Ended { time, outcome, workspaces });
+        self.report(&attempt, Report::ended_with(time, outcome, workspaces));
     }
 
     fn claim(&self) -> Claim {
@@ -440,7 +440,7 @@ fn schedule(seed: u64) -> u64 {
                 );
             }
             let time = sim.now;
-            sim.report(&attempt, Report::Ended { time, outcome, workspaces });
+            sim.report(&attempt, Report::ended_with(time, outcome, workspaces));
         }
     }
     panic!("the run does not end: {:?}", sim.engine.pending_work());

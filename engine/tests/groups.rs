@@ -69,7 +69,7 @@ impl GroupTest {
             self.apply(Command::Place { time, attempt: attempt.clone(), agent, labels: [].into() });
             let reason = "TaskRunValidationFailed".to_owned();
             let outcome = Outcome::Refused { reason, message: String::new() };
-            let report = Report::Ended { time, outcome, workspaces: Vec::new() };
+            let report = Report::ended(time, outcome);
             self.apply(Command::Report { time, attempt, report });
         }
         assert!(self.engine.outcome(id(number)).is_some(), "run {number} has ended");
@@ -162,7 +162,7 @@ fn a_run_can_replace_the_others_of_its_group() {
     story.submit(4, &[DEPLOY, cancel]);
     assert_eq!(story.running(), [3]);
     assert!(matches!(story.engine.pending_work_of(id(3))[..], [Work::Stop { .. }]));
-    let report = Report::Ended { time, outcome: Outcome::Stopped, workspaces: Vec::new() };
+    let report = Report::ended(time, Outcome::Stopped);
     story.apply(Command::Report { time, attempt, report });
     assert_eq!(story.running(), [4]);
 }
@@ -190,7 +190,7 @@ fn finally_tasks_of_a_replaced_run_end_before_the_next_run_starts() {
 
         story.submit_as(3, &[DEPLOY, limit, cancel], with_finally());
         assert_eq!(story.running(), begun);
-        let report = Report::Ended { time, outcome: Outcome::Stopped, workspaces: Vec::new() };
+        let report = Report::ended(time, Outcome::Stopped);
         story.apply(Command::Report { time, attempt, report });
         let works = story.engine.pending_work_of(id(1));
         let [Work::Place { attempt, .. }] = &works[..] else { panic!("{works:?}") };

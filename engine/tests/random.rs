@@ -99,20 +99,12 @@ fn reports(random: &mut Random, time: Time, steps: &[String]) -> Vec<Report> {
     let mut all = vec![Report::Started { time }];
     if random.one_in(12) {
         let (reason, message) = ("infra/random".to_owned(), "lost".to_owned());
-        all.push(Report::Ended {
-            time,
-            outcome: Outcome::Infra { reason, message },
-            workspaces: Vec::new(),
-        });
+        all.push(Report::ended(time, Outcome::Infra { reason, message }));
         return all;
     }
     if random.one_in(15) {
         let (reason, message) = ("PullImageFailed".to_owned(), "no".to_owned());
-        all.push(Report::Ended {
-            time,
-            outcome: Outcome::Refused { reason, message },
-            workspaces: Vec::new(),
-        });
+        all.push(Report::ended(time, Outcome::Refused { reason, message }));
         return all;
     }
     for step in steps {
@@ -131,7 +123,7 @@ fn reports(random: &mut Random, time: Time, steps: &[String]) -> Vec<Report> {
             all.push(Report::StepEnded { time, end });
         }
     }
-    all.push(Report::Ended { time, outcome: Outcome::Ran, workspaces: Vec::new() });
+    all.push(Report::ended(time, Outcome::Ran));
     all
 }
 
@@ -266,10 +258,7 @@ fn simulate(seed: u64) -> Vec<Event> {
                 }
                 Work::Stop { attempt, .. } => {
                     let outcome = Outcome::Stopped;
-                    waiting.insert(
-                        attempt,
-                        vec![Report::Ended { time: now, outcome, workspaces: Vec::new() }],
-                    );
+                    waiting.insert(attempt, vec![Report::ended(now, outcome)]);
                 }
                 Work::EndRun { .. }
                 | Work::Resolve { .. }

@@ -88,7 +88,7 @@ impl ClaimTest {
         for report in [
             Report::StepStarted { time: NOW, step },
             Report::StepEnded { time: NOW, end },
-            Report::Ended { time: NOW, outcome: Outcome::Ran, workspaces: vec![used] },
+            Report::ended_with(NOW, Outcome::Ran, vec![used]),
         ] {
             self.engine.apply(Command::Report { time: NOW, attempt: attempt.clone(), report });
         }
@@ -97,7 +97,7 @@ impl ClaimTest {
     fn loses(&mut self, run: u128) {
         let attempt = self.attempt(run);
         let outcome = Outcome::Infra { reason: "infra/agent-lost".into(), message: String::new() };
-        let report = Report::Ended { time: NOW, outcome, workspaces: Vec::new() };
+        let report = Report::ended(NOW, outcome);
         self.engine.apply(Command::Report { time: NOW, attempt, report });
     }
 

@@ -265,7 +265,7 @@ impl Sim {
 
     pub(super) fn end(&mut self, attempt: &AttemptId, outcome: Outcome) {
         let time = self.now;
-        self.report(attempt, Report::Ended { time, outcome, workspaces: Vec::new() });
+        self.report(attempt, Report::ended(time, outcome));
     }
 
     pub(super) fn step_ended(&mut self, attempt: &AttemptId, end: StepEnd) {

@@ -74,7 +74,7 @@ impl Sim {
         let (step, image_id) = ("s".to_owned(), image.to_owned());
         let task_results = writes(&[("r", outcome)]);
         self.step_ended(attempt, StepEnd { step, image_id, task_results, ..StepEnd::default() });
-        self.report(attempt, Report::Ended { time, outcome: Outcome::Ran, workspaces });
+        self.report(attempt, Report::ended_with(time, Outcome::Ran, workspaces));
     }
 
     /// Returns the attempts that wait for an agent.

@@ -232,6 +232,8 @@ def remove_everything(api: CheckedClient) -> None:
     api("removeQuota", "default", "cpu")
     api("removeClaim", "default", "data")
     api("clearCachedTasks")
+    api("clearCachedDirectories")
+    api("setCacheLimits", body={"unusedDays": 7})
     api("revokePoolTokens", "spot")
 
 

@@ -21,7 +21,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use tenon_confined::descriptor_path;
+use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::lent::{FoundFile, LentDirectory, is_owned_by, walk};
 
 use self::access_list::AccessList;
@@ -44,6 +44,23 @@ pub fn take_back(directory: &Path, note: &Path) -> ExitCode {
 /// users the same permissions.
 pub fn share(directory: &Path, note: &Path) -> ExitCode {
     report_result(directory, fs::metadata(note).and_then(|user| share_all(directory, &user)))
+}
+
+/// Makes the owner of the file `note` the owner of the subdirectories that it lists, but not of their
+/// content. Each path ends with a null byte.
+pub fn take_directories(directory: &Path, note: &Path) -> ExitCode {
+    let take = || {
+        let (root, user) = (ConfinedDir::open(directory)?, fs::metadata(note)?);
+        for path in fs::read(note)?.split_inclusive(|byte| *byte == 0) {
+            let path = Path::new(OsStr::from_bytes(path.strip_suffix(&[0]).unwrap_or(path)));
+            let entry = root.find(path)?;
+            if entry.metadata.is_dir() && entry.path == path {
+                std::os::unix::fs::chown(descriptor_path(&entry), Some(user.uid()), None)?;
+            }
+        }
+        Ok(())
+    };
+    report_result(directory, take())
 }
 
 /// Reads the recorded state of a shared directory from the file `note`. Also returns the file's

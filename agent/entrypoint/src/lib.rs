@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 pub mod breakpoint;
+pub mod cache_job;
 pub mod frame;
 pub mod fs_group;
 mod image_launch;

@@ -7,7 +7,9 @@
 //!   command in it. `sandbox` creates the namespaces that several containers share.
 //! - `purge` deletes the content of directories in which steps of another user worked.
 //! - `lend` gives steps of other users access to a directory. `take-back` makes the user the owner
-//!   of the new files. `share` makes a claim usable for another backend.
+//!   of the new files. `share` makes a claim usable for another backend. `take-directories` lets
+//!   the user change the entries of some directories.
+//! - `cache` records and restores the owners and times of files in cached directories.
 //! - `fs-group` gives the files of a volume to a group.
 //! - `resolve` tests whether a host name can be resolved.
 //! - `kill-all` kills all processes of a container.
@@ -19,6 +21,7 @@
 
 #![allow(unsafe_code, reason = "the entrypoint forks, handles signals and creates namespaces")]
 
+mod cached_files;
 mod launcher;
 mod lend;
 mod pause;
@@ -78,6 +81,12 @@ fn main() -> ExitCode {
         (Some("take-back"), Some(directory), Some(note)) => {
             lend::take_back(directory.as_ref(), note.as_ref())
         }
+        (Some("take-directories"), Some(directory), Some(note)) => {
+            lend::take_directories(directory.as_ref(), note.as_ref())
+        }
+        (Some("cache"), Some(directory), Some(job)) => {
+            cached_files::run(directory.as_ref(), job.as_ref())
+        }
         (Some("share"), Some(directory), Some(note)) => {
             lend::share(directory.as_ref(), note.as_ref())
         }
@@ -96,7 +105,8 @@ fn usage() -> ExitCode {
         "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | \
          pin PATH... | launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
          lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
-         ask HOST PORT | connect HOST PORT | share DIR NOTE | resolve NAME"
+         ask HOST PORT | connect HOST PORT | share DIR NOTE | resolve NAME | \
+         take-directories DIR NOTE | cache DIR JOB"
     );
     ExitCode::from(2)
 }

@@ -58,6 +58,13 @@ pub struct ImageConfig {
 }
 
 impl Image {
+    /// Returns whether the image has a file or directory at this path.
+    pub fn contains(&self, path: &str) -> io::Result<bool> {
+        let layers: Vec<PathBuf> =
+            self.layers.iter().map(|layer| self.layers_dir.join(layer)).collect();
+        Ok(merged::resolve(&layers, Path::new(path), false)?.is_some())
+    }
+
     /// Reads a file of the image, such as `/etc/passwd`, without mounting the layers. Symbolic links
     /// are resolved inside the image. Returns `None` if the path is not a regular file.
     pub fn read_file(&self, path: &str) -> io::Result<Option<Vec<u8>>> {

@@ -29,11 +29,14 @@ pub const ANNOTATION: &str = "tenon.dev/artifacts";
 /// The reason in the status of a TaskRun that has failed because a required artifact is missing.
 const MISSING_ARTIFACT: &str = "ArtifactNotSaved";
 /// The disk space in bytes that the artifacts of a local run leave free for its events.
-const MIN_FREE_BYTES: u64 = 100_000_000;
+pub const MIN_FREE_BYTES: u64 = 100_000_000;
 
 /// Saves and reports the artifacts of an attempt whose steps have ended. Fails if the steps have
-/// succeeded, but a required artifact was not saved.
-pub async fn save_artifacts(attempt: &Attempt<'_>, plan: &PodPlan) -> Result<(), Failure> {
+/// succeeded, but a required artifact was not saved. Returns the reported artifacts.
+pub async fn save_artifacts(
+    attempt: &Attempt<'_>,
+    plan: &PodPlan,
+) -> Result<Vec<SavedArtifact>, Failure> {
     let has_failed = attempt.failed.get().is_some() || attempt.cancel.stop.is_cancelled();
     // A restarted agent does not know whether a step has failed before the restart.
     let may_have_failed = has_failed || attempt.adopted;
@@ -67,10 +70,10 @@ pub async fn save_artifacts(attempt: &Attempt<'_>, plan: &PodPlan) -> Result<(),
     if !artifacts.is_empty() {
         let end_ms = now_ms();
         let duration_ms = u64::try_from(end_ms - start_ms).ok();
-        let saved = report::What::ArtifactsSaved(ArtifactsSaved { artifacts, duration_ms });
-        attempt.sink.report(end_ms, saved, None).await;
+        let saved = ArtifactsSaved { artifacts: artifacts.clone(), duration_ms };
+        attempt.sink.report(end_ms, report::What::ArtifactsSaved(saved), None).await;
     }
-    result
+    result.map(|()| artifacts)
 }
 
 /// Creates the report for an artifact whose files were not saved.
@@ -112,7 +115,7 @@ async fn save_artifact(
             request.limit_message
         ));
     }
-    let store = open_store(attempt, request)?;
+    let store = open_store(attempt.sink.chunk_store(), request)?;
     let upload = move |options: &Options| upload(&selected, &*store, options);
     let saved = retry(&attempt.cancel.unwanted, &attempt.cancel.lease, upload).await;
     let saved = saved.map_err(|error| format!("{error} [{}]", error.code()))?;
@@ -121,11 +124,11 @@ async fn save_artifact(
 }
 
 /// Returns the chunk store of the cluster, or a store in the directory of a local run.
-fn open_store(
-    attempt: &Attempt<'_>,
+pub fn open_store(
+    cluster_store: Option<Arc<dyn ChunkStore>>,
     request: &ArtifactRequest,
 ) -> Result<Arc<dyn ChunkStore>, String> {
-    match (attempt.sink.chunk_store(), request.local_directory.as_str()) {
+    match (cluster_store, request.local_directory.as_str()) {
         (Some(store), _) => Ok(store),
         (None, "") => Err("this agent has no storage for artifacts".to_owned()),
         (None, directory) => match LocalStore::open(Path::new(directory), MIN_FREE_BYTES) {

@@ -1,8 +1,8 @@
 //! Selects the files of an artifact by glob patterns.
 //!
 //! As in `actions/upload-artifact`, the root of an artifact is the deepest directory that contains
-//! all patterns. The search never leaves the mount of this directory. Symbolic links are only
-//! listed, so that the user can be told that they are missing.
+//! all patterns. The search only leaves the mount of this directory for cached directories below
+//! it. Symbolic links are only listed, so that the user can be told that they are missing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use tenon_blobs::{Ignore, TooManyPatterns};
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::ArtifactRequest;
 
+use crate::directory_caches::MergedDir;
 use crate::pod::Bind;
 use crate::task_files::WritableMounts;
 
@@ -79,7 +80,8 @@ pub fn select_files(
         };
         is_in_a_mount = true;
         let mut own_links = SkippedLinks::default();
-        let selected = search(&patterns, mount, &below, &mut own_links)?;
+        let selected =
+            search(&patterns, (mounts, mount), &below, request.max_bytes, &mut own_links)?;
         if selected.is_some() || links.count == 0 {
             *links = own_links;
         }
@@ -100,8 +102,9 @@ pub fn select_files(
 /// Searches the directory `below` in a mount. If `below` is a file, searches its parent.
 fn search(
     patterns: &Patterns,
-    mount: &Bind,
+    (mounts, mount): (&WritableMounts, &Bind),
     below: &str,
+    max_bytes: u64,
     links: &mut SkippedLinks,
 ) -> Result<Option<SelectedFiles>, String> {
     let Ok(mount) = mount.open_directory() else { return Ok(None) };
@@ -113,9 +116,10 @@ fn search(
         container_root.pop();
     }
     let Ok(root) = root else { return Ok(None) };
+    let merged = MergedDir::new(&root, &container_root, mounts);
     let mut search = FileSearch {
         patterns,
-        root: &root,
+        root: &merged,
         container_root,
         files: BTreeMap::new(),
         links,
@@ -127,6 +131,11 @@ fn search(
         pending.extend(search.visit(&directory, is_included)?);
     }
     let files = search.files;
+    // A snapshot has one root. An artifact that is too large is not saved, so it needs no copy.
+    let fits = files.values().fold(0, |sum: u64, size| sum.saturating_add(*size)) <= max_bytes;
+    let paths: Vec<&Path> = files.keys().filter(|_| fits).map(PathBuf::as_path).collect();
+    let gathered = merged.gather(&paths).map_err(|why| format!("cannot copy its files: {why}"))?;
+    let root = gathered.unwrap_or(root);
     Ok((!files.is_empty()).then_some(SelectedFiles { root, files }))
 }
 
@@ -195,7 +204,7 @@ fn matches(patterns: &Ignore, path: &Path, is_directory: bool) -> bool {
 /// The state of a search in the root directory of an artifact.
 struct FileSearch<'a> {
     patterns: &'a Patterns,
-    root: &'a ConfinedDir,
+    root: &'a MergedDir<'a>,
     /// The path of the root directory in the containers, without the leading slash.
     container_root: PathBuf,
     files: BTreeMap<PathBuf, u64>,

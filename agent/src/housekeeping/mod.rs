@@ -8,6 +8,7 @@ pub mod claims;
 pub mod disk;
 pub mod images;
 pub mod orphans;
+pub mod pools;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

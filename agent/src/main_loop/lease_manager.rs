@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use super::{MainLoop, SHUTDOWN_GRACE};
 use crate::attempt_sink::AttemptSink;
 use crate::clock::since_boot;
+use crate::directory_caches::AttemptCaches;
 use crate::guard::{Guard, OnExpiry};
 use crate::lease::Lease;
 use crate::record::Mark;
@@ -258,7 +259,9 @@ impl MainLoop {
             self.tasks.spawn(attempt::kill_after(cancel.clone(), SHUTDOWN_GRACE));
         }
         let sink = AttemptSink::new(attempt.clone(), self.reports.clone());
-        let sink = sink.with_services(&self.options);
+        // The cached directories are not saved, because a step may have failed before the restart.
+        let caches = AttemptCaches::new(self.backend.clone(), &[]);
+        let sink = sink.with_services(&self.options).with_caches(caches);
         let (backend, slots) = (self.backend.clone(), self.slots.clone());
         // The claims are locked immediately, so that no other attempt can use them first.
         let (workspaces, known) = (self.workspaces.clone(), self.workspaces.recall(&attempt));

@@ -90,6 +90,7 @@ impl MainLoop {
                 "its machine is about to be shut down"
             }
         };
+        self.saves.exiting.cancel();
         if !std::mem::replace(&mut self.leaving.is_leaving, true) {
             tracing::info!("the agent accepts no new tasks and will exit, because {text}");
         }
@@ -133,7 +134,8 @@ impl MainLoop {
         }
         let Leaving { is_leaving, is_confirmed, announced_slots, .. } = self.leaving;
         let is_closed = is_leaving && is_confirmed && announced_slots == 0;
-        let is_drained = is_closed && !has_tasks && self.outgoing.spool.is_empty();
+        let has_work = has_tasks || !self.saves.tasks.is_empty();
+        let is_drained = is_closed && !has_work && self.outgoing.spool.is_empty();
         if *self.leaving.drained.borrow() != is_drained {
             self.leaving.drained.send_replace(is_drained);
         }

@@ -9,6 +9,7 @@ use super::{MainLoop, SHUTDOWN_GRACE};
 use crate::attempt_sink::AttemptSink;
 use crate::cancel::Cancel;
 use crate::clock::now_ms;
+use crate::directory_caches::AttemptCaches;
 use crate::{attempt, codes};
 
 impl MainLoop {
@@ -40,7 +41,8 @@ impl MainLoop {
         let cancel = self.cancel();
         self.active.insert(attempt.clone(), cancel.clone());
         let sink = AttemptSink::new(attempt.clone(), self.reports.clone());
-        let sink = sink.with_services(&self.options);
+        let caches = AttemptCaches::new(self.backend.clone(), &task.directory_caches);
+        let sink = sink.with_services(&self.options).with_caches(caches);
         let unprepared = || RunSpec { run_id: attempt.run_id.clone(), ..RunSpec::default() };
         let run = self.runs.entry(attempt.run_id.clone()).or_insert_with(unprepared).clone();
         // Claims that outlive a run have their own owner ID. The hello message lists these IDs
@@ -94,6 +96,7 @@ impl MainLoop {
 
     /// Kills all attempts immediately, because no coordinator will ask for their outcome any more.
     pub(super) fn kill_all(&mut self) {
+        self.saves.unwanted.cancel();
         for cancel in self.active.values() {
             cancel.unwanted.cancel();
             cancel.stop.cancel();

@@ -17,6 +17,8 @@ use tenon_webclient::{Url, is_loopback};
 
 use super::PRIVATE_DIR;
 use super::git_remote::remote_git;
+use super::git_revision::{Revision, find, is_commit_id};
+use super::mirror::{self, Mirror};
 use super::submodules::Submodules;
 use crate::codes;
 
@@ -97,15 +99,6 @@ fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Error {
     Error::retryable(codes::STEP_UNREACHABLE, format!("{url}: {why}{help}"))
 }
 
-/// The revision that the step `git-clone` checks out: a branch, a tag or a commit.
-enum Revision {
-    Branch(String),
-    /// A tag, a commit, or a ref that is not a branch.
-    Other(String),
-    /// A new branch with this name, because the revision does not exist.
-    New(String),
-}
-
 /// Runs the native step `git-clone`. If `is_again` is true, the step is being retried, and the
 /// files of the earlier attempt are replaced.
 pub(super) async fn clone(
@@ -119,20 +112,30 @@ pub(super) async fn clone(
     let directory = place.empty_directory(&to, delete_existing.0 || is_again)?;
     set_umask(&directory);
     let dir = &directory_path(&directory);
-    let target = find(&remote, dir, &revision, create.0).await?;
-    init_repository(dir, &url).await?;
+    let mirror = Mirror::open(&url);
+    // For a commit, a mirror only needs the request that fetches it.
+    let target = if is_commit_id(&revision) && mirror.as_ref().is_some_and(Mirror::has_objects) {
+        Revision::Other(revision.clone())
+    } else {
+        find(&remote, &revision, create.0).await?
+    };
     let depth = depth.map_or(1, |depth| depth.0);
-    let mut fetch = fetch_from(&url, depth);
+    let refspec = target.refspec();
+    let fetched = match (mirror, &refspec) {
+        (Some(mirror), Some(refspec)) => mirror.fetch(&remote, refspec, depth).await?,
+        _ => None,
+    };
+    // Other tasks can make Git run their programs in the workspace.
+    mirror::close()?;
+    init_repository(dir, &url).await?;
     let mut branch = String::new();
     let checkout = match target {
         Revision::Branch(name) => {
-            fetch.push(format!("+refs/heads/{name}:refs/remotes/origin/{name}"));
             branch.clone_from(&name);
             let from = format!("refs/remotes/origin/{name}");
             vec!["checkout".to_owned(), "--quiet".to_owned(), "-B".to_owned(), name, from]
         }
-        Revision::Other(what) => {
-            fetch.push(what);
+        Revision::Other(_) => {
             ["checkout", "--quiet", "--detach", "FETCH_HEAD"].map(str::to_owned).to_vec()
         }
         Revision::New(name) => {
@@ -148,7 +151,12 @@ pub(super) async fn clone(
             return Ok(Outcome { output, results: results.into() });
         }
     };
-    run_checked(&remote, dir, &texts(&fetch)).await?;
+    let refspec = refspec.unwrap_or_default();
+    match &fetched {
+        Some(fetched) => fetched.copy_to(dir, &refspec).await?,
+        None => fetch_revision(&remote, dir, &refspec, depth).await?,
+    }
+    let remark = fetched.and_then(|mut fetched| fetched.remark.take());
     run_checked(&local_git(), dir, &texts(&checkout)).await?;
     let commit = run_checked(&local_git(), dir, &["rev-parse", "HEAD"]).await?;
     let submodules = match submodules.is_none_or(|it| it.0) {
@@ -160,6 +168,7 @@ pub(super) async fn clone(
     let mut output =
         vec![format!("checked out {shown} of {} in {to} ({commit})", tenon_resolve::redact(&url))];
     output.extend((submodules > 0).then(|| format!("fetched the submodules: {submodules}")));
+    output.extend(remark);
     Ok(Outcome {
         output,
         results: [("commit".to_owned(), commit), ("branch".to_owned(), branch)].into(),
@@ -186,6 +195,18 @@ fn fetch_from(url: &str, depth: u32) -> Vec<String> {
     fetch
 }
 
+/// Fetches one revision of a remote repository into the repository in `dir`.
+pub(super) async fn fetch_revision(
+    remote: &GitConfig,
+    dir: &Path,
+    refspec: &str,
+    depth: u32,
+) -> Result<()> {
+    let mut fetch = fetch_from(&remote.url, depth);
+    fetch.push(refspec.to_owned());
+    run_checked(remote, dir, &texts(&fetch)).await.map(drop)
+}
+
 /// Fetches a single commit from a remote repository, and checks it out in an empty directory.
 pub(super) async fn fetch_commit(
     remote: &GitConfig,
@@ -194,9 +215,7 @@ pub(super) async fn fetch_commit(
     depth: u32,
 ) -> Result<()> {
     init_repository(dir, &remote.url).await?;
-    let mut fetch = fetch_from(&remote.url, depth);
-    fetch.push(commit.to_owned());
-    if !run(remote, dir, &texts(&fetch)).await?.status.success() {
+    if fetch_revision(remote, dir, commit, depth).await.is_err() {
         // Some servers only allow clients to fetch branches and tags. In this case, all of them are
         // fetched.
         let mut all = fetch_from(&remote.url, 0);
@@ -211,62 +230,6 @@ pub(super) async fn fetch_commit(
 
 fn texts(args: &[String]) -> Vec<&str> {
     args.iter().map(String::as_str).collect()
-}
-
-/// Determines whether a revision in a remote repository is a branch, a tag, a full ref or a commit
-/// ID.
-async fn find(
-    remote: &GitConfig,
-    dir: &Path,
-    revision: &str,
-    may_create: bool,
-) -> Result<Revision> {
-    let is_ref = revision.starts_with("refs/");
-    let revision = revision.strip_prefix("refs/heads/").unwrap_or(revision);
-    let branch = format!("refs/heads/{revision}");
-    // Other refs, such as `refs/pull/7/head`, are handled like tags.
-    let tag = match revision.starts_with("refs/") {
-        true => revision.to_owned(),
-        false => format!("refs/tags/{revision}"),
-    };
-    let mut ask = vec!["ls-remote", "--symref", "--", &remote.url, "HEAD"];
-    if !revision.is_empty() {
-        ask.extend([branch.as_str(), tag.as_str()]);
-    }
-    let known = run_checked(remote, dir, &ask).await?;
-    let has = |name: &str| known.lines().any(|line| line.split('\t').nth(1) == Some(name));
-    let url = tenon_resolve::redact(&remote.url);
-    if revision.is_empty() {
-        let own = known.lines().find_map(|line| {
-            let (target, name) = line.strip_prefix("ref: refs/heads/")?.split_once('\t')?;
-            (name == "HEAD").then(|| target.to_owned())
-        });
-        return own.map(Revision::Branch).ok_or_else(|| {
-            Error::new(
-                codes::STEP_MISSING,
-                format!("{url} has no default branch: set the param revision"),
-            )
-        });
-    }
-    let is_commit =
-        matches!(revision.len(), 40 | 64) && revision.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match () {
-        // A branch or tag that is named like a commit ID must not replace the commit.
-        () if is_commit && !is_ref => Ok(Revision::Other(revision.to_owned())),
-        () if has(&branch) => Ok(Revision::Branch(revision.to_owned())),
-        () if has(&tag) && (!is_ref || tag == revision) => Ok(Revision::Other(tag)),
-        () if may_create && !revision.starts_with("refs/") => {
-            Ok(Revision::New(revision.to_owned()))
-        }
-        () => {
-            let help = "use a branch, a tag, a ref or a complete commit ID, or create a branch \
-                with create: \"true\"";
-            Err(Error::new(
-                codes::STEP_MISSING,
-                format!("{url} has no revision \"{revision}\"; {help}"),
-            ))
-        }
-    }
 }
 
 /// Sets the process umask so that new files are world-writable if `directory` is world-writable.

@@ -92,6 +92,11 @@ fn find_login(credentials: &str, url: &str) -> Option<(String, String)> {
     Some((decode(entry.username()), decode(entry.password()?)))
 }
 
+/// Returns whether a URL refers to a repository that Git reaches through the network.
+pub(super) fn is_on_a_server(url: &str) -> bool {
+    allowed_protocols(url).is_ok_and(|protocols| protocols != "file")
+}
+
 /// Returns the protocols that Git may use for a URL, in the format of `GIT_ALLOW_PROTOCOL`.
 fn allowed_protocols(url: &str) -> Result<&'static str> {
     // Git reads a transport from `NAME://ADDRESS` and from `NAME::ADDRESS`.

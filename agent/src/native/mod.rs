@@ -5,7 +5,9 @@
 
 mod git;
 mod git_remote;
+mod git_revision;
 mod http;
+pub(crate) mod mirror;
 pub(crate) mod plan;
 pub(crate) mod programs;
 mod submodules;

@@ -19,11 +19,12 @@ mod fs_group;
 mod generated_files;
 mod limits;
 mod materials;
-mod paths;
+pub(crate) mod paths;
 mod plan;
 mod quantity;
 mod scripts;
 mod token_files;
+pub(crate) mod users;
 mod volume_errors;
 mod volumes;
 

@@ -15,7 +15,7 @@ mod shell;
 use std::collections::BTreeMap;
 use std::future::{Future, pending, ready};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use futures_util::future::BoxFuture;
@@ -40,7 +40,7 @@ use crate::probe::SidecarAccess;
 use crate::record::{AttemptMasker, ContainerDetails, Mark, RecordFile, mark};
 use crate::running_attempt::Attempt;
 use crate::step_spans::SpanServers;
-use crate::{entrypoint_binary, test_reports};
+use crate::{entrypoint_binary, inputs, test_reports};
 pub use shell::{InteractiveContainers, open_shell, shell_options};
 
 /// A signal for a container.
@@ -103,6 +103,29 @@ pub trait Containers: Send + Sync {
     /// machine.
     fn user_isolation(&self) -> crate::policy::UserIsolation {
         crate::policy::UserIsolation::None
+    }
+
+    /// Returns whether the containers run in images, rather than with the programs of the machine.
+    fn has_images(&self) -> bool {
+        false
+    }
+    /// Returns the current image ID of each container, and pulls missing images. Returns an empty
+    /// list if the containers have no images.
+    fn image_ids(
+        &self,
+        _plan: &PodPlan,
+    ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send {
+        ready(Ok(Vec::new()))
+    }
+    /// Runs the subcommand `what` of the entrypoint on a directory, as the root user of containers.
+    /// `note` is the file with its other arguments. Returns whether it has succeeded.
+    fn run_as_root(
+        &self,
+        _what: &str,
+        _directory: &Path,
+        _note: &Path,
+    ) -> impl Future<Output = bool> + Send {
+        ready(false)
     }
 
     /// Checks whether everything that the containers need is available, such as their images.
@@ -257,10 +280,17 @@ async fn begin<C: Containers>(
     let built = pod::build(&attempt.dir, &place, &resolved.task, &pod);
     *plan = built.map_err(|error| resolved.explain(error))?;
     plan.artifacts.clone_from(&task.artifacts);
+    if place.visible_files != VisibleFiles::Copies {
+        crate::native::mirror::offer(attempt, task, &pod, plan).await;
+    }
     if pod.breakpoints.is_some() {
         pod::breakpoints::save(&attempt.dir, &resolved.task)?;
     }
     plan.external_secrets = resolved.values;
+    if let Some(caches) = attempt.sink.directory_caches() {
+        caches.plan(attempt, &pod, plan).await?;
+    }
+    inputs::before_steps(&*containers, task, &pod, plan).await?;
     let (masker, tokens) = create_masker_and_token_writer(attempt, plan);
     tokens.write_first_tokens(plan, place.visible_files, attempt.cancel).await?;
     // A hermetic step must not be able to send anything, and a socket cannot be copied.
@@ -302,6 +332,9 @@ async fn create_and_run<C: Containers>(
 ) -> Result<(), Failure> {
     let of_backend = containers.prepare(plan).await?;
     let attempt = containers.attempt();
+    if let Some(caches) = attempt.sink.directory_caches() {
+        caches.restore(attempt, plan).await?;
+    }
     if attempt.options.owner.is_agent() {
         attempt.dir.save(&Saved { plan, of_backend: &of_backend })?;
         attempt.dir.begin(&attempt.id)?;
@@ -365,12 +398,19 @@ async fn end<C: Containers>(
     plan: &PodPlan,
     mut ran: Result<(), Failure>,
 ) -> Outcome {
-    test_reports::report_tests(containers.attempt(), plan).await;
+    let tested = test_reports::report_tests(containers.attempt(), plan).await;
+    let mut reports = inputs::Reports { tested, artifacts: Vec::new() };
     if matches!(ran, Ok(()) | Err(Failure::Stopped)) {
-        ran = ran.and(save_artifacts(containers.attempt(), plan).await);
+        let saved = save_artifacts(containers.attempt(), plan).await;
+        ran = ran.and(saved.map(|artifacts| reports.artifacts = artifacts));
     }
     let kept = containers.end(plan, &ran).await;
+    let applied = inputs::after_steps(&containers, plan, ran.is_ok(), reports).await;
+    ran = ran.and(applied);
     let Attempt { options, id, dir, sink, .. } = containers.attempt();
+    if let Some(caches) = sink.directory_caches() {
+        caches.finish(containers.attempt(), plan, ran.is_ok()).await;
+    }
     if options.keep {
         for tree in [dir.private(), dir.root()] {
             disown_directory(tree);

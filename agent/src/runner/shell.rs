@@ -265,6 +265,8 @@ impl ShellDirs {
         let mut step = step.cloned().ok_or_else(|| io::Error::other("the step does not exist"))?;
         if is_kept {
             self.use_kept_files(&kept, &mut step)?;
+            crate::directory_caches::add_to_shell(&kept, &mut step);
+            crate::inputs::redirect_shell(&kept, &mut step)?;
         } else {
             self.put(&order.left)?;
         }

@@ -154,7 +154,8 @@ impl DiskSpool {
             let Some(attempt) = report.attempt else { continue };
             let has_ended = matches!(report.what, Some(report::What::Ended(_)));
             if number > as_of {
-                update_marks(&mut found.marks, &attempt, mark, has_ended);
+                let is_over = is_after_steps(report.what.as_ref());
+                update_marks(&mut found.marks, &attempt, mark, is_over);
                 if let Some(what @ report::What::Output(output)) = &report.what
                     && Dropped::from_note(&output.chunk).is_some()
                 {
@@ -200,7 +201,7 @@ impl DiskSpool {
         let number = self.last_number + 1;
         let report = report(number);
         let attempt = report.attempt.clone().unwrap_or_default();
-        let has_ended = matches!(report.what, Some(report::What::Ended(_)));
+        let has_ended = is_after_steps(report.what.as_ref());
         let mark = marked.as_ref().map(|marked| marked.mark.clone());
         let entry = SpoolRecord { report: Some(report), mark: mark.clone() };
         let bytes = entry.encode_to_vec();
@@ -327,6 +328,11 @@ impl DiskSpool {
         }
         number
     }
+}
+
+/// Returns whether a report is only sent for an attempt that has ended.
+fn is_after_steps(what: Option<&report::What>) -> bool {
+    matches!(what, Some(report::What::Ended(_) | report::What::DirectoryCachesSaved(_)))
 }
 
 fn update_marks(marks: &mut Marks, attempt: &AttemptId, mark: Option<Mark>, has_ended: bool) {

@@ -1,10 +1,12 @@
 //! Finds test reports by glob patterns in the directories of an attempt.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 
 use tenon_blobs::Globs;
 
 use super::encoding::decode;
+use crate::directory_caches::start_time;
 use crate::pod::Bind;
 use crate::task_files::WritableMounts;
 
@@ -112,11 +114,12 @@ fn search(
         if wildcards.contains('[') { glob } else { glob.replace('[', "\\[") }
     };
     let Ok(globs) = Globs::new(parts.iter().rev().map(to_glob)) else { return };
-    let walk = DirectorySearch { mount, directory: &directory, rest: &rest, globs };
+    let walk = DirectorySearch { places, mount, directory: &directory, rest: &rest, globs };
     walk.visit("", parts, MAX_DEPTH, left, found);
 }
 
 struct DirectorySearch<'a> {
+    places: &'a WritableMounts,
     mount: &'a Bind,
     /// The path in containers of the directory in which the search starts.
     directory: &'a str,
@@ -139,14 +142,24 @@ impl DirectorySearch<'_> {
         if *part == "**" {
             self.visit(below, next, depth, left, found);
         }
-        let Ok(mount) = self.mount.open_directory() else { return };
-        let Ok(directory) = mount.subdirectory(format!("{}/{below}", self.rest)) else { return };
+        let cache = self.places.find(&format!("{}/{below}", self.directory));
+        let cache = cache.filter(|(mount, _)| start_time(mount).is_some());
+        let (mount, rest) = cache.unwrap_or((self.mount, format!("{}/{below}", self.rest)));
+        let Ok(directory) = mount.open_directory().and_then(|it| it.subdirectory(&rest)) else {
+            return;
+        };
+        let started = start_time(mount);
         let mut names: Vec<(String, bool)> = Vec::new();
         for (name, metadata) in directory.entries().into_iter().flatten() {
             if *left == 0 {
                 break;
             }
             *left -= 1;
+            // A cached directory can contain the reports of earlier runs.
+            let changed = (metadata.ctime(), metadata.ctime_nsec());
+            if !metadata.is_dir() && started.is_some_and(|started| changed <= started) {
+                continue;
+            }
             names.extend(name.into_string().ok().map(|name| (name, metadata.is_dir())));
         }
         names.sort();
@@ -159,8 +172,8 @@ impl DirectorySearch<'_> {
                 _ if !next.is_empty() => self.visit(&path, next, depth - 1, left, found),
                 _ if !is_dir => found.push(ReportFile {
                     name: format!("{}/{path}", self.directory.trim_end_matches('/')),
-                    mount: self.mount.clone(),
-                    path: format!("{}/{path}", self.rest),
+                    mount: mount.clone(),
+                    path: format!("{rest}/{name}"),
                 }),
                 _ => {}
             }

@@ -50,9 +50,10 @@ pub fn parse(text: &str) -> Result<Tested, ReportError> {
 }
 
 /// Reads the test reports that an attempt has written, and sends their summary to the coordinators.
-pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) {
+/// Returns the summary, or `None` if the task declares no reports.
+pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Option<Tested> {
     if plan.test_reports.is_empty() {
-        return;
+        return None;
     }
     let (patterns, places) = (plan.test_reports.clone(), WritableMounts::from_plan(plan));
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places)).await;
@@ -72,7 +73,8 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) {
     }
     tested.warnings =
         warnings.iter().map(|it| masker.mask(it).chars().take(MAX_TEXT_LENGTH).collect()).collect();
-    attempt.sink.report(now_ms(), report::What::Tested(tested), None).await;
+    attempt.sink.report(now_ms(), report::What::Tested(tested.clone()), None).await;
+    Some(tested)
 }
 
 /// Shortens the message of a failed test if it is too long. The part that contains the error is

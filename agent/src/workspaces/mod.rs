@@ -157,7 +157,9 @@ impl Workspaces {
         cancel: &Cancel,
     ) -> Vec<WorkspaceUse> {
         let Some(store) = &self.store else { return Vec::new() };
-        let ran = matches!(outcome, Outcome::Ran(_) | Outcome::Stopped(_));
+        // The cached result of a task with declared inputs is applied to the claims.
+        let is_applied = sink.inputs_use().is_some_and(|inputs| !inputs.used_key.is_empty());
+        let ran = is_applied || matches!(outcome, Outcome::Ran(_) | Outcome::Stopped(_));
         if ran && used.claims.iter().any(|claim| claim.claim_use.save) {
             // All reports must be stored before the attempt counts as ended.
             sink.flush().await;

@@ -23,6 +23,18 @@ pub(crate) fn lock_all(state_dir: &Path) -> Result<File> {
     Ok(file)
 }
 
+/// Returns whether any `tenon run` process has a log. The caller must hold the global lock.
+pub(crate) fn has_running_process(state_dir: &Path) -> Result<bool> {
+    let local = state_dir.join("local");
+    for entry in fs::read_dir(&local).map_err(Error::io("read", &local))? {
+        let path = entry.map_err(Error::io("read", &local))?.path();
+        if path.is_dir() && LocalDir::open(state_dir, &path)?.is_none() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// A locked directory that contains the Raft log of one `tenon run` process.
 pub(crate) struct LocalDir {
     state_dir: PathBuf,

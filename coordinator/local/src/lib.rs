@@ -3,8 +3,10 @@
 #![forbid(unsafe_code)]
 
 mod child_runs;
+mod chunks;
 mod dir;
 mod local;
 mod recovery;
 
+pub use chunks::{collect_garbage, needs_garbage_collection};
 pub use local::{AgentLink, FinishedRun, LocalCoordinator, LocalOptions, RunHandle};

@@ -29,6 +29,7 @@ use tenon_journal::disk;
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello, Progress, agent_message};
 use tenon_replica::command::{Cancel, Command, Decide, Submit};
 use tenon_replica::coordinator::{Coordinator, KEEP_CLAIMS_MS, LeaseTimes, Options, RequestResult};
+use tenon_replica::directory_caches::{LocalCaches, LocalSaves};
 use tenon_replica::metrics::Metrics;
 use tenon_replica::recorder::{Recorder, RunDirectories};
 use tenon_replica::replica::{Member, Replica, Reply, RetiredRun};
@@ -126,6 +127,8 @@ pub struct LocalCoordinator {
     recovered: Vec<RunId>,
     /// A watch channel that is notified whenever a run ends.
     ends: watch::Receiver<u64>,
+    /// The state of the saves of cached directories.
+    saves: watch::Receiver<LocalSaves>,
     running: RunningThreads,
     /// The sessions of the agent and of executors.
     sessions: Mutex<JoinSet<()>>,
@@ -148,7 +151,7 @@ impl LocalCoordinator {
         link: AgentLink,
         project: Option<String>,
     ) -> Result<LocalCoordinator> {
-        let store = Store::new(&options.state_dir).for_project(project);
+        let store = Store::new(&options.state_dir).for_project(project.clone());
         let recovered = recovery::recover(&options.state_dir, &store)?;
         let dir = LocalDir::create(&options.state_dir)?;
         let conf_state = ConfState::of_voters([NODE_ID]);
@@ -160,6 +163,8 @@ impl LocalCoordinator {
         })?;
         dir.save_cached_tasks(&cached_tasks)?;
         replica.remember(cached_tasks);
+        let caches = LocalCaches::new(&options.state_dir);
+        let saves = replica.use_local_caches(caches, project.unwrap_or_default());
         let member = Member { name: NODE_NAME.to_owned(), url: String::new() };
         replica.bootstrap(NODE_NAME, NODE_ID, member)?;
         let mut raft = tenon_consensus::Options::new(NODE_ID);
@@ -244,6 +249,7 @@ impl LocalCoordinator {
             notes,
             recovered,
             ends,
+            saves,
             running,
             sessions,
             dir,
@@ -324,6 +330,26 @@ impl LocalCoordinator {
         self.notes.try_recv().ok()
     }
 
+    /// Waits until the agent has saved the cached directories of all tasks that have succeeded.
+    /// [`LocalCoordinator::close`] abandons the remaining saves.
+    pub async fn wait_for_cached_directories(&self) {
+        let (mut saves, mut ended) = (self.saves.clone(), self.running.ended.clone());
+        while !saves.borrow_and_update().expected.is_empty() && !*ended.borrow_and_update() {
+            let changed = tokio::select! {
+                changed = saves.changed() => changed,
+                changed = ended.changed() => changed,
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns a message for each cached directory that could not be saved.
+    pub fn failed_saves(&self) -> Vec<String> {
+        self.saves.borrow().warnings.clone()
+    }
+
     /// Waits until all runs have ended, stops the coordinator and removes its log. If the
     /// coordinator has already stopped because of an error, returns this error.
     pub async fn close(mut self) -> Result<()> {
@@ -350,7 +376,7 @@ impl RunSubmitter {
         let namespace = &prepared.submission.run.metadata().namespace;
         let origin = VerifiedOrigin::manual(namespace, Starter::new(StarterKind::Anonymous, ""));
         prepared.submission.origin = Some(Box::new(origin));
-        prepared.submission.context.get_or_insert_default();
+        prepared.submission.context.get_or_insert_default().has_warm_caches = true;
         let (done, finished) = oneshot::channel();
         let run_id = prepared.submission.run_id;
         lock(&self.outcome_senders).insert(run_id, done);

@@ -143,6 +143,8 @@ impl Handle {
             queued_runs: state.queued_runs,
             artifacts,
             artifact_bytes,
+            cached_directories: state.cached_directories.0,
+            cached_directory_bytes: state.cached_directories.1,
             blob_chunks,
             blob_bytes,
         }

@@ -11,7 +11,7 @@ use tenon_consensus::Role;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_replica::Coordinator;
 use tenon_replica::command::{
-    ARTIFACTS, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS,
+    ARTIFACTS, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS, WARM_CACHES,
 };
 use tenon_replica::coordinator::RequestError;
 use tokio::time::timeout;
@@ -61,7 +61,8 @@ impl Handle {
         }
         // Members that already support this generation are not asked again. Every submission needs
         // these generations, and must not wait for a member that is known to be down.
-        let is_for_submission = [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT].contains(&generation);
+        let is_for_submission =
+            [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT, WARM_CACHES].contains(&generation);
         let is_skipped = |id| {
             member.supports(id, generation) || (is_for_submission && member.is_unreachable(id))
         };
@@ -85,6 +86,15 @@ impl Handle {
     pub(crate) async fn can_add_context(&self, member: &MemberNode) -> Result<bool, RequestError> {
         let has_begun = |it: &Coordinator| it.replica().has_runs_with_context().ok();
         self.can_submit_with(member, EVENT_CONTEXT, has_begun).await
+    }
+
+    /// Returns whether new runs can use cached directories and declare their inputs.
+    pub(crate) async fn can_use_warm_caches(
+        &self,
+        member: &MemberNode,
+    ) -> Result<bool, RequestError> {
+        let has_begun = |it: &Coordinator| it.replica().has_runs_with_warm_caches().ok();
+        self.can_submit_with(member, WARM_CACHES, has_begun).await
     }
 
     /// Returns whether submissions can use an optional feature of this generation. `has_begun` says

@@ -89,7 +89,9 @@ impl Handle {
                 let amounts = runs.iter().map(|run| resource.amount_in(run.usage));
                 let amount = match resource {
                     QuotaResource::Runs => runs.len() as u64,
-                    QuotaResource::Storage => self.stored_bytes(&namespace)?,
+                    QuotaResource::Storage => self
+                        .stored_bytes(&namespace)?
+                        .saturating_add(self.cached_bytes(namespace.clone())?),
                     _ => amounts.fold(0, u64::saturating_add),
                 };
                 used.insert(resource, amount);
@@ -130,7 +132,19 @@ impl Handle {
         self.query_blocking(collect).ok_or_else(stopping_error)
     }
 
-    /// Returns the bytes that a namespace stores, from a recent measurement. Blocks the thread.
+    /// Returns the size of a namespace's cached directories. It never causes the refusal of a run,
+    /// because a pull request could then block the main branch. Blocks the thread.
+    fn cached_bytes(&self, namespace: String) -> Result<u64> {
+        let sum = move |coordinator: &Coordinator| {
+            let records = coordinator.replica().directory_caches().records();
+            let own = records.filter(|record| record.identity.namespace == namespace);
+            own.map(|record| record.bytes).fold(0, u64::saturating_add)
+        };
+        self.query_blocking(sum).ok_or_else(stopping_error)
+    }
+
+    /// Returns the bytes that a namespace stores besides cached directories, from a recent
+    /// measurement. Blocks the thread.
     fn stored_bytes(&self, namespace: &str) -> Result<u64> {
         let mut cache = self.shared.storage_cache.0.lock().unwrap_or_else(PoisonError::into_inner);
         let start = Instant::now();
@@ -142,7 +156,7 @@ impl Handle {
         Ok(cache.as_ref().and_then(|(_, bytes)| bytes.get(namespace)).copied().unwrap_or(0))
     }
 
-    /// Adds up, by namespace, all data that counts against `requests.storage`. Blocks the thread.
+    /// Adds up, by namespace, the data for [`Handle::stored_bytes`]. Blocks the thread.
     fn measure_storage(&self) -> Result<BTreeMap<String, u64>> {
         let mut totals: BTreeMap<String, u64> = BTreeMap::new();
         let mut add = |namespace: String, bytes: u64| {

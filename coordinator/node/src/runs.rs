@@ -100,6 +100,7 @@ impl Handle {
             let run = prepared.submission.run_id;
             context.url =
                 self.has_public_url().then(|| format!("{}/runs/{run}", self.public_url()));
+            context.has_warm_caches = self.can_use_warm_caches(&member).await?;
             prepared.submission.context = Some(context);
         }
         self.attach_origin(&member, &mut prepared, origin).await?;

@@ -3,6 +3,7 @@
 
 mod artifacts;
 mod backups;
+mod directory_caches;
 mod lost_files;
 
 use std::fs;

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tempfile::TempDir;
 use tenon_common::executor_link::answer_of;
 use tenon_engine::command::RunObject;
@@ -19,8 +20,8 @@ use tenon_local::{AgentLink, LocalCoordinator, LocalOptions, RunHandle};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{
-    AgentMessage, AttemptId, CoordinatorMessage, Ended, Hello, Output, Ran, Report, StepEnded,
-    StepStarted, Stopped, agent_message, ended,
+    AgentMessage, AttemptId, CoordinatorMessage, DirectoryCacheUse, Ended, Hello, Output, Ran,
+    Report, StepEnded, StepStarted, Stopped, agent_message, ended,
 };
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
@@ -344,4 +345,32 @@ async fn a_stopped_node_causes_no_endless_waiting() {
     drop(node);
     assert!(answer_of(&users, answer).await.is_none());
     drop(kept);
+}
+
+#[tokio::test]
+async fn a_save_is_only_awaited_if_the_agent_has_mounted_the_directories() {
+    let dir = TempDir::new().unwrap();
+    let (local, mut agent) = open(dir.path()).await;
+    for (number, is_mounted) in [(1, false), (2, true)] {
+        let mut caching = Submission { run_id: RunId(Ulid::from_parts(1, number)), ..submission() };
+        let annotations = &mut caching.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/cache-paths".to_owned(), "/cache".to_owned());
+        let run = local.submit(caching, RunMaterials::default()).await.unwrap();
+        let attempt = agent.started().await;
+        agent.begin(&attempt).await;
+        let end = StepEnded { step: "say".to_owned(), ..StepEnded::default() };
+        agent.report(&attempt, What::StepEnded(end)).await;
+        let used = DirectoryCacheUse { path: "/cache".to_owned(), ..DirectoryCacheUse::default() };
+        let directory_caches = Vec::from_iter(is_mounted.then_some(used));
+        let outcome = Some(ended::Outcome::Ran(Ran {}));
+        let ended = Ended { outcome, directory_caches, ..Ended::default() };
+        agent.report(&attempt, What::Ended(ended)).await;
+        assert_eq!(run.finished.await.unwrap().outcome.status, Status::Succeeded);
+        assert_eq!(local.wait_for_cached_directories().now_or_never().is_none(), is_mounted);
+
+        agent.report(&attempt, What::DirectoryCachesSaved(Default::default())).await;
+        let saves = local.wait_for_cached_directories();
+        tokio::time::timeout(Duration::from_secs(30), saves).await.unwrap();
+    }
+    local.close().await.unwrap();
 }

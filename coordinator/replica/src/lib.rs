@@ -12,6 +12,7 @@ pub mod artifacts;
 pub mod codes;
 pub mod coordinator;
 pub mod demand;
+pub mod directory_caches;
 mod duties;
 pub mod entry;
 mod error;

@@ -101,7 +101,18 @@ impl SecretValues {
                     self.hide_text(&mut failure.message, &|_| false);
                 }
             }
-            Report::Ended { outcome, workspaces, .. } => {
+            Report::DirectoryCachesSaved { caches, .. } => {
+                let problems = caches.iter_mut().filter_map(|saved| saved.problem.as_mut());
+                problems.for_each(|problem| self.mask(problem));
+            }
+            Report::Ended { outcome, workspaces, directory_caches, inputs, .. } => {
+                for used in directory_caches {
+                    self.mask(&mut used.path);
+                    used.source.iter_mut().chain(&mut used.message).for_each(|it| self.mask(it));
+                }
+                if let Some(inputs) = inputs {
+                    inputs.miss.iter_mut().chain(&mut inputs.problem).for_each(|it| self.mask(it));
+                }
                 let messages = workspaces.iter_mut().filter_map(|used| used.message.as_mut());
                 messages.for_each(|message| self.hide_text(message, &|_| false));
                 if let Outcome::Refused { message, .. } | Outcome::Infra { message, .. } = outcome {
@@ -402,6 +413,20 @@ mod tests {
         let array = hide(&secrets, r#"["\uf7e00\uf7e1", "\uF7E00\uF7E1"]"#);
         let array: Value = serde_json::from_str(&array).unwrap();
         assert!(!secrets.reveal_in_json(array.to_string()).unwrap().contains("hunter2"));
+    }
+
+    #[test]
+    fn reports_about_caches_are_masked() {
+        let text = "a/hunter2";
+        let ended = json!({"Ended": {
+            "time": "2026-01-02T03:04:05.678Z",
+            "outcome": "Ran",
+            "directory_caches": [{"path": text, "source": text, "message": text}],
+            "inputs": {"miss": text, "problem": text},
+        }});
+        let mut report: Report = serde_json::from_value(ended).unwrap();
+        SecretValues::new(vec!["hunter2".to_owned()]).hide(&mut report, |_| false);
+        assert_eq!(json!(report).to_string().matches("a/***").count(), 5);
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! Conversion between the protobuf messages of agents and the types of the engine. A message
 //! without a required field is refused.
 
+use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse, SavedDirectoryCache};
 use tenon_engine::preparation::{Preparation, Pull};
 use tenon_engine::report::{ArtifactFiles, Ending, Outcome, StepEnd, Transfer, WorkspaceUse};
+use tenon_engine::task_cache::{CachedResult, InputsRequest, InputsUse, Snapshot};
 use tenon_engine::test_summary::{TestFailure, TestSummary};
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{AttemptId, Report, RunId, Time};
@@ -82,6 +84,10 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
             let artifacts = crate::artifacts::wire::saved_from_wire(saved);
             Report::ArtifactsSaved { time, artifacts, duration_ms }
         }
+        What::DirectoryCachesSaved(saved) => {
+            let caches = saved.caches.into_iter().map(saved_directory_from_wire).collect();
+            Report::DirectoryCachesSaved { time, caches }
+        }
         What::Ended(ended) => {
             use proto::ended::Outcome as Wire;
             let outcome = match ended.outcome.ok_or(MissingField("the outcome"))? {
@@ -96,10 +102,73 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
                 }
             };
             let workspaces = ended.workspaces.into_iter().map(use_from_wire).collect();
-            Report::Ended { time, outcome, workspaces }
+            let directory_caches =
+                ended.directory_caches.into_iter().map(directory_use_from_wire).collect();
+            let inputs = ended.inputs.map(|inputs| Box::new(inputs_use_from_wire(inputs)));
+            Report::Ended { time, outcome, workspaces, directory_caches, inputs }
         }
     };
     Ok((attempt, report))
+}
+
+/// Converts the declared inputs of an attempt to their protobuf form, without a local directory.
+pub(crate) fn inputs_request_to_wire(request: InputsRequest<'_>) -> proto::InputsRequest {
+    let candidate = |known: &CachedResult| {
+        let snapshots = known.workspaces.iter();
+        Some(proto::CachedInputs {
+            key: known.key.clone(),
+            digest: known.inputs.as_ref()?.digest.clone(),
+            images: known.images.clone().into_iter().collect(),
+            snapshots: snapshots.map(|(name, it)| (name.clone(), it.id.clone())).collect(),
+        })
+    };
+    proto::InputsRequest {
+        patterns: request.patterns,
+        volumes: request.volumes,
+        candidates: request.candidates.iter().filter_map(candidate).collect(),
+        save: request.saves,
+        local_directory: String::new(),
+    }
+}
+
+fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+fn inputs_use_from_wire(used: proto::InputsUse) -> InputsUse {
+    let snapshots = used.snapshots.into_iter();
+    let snapshots = snapshots.map(|(name, it)| (name, Snapshot { id: it.id, bytes: it.bytes }));
+    InputsUse {
+        digest: used.digest,
+        used_key: non_empty(used.used_key),
+        miss: non_empty(used.miss),
+        snapshots: snapshots.collect(),
+        problem: non_empty(used.problem),
+    }
+}
+
+fn directory_use_from_wire(used: proto::DirectoryCacheUse) -> DirectoryCacheUse {
+    let is_hit = !used.snapshot.is_empty();
+    DirectoryCacheUse {
+        path: used.path,
+        status: if is_hit { DirectoryCacheStatus::Hit } else { DirectoryCacheStatus::Miss },
+        source: non_empty(used.source).filter(|_| is_hit),
+        snapshot: non_empty(used.snapshot),
+        bytes: used.bytes,
+        new_bytes: used.new_bytes,
+        duration_ms: i64::try_from(used.duration_ms).unwrap_or(i64::MAX),
+        message: non_empty(used.problem),
+    }
+}
+
+fn saved_directory_from_wire(saved: proto::SavedDirectoryCache) -> SavedDirectoryCache {
+    SavedDirectoryCache {
+        key: saved.key,
+        snapshot: non_empty(saved.snapshot),
+        bytes: saved.bytes,
+        files: saved.files,
+        problem: non_empty(saved.problem),
+    }
 }
 
 fn prepared_from_wire(prepared: proto::Prepared) -> Preparation {

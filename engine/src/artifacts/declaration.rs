@@ -3,6 +3,7 @@
 //! The short form is a list of paths, separated by commas or line breaks. The long form is a YAML
 //! list whose entries have the same keys as the inputs of `actions/upload-artifact`.
 
+use serde::Serialize;
 use serde_json::Value;
 use tenon_tekton::load::parse_tree;
 
@@ -12,8 +13,8 @@ pub const MAX_ARTIFACTS: usize = 50;
 const KEYS: [&str; 6] =
     ["name", "path", "retention-days", "if-no-files-found", "when", "include-hidden-files"];
 
-/// The declaration of one artifact.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The declaration of one artifact. Its JSON form is part of cache keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ArtifactSpec {
     /// The name of the artifact. Empty if the declaration contains no name.
     pub name: String,
@@ -28,7 +29,7 @@ pub struct ArtifactSpec {
 }
 
 /// The reaction to an artifact whose paths match no file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub enum MissingFiles {
     /// The list of artifacts contains a warning.
     #[default]
@@ -40,7 +41,7 @@ pub enum MissingFiles {
 }
 
 /// The outcomes of a task's steps after which an artifact is saved.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub enum SaveCondition {
     #[default]
     Always,

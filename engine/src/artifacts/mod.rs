@@ -53,25 +53,7 @@ impl Engine {
     /// Returns the artifacts that an attempt declares, with unique names and without variables. If
     /// the declaration is invalid, returns an error message for the user.
     pub fn declared_artifacts(&self, attempt: &AttemptId) -> Result<Vec<ArtifactSpec>, String> {
-        let Some(task_run) = self.task_run_of(attempt) else { return Ok(Vec::new()) };
-        let mut specs = parse_declarations(task_run)?;
-        if specs.is_empty() {
-            return Ok(specs);
-        }
-        let budget = Budget::new();
-        let variables = variables(task_run, &budget);
-        for spec in &mut specs {
-            spec.name = resolve_name(&spec.name, task_run, &variables);
-            variables.apply_to_list(&mut spec.paths);
-            let lines = spec.paths.iter().map(|paths| paths.lines().count());
-            let charged = budget.charge_size(ELEMENT_SIZE.saturating_mul(lines.sum()));
-            charged.map_err(|exceeded| exceeded.to_string())?;
-            spec.paths = spec.paths.iter().flat_map(|paths| declaration::lines(paths)).collect();
-        }
-        // A param with an empty default value turns an artifact off.
-        specs.retain(|spec| !spec.paths.is_empty());
-        declaration::check_list(&specs)?;
-        Ok(specs)
+        self.task_run_of(attempt).map_or_else(|| Ok(Vec::new()), resolve_declarations)
     }
 
     /// Returns the name that the task of an attempt has in events.
@@ -82,6 +64,28 @@ impl Engine {
     fn task_run_of(&self, attempt: &AttemptId) -> Option<&TaskRunState> {
         self.runs.get(&attempt.run)?.task_run(&attempt.task_run)
     }
+}
+
+/// See [`Engine::declared_artifacts`].
+pub(crate) fn resolve_declarations(task_run: &TaskRunState) -> Result<Vec<ArtifactSpec>, String> {
+    let mut specs = parse_declarations(task_run)?;
+    if specs.is_empty() {
+        return Ok(specs);
+    }
+    let budget = Budget::new();
+    let variables = variables(task_run, &budget);
+    for spec in &mut specs {
+        spec.name = resolve_name(&spec.name, task_run, &variables);
+        variables.apply_to_list(&mut spec.paths);
+        let lines = spec.paths.iter().map(|paths| paths.lines().count());
+        let charged = budget.charge_size(ELEMENT_SIZE.saturating_mul(lines.sum()));
+        charged.map_err(|exceeded| exceeded.to_string())?;
+        spec.paths = spec.paths.iter().flat_map(|paths| declaration::lines(paths)).collect();
+    }
+    // A param with an empty default value turns an artifact off.
+    specs.retain(|spec| !spec.paths.is_empty());
+    declaration::check_list(&specs)?;
+    Ok(specs)
 }
 
 /// Parses the annotation and the param of a TaskRun that declare artifacts.
@@ -103,7 +107,7 @@ fn parse_declarations(task_run: &TaskRunState) -> Result<Vec<ArtifactSpec>, Stri
 }
 
 /// Returns the variables that the names and paths of artifacts can contain.
-fn variables<'b>(task_run: &TaskRunState, budget: &'b Budget) -> Replacements<'b> {
+pub(crate) fn variables<'b>(task_run: &TaskRunState, budget: &'b Budget) -> Replacements<'b> {
     let spec = &task_run.resolved.spec;
     let mut variables = task_replacements(&spec.params, &task_run.object.spec.params, budget);
     for binding in &task_run.object.spec.workspaces {

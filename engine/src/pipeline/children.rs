@@ -142,6 +142,12 @@ impl Run {
             resolved.clone(),
             self.materials.flags.default_timeout_minutes,
         );
+        if self.header.has_warm_caches() {
+            let embedded = state.task.task_spec.as_ref();
+            task_run.prefer_own_paths(embedded.map(|embedded| &embedded.metadata.annotations));
+            let declared = pipeline.spec.as_ref().map_or(&[][..], |spec| &spec.params[..]);
+            task_run.propagate_params_to_paths(declared, &pipeline.object.spec.params, budget);
+        }
         task_run.pipeline_task = Some(index);
         task_run.level = self.level;
         task_run.position = self.position_of(index);

@@ -1,6 +1,6 @@
 //! The selection of the best agent for an attempt.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Agent, Packing, fit};
@@ -94,10 +94,11 @@ impl Fleet {
     }
 
     /// Returns the most suitable agent that has enough free capacity for an attempt. `None` if
-    /// there is no such agent.
+    /// there is no such agent. `warm` contains the agents that have its cached directories.
     pub(super) fn choose(
         &self,
         requirements: &Arc<Requirements>,
+        warm: Option<&BTreeSet<String>>,
         reserved: &BTreeMap<String, AttemptId>,
         candidates: &mut Candidates,
     ) -> Option<&str> {
@@ -116,7 +117,8 @@ impl Fleet {
             .retain(|(_, at)| fit::check_free_capacity(&self.agents[*at], requirements).is_ok());
         let free =
             candidates.iter().filter(|(_, at)| !reserved.contains_key(&self.agents[*at].name));
-        let best = free.min_by_key(|(dislike, at)| (*dislike, self.load(*at)));
+        let is_cold = |at: usize| warm.is_none_or(|warm| !warm.contains(&self.agents[at].name));
+        let best = free.min_by_key(|(dislike, at)| (*dislike, is_cold(*at), self.load(*at)));
         best.map(|(_, at)| self.agents[*at].name.as_str())
     }
 

@@ -4,8 +4,8 @@
 //! The scheduler takes attempts from a queue ([`queue`]). Namespaces take turns. Within a
 //! namespace, attempts with a higher priority or a longer waiting time come first. For each
 //! attempt, the scheduler finds the agents that meet the hard constraints ([`fit`]), and then
-//! chooses the best one: by the preferences of the Pod, the images that the agent already has, and
-//! the load.
+//! chooses the best one: by the preferences of the Pod, the images and cached directories that the
+//! agent already has, and the load.
 //!
 //! The leader keeps a [`Scheduler`] and updates it incrementally. The function [`plan`] makes the
 //! same decisions for a complete [`SchedulerInput`].

@@ -2,11 +2,12 @@
 
 use super::Run;
 use crate::claims::Files;
+use crate::directory_cache::DirectoryCacheUse;
 use crate::event_buffer::EventBuffer;
 use crate::report::{Outcome, Report, WorkspaceUse};
 use crate::task_cache::attempt_state::LookupState;
 use crate::task_cache::recipe::TaskFingerprint;
-use crate::task_cache::{CacheChange, CachedResult, LookupResult, Snapshot};
+use crate::task_cache::{CacheChange, CachedResult, InputsUse, LookupResult, Snapshot};
 use crate::taskrun::{AttemptChange, Context, TaskRunState};
 use crate::{Time, codes};
 
@@ -23,7 +24,8 @@ impl Run {
 
     /// Returns whether an attempt needs a cache lookup before it is queued for an agent.
     pub(super) fn needs_cache_lookup(&mut self, now: Time, index: usize) -> bool {
-        let asks = self.task_runs[index].start_cache_lookup(now);
+        let has_inputs = self.input_patterns(&self.task_runs[index]) != Ok(Vec::new());
+        let asks = self.task_runs[index].start_cache_lookup(now, has_inputs);
         self.memo_acts.extend(asks.then_some(CacheChange::Asks(index)));
         asks
     }
@@ -53,6 +55,9 @@ impl Run {
                     task_run.run_and_share_result(fingerprint, known);
                 });
             }
+            LookupResult::Compares(fingerprint) => {
+                self.task_runs[index].compare_inputs(fingerprint);
+            }
             LookupResult::Takes(fingerprint, known) => {
                 let claims = fingerprint.clone();
                 let change = self.change_task_run(at, |it, context| {
@@ -75,7 +80,21 @@ impl Run {
     /// PersistentVolumeClaims. This determines whether a new result can be cached, and whether a
     /// reported cache hit is still valid.
     pub(super) fn prepare_end_report(&mut self, index: usize, report: &mut Report) {
-        let Report::Ended { outcome, workspaces, .. } = report else { return };
+        if !self.header.has_warm_caches() {
+            report.remove_cache_details();
+        }
+        report.limit_cache_details();
+        let Report::Ended { outcome, workspaces, directory_caches, inputs, .. } = report else {
+            return;
+        };
+        if let Err(why) = self.cache_paths(&self.task_runs[index]) {
+            *directory_caches =
+                vec![DirectoryCacheUse { message: Some(why), ..Default::default() }];
+        }
+        if self.task_runs[index].compares_inputs() {
+            self.record_inputs_use(index, outcome, inputs.take());
+            return;
+        }
         let ticket = self.task_runs[index].memo.as_ref();
         let ticket = ticket.filter(|ticket| ticket.lookup == LookupState::Runs);
         let disturbed = ticket.and_then(|ticket| self.claim_conflict(index, &ticket.fingerprint));
@@ -96,6 +115,28 @@ impl Run {
         if let (Some(left), Some(ticket)) = (left, &mut self.task_runs[index].memo) {
             ticket.left = Some(left);
         }
+    }
+
+    /// Records the agent's report about the inputs of an attempt. A hit becomes an infrastructure
+    /// failure unless it names a candidate with the same inputs.
+    fn record_inputs_use(
+        &mut self,
+        index: usize,
+        outcome: &mut Outcome,
+        inputs: Option<Box<InputsUse>>,
+    ) {
+        let Some(ticket) = &mut self.task_runs[index].memo else { return };
+        let used = inputs.as_ref().and_then(|inputs| inputs.find_used(&ticket.candidates));
+        ticket.known = used.filter(|_| *outcome == Outcome::Known).cloned().map(Box::new);
+        if *outcome == Outcome::Known && ticket.known.is_none() {
+            let message = "the agent reported a cached result that was not offered".to_owned();
+            *outcome = Outcome::Infra { reason: codes::INFRA_CACHE.to_owned(), message };
+        }
+        if !ticket.candidates.is_empty() {
+            ticket.miss = inputs.as_ref().and_then(|inputs| inputs.miss.clone());
+        }
+        ticket.candidates.clear();
+        ticket.inputs = inputs;
     }
 
     /// Returns an error message if another task has used one of the attempt's
@@ -143,6 +184,9 @@ impl Run {
         };
         let lookup = std::mem::replace(&mut ticket.lookup, LookupState::Over);
         ticket.known = None;
+        ticket.candidates.clear();
+        ticket.inputs = None;
+        ticket.miss = None;
         self.memo_acts.extend(ticket.made.take().map(CacheChange::Remembers));
         if matches!(lookup, LookupState::Waits | LookupState::Runs) {
             self.memo_acts.push(CacheChange::Leaves(index, ticket.fingerprint.key.clone()));

@@ -267,7 +267,8 @@ impl Run {
         let Some(&index) = self.by_name.get(&id.task_run) else {
             return;
         };
-        if !self.task_runs[index].accepts_reports_of(id) {
+        let is_ignored = matches!(report, Report::DirectoryCachesSaved { .. });
+        if is_ignored || !self.task_runs[index].accepts_reports_of(id) {
             return;
         }
         report.correct_times(now);

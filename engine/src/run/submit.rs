@@ -244,6 +244,9 @@ fn submit_task_run(
     };
     let mut state = TaskRunState::new(id, object, task, Arc::new(resolved), minutes);
     state.object.spec.status = String::new();
+    if run.header.has_warm_caches() {
+        state.prefer_own_paths(None);
+    }
     let description = state.description.clone();
     let index = run.add_task_run(state);
     let mut event = run.run_event(Kind::RunStart, now);

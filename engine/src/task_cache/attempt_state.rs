@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::recipe::TaskFingerprint;
-use super::{CacheStatus, CacheUse, CachedResult, Snapshot};
+use super::{CacheStatus, CacheUse, CachedResult, InputsUse, Snapshot};
 use crate::Time;
 
 /// How the latest attempt of a TaskRun uses the cache of task results.
@@ -27,6 +27,15 @@ pub(crate) struct AttemptCacheState {
     /// A cached result that the task can use instead of running, if the agent has the same images.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) known: Option<Box<CachedResult>>,
+    /// The results that were offered to the agent of a task that declares its inputs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) candidates: Vec<CachedResult>,
+    /// The agent's report about the declared inputs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inputs: Option<Box<InputsUse>>,
+    /// The reason to show if the attempt does not use a cached result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) miss: Option<String>,
     /// The snapshots of the files that the attempt left in its writable workspaces. The error says
     /// why there are no such snapshots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -48,6 +57,9 @@ pub(crate) enum LookupState {
     Waits,
     /// The task runs, and identical tasks wait for its result.
     Runs,
+    /// The task declares its inputs, and its agent compares them with those of cached results. No
+    /// other task waits for it.
+    Compares,
     /// The task runs, and its result will not be cached.
     Apart,
     /// The task has ended, either by running or with a cached result.
@@ -63,6 +75,9 @@ impl AttemptCacheState {
             refreshes,
             placed: None,
             known: None,
+            candidates: Vec::new(),
+            inputs: None,
+            miss: None,
             left: None,
             made: None,
             told: None,
@@ -77,7 +92,7 @@ impl AttemptCacheState {
     /// Records why the result of the task cannot be cached.
     pub(crate) fn not_cached(&mut self, why: String) {
         let key = Some(self.fingerprint.key.clone()).filter(|key| !key.is_empty());
-        let (status, message) = (CacheStatus::NotCached, Some(why));
-        self.told = Some(CacheUse { status, key, source_run: None, message });
+        self.told =
+            Some(CacheUse { message: Some(why), ..CacheUse::new(CacheStatus::NotCached, key) });
     }
 }

@@ -1,9 +1,12 @@
 //! Cached task results, and the limits of the cache.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::inputs::MAX_CANDIDATES;
+use super::{InputsKey, TaskTraits};
 use crate::report::StepEnd;
 use crate::{RunId, Time};
 
@@ -16,6 +19,9 @@ const MAX_TOTAL_RESULT_BYTES: u64 = 16 << 20;
 /// The maximum total size of the files in all snapshots of cached results, in bytes. Files that
 /// several snapshots share are counted for each of them.
 const MAX_TOTAL_SNAPSHOT_BYTES: u64 = 20 << 30;
+/// The part of each limit that the results of main branches can use. The rest is left for other
+/// runs, which never evict these results.
+const MAIN_BRANCH_PERCENT: u64 = 75;
 /// The maximum size of the results of one task, in bytes. Larger results are not cached.
 pub(crate) const MAX_RESULT_BYTES: u64 = 256 << 10;
 
@@ -58,14 +64,33 @@ pub struct CachedResult {
     pub(crate) steps: Vec<StepEnd>,
     /// The size of the cached results and other data of the steps, in bytes.
     pub bytes: u64,
-    /// The files that the task left in its writable workspaces, by the names of the volumes.
+    /// The files that the task left in its writable workspaces, by the names of the volumes. For a
+    /// task that declares its inputs, these are the snapshots of [`super::InputsUse::snapshots`].
     pub workspaces: BTreeMap<String, Snapshot>,
     /// The IDs of the snapshots in `workspaces` whose files are lost.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<String>,
+    /// `None` unless the task declares its inputs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<InputsKey>,
+    /// The duration of the attempt that produced the result. `None` for runs without warm caches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<i64>,
+    /// The task that produced the result. `None` for runs without warm caches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) traits: Option<Box<TaskTraits>>,
 }
 
 impl CachedResult {
+    /// Returns all snapshots that the result needs.
+    pub fn snapshots(&self) -> impl Iterator<Item = &Snapshot> + '_ {
+        self.workspaces.values()
+    }
+
+    fn is_of_main_branch(&self) -> bool {
+        self.traits.as_ref().is_some_and(|traits| traits.is_main_branch())
+    }
+
     /// Returns whether the result must be removed from the cache, because it has not been used for
     /// a long time.
     fn is_expired(&self, now: Time) -> bool {
@@ -113,17 +138,47 @@ pub fn merge(known: Vec<CachedResult>, new: Vec<CachedResult>, now: Time) -> Vec
 }
 
 /// Removes expired results, and then the least recently used ones until the cache is within its
-/// limits.
+/// limits. Only other results of main branches can displace those of a main branch.
 pub(super) fn evict(known: &mut BTreeMap<String, CachedResult>, now: Time) {
     known.retain(|_, it| !it.is_expired(now));
-    let mut results: u64 = known.values().map(|it| it.bytes).sum();
-    let mut files: u64 = known.values().map(CachedResult::snapshot_bytes).sum();
-    while known.len() > MAX_RESULTS
-        || results > MAX_TOTAL_RESULT_BYTES
-        || files > MAX_TOTAL_SNAPSHOT_BYTES
+    evict_surplus_inputs(known);
+    evict_oldest(known, true);
+    evict_oldest(known, false);
+}
+
+/// Keeps only the most recently used results of each base key.
+fn evict_surplus_inputs(known: &mut BTreeMap<String, CachedResult>) {
+    let mut groups: BTreeMap<&str, Vec<&CachedResult>> = BTreeMap::new();
+    for result in known.values() {
+        if let Some(inputs) = &result.inputs {
+            groups.entry(&inputs.base_key).or_default().push(result);
+        }
+    }
+    let surplus = groups.into_values().flat_map(|mut results| {
+        results.sort_by_key(|result| Reverse((result.used, result.stored)));
+        results.into_iter().skip(MAX_CANDIDATES).map(|result| result.key.clone())
+    });
+    let surplus: BTreeSet<String> = surplus.collect();
+    known.retain(|key, _| !surplus.contains(key));
+}
+
+/// Removes either results of main branches until they are within their part of the limits, or other
+/// results until the whole cache is within the limits.
+fn evict_oldest(known: &mut BTreeMap<String, CachedResult>, of_main_branch: bool) {
+    let percent = if of_main_branch { MAIN_BRANCH_PERCENT } else { 100 };
+    let exceeds = |value: u64, limit: u64| value > limit * percent / 100;
+    let counted = known.values().filter(|it| !of_main_branch || it.is_of_main_branch());
+    let mut count = counted.clone().count() as u64;
+    let mut results: u64 = counted.clone().map(|it| it.bytes).sum();
+    let mut files: u64 = counted.map(CachedResult::snapshot_bytes).sum();
+    while exceeds(count, MAX_RESULTS as u64)
+        || exceeds(results, MAX_TOTAL_RESULT_BYTES)
+        || exceeds(files, MAX_TOTAL_SNAPSHOT_BYTES)
     {
-        let oldest = known.values().min_by_key(|it| (it.used, &it.key)).map(|it| it.key.clone());
+        let evictable = known.values().filter(|it| it.is_of_main_branch() == of_main_branch);
+        let oldest = evictable.min_by_key(|it| (it.used, &it.key)).map(|it| it.key.clone());
         let Some(gone) = oldest.and_then(|key| known.remove(&key)) else { return };
+        count -= 1;
         results -= gone.bytes;
         files -= gone.snapshot_bytes();
     }
@@ -150,7 +205,27 @@ mod tests {
             bytes: 1,
             workspaces: [("w".to_owned(), snapshot)].into(),
             lost: BTreeSet::new(),
+            inputs: None,
+            duration_ms: None,
+            traits: None,
         }
+    }
+
+    #[test]
+    fn main_branches_keep_their_results_and_leave_room_for_others() {
+        let scope = Some("main".to_owned());
+        let main = TaskTraits { main_scope: scope.clone(), scope, ..TaskTraits::default() };
+        let of_main =
+            |it| CachedResult { traits: Some(Box::new(main.clone())), ..remembered(it, 1) };
+        let mut all: Vec<CachedResult> = (0..800).map(of_main).collect();
+        all.extend((800..3_000).map(|number| remembered(number, 1)));
+        let kept = merge(all, Vec::new(), Time(3_000));
+        let keys = [0, 749, 750].map(|index| kept[index].key.as_str());
+        assert_eq!((kept.len(), keys), (MAX_RESULTS, ["0050", "0799", "2750"]));
+
+        let large = remembered(4_000, MAX_TOTAL_SNAPSHOT_BYTES);
+        let kept = merge(kept, vec![large], Time(4_000));
+        assert_eq!(kept.iter().filter(|result| result.is_of_main_branch()).count(), 750);
     }
 
     #[test]

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use tenon_tekton::Object;
 use tenon_tekton::load::{Diagnostic, Document, Severity};
-use tenon_tekton::v1::{PipelineSpec, TaskSpec};
+use tenon_tekton::v1::{PipelineSpec, Step, TaskSpec};
 
 use super::recipe::{CACHE, MODE, OFF, REFRESH, check_spec};
+use crate::declared_paths::{CACHE_PATHS, GIT_CLONE, INPUTS, check_annotation};
 use crate::{artifacts, codes};
 
 /// Returns warnings about cache and artifact annotations that are wrong or have no effect.
@@ -32,6 +33,13 @@ pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
             _ => "spec",
         };
         check_task(annotations, "", spec, at, &mut add_warning);
+        if let Object::PipelineRun(run) = &document.object {
+            for (index, settings) in run.spec.task_run_specs.iter().enumerate() {
+                let Some(metadata) = &settings.metadata else { continue };
+                let before = format!("spec.taskRunSpecs[{index}].");
+                check_path_lists(&metadata.annotations, &before, &mut add_warning);
+            }
+        }
         if let Some(pipeline) = pipeline {
             check_pipeline(pipeline, at, &mut add_warning);
         }
@@ -89,9 +97,44 @@ fn check_task(
         let path = format!("{before}metadata.annotations[{key}]");
         add_warning((codes::ARTIFACTS_ANNOTATION, message, path));
     }
-    let is_cached = annotations.get(CACHE).is_some_and(|said| said.trim() == "true");
+    let mut has_inputs = check_path_lists(annotations, before, add_warning);
+    if has_inputs && spec.is_some_and(|spec| spec.steps.iter().any(is_git_clone)) {
+        has_inputs = false;
+        let message = format!(
+            "the annotation {INPUTS} has no effect on a task with the step {GIT_CLONE}: move the \
+             clone to a task of its own"
+        );
+        let path = format!("{before}metadata.annotations[{INPUTS}]");
+        add_warning((codes::CACHE_ANNOTATION, message, path));
+    }
+    let is_cached = annotations.get(CACHE).map_or(has_inputs, |said| said.trim() == "true");
     if let Some(why) = spec.filter(|_| is_cached).and_then(|it| check_spec(it, annotations).err()) {
         let message = format!("the result of this task cannot be cached: {why}");
         add_warning((codes::CACHE_UNKNOWN_CONTENT, message, at.to_owned()));
     }
+}
+
+/// Checks the lists of cached directories and of inputs. Returns whether there are valid inputs.
+fn check_path_lists(
+    annotations: &BTreeMap<String, String>,
+    before: &str,
+    add_warning: &mut AddWarning<'_>,
+) -> bool {
+    let mut check = |key: &str, effect: &str| {
+        let checked = annotations.get(key).map_or(Ok(false), |text| check_annotation(key, text));
+        checked.unwrap_or_else(|why| {
+            let message = format!("the annotation {key} is invalid, so {effect}: {why}");
+            let path = format!("{before}metadata.annotations[{key}]");
+            add_warning((codes::CACHE_ANNOTATION, message, path));
+            false
+        })
+    };
+    check(CACHE_PATHS, "no directory is cached");
+    check(INPUTS, "the task always runs")
+}
+
+fn is_git_clone(step: &Step) -> bool {
+    let native = step.r#ref.as_ref().filter(|reference| reference.resolver == "native");
+    let mut params = native.into_iter().flat_map(|reference| &reference.params);
+    params.any(|param| param.name == "name" && param.value.as_str() == Some(GIT_CLONE))
 }

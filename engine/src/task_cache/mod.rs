@@ -10,6 +10,9 @@
 //! for such an image, the attempt is sent to an agent, which compares the image before it creates a
 //! container ([`Engine::cached_images`]).
 //!
+//! Tasks that declare their inputs never wait for each other, and are always looked up by an agent
+//! ([`InputsRequest`]).
+//!
 //! The cache is part of the replicated state. A cached result is independent of the run that
 //! produced it, which can therefore be removed.
 
@@ -17,6 +20,8 @@ pub(crate) mod attempt_state;
 mod cached_result;
 mod check;
 mod detection;
+mod inputs;
+mod miss;
 pub mod recipe;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -31,6 +36,8 @@ use attempt_state::{AttemptCacheState, LookupState};
 pub use cached_result::{CachedResult, Snapshot, merge};
 pub(crate) use cached_result::{MAX_RESULT_BYTES, image_digest};
 pub use check::check;
+pub use inputs::{InputsKey, InputsRequest, InputsUse};
+pub use miss::TaskTraits;
 use recipe::TaskFingerprint;
 
 /// The placeholder character for masked parts of Secrets. Results that contain it must not be
@@ -94,6 +101,8 @@ pub(crate) enum LookupResult {
     /// The task runs, and identical tasks wait for its result. May contain a cached result, which
     /// is usable only if the agent has the same images.
     Runs(TaskFingerprint, Option<Box<CachedResult>>),
+    /// The task declares its inputs, so its agent decides whether it uses a cached result.
+    Compares(TaskFingerprint),
     /// The task uses this cached result instead of running.
     Takes(TaskFingerprint, Box<CachedResult>),
 }
@@ -219,6 +228,9 @@ impl TaskCache {
             (Some(fingerprint), _) | (None, Ok(fingerprint)) => fingerprint,
             (None, Err(why)) => return LookupResult::Apart(why),
         };
+        if fingerprint.has_inputs {
+            return LookupResult::Compares(fingerprint);
+        }
         if self.holders.contains_key(&fingerprint.key) {
             self.waiting.entry(fingerprint.key.clone()).or_default().insert(asker);
             let awaited = self.describe_awaited(&fingerprint.key);
@@ -268,6 +280,39 @@ impl Engine {
         }
     }
 
+    /// Selects the candidates of an attempt that was just assigned to an agent, and records the
+    /// reason for a miss.
+    pub(crate) fn offer_cached_results(&mut self, attempt: &AttemptId) {
+        let Some(run) = self.runs.get(&attempt.run) else { return };
+        let Some(&index) = run.by_name.get(&attempt.task_run) else { return };
+        let task_run = &run.task_runs[index];
+        let Some(ticket) = task_run.memo.as_ref().filter(|ticket| {
+            ticket.fingerprint.traits.is_some() && task_run.accepts_reports_of(attempt)
+        }) else {
+            return;
+        };
+        let now = run.latest();
+        let candidates = self.memo.find_candidates(ticket, now);
+        let miss = self.memo.explain_miss(ticket, now);
+        self.change(attempt.run, now, |run, _| {
+            if let Some(ticket) = &mut run.task_runs[index].memo {
+                ticket.candidates = candidates;
+                ticket.miss = miss;
+            }
+        });
+    }
+
+    /// Returns whether the definition of a run comes from a fork.
+    pub fn is_from_fork(&self, run: RunId) -> bool {
+        let origin = self.runs.get(&run).and_then(|run| run.materials.origin.as_ref());
+        origin.is_some_and(|origin| origin.from_fork)
+    }
+
+    /// Returns whether a run can use cached directories and declare inputs.
+    pub fn has_warm_caches(&self, run: RunId) -> bool {
+        self.runs.get(&run).is_some_and(|run| run.header.has_warm_caches())
+    }
+
     /// Returns the image IDs, by image name, that produced the cached result for an attempt. An
     /// agent with the same images must report [`Outcome::Known`](crate::report::Outcome::Known)
     /// instead of running the attempt.
@@ -277,7 +322,8 @@ impl Engine {
     pub fn cached_images(&self, attempt: &AttemptId) -> Option<BTreeMap<String, String>> {
         let ticket = self.runs.get(&attempt.run)?.task_run(&attempt.task_run)?.memo.as_ref()?;
         let known = ticket.known.as_ref().map(|known| known.images.clone());
-        (ticket.lookup == LookupState::Runs).then(|| known.unwrap_or_default())
+        matches!(ticket.lookup, LookupState::Runs | LookupState::Compares)
+            .then(|| known.unwrap_or_default())
     }
 
     /// Returns all cached results, sorted by key.
@@ -332,6 +378,38 @@ pub struct CacheUse {
     /// The reason why the result of the task was not added to the cache.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// The reason why no cached result was used, such as `src/main.rs has changed`. Its wording can
+    /// change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub miss: Option<String>,
+    /// The time that the hit has saved, in milliseconds: the duration of the original attempt minus
+    /// that of this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_ms: Option<i64>,
+}
+
+impl CacheUse {
+    pub(crate) fn new(status: CacheStatus, key: Option<String>) -> CacheUse {
+        CacheUse { status, key, source_run: None, message: None, miss: None, saved_ms: None }
+    }
+
+    /// Returns the reasons for a miss and for an uncached result, to be appended to the explanation
+    /// of a task. Each one starts with a semicolon.
+    pub fn explain(&self) -> String {
+        let miss = self.miss.iter().map(|why| format!("; cache miss: {why}"));
+        miss.chain(self.message.iter().map(|why| format!("; not cached: {why}"))).collect()
+    }
+}
+
+/// How a run uses the caches, according to the annotation [`recipe::MODE`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CacheMode {
+    /// The run reads and writes the caches.
+    Normal,
+    /// The run ignores the contents of the caches, and replaces them.
+    Refresh,
+    /// The run neither reads nor writes the caches.
+    Off,
 }
 
 /// How the cache of task results was used for a task.

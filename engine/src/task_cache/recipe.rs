@@ -5,6 +5,8 @@
 //! runs but are invisible to steps, such as names, labels and timeouts, are ignored. If a step uses
 //! the name of its TaskRun, the key is therefore unique.
 //!
+//! For a task that declares its inputs, the key omits the files, because its agent compares them.
+//!
 //! The key also contains the cache scope of the run's origin, so that no run can provide a result to
 //! a more trusted one.
 //!
@@ -15,18 +17,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tenon_tekton::k8s::{EmptyDirVolumeSource, EnvFromSource, EnvVar, Volume};
+use tenon_tekton::k8s::{
+    EmptyDirVolumeSource, EnvFromSource, EnvVar, PersistentVolumeClaimVolumeSource, Volume,
+};
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 use tenon_tekton::v1::{Param, ParamValue, TaskRun, TaskSpec, WorkspaceBinding};
 
-use super::{CachedResult, HIDDEN_SECRET_MARK};
+use super::inputs::has_files;
+use super::{CachedResult, HIDDEN_SECRET_MARK, TaskTraits};
 use crate::VerifiedOrigin;
 use crate::claims::Files;
 use crate::claims::claim_key;
 use crate::ids::hash;
 use crate::run::Run;
 use crate::shared::SharedClaims;
-use crate::taskrun::plan_of;
+use crate::taskrun::{TaskRunState, plan_of};
 
 /// The annotation that enables the cache for a Task, or for all tasks of a run. Its value is
 /// `true`.
@@ -44,6 +49,9 @@ pub const OFF: &str = "off";
 /// The value of the annotation [`MODE`] for a run that executes all tasks and replaces their cached
 /// results.
 pub const REFRESH: &str = "refresh";
+
+/// The annotation with the paths of a task's test reports, which only agents interpret.
+const TEST_REPORTS: &str = "tenon.dev/test-reports";
 
 /// The version of the data from which cache keys are computed. Changing it makes all cached results
 /// invalid.
@@ -63,6 +71,12 @@ pub(crate) struct TaskFingerprint {
     /// the files of a PersistentVolumeClaim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) disturbed: Option<String>,
+    /// Whether the task declares its inputs. The keys are then base keys, and `claims` is empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_inputs: bool,
+    /// `None` in runs without warm caches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) traits: Option<Box<TaskTraits>>,
 }
 
 /// The files of a PersistentVolumeClaim before a task starts.
@@ -105,6 +119,8 @@ impl Run {
             return Err("the task runs on a Kubernetes cluster".to_owned());
         }
         let task_run = &self.task_runs[index];
+        let inputs = self.input_patterns(task_run)?;
+        let has_inputs = !inputs.is_empty();
         let annotations = &task_run.object.metadata.annotations;
         let ignored = ignored_names(annotations);
         let spec = &task_run.resolved.spec;
@@ -124,28 +140,24 @@ impl Run {
             ),
         })?;
         for binding in &object.spec.workspaces {
-            check_binding(binding, &ignored)?;
+            check_binding(binding, &ignored, has_inputs)?;
         }
         let mut pod = plan.pod;
-        check_pod(&pod, &ignored)?;
-        let writes: BTreeSet<String> = pod
-            .claims()
-            .into_iter()
-            .filter(|(_, access)| access.writes)
-            .map(|(name, _)| name.to_owned())
-            .collect();
-        let mut fingerprint = TaskFingerprint::default();
-        for volume in &mut pod.volumes {
-            let Some(source) = &mut volume.persistent_volume_claim else { continue };
-            let claim = std::mem::take(&mut source.claim_name);
-            let snapshot =
-                self.claim_snapshot(index, &claim, shared, &mut fingerprint.disturbed)?;
-            source.claim_name = snapshot.clone().unwrap_or_default();
-            let writes = writes.contains(&claim);
-            fingerprint
-                .claims
-                .insert(volume.name.clone(), ClaimContent { claim, snapshot, writes });
+        if has_inputs {
+            pod.volumes.iter_mut().filter(|volume| has_files(volume)).for_each(remove_source);
         }
+        check_pod(&pod, &ignored)?;
+        let mut fingerprint = TaskFingerprint { has_inputs, ..TaskFingerprint::default() };
+        if !has_inputs {
+            self.replace_claims_with_snapshots(index, &mut pod, shared, &mut fingerprint)?;
+        }
+        let traits = self.header.has_warm_caches().then(|| {
+            let task = task_run.name_with_combination();
+            let name = [self.header.namespace.as_str(), self.header.pipeline_name(), task.as_str()];
+            let mut params = object.spec.params.clone();
+            params.retain(|param| !ignored.contains(param.name.as_str()));
+            TaskTraits::new(&name, &params, &pod)
+        });
         let template = object.spec.pod_template.as_ref().map(|_| &plan.template);
         let mut counts = json!({
             "form": KEY_VERSION,
@@ -160,17 +172,56 @@ impl Run {
         if origin.is_some() && !ignored.is_empty() {
             counts["ignored"] = json!(ignored);
         }
+        // Cached directories hide parts of the workspaces. An invalid annotation has no effect.
+        if let Some(paths) = self.cache_paths(task_run).ok().filter(|paths| !paths.is_empty()) {
+            counts["cachePaths"] = json!(paths);
+        }
+        if has_inputs {
+            counts["inputs"] = json!(inputs);
+            counts["outputs"] = declared_outputs(task_run)?;
+        }
         let counts = counts.to_string();
         if counts.contains(HIDDEN_SECRET_MARK) {
             return Err("a param or a variable contains a part of a Secret".to_owned());
         }
         let key_in_scope = |scope: String| hash(&["task", &counts, &scope], 32);
         let scope = origin.and_then(VerifiedOrigin::cache_scope);
-        fingerprint.key = scope.map_or_else(|| hash(&["task", &counts], 32), key_in_scope);
+        fingerprint.key = scope.clone().map_or_else(|| hash(&["task", &counts], 32), key_in_scope);
         // The result of the main branch may depend on an ignored Secret, which a fork must not get.
         let reader = origin.filter(|origin| !origin.from_fork || ignored.is_empty());
-        fingerprint.main_key = reader.and_then(VerifiedOrigin::main_cache_scope).map(key_in_scope);
+        let main_scope = reader.and_then(VerifiedOrigin::main_cache_scope);
+        fingerprint.main_key = main_scope.clone().map(key_in_scope);
+        fingerprint.traits = traits.map(|it| Box::new(TaskTraits { scope, main_scope, ..it }));
         Ok(fingerprint)
+    }
+
+    /// Replaces the name of each claim in a Pod with the ID of its current snapshot, and adds the
+    /// claims to the fingerprint.
+    fn replace_claims_with_snapshots(
+        &self,
+        index: usize,
+        pod: &mut Pod,
+        shared: &SharedClaims,
+        fingerprint: &mut TaskFingerprint,
+    ) -> Result<(), String> {
+        let writes: BTreeSet<String> = pod
+            .claims()
+            .into_iter()
+            .filter(|(_, access)| access.writes)
+            .map(|(name, _)| name.to_owned())
+            .collect();
+        for volume in &mut pod.volumes {
+            let Some(source) = &mut volume.persistent_volume_claim else { continue };
+            let claim = std::mem::take(&mut source.claim_name);
+            let snapshot =
+                self.claim_snapshot(index, &claim, shared, &mut fingerprint.disturbed)?;
+            source.claim_name = snapshot.clone().unwrap_or_default();
+            let writes = writes.contains(&claim);
+            fingerprint
+                .claims
+                .insert(volume.name.clone(), ClaimContent { claim, snapshot, writes });
+        }
+        Ok(())
     }
 
     /// Returns the ID of the snapshot with the current files of a PersistentVolumeClaim. `None` if
@@ -205,8 +256,22 @@ impl Run {
     }
 }
 
+/// Replaces a claim or a directory with a claim that has no name. It stays read-only if it was.
+fn remove_source(volume: &mut Volume) {
+    let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only)
+        || volume.csi.take().is_some_and(|csi| csi.read_only == Some(true));
+    volume.persistent_volume_claim =
+        Some(PersistentVolumeClaimVolumeSource { read_only, ..Default::default() });
+}
+
+/// Returns the artifacts and test reports of a task, which a hit with declared inputs restores.
+fn declared_outputs(task_run: &TaskRunState) -> Result<serde_json::Value, String> {
+    let artifacts = crate::artifacts::resolve_declarations(task_run)?;
+    Ok(json!([artifacts, task_run.object.metadata.annotations.get(TEST_REPORTS)]))
+}
+
 /// Returns the names in the annotation [`IGNORE`], which do not affect the cache key.
-fn ignored_names(annotations: &BTreeMap<String, String>) -> BTreeSet<&str> {
+pub(super) fn ignored_names(annotations: &BTreeMap<String, String>) -> BTreeSet<&str> {
     let names = annotations.get(IGNORE).into_iter().flat_map(|names| names.split(','));
     names.map(str::trim).filter(|name| !name.is_empty()).collect()
 }
@@ -258,13 +323,17 @@ fn relevant_parts(pod: Pod) -> Pod {
     }
 }
 
-fn check_binding(bound: &WorkspaceBinding, ignored: &BTreeSet<&str>) -> Result<(), String> {
+fn check_binding(
+    bound: &WorkspaceBinding,
+    ignored: &BTreeSet<&str>,
+    has_inputs: bool,
+) -> Result<(), String> {
     let name = &bound.name;
     let is_directory = bound.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER);
     let of = |kind: &str, it: &str| (!ignored.contains(it)).then(|| format!("{kind} {it}"));
     let secret = bound.secret.as_ref().and_then(|it| of("Secret", &it.secret_name));
     let config_map = bound.config_map.as_ref().and_then(|it| of("ConfigMap", &it.name));
-    let directory = is_directory.then(|| "a directory of your machine".to_owned());
+    let directory = (is_directory && !has_inputs).then(|| "a directory of your machine".to_owned());
     match secret.or(config_map).or(directory) {
         Some(what) => Err(format!(
             "workspace {name} is {what} with unknown content: if it does not affect the result, add the workspace to {IGNORE}"

@@ -8,6 +8,7 @@ use tenon_tekton::v1::{TaskRunResult, TaskSpec};
 
 use super::TaskRunOutcome;
 use super::details::PlacementDetails;
+use crate::directory_cache::DirectoryCacheUse;
 use crate::preparation::Preparation;
 use crate::report::{StepEnd, WorkspaceUse};
 use crate::test_summary::TestSummary;
@@ -104,6 +105,9 @@ pub(crate) struct Attempt {
     /// end of the attempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) workspaces: Vec<WorkspaceUse>,
+    /// The cached directories, which move to an event in the command that reports them.
+    #[serde(skip)]
+    pub(super) directory_caches: Vec<DirectoryCacheUse>,
     /// The duration of the agent's preparation before the first step, and the pulled images. They
     /// are shown in the event about the end of the attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -150,6 +154,7 @@ impl Attempt {
             verdict: None,
             results: Vec::new(),
             workspaces: Vec::new(),
+            directory_caches: Vec::new(),
             prepared: None,
             tests: None,
             not_before: None,

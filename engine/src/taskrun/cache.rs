@@ -2,15 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::json;
 use tenon_tekton::pod::Pod;
 
 use super::{AttemptChange, Context, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState, verdict};
+use crate::declared_paths::INPUTS;
 use crate::event::Kind;
+use crate::ids::hash;
 use crate::report::StepEnd;
 use crate::task_cache::attempt_state::{AttemptCacheState, LookupState};
 use crate::task_cache::recipe::{CACHE, MODE, OFF, REFRESH, TaskFingerprint};
 use crate::task_cache::{
-    CacheStatus, CacheUse, CachedResult, HIDDEN_SECRET_MARK, MAX_RESULT_BYTES, image_digest,
+    CacheMode, CacheStatus, CacheUse, CachedResult, HIDDEN_SECRET_MARK, InputsKey,
+    MAX_RESULT_BYTES, Snapshot, image_digest,
 };
 use crate::{Time, codes};
 
@@ -20,13 +24,35 @@ const KEY: &str = "tenon.dev/cache-key";
 const SOURCE: &str = "tenon.dev/cache-run";
 
 impl TaskRunState {
-    /// Returns whether the engine has to search the cache for the result of this TaskRun.
-    pub(crate) fn start_cache_lookup(&mut self, now: Time) -> bool {
-        let said = |key: &str| self.object.metadata.annotations.get(key).map(|it| it.trim());
-        let mode = said(MODE);
-        let asks = said(CACHE) == Some("true") && mode != Some(OFF);
-        self.memo = asks.then(|| Box::new(AttemptCacheState::new(now, mode == Some(REFRESH))));
+    pub(crate) fn cache_mode(&self) -> CacheMode {
+        match self.object.metadata.annotations.get(MODE).map(|mode| mode.trim()) {
+            Some(OFF) => CacheMode::Off,
+            Some(REFRESH) => CacheMode::Refresh,
+            _ => CacheMode::Normal,
+        }
+    }
+
+    /// Returns whether the engine has to search the cache for the result of this TaskRun. Declared
+    /// inputs enable the cache, unless the annotation [`CACHE`] has another value than `true`.
+    pub(crate) fn start_cache_lookup(&mut self, now: Time, has_inputs: bool) -> bool {
+        let setting = self.object.metadata.annotations.get(CACHE);
+        let mode = self.cache_mode();
+        let asks = setting.map_or(has_inputs, |it| it.trim() == "true") && mode != CacheMode::Off;
+        self.memo = asks.then(|| Box::new(AttemptCacheState::new(now, mode == CacheMode::Refresh)));
         asks
+    }
+
+    /// Lets the agent of the TaskRun compare its declared inputs with those of cached results.
+    pub(crate) fn compare_inputs(&mut self, fingerprint: TaskFingerprint) {
+        if let Some(ticket) = &mut self.memo {
+            ticket.lookup = LookupState::Compares;
+            ticket.fingerprint = fingerprint;
+        }
+    }
+
+    /// Returns whether the current attempt declares its inputs and uses the cache.
+    pub(crate) fn compares_inputs(&self) -> bool {
+        self.memo.as_ref().is_some_and(|ticket| ticket.lookup == LookupState::Compares)
     }
 
     /// Lets the TaskRun wait until an identical task has ended, and creates an event about this.
@@ -133,11 +159,12 @@ impl TaskRunState {
             let _ = end.map(|end| super::results::charge_artifacts(end, &ctx.materials.budget));
             step.end = end.map(|end| (time, end.clone()));
         }
+        let own_ms = self.attempt.agent_start.map_or(0, |start| (time.0 - start.0).max(0));
+        let original_ms = known.duration_ms.filter(|_| ctx.header.has_warm_caches());
         self.record_cache_use(CacheUse {
-            status: CacheStatus::Hit,
-            key: Some(known.key.clone()),
             source_run: Some(known.run),
-            message: None,
+            saved_ms: original_ms.map(|original_ms| (original_ms - own_ms).max(0)),
+            ..CacheUse::new(CacheStatus::Hit, Some(known.key.clone()))
         });
         let CachedResult { task_run, run, .. } = known;
         let message = format!("result of the identical task {task_run} in run {run}");
@@ -161,30 +188,61 @@ impl TaskRunState {
 
     /// Adds the result of a successful TaskRun to the cache. If this is not possible, the reason is
     /// shown to users.
-    pub(super) fn remember(&mut self, ctx: &Context<'_>, verdict: &TaskRunOutcome) {
-        let Some(ticket) = self.memo.as_ref().filter(|ticket| ticket.lookup == LookupState::Runs)
-        else {
-            return;
-        };
-        if verdict.kind != TaskRunOutcomeKind::Succeeded || self.has_used_cache() {
+    pub(super) fn remember(
+        &mut self,
+        ctx: &Context<'_>,
+        verdict: &TaskRunOutcome,
+        duration_ms: i64,
+    ) {
+        let Some(ticket) = &self.memo else { return };
+        if !matches!(ticket.lookup, LookupState::Runs | LookupState::Compares)
+            || self.has_used_cache()
+        {
             return;
         }
-        let key = Some(ticket.fingerprint.key.clone());
-        let (status, message) = match self.new_cache_entry(ctx) {
-            Ok(made) => {
-                if let Some(ticket) = &mut self.memo {
-                    ticket.made = Some(Box::new(made));
-                }
-                (CacheStatus::Stored, None)
+        let made = match verdict.kind {
+            TaskRunOutcomeKind::Succeeded => self.new_cache_entry(ctx, duration_ms),
+            // A forgotten input is a likely cause.
+            TaskRunOutcomeKind::Failed if ticket.inputs.is_some() => {
+                Err(format!("the task failed, and only sees the files that {INPUTS} lists"))
             }
-            Err(why) => (CacheStatus::NotCached, Some(why)),
+            _ => return,
         };
-        self.record_cache_use(CacheUse { status, key, source_run: None, message });
+        let key = made.as_ref().map_or(&ticket.fingerprint.key, |made| &made.key).clone();
+        let status = if made.is_ok() { CacheStatus::Stored } else { CacheStatus::NotCached };
+        let told = CacheUse {
+            message: made.as_ref().err().cloned(),
+            miss: ticket.miss.clone(),
+            ..CacheUse::new(status, Some(key))
+        };
+        if let Some(ticket) = &mut self.memo {
+            ticket.made = made.ok().map(Box::new);
+        }
+        self.record_cache_use(told);
     }
 
-    fn new_cache_entry(&self, ctx: &Context<'_>) -> Result<CachedResult, String> {
+    /// Returns the snapshots of a successful attempt, and the parts of its key if it declares inputs.
+    fn cached_files(
+        &self,
+        ticket: &AttemptCacheState,
+    ) -> Result<(BTreeMap<String, Snapshot>, Option<InputsKey>), String> {
+        if !ticket.fingerprint.has_inputs {
+            return Ok((ticket.left.clone().unwrap_or_else(|| Ok(BTreeMap::new()))?, None));
+        }
+        let Some(inputs) = &ticket.inputs else {
+            let agent = self.attempt.agent.as_deref().unwrap_or_default();
+            return Err(format!("agent {agent} has ignored {INPUTS}: upgrade it"));
+        };
+        if let Some(problem) = &inputs.problem {
+            return Err(problem.clone());
+        }
+        let base_key = ticket.fingerprint.key.clone();
+        Ok((inputs.snapshots.clone(), Some(InputsKey { base_key, digest: inputs.digest.clone() })))
+    }
+
+    fn new_cache_entry(&self, ctx: &Context<'_>, duration_ms: i64) -> Result<CachedResult, String> {
         let ticket = self.memo.as_ref().ok_or("the cache was not searched for the task")?;
-        let workspaces = ticket.left.clone().unwrap_or_else(|| Ok(BTreeMap::new()))?;
+        let (workspaces, inputs) = self.cached_files(ticket)?;
         let pod = self.attempt.pod.as_ref().ok_or("the task has not run")?;
         let images = self.images(pod)?;
         let ends = self.attempt.steps.iter().filter_map(|step| step.end.as_ref());
@@ -200,12 +258,17 @@ impl TaskRunState {
         if text.contains(HIDDEN_SECRET_MARK) {
             return Err("the results contain a part of a Secret".to_owned());
         }
-        let bytes = text.len() as u64;
+        let mut bytes = text.len() as u64;
         if bytes > MAX_RESULT_BYTES {
             return Err(format!("the results are larger than {} KiB", MAX_RESULT_BYTES >> 10));
         }
+        let mut key = ticket.fingerprint.key.clone();
+        if let Some(inputs) = &inputs {
+            key = hash(&["inputs", &key, &inputs.digest, &json!(images).to_string()], 32);
+            bytes += json!(workspaces).to_string().len() as u64;
+        }
         Ok(CachedResult {
-            key: ticket.fingerprint.key.clone(),
+            key,
             namespace: ctx.header.namespace.clone(),
             task: self.task.clone(),
             run: ctx.header.run,
@@ -219,6 +282,9 @@ impl TaskRunState {
             bytes,
             workspaces,
             lost: std::collections::BTreeSet::new(),
+            inputs,
+            duration_ms: ctx.header.has_warm_caches().then_some(duration_ms),
+            traits: ticket.fingerprint.traits.clone(),
         })
     }
 

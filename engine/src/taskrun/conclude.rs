@@ -239,6 +239,7 @@ impl TaskRunState {
         event.reason = Some(reason.to_owned());
         event.message = crate::event_buffer::non_empty(message);
         event.workspaces = std::mem::take(&mut self.attempt.workspaces);
+        event.directory_caches = std::mem::take(&mut self.attempt.directory_caches);
         ctx.log.push(ctx.header, event);
         self.attempt.phase = AttemptPhase::Waiting;
         if ctx.header.is_described() {
@@ -295,7 +296,7 @@ impl TaskRunState {
                 .charge(&(self.attempt_status(), &verdict, repeated, repeated))
                 .is_ok()
             && TaskPosition::charge(self.position.as_ref(), &ctx.materials.budget).is_ok();
-        self.remember(ctx, &verdict);
+        self.remember(ctx, &verdict, time.0 - began.0);
         let kind = if retry { Kind::TaskRetry } else { Kind::TaskEnd };
         let mut event = self.task_event(ctx, kind, time);
         event.status = Some(status);
@@ -303,6 +304,7 @@ impl TaskRunState {
         event.message = crate::event_buffer::non_empty(&verdict.message);
         event.duration_ms = Some(time.0 - began.0);
         event.workspaces = std::mem::take(&mut self.attempt.workspaces);
+        event.directory_caches = std::mem::take(&mut self.attempt.directory_caches);
         event.usage = self.attempt.usage().known();
         event.prepared = self.attempt.prepared.take();
         event.tests = self.attempt.tests.take();
@@ -315,7 +317,8 @@ impl TaskRunState {
             let results = results.map(|result| (result.name.clone(), result.value.clone()));
             event.results = Some(results.collect());
         }
-        event.cache = self.cached().filter(|_| status == Status::Succeeded).cloned();
+        let shows_cache = status == Status::Succeeded || (self.compares_inputs() && !retry);
+        event.cache = self.cached().filter(|_| shows_cache).cloned();
         ctx.log.push(ctx.header, event);
         let attempt = &mut self.attempt;
         attempt.phase = AttemptPhase::Over;

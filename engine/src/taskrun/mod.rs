@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED};
+use tenon_tekton::names::without_random_suffix;
 use tenon_tekton::pipelinerun::ResolvedTask;
 use tenon_tekton::pod::Pod;
 use tenon_tekton::rejection::Rejection;
@@ -239,6 +240,22 @@ impl TaskRunState {
         &self.object.metadata.name
     }
 
+    /// Returns the name of the task with its matrix combination, such as `test (os=linux)`.
+    pub(crate) fn name_with_combination(&self) -> String {
+        let Some(cell) = &self.matrix else {
+            // A standalone TaskRun with an inline Task has the name of its run.
+            return match self.pipeline_task {
+                None if self.task == self.name() => without_random_suffix(&self.task).to_owned(),
+                _ => self.task.clone(),
+            };
+        };
+        let params = cell.params.iter().map(|(name, value)| match value.as_str() {
+            Some(text) => format!("{name}={text}"),
+            None => format!("{name}={}", serde_json::json!(value)),
+        });
+        format!("{} ({})", self.task, params.collect::<Vec<_>>().join(", "))
+    }
+
     pub(crate) fn attempt_id(&self, run: RunId) -> AttemptId {
         AttemptId {
             run,
@@ -279,9 +296,15 @@ impl TaskRunState {
             uses: workspaces.clone(),
             // If the attempt was interrupted by an infrastructure failure, no other task sees its
             // files.
-            counts: !matches!(outcome, Outcome::Infra { .. } | Outcome::Known)
-                && (attempt.steps.iter().any(|step| step.started.is_some())
-                    || attempt.sidecars.iter().any(|sidecar| sidecar.started.is_some())),
+            counts: match outcome {
+                Outcome::Infra { .. } => false,
+                // The agent has applied the changes of a candidate.
+                Outcome::Known => self.compares_inputs(),
+                _ => {
+                    attempt.steps.iter().any(|step| step.started.is_some())
+                        || attempt.sidecars.iter().any(|sidecar| sidecar.started.is_some())
+                }
+            },
         })
     }
 

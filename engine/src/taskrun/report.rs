@@ -27,7 +27,7 @@ impl TaskRunState {
             self.started(ctx, report.time());
         }
         match report {
-            Report::Started { .. } => AttemptChange::None,
+            Report::Started { .. } | Report::DirectoryCachesSaved { .. } => AttemptChange::None,
             Report::ArtifactsSaved { time, artifacts, duration_ms } => {
                 if let Some(duration_ms) = duration_ms {
                     self.record_upload(time, duration_ms.into(), &artifacts);
@@ -90,7 +90,8 @@ impl TaskRunState {
                 self.attempt.tests = Some(tests);
                 AttemptChange::None
             }
-            Report::Ended { time, outcome, workspaces } => {
+            Report::Ended { time, outcome, workspaces, directory_caches, inputs: _ } => {
+                self.attempt.directory_caches = directory_caches;
                 self.attempt.workspaces = workspaces;
                 self.attempt_ended(ctx, time, outcome)
             }

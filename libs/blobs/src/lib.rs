@@ -13,6 +13,7 @@
 
 mod chunk;
 pub mod codes;
+mod copy;
 mod error;
 mod files;
 mod filter;
@@ -32,6 +33,7 @@ mod store;
 mod sys;
 
 pub use chunk::{ChunkId, EncodedChunk, MAX_CHUNK, MAX_PACKED, SnapshotId};
+pub use copy::copy_snapshot;
 pub use error::Error;
 pub use files::{ContentReader, SnapshotFile, SnapshotFiles};
 pub use filter::{Filter, FoundEntry};

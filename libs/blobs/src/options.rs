@@ -49,6 +49,9 @@ pub struct Options {
     /// If set, a restore changes only these paths and leaves the rest of the directory untouched.
     /// Such a partial restore does not mark the directory as incomplete.
     pub only_paths: Option<Arc<BTreeSet<PathBuf>>>,
+    /// Whether a restore syncs the file system. Without this, a power failure can damage the
+    /// restored files and invalidate their index.
+    pub sync: bool,
     /// The progress of a save.
     pub progress: Arc<Progress>,
     /// Cancels the operation when it is set to `true`. The operation then returns
@@ -83,6 +86,7 @@ impl Default for Options {
             umask: None,
             only: PathBuf::new(),
             only_paths: None,
+            sync: true,
             progress: Arc::default(),
             cancel: Arc::default(),
         }

@@ -39,11 +39,15 @@ pub enum Bug {
     TrustWallClock,
     /// The engine treats all runs of a namespace alike, regardless of their origins.
     IgnoreOrigin,
+    /// A task updates its cached directories even if it has failed.
+    CacheFailedTask,
+    /// A pull request updates the cached directories of the main branch.
+    ShareCacheScope,
 }
 
 impl Bug {
     /// All deliberate bugs.
-    pub const ALL: [Bug; 15] = [
+    pub const ALL: [Bug; 17] = [
         Bug::SkipLogSync,
         Bug::SkipStateSync,
         Bug::ForgetVote,
@@ -59,6 +63,8 @@ impl Bug {
         Bug::TrustKillResponse,
         Bug::TrustWallClock,
         Bug::IgnoreOrigin,
+        Bug::CacheFailedTask,
+        Bug::ShareCacheScope,
     ];
 }
 

@@ -1,8 +1,8 @@
 //! Converts events other than step output to a line of text for people.
 
 use tenon_engine::event::{Event, Kind, Status};
-use tenon_engine::task_cache::CacheStatus;
 
+use super::cache_lines;
 use super::escape::escape_controls;
 use super::style::{Paint, Style, status_words, task_paint};
 use super::tasks::Tasks;
@@ -26,10 +26,15 @@ pub fn write_event_line(event: &Event, tasks: &Tasks, style: Style, out: &mut St
         return;
     };
     let of_run = matches!(event.kind, Kind::RunStart | Kind::RunEnd);
+    let mut start = String::new();
     if !of_run && (event.task.is_some() || event.task_run.is_some()) {
         let label = tasks.row(event).map_or("", |row| &row.label);
-        out.push_str(&prefix(event, label, style));
+        start = prefix(event, label, style);
     }
+    for line in cache_lines::detail_lines(event) {
+        out.push_str(&format!("{start}{}\n", style.paint(Paint::DIM, &line)));
+    }
+    out.push_str(&start);
     out.push_str(&text);
     out.push('\n');
 }
@@ -113,12 +118,7 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
                 _ => reason_and_message(event),
             };
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            let cached = event.cache.as_ref().map(|cached| match &cached.message {
-                Some(why) => format!(", not cached: {}", remove_control_characters(why, false)),
-                None if cached.status == CacheStatus::Hit => ", from the cache".to_owned(),
-                None => String::new(),
-            });
-            let cached = cached.unwrap_or_default();
+            let cached = cache_lines::status_suffix(event);
             format!("{}{why}{cached}", style.paint(paint, &format!("{sign} {word}{took}")))
         }
         Kind::StepEnd => step_end_text(event, tasks, style)?,

@@ -4,6 +4,7 @@
 //! This module only converts events and the given time to text. It does not read the clock or write
 //! to the terminal.
 
+mod cache_lines;
 mod escape;
 mod event_lines;
 mod hints;

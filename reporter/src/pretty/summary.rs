@@ -198,10 +198,10 @@ fn write_table(
     out.push_str("\n");
 }
 
-/// Returns the reason for the status of a task. Empty if the task has succeeded.
+/// Returns the reason for the status of a task. Empty if the task has run and succeeded.
 fn displayed_reason(row: &TaskRow) -> String {
     match (row.status, &row.reason, &row.message) {
-        (Some(Status::Succeeded), _, _) => String::new(),
+        (Some(Status::Succeeded), _, _) => row.cache_hit.clone().unwrap_or_default(),
         (_, Some(reason), _) => first_line(reason).to_owned(),
         (_, None, Some(message)) => first_line(message).to_owned(),
         (None, None, None) => match (&row.progress, &row.step) {

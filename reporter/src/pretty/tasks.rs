@@ -39,6 +39,8 @@ pub struct TaskRow {
     pub message: Option<String>,
     /// The image pulls that contributed to a timeout of the task, with their durations.
     pub slow_pulls: Option<String>,
+    /// The description of a cache hit, such as `from the cache, saved 3.0s`.
+    pub cache_hit: Option<String>,
     /// The running step and its start time.
     pub step: Option<(String, Time)>,
     /// The current activity before the first step, such as `pulling busybox 40% of 30.0 MB`.
@@ -201,6 +203,7 @@ impl Tasks {
                 row.reason.clone_from(&event.reason);
                 row.message.clone_from(&event.message);
                 row.slow_pulls = slow_pulls(event);
+                row.cache_hit = super::cache_lines::describe_hit(event);
                 row.step = None;
                 row.progress = None;
                 row.outputs.clear();
@@ -252,6 +255,7 @@ impl Tasks {
                     reason: None,
                     message: None,
                     slow_pulls: None,
+                    cache_hit: None,
                     step: None,
                     progress: None,
                     failure: None,

@@ -134,7 +134,7 @@ fn with_gaps(
     parts
 }
 
-/// Returns the spans for restored workspaces and pulled images.
+/// Returns the spans for restored workspaces, pulled images and cached directories.
 fn preparation_parts(context: &RunContext, prepare: &Span, event: &Event) -> Vec<Span> {
     let mut spans = Vec::new();
     // Events only have the durations of transfers. An agent begins an attempt by restoring the
@@ -167,6 +167,20 @@ fn preparation_parts(context: &RunContext, prepare: &Span, event: &Event) -> Vec
                 Some("the pull failed"),
             );
         }
+        spans.push(span);
+    }
+    // The cached directories follow, because their owner depends on the images.
+    let start = spans.iter().map(|span| span.end).max().unwrap_or(prepare.start);
+    for used in &event.directory_caches {
+        let interval = Interval::starting_at(start, used.duration_ms);
+        let key = format!("{}:cache:{}", prepare.span_id, used.path);
+        let mut span = context.part_with_key(prepare, "restore cache", interval, &key);
+        span.add_text("tenon.cache.path", Some(&used.path));
+        span.add_text("tenon.cache.status", Some(used.status.as_str()));
+        span.add_text("tenon.cache.source", used.source.as_ref());
+        span.add_text("tenon.cache.miss", used.message.as_ref());
+        span.add_number("tenon.cache.bytes", Some(used.bytes));
+        span.add_number("tenon.cache.new_bytes", Some(used.new_bytes));
         spans.push(span);
     }
     spans

@@ -159,6 +159,8 @@ impl TaskTrace {
             span.add_text("tenon.cache.status", Some(cache.status.as_str()));
             span.add_text("tenon.cache.key", cache.key.as_ref());
             span.add_text("tenon.cache.source_run", cache.source_run);
+            span.add_text("tenon.cache.miss", cache.miss.as_ref());
+            span.add_number("tenon.cache.saved_ms", cache.saved_ms);
         }
         add_test_counts(&mut span, event);
         context.add_details(&mut span);

@@ -1,5 +1,6 @@
 //! Tests which spans the events of a run become.
 
+use tenon_engine::directory_cache::DirectoryCacheUse;
 use tenon_engine::event::{ArtifactUpload, EventOrigin, MatrixCell, Status};
 use tenon_engine::preparation::{Preparation, Pull};
 use tenon_engine::report::{Transfer, WorkspaceUse};
@@ -115,6 +116,7 @@ fn the_spans_of_an_attempt_cover_the_work_around_its_steps() {
             saved: transfer(100),
             ..WorkspaceUse::default()
         }],
+        directory_caches: vec![DirectoryCacheUse { duration_ms: 20, ..Default::default() }],
         artifact_upload: Some(Box::new(upload)),
         ..ended(Kind::TaskEnd, 0, 1_000)
     };
@@ -133,7 +135,12 @@ fn the_spans_of_an_attempt_cover_the_work_around_its_steps() {
     );
     assert_eq!(
         children(&spans, "prepare"),
-        ["restore workspace 0-50", "pull busybox 50-150", "set up steps 150-200"]
+        [
+            "restore workspace 0-50",
+            "pull busybox 50-150",
+            "restore cache 150-170",
+            "set up steps 170-200"
+        ]
     );
     assert_eq!(
         children(&spans, "finish"),

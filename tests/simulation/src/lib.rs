@@ -12,6 +12,7 @@ mod agent;
 mod chaos;
 mod client;
 mod clocks;
+mod directory_caches;
 mod duel;
 mod executors;
 mod machine;

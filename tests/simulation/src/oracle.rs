@@ -77,6 +77,8 @@ pub struct Oracle {
     pub shared: Watch,
     /// The origins of runs.
     pub origins: crate::origins::OriginWatch,
+    /// The cached directories of tasks.
+    pub directories: crate::directory_caches::DirectoryWatch,
     /// The tasks whose results can be cached.
     pub equals: IdenticalTasks,
     /// The attempts that have written to a claim, with the name of the claim.
@@ -270,7 +272,9 @@ fn whole_state(coordinator: &Coordinator) -> u64 {
         ControlFlow::Continue(())
     });
     visited.expect("a store in memory can always be read");
-    hash_of((short_state(coordinator), runs, engine.next_seq(), (claims, known), objects))
+    let directories = format!("{:?}", coordinator.replica().directory_caches());
+    let caches = (claims, known, directories);
+    hash_of((short_state(coordinator), runs, engine.next_seq(), caches, objects))
 }
 
 impl World {

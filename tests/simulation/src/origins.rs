@@ -73,6 +73,7 @@ impl World {
         watch.by_run.insert(submission.run_id, source);
         watch.earlier_claims_of_main.insert(submission.run_id, watch.claims_of_main.clone());
         submission.origin = Some(Box::new(source.origin()));
+        self.add_cached_directory(submission);
     }
 }
 

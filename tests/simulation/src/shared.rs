@@ -81,6 +81,7 @@ impl Oracle {
             self.shared.ended.insert(AttemptId { run, task_run, attempt, placement });
         }
         self.origins.check_event(&event)?;
+        self.directories.check_event(&event)?;
         self.takes_what_was(&event)
     }
 

@@ -94,3 +94,13 @@ fn applying_differently_is_caught() {
 fn ignoring_the_origin_of_a_run_is_caught() {
     is_caught(Bug::IgnoreOrigin);
 }
+
+#[test]
+fn caching_the_directories_of_a_failed_task_is_caught() {
+    is_caught(Bug::CacheFailedTask);
+}
+
+#[test]
+fn a_pull_request_that_saves_directories_for_the_main_branch_is_caught() {
+    is_caught(Bug::ShareCacheScope);
+}

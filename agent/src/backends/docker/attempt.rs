@@ -25,6 +25,7 @@ use super::sidecar::DockerSidecar;
 use super::{DockerBackend, error, labels};
 use crate::clock::now_ms;
 use crate::failure::Failure;
+use crate::lending::OwnershipHelper as _;
 use crate::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::record::{ContainerDetails, RecordFile};
@@ -33,6 +34,7 @@ use crate::runner::{ContainerEvent, Containers, Signal};
 use crate::running_attempt::Attempt;
 use crate::shell::TerminalSize;
 
+pub(super) mod caches;
 mod creation;
 mod events;
 mod remove;
@@ -190,6 +192,15 @@ impl<'a> DockerContainers<'a> {
         Ok(())
     }
 
+    /// Returns the image of each container, unless the attempt is stopped or the daemon fails first.
+    async fn wait_for_images(&self, plan: &PodPlan) -> Result<Vec<Image>, Failure> {
+        tokio::select! {
+            images = self.resolve_images(plan) => images,
+            () = self.attempt.cancel.stop.cancelled() => Err(Failure::Stopped),
+            gone = wait_until_unavailable(self.backend) => Err(gone),
+        }
+    }
+
     async fn start_one(&self, id: &str, name: &str) -> Result<(), Failure> {
         let started = self.backend.docker.start_container(id, None::<StartContainerOptions>).await;
         started.map_err(|error| Failure::from_docker(&format!("cannot start {name}"), &error))
@@ -250,12 +261,20 @@ impl Containers for DockerContainers<'_> {
         if is_remapped { UserIsolation::OrdinaryContainers } else { UserIsolation::None }
     }
 
+    fn has_images(&self) -> bool {
+        true
+    }
+
+    async fn image_ids(&self, plan: &PodPlan) -> Result<Vec<String>, Failure> {
+        Ok(self.wait_for_images(plan).await?.into_iter().map(|image| image.image_id).collect())
+    }
+
+    async fn run_as_root(&self, what: &str, directory: &Path, note: &Path) -> bool {
+        self.backend.run_helper(what, directory, note).await == Ok(true)
+    }
+
     async fn prepare(&mut self, plan: &PodPlan) -> Result<SavedImages, Failure> {
-        let images = tokio::select! {
-            images = self.resolve_images(plan) => images?,
-            () = self.attempt.cancel.stop.cancelled() => return Err(Failure::Stopped),
-            gone = wait_until_unavailable(self.backend) => return Err(gone),
-        };
+        let images = self.wait_for_images(plan).await?;
         if has_cached_result(plan, images.iter().map(|image| &image.image_id)) {
             return Err(Failure::Known);
         }

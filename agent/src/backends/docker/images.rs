@@ -53,6 +53,9 @@ pub struct Image {
     /// The `STOPSIGNAL` of the image, which containers receive instead of SIGTERM.
     #[serde(default)]
     pub stop_signal: String,
+    /// The variable `HOME` of the image. Empty if the image does not set it.
+    #[serde(skip)]
+    pub home: String,
     /// All names of the image on this machine, with tags and with digests.
     #[serde(skip)]
     pub names: Vec<String>,
@@ -405,7 +408,9 @@ impl Drop for PullTimer<'_> {
 fn describe(reference: &str, found: &ImageInspect) -> Image {
     let config = found.config.clone().unwrap_or_default();
     let digest = found.repo_digests.as_ref().and_then(|digests| digests.first());
+    let home = config.env.iter().flatten().rev().find_map(|it| it.strip_prefix("HOME="));
     Image {
+        home: home.unwrap_or_default().to_owned(),
         reference: reference.to_owned(),
         image_id: digest.or(found.id.as_ref()).cloned().unwrap_or_default(),
         entrypoint: config.entrypoint.unwrap_or_default(),

@@ -48,6 +48,7 @@ use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 use crate::backend::{Backend, BackendOptions, Sink};
 use crate::cancel::Cancel;
 use crate::codes;
+use crate::directory_caches::CacheSupport;
 pub use crate::entrypoint_binary::place as place_entrypoint;
 use crate::error::BackendError;
 use crate::health::Health;
@@ -93,6 +94,7 @@ pub struct DockerBackend {
     /// network must be removed last.
     is_podman: bool,
     user_mapping: UserMapping,
+    known_users: attempt::caches::KnownUsers,
     orphans: Mutex<Orphans>,
 }
 
@@ -139,6 +141,7 @@ impl DockerBackend {
         Ok(DockerBackend {
             images: Images::new(docker.clone(), options.image_map.clone(), &options.data_dir),
             orphans: Mutex::default(),
+            known_users: Default::default(),
             tree_remover: tree::TreeRemover::new(
                 docker.clone(),
                 entrypoint_dir.clone(),
@@ -333,6 +336,10 @@ impl Backend for DockerBackend {
         self.remote_files.is_none().then_some(self.options.data_dir.as_path())
     }
 
+    fn cache_support(&self) -> Option<&dyn CacheSupport> {
+        self.remote_files.is_none().then_some(self as &dyn CacheSupport)
+    }
+
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move {
             self.tree_remover.prepare().await;
@@ -426,6 +433,7 @@ impl Backend for DockerBackend {
                     return tracing::warn!(%error, "cannot access the directory of an attempt");
                 }
             };
+            crate::inputs::remove_views(&dir).await;
             self.remove_directories(&dir).await;
         })
     }

@@ -25,6 +25,7 @@ use super::sidecar::HostSidecar;
 use super::{HostBackend, launch_request, launcher_files};
 use crate::backend::Backend as _;
 use crate::failure::Failure;
+use crate::lending::OwnershipHelper as _;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
 use crate::policy::{HOST_NAME, UserIsolation};
 use crate::probe::SidecarAccess;
@@ -259,6 +260,21 @@ impl Containers for HostContainers<'_> {
 
     fn user_isolation(&self) -> UserIsolation {
         self.backend.runtime.as_ref().map_or(UserIsolation::None, |_| UserIsolation::PerTask)
+    }
+
+    fn has_images(&self) -> bool {
+        self.backend.runtime.is_some()
+    }
+
+    async fn image_ids(&self, plan: &PodPlan) -> Result<Vec<String>, Failure> {
+        let Some(runtime) = &self.backend.runtime else { return Ok(Vec::new()) };
+        let images = runtime.resolve_images(&self.attempt, plan).await?;
+        Ok(images.into_iter().map(|image| image.image_id).collect())
+    }
+
+    async fn run_as_root(&self, what: &str, directory: &Path, note: &Path) -> bool {
+        let Some(runtime) = &self.backend.runtime else { return false };
+        runtime.run_helper(what, directory, note).await == Ok(true)
     }
 
     async fn prepare(&mut self, plan: &PodPlan) -> Result<LaunchPlan, Failure> {

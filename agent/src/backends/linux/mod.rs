@@ -45,6 +45,7 @@ use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 use crate::backend::{Backend, BackendOptions, Sink};
 use crate::cancel::Cancel;
 use crate::directories::{check_mount_options, make_dir, remove_tree};
+use crate::directory_caches::CacheSupport;
 use crate::error::BackendError;
 use crate::housekeeping::orphans::Orphans;
 use crate::housekeeping::{DataInUse, claims as claims_of};
@@ -209,6 +210,10 @@ impl Backend for HostBackend {
         Some(&self.options.data_dir)
     }
 
+    fn cache_support(&self) -> Option<&dyn CacheSupport> {
+        self.runtime.as_ref().map(|runtime| runtime as &dyn CacheSupport)
+    }
+
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move { own_directory(&self.run_dir(&run.run_id), &self.options.owner) })
     }
@@ -297,6 +302,7 @@ impl Backend for HostBackend {
             if self.options.keep {
                 return;
             }
+            crate::inputs::remove_views(&dir).await;
             if let Err(error) = self.remove_attempt(&dir) {
                 tracing::warn!(%error, "cannot remove the directory of an attempt");
             }

@@ -82,7 +82,7 @@ pub use project::{InitProjectArgs, SchemaArgs, TrustProjectArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use quotas::{QuotasArgs, QuotasCommand, QuotasSetArgs};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs, ReposStartArgs};
-pub use resolver::{CacheArgs, CacheCommand, CachedTasksArgs, ResolverArgs};
+pub use resolver::{CacheArgs, CacheCommand, CacheLimitsArgs, CacheSelectionArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};
 pub use reviews::{
     PullRequestArgs, ReposApproveArgs, ReposContributorsArgs, ReposWithdrawArgs, WaitingArgs,

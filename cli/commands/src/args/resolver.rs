@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::Output;
+use super::{Output, Size};
 
 /// The heading of the options for remote references in help texts.
 const HEADING: &str = "Remote references";
@@ -32,16 +32,18 @@ pub struct ResolverArgs {
     pub resolver_setting: Vec<String>,
 }
 
-/// List or delete cached files and cached results of tasks
+/// List or delete cached files, results of tasks and directories
 ///
-/// Tenon caches the remote Tasks and Pipelines that it has fetched, and the results of tasks that
-/// have the annotation tenon.dev/cache. The cache is in the state directory of this machine. With
-/// --server, the commands use the cached results of tasks on the Tenon cluster instead of those on
-/// this machine.
+/// Tenon caches the remote Tasks and Pipelines that it has fetched, the results of tasks that have
+/// the annotation tenon.dev/cache or tenon.dev/inputs, and the directories in tenon.dev/cache-paths.
+/// The cache is in the state directory of this machine. With --server, the commands use the cached
+/// results and directories on the Tenon cluster instead of those on this machine.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
+    tenon cache list --directories\n  \
     tenon cache prune --older-than 30d\n  \
-    tenon cache clear --tasks --server http://c1:7070")]
+    tenon cache clear --tasks --server http://c1:7070\n  \
+    tenon cache clear --directories --repo shop --server http://c1:7070")]
 pub struct CacheArgs {
     /// The subcommand to execute.
     #[command(subcommand)]
@@ -51,32 +53,76 @@ pub struct CacheArgs {
 /// The subcommands of `tenon cache`.
 #[derive(Debug, Subcommand)]
 pub enum CacheCommand {
-    /// List the cached files and results, the newest first
+    /// List the cached files, results and directories, the newest first
     List(CacheListArgs),
     /// Delete old cache entries
     Prune(CachePruneArgs),
     /// Delete all cache entries
     Clear(CacheClearArgs),
+    Limits(CacheLimitsArgs),
 }
 
-/// Options that select cached results of tasks.
+/// Options that select cache entries.
 #[derive(Debug, Args)]
-pub struct CachedTasksArgs {
-    /// Select only cached results of tasks, and not the Tasks and Pipelines that were fetched from
-    /// remote sources
-    #[arg(long)]
+pub struct CacheSelectionArgs {
+    /// Select only cached results of tasks
+    #[arg(long, group = "kind")]
     pub tasks: bool,
-    /// Select only cached results of tasks in this namespace; requires --tasks
-    #[arg(short, long, value_name = "NAME", requires = "tasks")]
+    /// Select only cached directories
+    #[arg(long, group = "kind")]
+    pub directories: bool,
+    /// Select only entries in this namespace; requires --tasks or --directories
+    #[arg(short, long, value_name = "NAME", requires = "kind")]
     pub namespace: Option<String>,
+    /// Select only the directories of this repository on the cluster
+    #[arg(long, value_name = "NAME", requires = "directories", conflicts_with = "tasks")]
+    pub repo: Option<String>,
+    /// Select only the directories of this branch, as the list shows it, e.g. 'pull request 7'
+    #[arg(long, value_name = "NAME", requires = "directories", conflicts_with = "tasks")]
+    pub branch: Option<String>,
+    /// Select only the directories of this pipeline
+    #[arg(long, value_name = "NAME", requires = "directories", conflicts_with = "tasks")]
+    pub pipeline: Option<String>,
+    /// Select only directories with this path, as their tasks list it
+    #[arg(long, value_name = "PATH", requires = "directories", conflicts_with = "tasks")]
+    pub path: Option<String>,
+    /// Select only the directories of local runs in the project that contains the working directory
+    #[arg(long, requires = "directories", conflicts_with = "tasks")]
+    pub this_project: bool,
+}
+
+/// Show or change the limits for cached directories
+///
+/// The next save evicts the least recently used directories that exceed the limits. Sizes are
+/// measured before compression.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    tenon cache limits --total 10GB\n  \
+    tenon cache limits --per-namespace 100GB --server http://c1:7070")]
+pub struct CacheLimitsArgs {
+    /// Maximum size of one directory, e.g. 20GB
+    #[arg(long, value_name = "SIZE")]
+    pub per_directory: Option<Size>,
+    /// Maximum size of all directories of one namespace, e.g. 100GB
+    #[arg(long, value_name = "SIZE")]
+    pub per_namespace: Option<Size>,
+    /// Maximum size of all directories, e.g. 1TB
+    #[arg(long, value_name = "SIZE")]
+    pub total: Option<Size>,
+    /// Delete directories that were not used for this number of days
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
+    pub unused_days: Option<u32>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
 }
 
 /// The arguments of `tenon cache list`.
 #[derive(Debug, Args)]
 pub struct CacheListArgs {
-    /// Which results of tasks to list.
+    /// Which entries to list.
     #[command(flatten)]
-    pub tasks: CachedTasksArgs,
+    pub selection: CacheSelectionArgs,
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,
@@ -85,11 +131,11 @@ pub struct CacheListArgs {
 /// The arguments of `tenon cache prune`.
 #[derive(Debug, Args)]
 pub struct CachePruneArgs {
-    /// Which results of tasks to delete.
+    /// Which entries to delete.
     #[command(flatten)]
-    pub tasks: CachedTasksArgs,
+    pub selection: CacheSelectionArgs,
     /// Delete cache entries older than this, e.g. 12h or 30d; files count from their download, and
-    /// task results from their last use
+    /// task results and directories from their last use
     #[arg(long, value_name = "AGE", default_value = "30d")]
     pub older_than: String,
     /// Output format
@@ -100,9 +146,9 @@ pub struct CachePruneArgs {
 /// The arguments of `tenon cache clear`.
 #[derive(Debug, Args)]
 pub struct CacheClearArgs {
-    /// Which results of tasks to delete.
+    /// Which entries to delete.
     #[command(flatten)]
-    pub tasks: CachedTasksArgs,
+    pub selection: CacheSelectionArgs,
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,

@@ -1,5 +1,5 @@
 //! The command `tenon cache`: lists and deletes cached data. This includes the content of remote
-//! references, and the results of tasks.
+//! references, the results of tasks, and cached directories.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use tenon_proto::control::v1::{CachedTask, ClearCachedTasksRequest, ListCachedTa
 use tenon_reporter::pretty::format_size;
 use tenon_resolve::ReferenceCache;
 
-use crate::args::{CacheCommand, CachedTasksArgs, Output};
+use super::cached_directories::{CachedDirectories, format_directories, format_limits};
+use crate::args::{CacheCommand, CacheSelectionArgs, Output};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::runs::format_age;
@@ -21,8 +22,8 @@ use crate::{age, remote, terminal};
 
 /// Executes a subcommand of `tenon cache`.
 ///
-/// The cache of remote references is always local. The cache of task results is that of the cluster
-/// at `server`, or the local one if no server is set.
+/// The cache of remote references is always local. Task results and cached directories are those of
+/// the cluster at `server`, or the local ones if no server is set.
 pub fn cache(
     command: &CacheCommand,
     state_dir: &Path,
@@ -30,16 +31,34 @@ pub fn cache(
 ) -> Result<Exit, Failure> {
     let cache = ReferenceCache::new(state_dir);
     let tasks = CachedTasks { store: Store::new(state_dir), server };
+    let directories = CachedDirectories { state_dir, server };
+    let clear = |selection: &CacheSelectionArgs, before: Option<Time>| -> Result<usize, Failure> {
+        let mut count = if selection.directories { 0 } else { tasks.clear(selection, before)? };
+        if !selection.tasks {
+            count += directories.clear(selection, before)?.removed as usize;
+        }
+        directories.free_disk_space()?;
+        Ok(count)
+    };
     match command {
-        CacheCommand::List(args) if args.tasks.tasks => {
-            let tasks = tasks.list(&args.tasks)?;
+        CacheCommand::Limits(args) => {
+            let limits = directories.limits(args)?;
+            print_output(args.output, &limits, || format_limits(limits))?;
+        }
+        CacheCommand::List(args) if args.selection.directories => {
+            let listed = directories.list(&args.selection)?;
+            print_output(args.output, &listed, || format_directories(&listed))?;
+        }
+        CacheCommand::List(args) if args.selection.tasks => {
+            let tasks = tasks.list(&args.selection)?;
             print_output(args.output, &tasks, || format_tasks(&tasks))?;
         }
         CacheCommand::List(args) => {
             let entries = cache.list().map_err(|error| cache_failure(&error))?;
             // The JSON output only contains references, because programs expect this list.
             let pretty = args.output == Output::Pretty;
-            let tasks = if pretty { tasks.list(&args.tasks)? } else { Vec::new() };
+            let tasks = if pretty { tasks.list(&args.selection)? } else { Vec::new() };
+            let listed = if pretty { directories.list(&args.selection)? } else { Vec::new() };
             print_output(args.output, &entries, || {
                 let rows: Vec<[String; 4]> = entries
                     .iter()
@@ -55,10 +74,9 @@ pub fn cache(
                     })
                     .collect();
                 let fetched = format_table(&["FETCHED", "PINNED", "BYTES", "REFERENCE"], &rows);
-                match tasks.is_empty() {
-                    true => fetched,
-                    false => format!("{fetched}\n{}", format_tasks(&tasks)),
-                }
+                let tasks = (!tasks.is_empty()).then(|| format_tasks(&tasks));
+                let listed = (!listed.is_empty()).then(|| format_directories(&listed));
+                [Some(fetched), tasks, listed].into_iter().flatten().collect::<Vec<_>>().join("\n")
             })?;
         }
         CacheCommand::Prune(args) => {
@@ -67,18 +85,18 @@ pub fn cache(
             })?;
             let before = terminal::now().plus_millis(-millis);
             let age = Duration::from_millis(u64::try_from(millis).unwrap_or_default());
-            let fetched = match args.tasks.tasks {
+            let fetched = match args.selection.tasks || args.selection.directories {
                 true => 0,
                 false => cache.prune(age).map_err(|error| cache_failure(&error))?,
             };
-            print_removed_count(args.output, fetched + tasks.clear(&args.tasks, Some(before))?)?;
+            print_removed_count(args.output, fetched + clear(&args.selection, Some(before))?)?;
         }
         CacheCommand::Clear(args) => {
-            let fetched = match args.tasks.tasks {
+            let fetched = match args.selection.tasks || args.selection.directories {
                 true => 0,
                 false => cache.clear().map_err(|error| cache_failure(&error))?,
             };
-            print_removed_count(args.output, fetched + tasks.clear(&args.tasks, None)?)?;
+            print_removed_count(args.output, fetched + clear(&args.selection, None)?)?;
         }
     }
     Ok(Exit::Success)
@@ -106,7 +124,7 @@ struct CachedTasks<'a> {
 }
 
 impl CachedTasks<'_> {
-    fn list(&self, args: &CachedTasksArgs) -> Result<Vec<CachedTask>, Failure> {
+    fn list(&self, args: &CacheSelectionArgs) -> Result<Vec<CachedTask>, Failure> {
         let namespace = args.namespace.clone().unwrap_or_default();
         if let Some(server) = self.server {
             return remote::with_cluster(server, async |remote| {
@@ -120,7 +138,7 @@ impl CachedTasks<'_> {
         Ok(known.iter().map(cached_task).collect())
     }
 
-    fn clear(&self, args: &CachedTasksArgs, before: Option<Time>) -> Result<usize, Failure> {
+    fn clear(&self, args: &CacheSelectionArgs, before: Option<Time>) -> Result<usize, Failure> {
         let namespace = args.namespace.clone().unwrap_or_default();
         if let Some(server) = self.server {
             return remote::with_cluster(server, async |remote| {

@@ -3,6 +3,7 @@
 
 mod assumed_objects;
 pub mod cache;
+mod cached_directories;
 mod hub_tasks;
 mod reference_warnings;
 pub mod resolver_options;

@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::backend::{self, BackendConfig};
+use super::cached_directories::{collect_garbage, wait_for_saves};
 use super::display::{ProgressSource, RunDisplay, start_display};
 use super::external_requests::ExternalRequests;
 use super::failure_hints::find_hints;
@@ -137,12 +138,16 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
         failure_shells,
     };
     let result = session.run_all(prepared).await;
+    wait_for_saves(&session.local, &mut session.signals, settings.args.quiet).await;
     let closed = session.local.close().await.map_err(coordinator_failure);
     // The channel to the agent is closed now. The agent then stops the remaining steps and cleans
     // up.
     while agents.join_next().await.is_some() {}
     // If the user has exited early, steps may have created files until now.
     reclaim_ownership(&*session.backend).await;
+    if !session.signals.any() {
+        collect_garbage(&settings.state_dir, settings.args.quiet).await;
+    }
     // The error of the coordinator is the cause of any error in `result`.
     closed.and(result)
 }

@@ -2,6 +2,7 @@
 //! cluster, and shows their progress.
 
 pub mod backend;
+mod cached_directories;
 mod debug_lines;
 pub mod display;
 mod execute;

@@ -217,11 +217,10 @@ impl TaskHistory {
                 ("running", format!("runs step {}", event.step.as_deref().unwrap_or_default()))
             }
             Kind::TaskEnd => {
-                let uncached = event.cache.as_ref().and_then(|cache| cache.message.as_ref());
-                let uncached = uncached.map(|why| format!("; not cached: {why}"));
+                let cache = event.cache.as_ref().map(tenon_engine::task_cache::CacheUse::explain);
                 let pulls = slow_pulls(event).map(|pulls| format!("; {pulls}"));
                 let step = task.step_message.as_ref().filter(|message| !said.contains(*message));
-                let more = [step.map(|message| format!("; {message}")), uncached, pulls]
+                let more = [step.map(|message| format!("; {message}")), cache, pulls]
                     .into_iter()
                     .flatten();
                 ("ended", said + &more.collect::<String>())

@@ -80,6 +80,9 @@ impl Handle {
         if leads && let Err(error) = self.remove_expired_artifacts().await {
             tracing::warn!(%error, "cannot remove expired artifacts; will retry");
         }
+        if leads && let Err(error) = self.remove_expired_directories().await {
+            tracing::warn!(%error, "cannot remove unused cached directories; will retry");
+        }
         if matches!(member.blobs, Blobs::Shared(_)) && !leads {
             return Ok(());
         }

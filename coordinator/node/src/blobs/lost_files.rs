@@ -254,7 +254,7 @@ fn empty_command() -> MarkFiles {
     }
 }
 
-/// Returns the snapshots of shared claims and cached tasks.
+/// Returns the snapshots of shared claims, cached tasks and cached directories.
 fn engine_snapshots(coordinator: &Coordinator) -> MarkedSnapshots {
     let engine = coordinator.replica().engine();
     let mut snapshots = MarkedSnapshots::default();
@@ -267,6 +267,9 @@ fn engine_snapshots(coordinator: &Coordinator) -> MarkedSnapshots {
         for snapshot in result.workspaces.values() {
             snapshots.add(&snapshot.id, result.lost.contains(&snapshot.id));
         }
+    }
+    for snapshot in coordinator.replica().directory_caches().records().flat_map(|it| &it.snapshot) {
+        snapshots.add(snapshot, false);
     }
     snapshots
 }

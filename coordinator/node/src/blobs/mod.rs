@@ -9,6 +9,7 @@
 mod artifacts;
 mod chunk_cleanup;
 mod cluster;
+mod directory_caches;
 mod lost_files;
 mod owners;
 mod presence;

@@ -1,8 +1,8 @@
 //! Determines which snapshots the replicated state refers to, and to whom they belong.
 //!
-//! A snapshot belongs to the namespaces of the artifacts, persistent claims, cached tasks and runs
-//! that refer to it. An ended run refers to its snapshots while it can be resumed or repeated, or
-//! while its files can be downloaded.
+//! A snapshot belongs to the namespaces of the artifacts, persistent claims, cached tasks, cached
+//! directories and runs that refer to it. An ended run refers to its snapshots while it can be
+//! resumed or repeated, or while its files can be downloaded.
 //!
 //! The origin of a new run determines which of these snapshots it may start with.
 
@@ -84,17 +84,27 @@ impl Handle {
         .await
     }
 
-    /// Returns the snapshots from which the workspaces of an agent's current attempts are restored.
+    /// Returns the snapshots that an agent's current attempts need: those of their workspaces, their
+    /// cached directories, and the cached results that they may reuse.
     pub async fn snapshots_of_agent(&self, agent: String) -> Result<BTreeSet<SnapshotId>> {
         let look = move |coordinator: &Coordinator| {
-            let engine = coordinator.replica().engine();
-            let attempts = engine.placed().filter(|(_, placed_on)| *placed_on == agent);
-            let uses = attempts.flat_map(|(attempt, _)| engine.claim_uses(&attempt));
-            let ids = uses.filter_map(|used| match used.files {
-                Files::Saved(id) => parse_snapshot_id(&id),
-                Files::None | Files::AtHome => None,
-            });
-            ids.collect()
+            let replica = coordinator.replica();
+            let engine = replica.engine();
+            let mut ids = BTreeSet::new();
+            for (attempt, _) in engine.placed().filter(|(_, placed_on)| *placed_on == agent) {
+                let uses = engine.claim_uses(&attempt).into_iter();
+                ids.extend(uses.filter_map(|used| match used.files {
+                    Files::Saved(id) => parse_snapshot_id(&id),
+                    Files::None | Files::AtHome => None,
+                }));
+                let results = engine.input_candidates(&attempt).iter();
+                let of_results = results.flat_map(|result| result.snapshots());
+                ids.extend(of_results.filter_map(|snapshot| parse_snapshot_id(&snapshot.id)));
+                if let Some(grant) = replica.directory_caches().grant(&attempt) {
+                    ids.extend(grant.snapshots().filter_map(parse_snapshot_id));
+                }
+            }
+            ids
         };
         self.query(look).await.ok_or_else(stopping_error)
     }
@@ -169,7 +179,7 @@ impl Handle {
     }
 }
 
-/// Returns the snapshots of active runs, persistent claims and cached tasks, with their namespaces.
+/// Returns the snapshots of active runs, persistent claims and caches, with their namespaces.
 fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)> {
     let engine = coordinator.replica().engine();
     let of_runs = engine.runs().flat_map(|run| engine.claims(run));
@@ -179,10 +189,12 @@ fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)>
         let namespace = key.split_once('/').map_or("", |(namespace, _)| namespace);
         Some((namespace, snapshot?))
     });
-    let cached = engine.cached_results().flat_map(|result| {
+    // A result can be evicted while an agent is reusing it.
+    let offered = engine.placed().flat_map(|(attempt, _)| engine.input_candidates(&attempt));
+    let cached = engine.cached_results().chain(offered).flat_map(|result| {
         result.workspaces.values().map(|snapshot| (result.namespace.as_str(), snapshot.id.as_str()))
     });
-    let all = claims.chain(cached);
+    let all = claims.chain(cached).chain(coordinator.replica().directory_caches().snapshots());
     all.filter_map(|(namespace, id)| Some((namespace.to_owned(), parse_snapshot_id(id)?))).collect()
 }
 

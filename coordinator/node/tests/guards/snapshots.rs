@@ -123,6 +123,53 @@ async fn a_pull_request_only_starts_with_snapshots_of_its_parent_runs() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fork_only_starts_with_cached_directories_of_tasks_without_credentials() {
+    let (forge, repository) = (TestForge::start().await, Repository::new(&[]));
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    add(&node, "app", &repository, &forge).await;
+    let mut workers = process_repositories(std::slice::from_ref(&node));
+    let mut agent = TestAgent::dial(&node.url, hello("a", "x")).await.unwrap();
+    let snapshot = save_snapshot(&node, "packages").await;
+    let commit = |path: &str, volumes: Value| {
+        let metadata = json!({"annotations": {"tenon.dev/cache-paths": path}});
+        let steps = json!([{"name": "say", "image": "a"}]);
+        let task = json!({"metadata": metadata, "volumes": volumes, "steps": steps});
+        let spec = json!({"pipelineSpec": {"tasks": [{"name": "t", "taskSpec": task}]}});
+        repository.commit(&[(".tekton/build.yaml", &manifest(&spec))])
+    };
+    let mut execute = async || loop {
+        let Message::Start(mut start) = agent.hear().await.unwrap() else { continue };
+        let (attempt, request) = (start.attempt.unwrap(), start.directory_caches.remove(0));
+        agent.succeed(&attempt).await;
+        agent.save_directory(&attempt, &request.key, snapshot).await;
+        break request.snapshot;
+    };
+    let token = json!({"sources": [{"serviceAccountToken": {"path": "t", "audience": "a"}}]});
+    let with_token = json!([{"name": "token", "projected": token}]);
+    for (number, volumes, expected) in
+        [(1, json!([]), snapshot.to_string()), (2, with_token, String::new())]
+    {
+        let path = format!("/cache-{number}");
+        let pushed = push("refs/heads/main", "", &commit(&path, volumes));
+        tell(&node.url, "app", &format!("push-{number}"), &pushed).await;
+        assert_eq!(execute().await, "");
+        let proposed = commit(&format!("{path}/"), json!([]));
+        let opened = request(&proposed, number, "open", true);
+        let (kind, mut approval) =
+            comment(&proposed, number, &format!("/ok-to-test {proposed}"), 5);
+        approval["merge_request"] = opened.1["object_attributes"].clone();
+        for (step, event) in [("open", opened), ("approve", (kind, approval))] {
+            let id = format!("{step}-{number}");
+            tell(&node.url, "app", &id, &event).await;
+            outcome(&node, "app", &id).await;
+        }
+        assert_eq!(execute().await, expected, "{path}");
+    }
+    workers.shutdown().await;
+    node.stop().await;
+}
+
 /// Stores a snapshot whose manifest consists of these pieces of encoded records.
 async fn store_manifest(node: &TestNode, pieces: &[&[u8]]) -> SnapshotId {
     let mut chunks: Vec<_> = pieces.iter().map(|piece| EncodedChunk::new(piece).unwrap()).collect();

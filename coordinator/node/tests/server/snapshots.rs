@@ -207,3 +207,53 @@ async fn an_agent_can_only_fetch_the_snapshots_of_its_own_tasks() {
     drop(session);
     secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_only_saves_its_own_files_as_a_cached_directory() {
+    let secured = Secured::start(Limits::default()).await;
+    let (foreign, own) = (Directory::with_file(b"foreign"), Directory::with_file(b"own"));
+    let user = User::new(&secured, "submitter").await;
+    let stranger = User::new(&secured, "submitter:b").await;
+    stranger.upload(&foreign).await;
+    // The agent must prove the upload although the cluster already has these files.
+    stranger.upload(&own).await;
+    let channel = secured.dial(&secured.callers[&'a']).await.unwrap();
+    let mut agent = TestAgent::start_session(channel.clone(), hello("a1", "first")).await.unwrap();
+    let mut blobs = BlobsClient::new(channel.clone());
+    let can_read = async |directory: &Directory| {
+        BlobsClient::new(channel.clone()).get(ids(&directory.chunks()[1])).await.is_ok()
+    };
+    let start = async |agent: &mut TestAgent| {
+        user.post("/v1/runs", json!({"manifest": crate::support::CACHING_RUN})).await;
+        loop {
+            if let coordinator_message::Message::Start(mut start) = agent.hear().await.unwrap() {
+                break (start.attempt.unwrap(), start.directory_caches.remove(0));
+            }
+        }
+    };
+
+    let (attempt, request) = start(&mut agent).await;
+    agent.succeed(&attempt).await;
+    agent.save_directory(&attempt, &request.key, foreign.id()).await;
+    let (attempt, request) = start(&mut agent).await;
+    assert!(request.snapshot.is_empty() && !can_read(&foreign).await);
+    agent.succeed(&attempt).await;
+    for chunk in own.chunks() {
+        if !blobs.missing(ids(&chunk)).await.unwrap().into_inner().ids.is_empty() {
+            blobs.put(to_wire(vec![chunk])).await.unwrap();
+        }
+    }
+    agent.save_directory(&attempt, &request.key, own.id()).await;
+    assert_eq!(start(&mut agent).await.1.snapshot, own.id().to_string());
+    assert!(can_read(&own).await);
+    let idle = Access::of_machine(SharedIdentity::new(secured.join("a3").await));
+    let mut idle = BlobsClient::new(secured.dial(&idle).await.unwrap());
+    assert!(idle.get(ids(&own.chunks()[1])).await.is_err());
+
+    let listed = stranger.client.list_cached_directories(Default::default()).await.unwrap();
+    let cleared = stranger.client.clear_cached_directories(Default::default()).await.unwrap();
+    assert_eq!((listed.directories.len(), cleared.removed), (0, 0));
+    assert_eq!(user.client.clear_cached_directories(Default::default()).await.unwrap().removed, 1);
+    drop(agent);
+    secured.server.stop().await;
+}

@@ -1,12 +1,14 @@
 //! A simulated agent with a real session.
 
+use tenon_blobs::SnapshotId;
 use tenon_journal::output::{ChunkBuilder, Stream};
 use tenon_proto::agent::v1::agents_client::AgentsClient;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{
-    AgentMessage, AttemptId, CoordinatorMessage, Ended, Ending, Hello, Output, Ran, Report,
-    StepEnded, StepStarted, WorkspaceUse, agent_message, ended,
+    AgentMessage, AttemptId, CoordinatorMessage, DirectoryCachesSaved, Ended, Ending, Hello,
+    Output, Ran, Report, SavedDirectoryCache, StepEnded, StepStarted, WorkspaceUse, agent_message,
+    ended,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -149,7 +151,21 @@ impl TestAgent {
         };
         self.report(attempt, What::StepEnded(end)).await;
         let outcome = Some(ended::Outcome::Ran(Ran {}));
-        self.report(attempt, What::Ended(Ended { outcome, workspaces })).await;
+        self.report(attempt, What::Ended(Ended { outcome, workspaces, ..Ended::default() })).await;
+    }
+
+    /// Reports a saved directory of 100 bytes, and waits until the report is applied.
+    pub async fn save_directory(&mut self, attempt: &AttemptId, key: &str, id: SnapshotId) {
+        let (key, snapshot) = (key.to_owned(), id.to_string());
+        let caches = vec![SavedDirectoryCache { key, snapshot, bytes: 100, ..Default::default() }];
+        self.report(attempt, What::DirectoryCachesSaved(DirectoryCachesSaved { caches })).await;
+        loop {
+            if let Message::Acknowledge(acknowledge) = self.hear().await.unwrap()
+                && acknowledge.number == self.number
+            {
+                return;
+            }
+        }
     }
 
     /// Reports success for each attempt, until the session ends.

@@ -32,6 +32,11 @@ pub const TASK_RUN: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\n\
     metadata: {generateName: hello-, labels: {tier: web}}\nspec:\n  \
     taskSpec: {steps: [{name: say, image: busybox, script: echo}]}\n";
 
+/// A TaskRun with the cached directory `/cache`.
+pub const CACHING_RUN: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\n\
+    metadata: {generateName: warm-, annotations: {tenon.dev/cache-paths: /cache}}\nspec:\n  \
+    taskSpec: {steps: [{name: say, image: busybox, script: echo}]}\n";
+
 /// A node with its API server.
 pub struct TestNode {
     node: Option<Node>,

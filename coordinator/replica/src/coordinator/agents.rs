@@ -15,6 +15,7 @@ use super::leadership_checks::WaitingAgents;
 use super::leases::LeaseTerms;
 use super::{CloseReason, Coordinator, Output, OwnProposal};
 use crate::command::Command;
+use crate::directory_caches::wire as caches;
 use crate::duties::SessionId;
 use crate::error::Result;
 use crate::replica::{AgentRecord, Offer};
@@ -293,12 +294,17 @@ impl Coordinator {
             let number = report.number;
             // An agent repeats each report until it is acknowledged. A report that cannot be
             // decoded is therefore skipped and acknowledged.
-            let Ok((attempt, mut report)) = wire::report_from_wire(report) else {
+            caches::note_suspects(&self.replica, &report);
+            let decoded = wire::report_from_wire(report).ok().filter(|(attempt, report)| {
+                !caches::is_unexpected_save(&self.replica, attempt, report)
+            });
+            let Some((attempt, mut report)) = decoded else {
                 let (agent, incarnation) = (agent.clone(), incarnation.clone());
                 let command = Command::Skip { time: self.now, agent, incarnation, number };
                 self.propose(command, OwnProposal::Session(session));
                 continue;
             };
+            caches::add_notices(&self.replica, &attempt, &mut report);
             self.load_materials(attempt.run);
             self.duties.hide_secrets(&attempt, &mut report, self.replica.engine());
             if bugs::is_on(bugs::Bug::AcknowledgeEarly) {
@@ -346,6 +352,7 @@ impl Coordinator {
     pub(super) fn send_to_agents(&mut self, messages: Vec<(SessionId, Box<CoordinatorMessage>)>) {
         for (session, mut message) in messages {
             crate::artifacts::wire::add_requests(&self.replica, &mut message);
+            caches::add_requests(&self.replica, &mut message);
             self.outputs.push(Output::ToAgent(session, message));
         }
     }
@@ -371,6 +378,7 @@ impl Coordinator {
                     self.steady,
                     &mut messages,
                 );
+                self.duties.prefer_warm_agents(run, &self.replica);
             }
         }
         let (engine, agents) = (self.replica.engine(), &self.replica.meta().agents);
@@ -389,7 +397,8 @@ impl Coordinator {
         let due = self.duties.references.take_due(self.steady);
         self.outputs.extend(due.into_iter().map(Output::Resolve));
         for Placement { attempt, agent } in self.duties.take_placements(self.now) {
-            let place = Command::Place { time: self.now, attempt: attempt.clone(), agent };
+            let secrets = self.duties.secret_use(self.replica.engine(), &attempt);
+            let place = Command::Place { time: self.now, attempt: attempt.clone(), agent, secrets };
             self.propose(place, OwnProposal::Place(attempt));
         }
         for (attempt, message) in self.duties.take_rejections() {

@@ -218,11 +218,16 @@ impl LeaderDuties {
     }
 
     /// Replaces the run's Secrets in an agent's report with placeholders, before the report is
-    /// stored. If the report is about a missing Secret, adds the limits of this Secret.
+    /// stored. If the report is about a missing Secret, adds the limits of this Secret. Also limits
+    /// the parts about caches, and removes them if the run cannot have any.
     pub(crate) fn hide_secrets(&self, attempt: &AttemptId, report: &mut Report, engine: &Engine) {
+        if !engine.has_warm_caches(attempt.run) {
+            report.remove_cache_details();
+        }
         let Some(LoadedMaterials { materials, secrets, behind_approval, .. }) =
             self.loaded.get(&attempt.run)
         else {
+            report.limit_cache_details();
             return;
         };
         // Before the approval, masking would confirm the guesses of a task.
@@ -233,6 +238,7 @@ impl LeaderDuties {
             values.hide(report, |_| false);
         }
         secrets.hide(report, |value| engine.compares_with(attempt.run, value));
+        report.limit_cache_details();
         if let Report::Ended { outcome: Outcome::Refused { message, .. }, .. } = report {
             materials.explain_missing_secret(message);
         }
@@ -380,6 +386,7 @@ impl LeaderDuties {
         let pod_json = loaded.secrets.reveal_in_json(pod_json);
         let pod_json =
             pod_json.unwrap_or_else(|error| serde_json::Value::from(error.to_string()).to_string());
+        let git_mirror_scope = if engine.is_from_fork(attempt.run) { "forks" } else { "own" };
         Some(TaskInvocation {
             attempt: Some(wire::attempt_to_wire(attempt)),
             pod_json,
@@ -391,8 +398,11 @@ impl LeaderDuties {
             claim_uses: self.claim_uses(&uses),
             traceparents: engine.traceparents(attempt).into_iter().collect(),
             tracestate: engine.trace_state_of(attempt.run).unwrap_or_default().to_owned(),
-            // The coordinator adds the artifacts, because their limits are not part of the engine.
+            // The coordinator adds these two, because their limits are not part of the engine.
             artifacts: Vec::new(),
+            directory_caches: Vec::new(),
+            git_mirror_scope: git_mirror_scope.to_owned(),
+            inputs: engine.inputs_request(attempt).map(wire::inputs_request_to_wire),
             remembering: engine
                 .cached_images(attempt)
                 .map(|images| Remembering { images: images.into_iter().collect() }),

@@ -8,7 +8,9 @@ use tenon_engine::{AttemptId, Engine, RunId, Time};
 use tenon_proto::agent::v1::EndRun;
 use tenon_proto::agent::v1::coordinator_message::Message;
 
-use super::{Agents, LeaderDuties, Messages, message};
+use super::{Agents, LeaderDuties, LoadedMaterials, Messages, message};
+use crate::directory_caches::SecretUse;
+use crate::replica::Replica;
 
 /// Maximum number of attempts that are placed on agents at once.
 const MAX_PLACEMENTS: usize = 1000;
@@ -34,6 +36,21 @@ impl LeaderDuties {
         if !now.is_empty() {
             self.waiting.insert(run, now);
         }
+    }
+
+    /// Tells the scheduler which agents have the cached directories for a run's waiting attempts.
+    pub(crate) fn prefer_warm_agents(&mut self, run: RunId, replica: &Replica) {
+        for attempt in self.waiting.get(&run).into_iter().flatten() {
+            self.board.set_warm_agents(attempt, |requirements| {
+                let secrets = secret_use(self.loaded.get(&run), replica.engine(), attempt);
+                replica.warm_agents(attempt, secrets, !requirements.claims.is_empty())
+            });
+        }
+    }
+
+    /// Returns the kind of Secrets that a waiting attempt will get, if it has cached directories.
+    pub(crate) fn secret_use(&self, engine: &Engine, attempt: &AttemptId) -> SecretUse {
+        secret_use(self.loaded.get(&attempt.run), engine, attempt)
     }
 
     /// Updates the used capacity of the given agents, after attempts were placed on them or have
@@ -135,4 +152,12 @@ impl LeaderDuties {
         quotas.for_each(|quota| quota.holders.clear());
         explanations
     }
+}
+
+fn secret_use(loaded: Option<&LoadedMaterials>, engine: &Engine, attempt: &AttemptId) -> SecretUse {
+    if engine.directory_cache_plan(attempt).is_none() {
+        return SecretUse::None;
+    }
+    let Some((loaded, pod)) = loaded.zip(engine.pod(attempt)) else { return SecretUse::Limited };
+    SecretUse::of(pod, &loaded.materials, &loaded.approvals(engine, attempt))
 }

@@ -60,13 +60,17 @@ pub struct Gauges {
     pub artifacts: u64,
     /// The total size in bytes of the files in all artifacts, before compression.
     pub artifact_bytes: u64,
+    /// The number of cached directories.
+    pub cached_directories: u64,
+    /// The total size in bytes of the files in all cached directories, before compression.
+    pub cached_directory_bytes: u64,
     /// The number of chunks of saved workspaces that this coordinator stores.
     pub blob_chunks: u64,
     /// The size in bytes of the chunks of saved workspaces that this coordinator stores.
     pub blob_bytes: u64,
 }
 
-pub(super) const GAUGES: [GaugeDefinition; 28] = [
+pub(super) const GAUGES: [GaugeDefinition; 30] = [
     ("tenon_raft_term", "Current Raft term", |it| it.term),
     ("tenon_raft_is_leader", "1 if this coordinator is the leader", |it| it.is_leader.into()),
     ("tenon_raft_has_leader", "1 if this coordinator knows a leader", |it| it.has_leader.into()),
@@ -112,6 +116,10 @@ pub(super) const GAUGES: [GaugeDefinition; 28] = [
     }),
     ("tenon_artifacts", "Stored artifacts", |it| it.artifacts),
     ("tenon_artifacts_bytes", "Size of all artifacts before compression", |it| it.artifact_bytes),
+    ("tenon_cached_directories", "Cached directories", |it| it.cached_directories),
+    ("tenon_cached_directories_bytes", "Size of all cached directories before compression", |it| {
+        it.cached_directory_bytes
+    }),
     ("tenon_blobs_chunks", "Workspace chunks on this coordinator", |it| it.blob_chunks),
     ("tenon_blobs_bytes", "Size of the workspace chunks on this coordinator", |it| it.blob_bytes),
     ("tekton_pipelines_controller_running_pipelineruns", "Runs in progress", |it| it.active_runs),

@@ -149,7 +149,7 @@ impl Replica {
         for attempt in lost {
             let (reason, message) = (loss.reason.to_owned(), loss.message.clone());
             let outcome = Outcome::Infra { reason, message };
-            let report = Report::Ended { time, outcome, workspaces: Vec::new() };
+            let report = Report::ended(time, outcome);
             let lost = tenon_engine::Command::Report { time, attempt, report };
             self.apply_to_engine(index, lost, effects)?;
         }

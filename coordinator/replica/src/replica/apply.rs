@@ -190,7 +190,11 @@ impl Replica {
     ) -> Result<()> {
         // Runs that were removed from the engine after the previous command have changed too.
         let mut changed = self.engine.take_changed();
+        let ending = self.find_ending_attempt(&command);
         let events = self.engine.apply(command);
+        if let Some(ending) = ending {
+            self.end_cache_grant(ending, &events)?;
+        }
         // Step output does not change any object.
         let is_seen = events.is_empty() || events.iter().any(|event| event.output.is_none());
         self.record_events(events, effects)?;
@@ -259,6 +263,7 @@ impl Replica {
         });
         let mut keep_claims = outcome.status != Status::Succeeded && !homes.is_empty();
         let objects = self.engine.remove_with_objects(run);
+        self.end_cache_grants_of_run(run)?;
         let at = self.recorder.finish(run, &outcome, &objects)?;
         self.recorder.remember(self.engine.cached_results(), self.meta.last_time);
         if let Some(recent) = self.index.recent().get_mut(&run) {

@@ -23,7 +23,12 @@ fn start_run_with_output(member: &mut TestMember, run: u64, chunks: u64) -> RunI
     });
     member.apply(&submit(run, 10, None));
     let attempt = waiting_attempt(member, run);
-    member.apply(&Command::Place { time, attempt: attempt.clone(), agent: agent.clone() });
+    member.apply(&Command::Place {
+        time,
+        attempt: attempt.clone(),
+        agent: agent.clone(),
+        secrets: Default::default(),
+    });
     let output = |_| Report::Output {
         time,
         container: "say".to_owned(),

@@ -17,6 +17,7 @@ mod artifacts;
 mod changes;
 mod children;
 pub mod command;
+mod directory_caches;
 #[cfg(test)]
 mod forget_tests;
 mod index;
@@ -74,6 +75,7 @@ pub use suspects::{Suspect, Suspects};
 pub use trust::TrustView;
 
 use crate::artifacts::ArtifactIndex;
+use crate::directory_caches::CacheTable;
 use crate::entry::RequestId;
 use crate::error::{Error, Result};
 use crate::recorder::Recorder;
@@ -159,6 +161,9 @@ pub struct Replica {
     values: Overlay,
     names: RunNames,
     artifacts: ArtifactIndex,
+    /// The cached directories. In `tenon run`, this is a copy of the table in `local_caches`.
+    directory_caches: CacheTable,
+    local_caches: Option<directory_caches::LocalAccess>,
     suspects: Suspects,
     objects: Objects,
     changes: Changes,
@@ -206,6 +211,8 @@ impl Replica {
             recorder,
             names: RunNames::new(values.clone()),
             artifacts: ArtifactIndex::default(),
+            directory_caches: CacheTable::default(),
+            local_caches: None,
             suspects: Suspects::default(),
             objects: Objects::new(values.clone()),
             values,
@@ -226,6 +233,7 @@ impl Replica {
         replica.load_runs()?;
         replica.load_names()?;
         replica.load_artifacts()?;
+        replica.load_directory_caches()?;
         replica.reset_changes();
         Ok(replica)
     }

@@ -53,6 +53,11 @@ impl Replica {
         meta.applied = (first / VERSIONS_PER_INDEX).max(meta.applied + 1);
         meta.changed = meta.applied;
         meta.artifacts.last_id = first;
+        // Backups do not contain the files of cached directories.
+        self.change_directory_caches(|table| {
+            table.remove_records(|_| true);
+            table.remove_grants(|_| true);
+        })?;
         self.persist()?;
         self.reset_changes();
         self.load_runs()

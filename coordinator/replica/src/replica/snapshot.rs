@@ -211,6 +211,7 @@ impl Replica {
         self.load_runs()?;
         self.load_names()?;
         self.load_artifacts()?;
+        self.load_directory_caches()?;
         self.reset_changes();
         let next = self.meta.next_record;
         if let Some(log) = self.recorder.log() {

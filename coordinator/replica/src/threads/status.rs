@@ -57,6 +57,8 @@ pub struct StateView {
     pub under_way: u64,
     /// The number of runs that are waiting because their concurrency group has reached its limit.
     pub queued_runs: u64,
+    /// The number of cached directories, and their total size in bytes.
+    pub cached_directories: (u64, u64),
     /// The number of attempts that wait for an agent. Only the leader knows it.
     pub waiting: u64,
     /// The Raft IDs of the coordinators that have reported a nearly full disk.
@@ -169,6 +171,7 @@ impl StateView {
             active_runs: count(replica.engine().runs().count()),
             under_way: count(coordinator.under_way()),
             queued_runs: count(replica.engine().waiting_in_groups()),
+            cached_directories: replica.directory_caches().totals(),
             waiting: count(coordinator.waiting()),
             full_disks: replica.meta().full_disks.clone(),
             configuration: replica.meta().configuration.clone(),

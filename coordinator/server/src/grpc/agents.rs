@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use prost::Message as _;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::{SendingEnd, SessionChannels};
@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, caller};
 use crate::fault::to_status;
+use crate::snapshot_access::{remove_foreign_saves, restricted_holder};
 
 /// Maximum size of an agent's hello message, in bytes. The limit exists because every coordinator
 /// keeps the content in memory.
@@ -47,6 +48,16 @@ impl Agents for Service {
         let (session, calls) = self.with_metrics("agent_session", open).await?;
         let SessionChannels { to_node, from_node } = session;
         let shutdown = self.api.shutdown.clone();
+        let (node, holder) = (self.api.node.clone(), restricted_holder(&caller));
+        let inbound = inbound.then(move |mut message| {
+            let (node, holder) = (node.clone(), holder.clone());
+            async move {
+                if let (Ok(message), Some(holder)) = (&mut message, &holder) {
+                    remove_foreign_saves(&node, holder, message).await;
+                }
+                message
+            }
+        });
         self.tasks.spawn(forward_messages(inbound, Some, to_node, shutdown.clone()));
         let state = Some((from_node, calls, shutdown));
         let messages = stream::unfold(state, |state| async {
@@ -126,18 +137,19 @@ fn check_hello(hello: Hello) -> Result<Hello> {
 /// Forwards messages from an agent or executor to the coordinator until either side or the server
 /// ends the session. `take` extracts the payload of a message, or returns `None` to skip it.
 pub(super) async fn forward_messages<Incoming, Relevant>(
-    mut inbound: Streaming<Incoming>,
+    inbound: impl Stream<Item = Result<Incoming, Status>>,
     take: fn(Incoming) -> Option<Relevant>,
     to_node: SendingEnd<Relevant>,
     shutdown: CancellationToken,
 ) {
+    let mut inbound = std::pin::pin!(inbound);
     loop {
         let message = tokio::select! {
-            message = inbound.message() => message,
+            message = inbound.next() => message,
             () = to_node.session_ended().cancelled() => break,
             () = shutdown.cancelled() => break,
         };
-        let Ok(Some(message)) = message else { break };
+        let Some(Ok(message)) = message else { break };
         let Some(message) = take(message) else { continue };
         if !to_node.send(message).await {
             break;

@@ -1,10 +1,12 @@
 //! The data for the web page of a run: its tasks as a graph, with their current state. The page
 //! then follows the events of the run to stay up to date.
 
+mod cache_views;
 mod task_states;
 
 use std::collections::BTreeMap;
 
+use cache_views::{CacheView, DirectoryCacheView};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
@@ -137,6 +139,12 @@ pub struct AttemptView {
     /// The steps and sidecars that have started or ended, in chronological order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepView>,
+    /// How the finished attempt has used the cache of task results.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache: Option<CacheView>,
+    /// The cached directories of the finished attempt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub directory_caches: Vec<DirectoryCacheView>,
 }
 
 /// A step or sidecar.

@@ -5,7 +5,7 @@ use serde_json::Value;
 use tenon_engine::{Event, Kind};
 use tenon_proto::control::v1::{Run, TaskExplanation};
 
-use super::{AttemptView, StepView, TaskRunView, TaskView};
+use super::{AttemptView, CacheView, DirectoryCacheView, StepView, TaskRunView, TaskView};
 
 /// The kinds of events that change the state of a task.
 pub const STATE_EVENT_KINDS: [&str; 14] = [
@@ -80,6 +80,8 @@ impl TaskStates {
                 let attempt = find_attempt(run, event);
                 (attempt.status, attempt.ended_at, attempt.message) =
                     (status, event.time.to_string(), text(&event.message));
+                attempt.cache = CacheView::from_event(event);
+                attempt.directory_caches = DirectoryCacheView::from_event(event);
             }
             _ => update_step(find_attempt(run, event), event),
         }

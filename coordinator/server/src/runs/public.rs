@@ -218,6 +218,9 @@ pub fn redact_tasks(view: &mut RunTasks) {
             for attempt in &mut task_run.attempts {
                 attempt.agent.clear();
                 redact(&attempt.status, &mut attempt.message);
+                // Problems with caches can name agents, Secrets and the limits of the cluster.
+                attempt.cache.iter_mut().for_each(|cache| cache.message = None);
+                attempt.directory_caches.iter_mut().for_each(|used| used.message = None);
             }
         }
     }

@@ -8,8 +8,10 @@
 //!   A pull request is limited to the snapshots of its parent runs.
 //!
 //! A user proves an upload by sending the root chunk of the snapshot. The root contains the IDs of
-//! the other chunks, which only somebody who has the files or can read the snapshot knows.
+//! the other chunks, which only somebody who has the files or can read the snapshot knows. An
+//! agent proves the upload of a cached directory in the same way.
 
+mod cache_saves;
 mod downloads;
 
 use std::collections::BTreeSet;
@@ -26,6 +28,7 @@ use tokio::time::Instant;
 
 use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
+pub(crate) use cache_saves::remove_foreign_saves;
 pub use downloads::Downloads;
 use downloads::WantedChunk;
 
@@ -34,7 +37,7 @@ const DOWNLOAD_METHOD: &str = "tenon.control.v1.Files/GetChunks";
 
 /// Returns the identity of a caller whose access to snapshots is restricted, or `None` if the caller
 /// can read all snapshots.
-fn restricted_holder(caller: &Caller) -> Option<Holder> {
+pub(crate) fn restricted_holder(caller: &Caller) -> Option<Holder> {
     match &caller.identity {
         CallerIdentity::User { id, .. } if !caller.can_access_all() => {
             Some(Holder::Token(id.clone()))
@@ -47,12 +50,25 @@ fn restricted_holder(caller: &Caller) -> Option<Holder> {
     }
 }
 
-/// Returns the identity of a caller who has to prove uploads.
+/// Returns the identity of a user who has to prove uploads.
 fn restricted_token(caller: &Caller) -> Option<Holder> {
     restricted_holder(caller).filter(|holder| matches!(holder, Holder::Token(_)))
 }
 
 impl Api {
+    /// Returns the identity of a caller who has to prove the upload of these chunks. Agents only do
+    /// so while they have cached directories, and always send a root alone.
+    async fn find_proving_holder(&self, caller: &Caller, chunks: usize) -> Result<Option<Holder>> {
+        let holder = restricted_holder(caller);
+        let Some(Holder::Agent(name)) = holder.clone() else { return Ok(holder) };
+        if chunks != 1 {
+            return Ok(None);
+        }
+        let has_grant =
+            self.node.read_directory_caches(move |table| table.grants().any(|it| it.agent == name));
+        Ok(has_grant.await?.then_some(holder).flatten())
+    }
+
     /// Returns the IDs of the chunks that the caller must upload.
     pub async fn find_missing_chunks(
         &self,
@@ -62,7 +78,10 @@ impl Api {
         let missing = self.node.missing_chunks(ids.clone()).await?;
         // An upload ends with a query for the root alone. The user must send the root even if
         // somebody else has already uploaded the same directory.
-        if missing.is_empty() && ids.len() == 1 && restricted_token(&context.caller).is_some() {
+        if missing.is_empty()
+            && ids.len() == 1
+            && self.find_proving_holder(&context.caller, 1).await?.is_some()
+        {
             return find_roots(self.node.get_chunks(ids).await?).await;
         }
         Ok(missing)
@@ -75,9 +94,9 @@ impl Api {
         context: &RequestContext,
     ) -> Result<()> {
         self.node.put_chunks(chunks.clone()).await?;
-        if let Some(token) = restricted_token(&context.caller) {
+        if let Some(holder) = self.find_proving_holder(&context.caller, chunks.len()).await? {
             for root in find_roots(chunks).await? {
-                let receipt = self.node.issue_receipt(&token, SnapshotId(root));
+                let receipt = self.node.issue_receipt(&holder, SnapshotId(root));
                 self.before_deadline(context, receipt).await?;
             }
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod cached_tasks;
 pub(crate) mod claims;
+pub(crate) mod directory_caches;
 mod download;
 pub(crate) mod download_slots;
 pub(crate) mod files;

@@ -42,6 +42,8 @@ pub struct Scheduler {
     homes: BTreeMap<(RunId, String), (String, usize)>,
     /// The agents that have the files of shared PersistentVolumeClaims, by the ID of the claim.
     claim_locations: BTreeMap<RunId, ClaimLocation>,
+    /// For waiting attempts, the agents that have a copy of their cached directories.
+    warm_agents: BTreeMap<AttemptId, BTreeSet<String>>,
     reserved: BTreeMap<String, AttemptId>,
     /// The requirements that no current agent can meet. No agent is reserved for attempts with
     /// these requirements.
@@ -133,6 +135,23 @@ impl Scheduler {
     /// Removes an attempt that no longer waits from the queue.
     pub fn forget(&mut self, attempt: &AttemptId) {
         self.queue.remove(attempt);
+        self.warm_agents.remove(attempt);
+    }
+
+    /// Sets the agents that have a copy of a waiting attempt's cached directories. They are
+    /// preferred if they have room, but the attempt never waits for them.
+    ///
+    /// `find` is only called once for each attempt.
+    pub fn set_warm_agents(
+        &mut self,
+        attempt: &AttemptId,
+        find: impl FnOnce(&Requirements) -> BTreeSet<String>,
+    ) {
+        if !self.warm_agents.contains_key(attempt)
+            && let Some(waiting) = self.queue.get(attempt)
+        {
+            self.warm_agents.insert(attempt.clone(), find(&waiting.requirements));
+        }
     }
 
     /// Stops tracking a pending placement after its command was applied or rejected. The capacity

@@ -139,7 +139,8 @@ impl Scheduler {
                 return None;
             }
         }
-        let found = self.fleet.choose(&requirements, &self.reserved, &mut wave.candidates);
+        let warm = self.warm_agents.get(attempt);
+        let found = self.fleet.choose(&requirements, warm, &self.reserved, &mut wave.candidates);
         found.map(str::to_owned)
     }
 
@@ -187,6 +188,7 @@ impl Scheduler {
 
     pub(super) fn place(&mut self, attempt: &AttemptId, agent: &str, wave: &mut SchedulingRound) {
         let Some(WaitingAttempt { requirements, .. }) = self.queue.remove(attempt) else { return };
+        self.warm_agents.remove(attempt);
         let usage = requirements.usage();
         let claims: Vec<(RunId, String)> = claim_keys(attempt, &requirements).collect();
         for key in claims.iter().cloned() {

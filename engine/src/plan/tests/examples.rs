@@ -409,3 +409,19 @@ fn pending_placements_use_capacity_until_they_are_settled() {
     board.settle(&first[0].attempt);
     assert_eq!(board.schedule(Time(0), 9)[0].attempt.run.0.0, 2);
 }
+
+#[test]
+fn attempts_prefer_an_agent_with_their_cached_directories_but_never_wait_for_it() {
+    let mut scheduler = Scheduler::new(Packing::Spread);
+    for name in ["a", "b", "c"] {
+        scheduler.set_agent(agent(name, 2, 0));
+    }
+    for run in 1..=6 {
+        let task = waiting(run, needs());
+        scheduler.wait(task.clone());
+        scheduler.set_warm_agents(&task.attempt, |_| ["c".to_owned()].into());
+    }
+    let placements = scheduler.schedule(Time(0), usize::MAX);
+    let agents: Vec<&str> = placements.iter().map(|it| it.agent.as_str()).collect();
+    assert_eq!(agents, ["c", "c", "a", "b", "a", "b"]);
+}

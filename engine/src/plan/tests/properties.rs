@@ -294,7 +294,7 @@ proptest! {
     ) {
         let chosen = |fleet: &Fleet| -> Vec<Option<String>> {
             let choose = |needs: &Arc<Requirements>| {
-                let found = fleet.choose(needs, &BTreeMap::new(), &mut Candidates::default());
+                let found = fleet.choose(needs, None, &BTreeMap::new(), &mut Candidates::default());
                 found.map(str::to_owned)
             };
             attempts.iter().map(|waiting| choose(&waiting.requirements)).collect()

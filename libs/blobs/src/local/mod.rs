@@ -12,6 +12,7 @@
 //!
 //! `pack.rs` describes the format of packs, and `sweep.rs` the removal of unneeded chunks.
 
+mod handles;
 mod pack;
 mod scan;
 mod shared;
@@ -65,6 +66,8 @@ pub struct LocalStore {
     damage: Mutex<Vec<DamagedArea>>,
     /// A counter for naming reflink copies of files.
     shared: AtomicU32,
+    /// Whether dropping the store has the effect of [`LocalStore::close`].
+    closes_on_drop: bool,
     _lock: File,
 }
 
@@ -163,6 +166,7 @@ impl LocalStore {
             putting: RwLock::new(()),
             damage: Mutex::new(damage),
             shared: AtomicU32::new(0),
+            closes_on_drop: false,
             _lock: lock,
         })
     }
@@ -170,6 +174,10 @@ impl LocalStore {
     /// Closes the store. If the newest pack file is large, a list of its chunks is appended, so
     /// that the next start does not have to scan the whole file.
     pub fn close(self) -> Result<()> {
+        self.seal_if_large()
+    }
+
+    fn seal_if_large(&self) -> Result<()> {
         let mut appender = lock(&self.appender);
         match &appender.pack {
             Some(pack) if pack.length() >= MIN_SIZE_FOR_TRAILER => self.seal(&mut appender),

@@ -111,7 +111,9 @@ pub fn restore(
         Ok((writer.skipped, (writer.files, writer.directories)))
     })?;
     shared.first_error()?;
-    rustix::fs::syncfs(&top).map_err(Error::io("sync", dir))?;
+    if options.sync {
+        rustix::fs::syncfs(&top).map_err(Error::io("sync", dir))?;
+    }
     // Files that are changed after this time will be recognised as changed.
     let moment = sys::file_clock();
     match uses_marker {

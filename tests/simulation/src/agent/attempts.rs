@@ -40,6 +40,7 @@ impl World {
             self.oracle.is_remembered(&attempt, &pod);
         }
         self.oracle.begins(agent, &attempt)?;
+        self.oracle.starts_from_directories(&attempt, &task.directory_caches)?;
         let failure = self.make_claims(agent, &attempt, &task.claim_uses)?;
         let steps: VecDeque<String> = pod["steps"]
             .as_array()
@@ -206,8 +207,12 @@ impl World {
                 self.oracle.rests(agent, attempt);
                 self.trace.say(self.queue.now(), || format!("agent {agent} ends {attempt}"));
                 let workspaces = self.save_claims(agent, attempt, &uses, &outcome);
-                let ended = proto::Ended { outcome: Some(outcome), workspaces };
+                let ended =
+                    proto::Ended { outcome: Some(outcome), workspaces, ..Default::default() };
                 self.report(agent, attempt, What::Ended(ended), Vec::new());
+                for (attempt, saved) in self.oracle.directories.save(agent, attempt) {
+                    self.report(agent, &attempt, What::DirectoryCachesSaved(saved), Vec::new());
+                }
                 self.agents[agent].end_runs();
                 return;
             }

@@ -10,12 +10,12 @@ use tenon_images::{ErrorKind, Image, ImageConfig, Progress};
 use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::Runtime;
-use super::users::ImageUsers;
 use crate::backend::Sink;
 use crate::clock::now_ms;
 use crate::codes;
 use crate::failure::Failure;
 use crate::native::programs::NativeImageFiles;
+use crate::pod::users::ImageUsers;
 use crate::pod::{ContainerPlan, PodPlan, PullPolicy};
 use crate::runner::images::pull_refusal;
 use crate::running_attempt::Attempt;
@@ -87,7 +87,7 @@ impl Runtime {
     }
 
     /// Returns the image of each container in the plan. Each image is only requested once.
-    pub(super) async fn resolve_images(
+    pub(in crate::backends::linux) async fn resolve_images(
         &self,
         attempt: &Attempt<'_>,
         plan: &PodPlan,

@@ -4,6 +4,7 @@
 //! Each attempt has a [`sandbox`] process, which holds the namespaces that its containers share.
 //! The root file system of each container is an overlay of layers from the image store.
 
+mod caches;
 pub(super) mod checks;
 pub(super) mod control_groups;
 mod delegation;
@@ -16,7 +17,6 @@ pub(super) mod sandbox;
 mod seccomp;
 mod system_calls;
 pub(super) mod task;
-mod users;
 
 use std::fs::File;
 use std::io;

@@ -11,12 +11,12 @@ use tenon_tekton::pod::{HostPermission, NATIVE_PROGRAM};
 
 use super::images::{ContainerImage, NATIVE_PASSWD};
 use super::sandbox::shared_memory_dir;
-use super::users::User;
 use super::{Runtime, network, other_hierarchies, seccomp};
 use crate::backends::linux::launch_request::{
     DEFAULT_PATH, bind, mount_of, own_program, path_to_text, tmpfs,
 };
 use crate::directories::make_dir;
+use crate::pod::users::User;
 use crate::pod::{ContainerPlan, ENTRYPOINT, PodDir, SPEC_DIR, SPEC_FILE};
 use crate::policy::{Policy, Rights};
 use crate::running_attempt::Attempt;

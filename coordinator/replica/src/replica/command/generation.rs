@@ -6,7 +6,7 @@
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`super::Command::generation`].
-pub const GENERATION: u32 = 14;
+pub const GENERATION: u32 = 15;
 
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -66,3 +66,7 @@ pub const EVENT_CONTEXT: u32 = 14;
 
 /// The version of the Raft command set that introduced marking claims and artifacts as lost.
 pub const LOST_FILES: u32 = 14;
+
+/// The version of the Raft command set that introduced cached directories, and tasks that declare
+/// their inputs.
+pub const WARM_CACHES: u32 = 15;

@@ -6,6 +6,7 @@ use tenon_engine::{AttemptId, Command as EngineCommand, Kind, Report, RunId};
 use tenon_journal::bugs;
 
 use super::ApplyContext;
+use crate::directory_caches::SecretUse;
 use crate::error::Result;
 use crate::replica::agent_lifecycle::AgentProcess;
 use crate::replica::restore::describe_restore;
@@ -24,18 +25,27 @@ impl ApplyContext<'_> {
         self.replica.reply_for_run(run, self.index, self.effects)
     }
 
-    pub(super) fn place(self, attempt: AttemptId, agent: String) -> Result<Reply> {
+    pub(super) fn place(
+        self,
+        attempt: AttemptId,
+        agent: String,
+        secrets: SecretUse,
+    ) -> Result<Reply> {
         let ApplyContext { replica, index, time, effects, .. } = self;
         let run = attempt.run;
         // The situation can have changed since the proposal: the agent may have been declared lost,
         // or another agent may use a claim of this attempt.
         let is_up = replica.is_up(&agent);
         if is_up {
+            let was_waiting = replica.engine.agent_of(&attempt).is_none();
             replica.announce_emptied_claim(index, time, &attempt, effects)?;
             let record = replica.meta.agents.get(&agent);
             let labels = record.map(|record| record.offer.labels.clone()).unwrap_or_default();
             let place = EngineCommand::Place { time, attempt: attempt.clone(), agent, labels };
             replica.apply_to_engine(index, place, effects)?;
+            if was_waiting {
+                replica.grant_directory_caches(time, &attempt, secrets)?;
+            }
         }
         if !is_up || replica.engine.agent_of(&attempt).is_none() {
             effects.unplaced.push(attempt);
@@ -85,14 +95,16 @@ impl ApplyContext<'_> {
         }
         let forged = replica.engine.agent_of(&attempt).is_some_and(|placed_on| placed_on != agent);
         replica.convert_drained_outcome(&agent, time, &mut report);
-        let teller = forged.then(|| agent.clone());
-        let next = replica.accept_report_number(agent, incarnation, number, effects);
+        let next = replica.accept_report_number(agent.clone(), incarnation, number, effects);
         if forged {
-            effects.forged.extend(teller.filter(|_| next).map(|teller| (teller, attempt)));
+            effects.forged.extend(next.then_some((agent, attempt)));
             return Ok(Reply::Done { index });
         }
         if let (true, Report::ArtifactsSaved { artifacts, .. }) = (next, &report) {
             replica.add_artifacts(time, &attempt, artifacts)?;
+        }
+        if let (true, Report::DirectoryCachesSaved { caches, .. }) = (next, &report) {
+            replica.save_directory_caches(time, (&attempt, &agent), caches)?;
         }
         if next || bugs::is_on(bugs::Bug::ApplyTwice) {
             replica.note_suspects(&attempt, &report);

@@ -10,7 +10,8 @@ use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
 use crate::replica::{ApplyEffects, Replica, Reply};
 
-/// Records the result of a check of stored files. The command never deletes anything.
+/// Records the result of a check of stored files. The command only deletes cached directories
+/// whose files are lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkFiles {
     /// The time at which the command takes effect.
@@ -36,6 +37,11 @@ impl ReplicatedCommand for MarkFiles {
         replica.bind_lost_claims(effects);
         replica.set_artifacts_lost(&self.found, false)?;
         replica.set_artifacts_lost(&self.lost, true)?;
+        replica.change_directory_caches(|table| {
+            table.remove_records(|record| {
+                record.snapshot.as_ref().is_some_and(|id| self.lost.contains(id))
+            });
+        })?;
         Ok(Reply::Done { index })
     }
 }

@@ -13,6 +13,7 @@ mod cancel_task;
 mod change_agent;
 mod change_artifacts;
 mod change_claim;
+mod change_directory_caches;
 mod change_metadata;
 mod change_object;
 mod change_trust;
@@ -42,6 +43,7 @@ pub(super) use declaration::ApplyContext;
 pub use generation::*;
 
 use crate::Coordinator;
+use crate::directory_caches::SecretUse;
 use crate::replica::{Offer, Reply};
 use declaration::{ReplicatedCommand, commands};
 use tenon_fault::Result;
@@ -62,6 +64,7 @@ commands! {
         ChangeAgent(change_agent::ChangeAgent) since 0,
         ChangeArtifacts(change_artifacts::ChangeArtifacts) since ARTIFACTS,
         ChangeClaim(change_claim::ChangeClaim) since 1,
+        ChangeDirectoryCaches(change_directory_caches::ChangeDirectoryCaches) since WARM_CACHES,
         ChangeMetadata(change_metadata::ChangeMetadata) since 9,
         ChangeObject(change_object::ChangeObject) since 2,
         ClearCache(clear_cache::ClearCache) since CACHE,
@@ -85,6 +88,10 @@ commands! {
             attempt: AttemptId,
             /// The name of the agent.
             agent: String,
+            /// The Secrets of an attempt with cached directories. Only the leader can determine
+            /// them, because the state contains them in encrypted form.
+            #[serde(default, skip_serializing_if = "SecretUse::is_none")]
+            secrets: SecretUse,
         } since 0 => place,
         /// Records why no agent can currently execute an attempt.
         Defer {

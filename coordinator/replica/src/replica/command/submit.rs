@@ -11,6 +11,7 @@ use tenon_journal::bugs;
 
 use super::{
     ApplyContext, CACHE, COMMIT_DETAILS, EVENT_CONTEXT, ORIGINS, REFERENCES, ReplicatedCommand,
+    WARM_CACHES,
 };
 use crate::coordinator::RequestError;
 use crate::error::Result;
@@ -24,6 +25,8 @@ use crate::seal::SealKey;
 
 /// The store key that exists from the first run with a context on.
 const HAS_CONTEXT_KEY: &[u8] = b"has-run-context";
+/// The store key that exists from the first run that can use warm caches on.
+const HAS_WARM_CACHES_KEY: &[u8] = b"has-warm-caches";
 
 /// Submits a new run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -90,6 +93,8 @@ impl Submit {
 impl ReplicatedCommand for Submit {
     fn content_generation(&self) -> u32 {
         match &*self.submission {
+            // An older coordinator would ignore the annotations for inputs and cached directories.
+            run if run.has_warm_caches() => WARM_CACHES,
             // An older coordinator would store other events.
             run if run.context.is_some() => EVENT_CONTEXT,
             // An older coordinator would let the run use the cache and the claims of all others.
@@ -120,6 +125,11 @@ impl Replica {
     /// Returns whether the cluster has ever accepted a run whose events show its context.
     pub fn has_runs_with_context(&self) -> Result<bool> {
         Ok(self.values.get(HAS_CONTEXT_KEY)?.is_some())
+    }
+
+    /// Returns whether the cluster has ever accepted a run that can use warm caches.
+    pub fn has_runs_with_warm_caches(&self) -> Result<bool> {
+        Ok(self.values.get(HAS_WARM_CACHES_KEY)?.is_some())
     }
 }
 
@@ -170,6 +180,9 @@ impl Submit {
         }
         if submission.context.is_some() && !replica.has_runs_with_context()? {
             replica.values.put(HAS_CONTEXT_KEY.to_vec(), b"true".to_vec());
+        }
+        if submission.has_warm_caches() && !replica.has_runs_with_warm_caches()? {
+            replica.values.put(HAS_WARM_CACHES_KEY.to_vec(), b"true".to_vec());
         }
         let record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,

@@ -15,6 +15,7 @@ const COMMANDS: &str = r#"
 0 ChangeAgent ,"agent":"a","change":{"Drain":{"deadline":TIME}}
 10 ChangeArtifacts ,"change":{"Remove":[1]}
 1 ChangeClaim ,"namespace":"n","name":"c","change":{"Remove":{"id":RUN}}
+15 ChangeDirectoryCaches ,"change":"Expire"
 9 ChangeMetadata ,"run":RUN,"kind":"k","name":"n","change":{"labels":{"a":null},"annotations":{"b":"c"},"finalizers":["f"],"deleted":TIME}
 2 ChangeObject ,"key":{"kind":"Task","namespace":"n","name":"o"},"expected":1,"change":"Remove"
 5 ChangeObject ,"key":{"kind":"Sink","namespace":"","name":"o"},"expected":1,"change":"Remove"
@@ -33,6 +34,7 @@ const COMMANDS: &str = r#"
 0 Move ,"node":1,"url":"u"
 0 NewNode
 0 Place ,"attempt":ATTEMPT,"agent":"a"
+0 Place ,"attempt":ATTEMPT,"agent":"a","secrets":"limited"
 0 Probe
 10 Reject ,"attempt":ATTEMPT,"message":"m"
 0 Release ,"run":RUN

@@ -1,0 +1,300 @@
+//! Makes the times of source files fit the restored caches, so that tools such as Cargo and make
+//! rebuild exactly what has changed.
+//!
+//! A source with the content that a cache has recorded gets the recorded time back. Every other
+//! source must be newer than all files in the cache. If the agent may not change the source, or if
+//! the cache comes from a clock that is ahead, the files in the cache become older instead.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use tenon_confined::ConfinedDir;
+use tenon_entrypoint::cache_job::{CacheAction, TimeShift};
+
+use super::sources::{self, Record, Records, Source, Workspace};
+use super::{CACHES_DIR, caches_dir};
+use crate::directories::{entries, remove_tree};
+use crate::pod::PodDir;
+
+/// The name of the file with the times below which a running attempt's sources must not fall.
+const FLOORS_FILE: &str = "floors";
+const MAX_FLOORS_BYTES: u64 = 256 << 20;
+/// The limit for the times in a cache if the sources are unknown: one day after the Unix epoch.
+const OLDEST_LIMIT_NS: i64 = 86_400_000_000_000;
+
+/// The sources from which a restored cache was built.
+pub struct Baseline {
+    pub records: Records,
+    /// Only `saved` is set until [`adjust`] has run.
+    pub shift: TimeShift,
+}
+
+/// The changes of times in the workspaces of an attempt.
+pub struct Adjustment {
+    pub actions: Vec<(PathBuf, CacheAction)>,
+    /// Keeps other attempts of the run from examining the times until they have been changed.
+    _lock: File,
+}
+
+pub fn now_ns() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
+}
+
+/// Lists the sources of the workspaces, and determines their new times and those of the caches.
+pub fn adjust(
+    dir: &PodDir,
+    run_dir: &Path,
+    workspaces: &mut [Workspace],
+    baselines: &mut [Baseline],
+) -> io::Result<Adjustment> {
+    #[expect(clippy::disallowed_methods, reason = "no container mounts the directory of a run")]
+    let lock = File::open(run_dir)?;
+    lock.lock()?;
+    let mut is_complete = true;
+    for workspace in workspaces.iter_mut() {
+        let none = Records::new();
+        let sources = workspace.scan(baselines.first().map_or(&none, |first| &first.records));
+        is_complete &= sources.is_some();
+        workspace.sources = sources.unwrap_or_default();
+    }
+    let now = now_ns();
+    for baseline in baselines.iter_mut() {
+        baseline.shift.limit = if is_complete { now } else { OLDEST_LIMIT_NS };
+    }
+    let mut times = plan_times(workspaces, baselines, now);
+    for floor in floors_of_others(dir).into_iter().flat_map(Records::into_values) {
+        if let Some(time) = times.get_mut(&floor.path) {
+            *time = floor.modified_ns.max(*time);
+        }
+    }
+    let actions = workspaces.iter_mut().filter_map(|it| set_times(it, &times)).collect();
+    if !baselines.is_empty() {
+        let floor = |(path, modified_ns)| Record { path, modified_ns, ..Record::default() };
+        let floors = sources::encode(times.into_iter().map(floor).collect());
+        ConfinedDir::open(&caches_dir(dir))?.write(FLOORS_FILE, &floors, 0o600)?;
+    }
+    Ok(Adjustment { actions, _lock: lock })
+}
+
+/// Allows other attempts to make the sources of an attempt older, because its steps have ended.
+pub fn release(dir: &PodDir) {
+    // The file is also removed with the attempt's directory.
+    let _ = remove_tree(&caches_dir(dir).join(FLOORS_FILE));
+}
+
+/// Returns the times that the other running attempts need, by the paths on this machine.
+fn floors_of_others(dir: &PodDir) -> Vec<Records> {
+    let attempts = dir.root().parent().and_then(|parent| entries(parent).ok()).unwrap_or_default();
+    let read = |attempt: &std::fs::DirEntry| {
+        let caches = ConfinedDir::open(&attempt.path().join(CACHES_DIR)).ok()?;
+        Some(sources::decode(&caches.read(FLOORS_FILE, MAX_FLOORS_BYTES).ok()?))
+    };
+    attempts.iter().filter_map(read).collect()
+}
+
+fn machine_path(workspace: &Workspace, source: &Source) -> Vec<u8> {
+    let path: PathBuf = workspace.bind.source.iter().chain(&source.path).collect();
+    path.as_os_str().as_bytes().to_vec()
+}
+
+/// Returns the times of the movable sources by their paths on this machine. Lowers the limits of
+/// the caches for the other sources.
+fn plan_times(
+    workspaces: &[Workspace],
+    baselines: &mut [Baseline],
+    now: i64,
+) -> BTreeMap<Vec<u8>, i64> {
+    let mut times = BTreeMap::new();
+    for baseline in baselines.iter_mut() {
+        for workspace in workspaces {
+            let recorded = recorded_times(workspace, baseline);
+            for (source, recorded) in workspace.sources.iter().zip(recorded) {
+                let time = source.record.modified_ns;
+                let is_fixed = !source.is_movable && !source.is_directory;
+                if is_fixed && recorded.is_none_or(|it| time < it) && time <= baseline.shift.saved {
+                    baseline.shift.limit = baseline.shift.limit.min(time);
+                }
+            }
+        }
+    }
+    for workspace in workspaces {
+        let recorded: Vec<_> = baselines.iter().map(|it| recorded_times(workspace, it)).collect();
+        for (index, source) in workspace.sources.iter().enumerate().filter(|it| it.1.is_movable) {
+            let current = source.record.modified_ns.min(now);
+            let needed = baselines.iter().zip(&recorded).map(|(baseline, recorded)| {
+                let shift = baseline.shift;
+                match recorded[index] {
+                    Some(time) => shift.apply(time),
+                    None if current > shift.saved.min(shift.limit) => current,
+                    None => now,
+                }
+            });
+            let time = needed.max().unwrap_or(current);
+            let known = times.entry(machine_path(workspace, source)).or_insert(time);
+            *known = time.max(*known);
+        }
+    }
+    times
+}
+
+/// Returns the recorded time of each source, or `None` if the source has changed.
+fn recorded_times(workspace: &Workspace, baseline: &Baseline) -> Vec<Option<i64>> {
+    let recorded = |source: &Source| {
+        let record = baseline.records.get(&source.record.path)?;
+        (record.fingerprint == source.record.fingerprint).then_some(record.modified_ns)
+    };
+    // Tools follow links, so a changed link must lead to files that look new.
+    let links = workspace.sources.iter().filter(|source| recorded(source).is_none());
+    let linked: HashSet<&Path> = links.filter_map(|link| link.leads_to.as_deref()).collect();
+    let is_linked = |source: &Source| {
+        !linked.is_empty() && source.path.ancestors().any(|it| linked.contains(it))
+    };
+    workspace.sources.iter().map(|source| recorded(source).filter(|_| !is_linked(source))).collect()
+}
+
+/// Enters the new times in the sources of a workspace, and returns the action that sets them.
+fn set_times(
+    workspace: &mut Workspace,
+    times: &BTreeMap<Vec<u8>, i64>,
+) -> Option<(PathBuf, CacheAction)> {
+    let mut sources = std::mem::take(&mut workspace.sources);
+    let (root, sub_path) = workspace.bind.split_source();
+    let mut changes = Vec::new();
+    for source in sources.iter_mut().filter(|source| source.is_movable) {
+        if let Some(&time) = times.get(&machine_path(workspace, source))
+            && std::mem::replace(&mut source.record.modified_ns, time) != time
+        {
+            changes.push((sub_path.join(&source.path), time));
+        }
+    }
+    let action = (!changes.is_empty()).then(|| (root.to_owned(), CacheAction::SetTimes(changes)));
+    workspace.sources = sources;
+    action
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::owner::Owner;
+    use crate::pod::Bind;
+
+    const SECOND: i64 = 1_000_000_000;
+
+    /// A workspace with the files `same` and `edited`, and a cache that was built from them.
+    struct Project(tempfile::TempDir);
+
+    impl Project {
+        fn write(&self, name: &str, content: &str, time_ns: i64) {
+            let path = self.0.path().join("claim").join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, content).unwrap();
+            let time = UNIX_EPOCH + Duration::from_nanos(time_ns as u64);
+            File::open(path).unwrap().set_modified(time).unwrap();
+        }
+
+        fn workspace(&self, is_own: bool) -> Workspace {
+            let bind = Bind::new(self.0.path().join("claim"), "/source", false);
+            Workspace { bind, is_own, hidden: HashSet::new(), sources: Vec::new() }
+        }
+
+        /// Returns the baseline of a cache that is saved at the given time.
+        fn save(&self, saved: i64) -> Baseline {
+            let mut workspace = self.workspace(true);
+            workspace.sources = workspace.scan(&Records::new()).unwrap();
+            let records = sources::decode(&sources::encode_after_steps(&[workspace]));
+            Baseline { records, shift: TimeShift { saved, limit: 0 } }
+        }
+
+        /// Starts an attempt. Returns the times of `edited` and `same`, and the shift of the cache.
+        fn start(&self, name: &str, is_own: bool, baseline: Baseline) -> (i64, i64, TimeShift) {
+            let dir = PodDir::of(self.0.path(), name).unwrap();
+            crate::owner::own_directory(&caches_dir(&dir), &Owner::Process).unwrap();
+            let (mut workspaces, mut baselines) = ([self.workspace(is_own)], [baseline]);
+            let adjusted = adjust(&dir, self.0.path(), &mut workspaces, &mut baselines).unwrap();
+            assert!(is_own || adjusted.actions.is_empty());
+            let time = |index: usize| workspaces[0].sources[index].record.modified_ns;
+            (time(0), time(1), baselines[0].shift)
+        }
+    }
+
+    fn project(time_ns: i64) -> Project {
+        let project = Project(tempfile::tempdir().unwrap());
+        project.write("same", "same", time_ns);
+        project.write("edited", "one", time_ns);
+        project
+    }
+
+    #[test]
+    fn only_changed_sources_are_newer_than_a_cache_from_any_clock() {
+        for skew in [-3600, 3600] {
+            let checkout = now_ns() + skew * SECOND;
+            let (built, project) = (checkout + SECOND, project(checkout));
+            let baseline = project.save(built + SECOND);
+            project.write("same", "same", now_ns());
+            project.write("edited", "two", 1000 * SECOND);
+            let (edited, same, shift) = project.start("a", true, baseline);
+            let built = shift.apply(built);
+            assert!(same < built && built < edited && edited <= now_ns(), "skew {skew}");
+        }
+    }
+
+    #[test]
+    fn the_cache_becomes_older_than_an_old_changed_file_of_the_user() {
+        let project = project(1000 * SECOND);
+        let baseline = project.save(3000 * SECOND);
+        project.write("edited", "two", 2000 * SECOND);
+        let (edited, same, shift) = project.start("a", false, baseline);
+        assert_eq!((edited, same), (2000 * SECOND, 1000 * SECOND));
+        assert!((same..edited).contains(&shift.apply(2500 * SECOND)));
+    }
+
+    #[test]
+    fn an_edit_of_the_user_during_the_steps_is_newer_than_the_cache() {
+        let project = project(1000 * SECOND);
+        let mut workspace = project.workspace(false);
+        workspace.sources = workspace.scan(&Records::new()).unwrap();
+        // The steps have read the file, and write their output later.
+        project.write("edited", "the second version", 2000 * SECOND);
+        // Both writes can happen within one tick of the file system's clock.
+        workspace.sources[0].record.changed_ns -= 1;
+        let records = sources::decode(&sources::encode_after_steps(&[workspace]));
+        let baseline = Baseline { records, shift: TimeShift { saved: 3000 * SECOND, limit: 0 } };
+        let (edited, _, shift) = project.start("a", false, baseline);
+        assert!(shift.apply(2500 * SECOND) < edited);
+    }
+
+    #[test]
+    fn a_workspace_with_too_many_long_paths_is_not_listed() {
+        let project = project(1000 * SECOND);
+        let mut directory = ConfinedDir::open(&project.0.path().join("claim")).unwrap();
+        for _ in 0..120 {
+            directory =
+                directory.find_or_create("d".repeat(250)).unwrap().into_directory().unwrap();
+        }
+        (0..1200).for_each(|name| directory.write(name.to_string(), b"", 0o644).unwrap());
+        assert!(project.workspace(true).scan(&Records::new()).is_none());
+    }
+
+    #[test]
+    fn a_source_stays_new_while_a_running_attempt_needs_it() {
+        let project = project(1000 * SECOND);
+        let outdated = project.save(2000 * SECOND);
+        project.write("edited", "two", 3000 * SECOND);
+        let (current, later) = (project.save(4000 * SECOND), project.save(4000 * SECOND));
+        project.write("edited", "two", 5000 * SECOND);
+        assert_eq!(project.start("a", true, outdated).0, 5000 * SECOND);
+        assert_eq!(project.start("b", true, current).0, 5000 * SECOND);
+        for name in ["a", "b"] {
+            release(&PodDir::of(project.0.path(), name).unwrap());
+        }
+        assert_eq!(project.start("c", true, later).0, 3000 * SECOND);
+    }
+}

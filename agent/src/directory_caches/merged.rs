@@ -1,0 +1,67 @@
+//! Shows a directory of a workspace together with the caches that are mounted below it, as steps
+//! see it.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use tenon_confined::ConfinedDir;
+
+use super::entry::start_time;
+use crate::directories::{make_dir, unique_number};
+use crate::pod::Bind;
+use crate::task_files::WritableMounts;
+
+/// The number of parents between the mounted files of a cache and the directory of all caches.
+const LEVELS_BELOW_CACHES: usize = 3;
+
+/// A directory and the cached directories below it.
+pub struct MergedDir<'a> {
+    root: &'a ConfinedDir,
+    /// The mounts by their paths relative to `root`, starting with the longest path.
+    caches: Vec<(&'a Path, &'a Bind)>,
+}
+
+impl<'a> MergedDir<'a> {
+    /// `path` is the path of `root` in the steps, with or without the leading slash.
+    pub fn new(root: &'a ConfinedDir, path: &Path, mounts: &'a WritableMounts) -> MergedDir<'a> {
+        let path = Path::new("/").join(path);
+        let below = |bind: &'a Bind| {
+            let rest = Path::new(&bind.target).strip_prefix(&path).ok()?;
+            (!rest.as_os_str().is_empty() && start_time(bind).is_some()).then_some((rest, bind))
+        };
+        MergedDir { root, caches: mounts.binds.iter().filter_map(below).collect() }
+    }
+
+    fn find_cache<'p>(&self, path: &'p Path) -> Option<(&'a Bind, &'p Path)> {
+        self.caches.iter().find_map(|(start, bind)| Some((*bind, path.strip_prefix(start).ok()?)))
+    }
+
+    pub fn subdirectory(&self, path: &Path) -> io::Result<ConfinedDir> {
+        match self.find_cache(path) {
+            Some((cache, rest)) => cache.open_directory()?.subdirectory(rest),
+            None => self.root.subdirectory(path),
+        }
+    }
+
+    /// Copies files into one new directory of the attempt. Returns `None` without copying anything
+    /// if none of them is in a cache.
+    pub fn gather(&self, files: &[&Path]) -> io::Result<Option<ConfinedDir>> {
+        let cache = files.iter().find_map(|path| self.find_cache(path));
+        let caches_dir =
+            cache.and_then(|(bind, _)| bind.source.ancestors().nth(LEVELS_BELOW_CACHES));
+        let Some(caches_dir) = caches_dir else { return Ok(None) };
+        let destination: PathBuf = caches_dir.join(format!("gathered-{}", unique_number()));
+        make_dir(&destination, 0o755)?;
+        let destination = ConfinedDir::open(&destination)?;
+        for (parent, name) in files.iter().filter_map(|path| path.parent().zip(path.file_name())) {
+            let file = self.subdirectory(parent)?.open_file(name)?;
+            let found = file.metadata()?;
+            let parent = destination.find_or_create(parent)?.into_directory()?;
+            let mut copy = parent.create_new(name, found.mode() & 0o777 | 0o400)?;
+            io::copy(&mut io::Read::take(file, found.len()), &mut copy)?;
+            copy.set_modified(found.modified()?)?;
+        }
+        Ok(Some(destination))
+    }
+}

@@ -1,0 +1,261 @@
+//! Directories that stay warm between runs (`tenon.dev/cache-paths`).
+//!
+//! An attempt moves a directory out of a [pool](crate::pool) into its own directory, brings it to
+//! the requested snapshot, and mounts a part of it. Afterwards it moves the directory back, and a
+//! background task saves it. A directory is therefore never in a pool while a step can change it,
+//! and the directories of lost attempts are removed with their other files.
+//!
+//! A problem with a cache never fails a task. The steps then get an empty directory, or no mount.
+
+mod entry;
+mod file_times;
+mod merged;
+mod mounts;
+mod restore;
+mod save;
+mod sources;
+mod support;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tenon_entrypoint::cache_job::Ids;
+use tenon_proto::agent::v1::ended::Outcome;
+use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest, DirectoryCacheUse};
+use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
+use tokio::sync::Mutex;
+
+use crate::backend::{Backend, Sink};
+use crate::clock::now_ms;
+use crate::directories::remove_tree;
+use crate::failure::Failure;
+use crate::pod::{PodDir, PodPlan, PullPolicy, attempt_key};
+use crate::running_attempt::Attempt;
+pub(crate) use entry::start_time;
+use entry::{CacheDir, Origin};
+pub(crate) use merged::MergedDir;
+use mounts::MountPoints;
+pub(crate) use mounts::add_to_shell;
+pub(crate) use save::Saves;
+use sources::Workspace;
+pub use support::{CacheSupport, IdMapping, StepUser, clear};
+pub(crate) use support::{evict, evict_if_due};
+
+/// The name of the directory of an attempt that contains its caches.
+const CACHES_DIR: &str = "caches";
+const UNSUPPORTED: &str =
+    "cached directories need the backend `containers`, or a Docker daemon on the agent's machine";
+
+/// The cached directories of one attempt.
+pub struct AttemptCaches {
+    backend: Arc<dyn Backend>,
+    /// The time at which the agent received the attempt.
+    received_ms: i64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    caches: Vec<Cache>,
+    ids: IdMapping,
+    /// The users of the steps, except for root. Only root if there are no others.
+    users: Vec<Ids>,
+    has_fs_group: bool,
+    has_breakpoints: bool,
+    mount_points: MountPoints,
+    /// For each step, the paths of its workspaces that can contain source files.
+    workspace_paths: Vec<Vec<String>>,
+    workspaces: Vec<Workspace>,
+    /// The values that must not appear in the report of the saves.
+    secrets: Vec<Vec<u8>>,
+    has_succeeded: bool,
+}
+
+struct Cache {
+    request: DirectoryCacheRequest,
+    report: DirectoryCacheUse,
+    /// `None` if the steps run without this cache.
+    dir: Option<CacheDir>,
+    /// The reason why the directory cannot be saved. Empty if there is none.
+    save_problem: String,
+}
+
+impl AttemptCaches {
+    pub(crate) fn new(backend: Arc<dyn Backend>, requests: &[DirectoryCacheRequest]) -> Self {
+        let cache = |request: &DirectoryCacheRequest| Cache {
+            report: DirectoryCacheUse { path: request.path.clone(), ..Default::default() },
+            request: request.clone(),
+            dir: None,
+            save_problem: String::new(),
+        };
+        let state = State { caches: requests.iter().map(cache).collect(), ..State::default() };
+        AttemptCaches { backend, received_ms: now_ms(), state: Mutex::new(state) }
+    }
+
+    /// Tells the user if the backend cannot mount the requested caches.
+    pub(crate) async fn check_backend(&self, sink: &dyn Sink) {
+        let mut state = self.state.lock().await;
+        if state.caches.is_empty() || self.backend.cache_support().is_some() {
+            return;
+        }
+        for cache in &mut state.caches {
+            UNSUPPORTED.clone_into(&mut cache.report.problem);
+        }
+        sink.note(&format!("warning: tenon.dev/cache-paths has no effect: {UNSUPPORTED}")).await;
+    }
+
+    /// Adds the mounts to the steps. Their directories are empty until [`AttemptCaches::restore`].
+    /// Fails if the images of the steps are unavailable.
+    pub(crate) async fn plan(
+        &self,
+        attempt: &Attempt<'_>,
+        pod: &Pod,
+        plan: &mut PodPlan,
+    ) -> Result<(), Failure> {
+        let state = &mut *self.state.lock().await;
+        let support = self.backend.cache_support().filter(|_| !state.caches.is_empty());
+        let Some(support) = support else { return Ok(()) };
+        let paths: Vec<String> = state.caches.iter().map(|it| it.request.path.clone()).collect();
+        let users = support.step_users(attempt, &without_forced_pulls(plan), &paths).await?;
+        mounts::add_missing_parents(&attempt.dir, plan, &users)?;
+        let fs_group = plan.fs_group.as_ref().map(|grouped| grouped.group);
+        state.users = main_users(plan, &users, fs_group);
+        state.ids = support.id_mapping(plan);
+        (state.has_fs_group, state.has_breakpoints) =
+            (fs_group.is_some(), pod.breakpoints.is_some());
+        state.workspace_paths = sources::workspace_paths(pod);
+        let mut caches: Vec<_> = state.caches.iter_mut().enumerate().collect();
+        // A directory is mounted before those inside of it.
+        caches.sort_by_key(|(_, cache)| cache.request.path.len());
+        for (index, cache) in caches {
+            let dir = CacheDir(caches_dir(&attempt.dir).join(index.to_string()));
+            let mounted = match dir.create_empty(state.has_fs_group) {
+                Ok(()) => {
+                    let path = &cache.request.path;
+                    mounts::add(
+                        attempt,
+                        (pod, &mut *plan),
+                        &users,
+                        path,
+                        &dir,
+                        &mut state.mount_points,
+                    )
+                }
+                Err(error) => Err(format!("cannot create its directory: {error}")),
+            };
+            match mounted {
+                Ok(()) => cache.dir = Some(dir),
+                Err(problem) => {
+                    plan.warnings.push(format!("{} is not cached: {problem}", cache.request.path));
+                    cache.report.problem = problem;
+                }
+            }
+        }
+        if state.has_breakpoints {
+            mounts::store_for_shells(&attempt.dir, plan)?;
+        }
+        Ok(())
+    }
+
+    /// Records the state of the workspaces after the last step, and removes the mount points.
+    /// `has_run` tells whether the attempt has had no other failure than that of a step.
+    pub(crate) async fn finish(&self, attempt: &Attempt<'_>, plan: &PodPlan, has_run: bool) {
+        let state = &mut *self.state.lock().await;
+        file_times::release(&attempt.dir);
+        state.secrets.extend(plan.secrets.iter().chain(&plan.external_secrets).cloned());
+        // At a breakpoint, a user can change the files, or declare a failed step successful.
+        state.has_succeeded = has_run
+            && attempt.failed.get().is_none()
+            && !attempt.cancel.stop.is_cancelled()
+            && !state.has_breakpoints
+            && !attempt.options.keep;
+        let is_saved = |cache: &&mut Cache| cache.dir.is_some() && cache.request.max_bytes > 0;
+        let mut caches: Vec<_> = state.caches.iter_mut().filter(is_saved).collect();
+        if state.has_succeeded && !caches.is_empty() {
+            let origin = Origin {
+                users: state.users.clone(),
+                saved_ns: file_times::now_ns(),
+                is_privileged: state.ids.is_privileged,
+                has_owners: state.ids.is_direct(),
+            };
+            let workspaces = std::mem::take(&mut state.workspaces);
+            let sources = blocking(move || Ok(sources::encode_after_steps(&workspaces))).await;
+            for cache in &mut caches {
+                let Some(dir) = &cache.dir else { continue };
+                let described = match &sources {
+                    Ok(sources) => dir.describe(&origin, sources).map_err(|it| it.to_string()),
+                    Err(error) => Err(error.to_string()),
+                };
+                cache.save_problem = described.err().unwrap_or_default();
+            }
+        }
+        state.mount_points.remove();
+        if attempt.options.keep {
+            // The files stay with the attempt for inspection.
+            state.caches.iter().filter_map(|cache| cache.dir.as_ref()).for_each(CacheDir::unlist);
+        }
+    }
+
+    /// Moves the directories of an attempt whose containers have ended into their pools. Returns the
+    /// value of `Ended.directory_caches`, and the work that follows this report.
+    pub(crate) async fn release(
+        &self,
+        attempt: &AttemptId,
+        outcome: &Outcome,
+    ) -> (Vec<DirectoryCacheUse>, Option<Saves>) {
+        let state = std::mem::take(&mut *self.state.lock().await);
+        let has_started = matches!(outcome, Outcome::Ran(_) | Outcome::Stopped(_));
+        let reports = state.caches.iter().filter(|_| has_started);
+        let reports = reports.map(|cache| cache.report.clone()).collect();
+        let saves = Saves::collect(&self.backend, attempt, outcome, state);
+        // After an infrastructure failure, a step may still be running.
+        if let Some(data_dir) = self.backend.data_dir().filter(|_| has_started)
+            && let Ok(dir) = PodDir::of(data_dir, &attempt_key(attempt))
+        {
+            entry::return_unsaved(data_dir, &caches_dir(&dir));
+        }
+        (reports, saves)
+    }
+}
+
+fn caches_dir(dir: &PodDir) -> PathBuf {
+    dir.root().join(CACHES_DIR)
+}
+
+/// Returns a plan for looking up the images of the steps. The backend pulls newer ones later.
+fn without_forced_pulls(plan: &PodPlan) -> PodPlan {
+    let mut plan = PodPlan { remembering: None, ..plan.clone() };
+    for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
+        if container.pull_policy == PullPolicy::Always {
+            container.pull_policy = PullPolicy::IfNotPresent;
+        }
+    }
+    plan
+}
+
+/// Returns the value of [`State::users`].
+fn main_users(plan: &PodPlan, users: &[StepUser], fs_group: Option<u32>) -> Vec<Ids> {
+    let mut found: Vec<Ids> = Vec::new();
+    for (step, user) in plan.steps.iter().zip(users) {
+        let is_known = found.iter().any(|(known, _)| *known == user.uid);
+        if step.image != NATIVE_IMAGE && user.uid != 0 && !is_known {
+            found.push((user.uid, fs_group.unwrap_or(user.gid)));
+        }
+    }
+    if found.is_empty() { vec![(0, fs_group.unwrap_or(0))] } else { found }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> std::io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)?
+}
+
+/// Removes a directory, even if steps have created files in it as other users.
+async fn remove(backend: &dyn Backend, directory: &Path) -> std::io::Result<()> {
+    let path = directory.to_owned();
+    match (blocking(move || remove_tree(&path)).await, backend.cache_support()) {
+        (Err(_), Some(support)) => support.remove_tree(directory).await,
+        (removed, _) => removed,
+    }
+}

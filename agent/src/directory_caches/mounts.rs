@@ -1,0 +1,291 @@
+//! Finds the paths of cached directories in the steps, and creates their mount points.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, Gid, Mode, Uid, chownat, fchmod, unlinkat};
+use tenon_confined::{ConfinedDir, descriptor_path};
+use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
+use tenon_tekton::v1::Step;
+
+use super::entry::{CacheDir, is_cache};
+use super::{StepUser, caches_dir};
+use crate::directories::{make_dir, unique_number, user};
+use crate::pod::paths::{clean, is_below};
+use crate::pod::{Bind, ContainerPlan, PodDir, PodPlan, runs_dir};
+use crate::running_attempt::Attempt;
+
+/// Directories that can neither be cached nor contain a cached directory.
+const RESERVED_TREES: [&str; 4] = ["/tekton", "/proc", "/sys", "/dev"];
+/// Directories without which a container does not work.
+const SYSTEM_DIRECTORIES: [&str; 12] = [
+    "/", "/bin", "/etc", "/lib", "/lib64", "/run", "/sbin", "/usr", "/usr/bin", "/usr/lib", "/var",
+    "/var/run",
+];
+/// The paths below the home directory to which the entrypoint copies credentials.
+const CREDENTIAL_PATHS: [&str; 2] = [".ssh", ".docker"];
+/// The start of the names of the volumes that Tekton creates for workspaces.
+const WORKSPACE_VOLUME_PREFIX: &str = "ws-";
+/// The mode that identifies a mount point which the last attempt that uses it must remove.
+const TEMPORARY_MODE: u32 = 0o1777;
+const MAX_EMPTY_LEVELS: usize = 8;
+const SHELL_MOUNTS_FILE: &str = "mounts.json";
+
+/// Mounts empty directories where the images lack a parent of a cached directory. The backend would
+/// create them for root, but tools also write next to their caches.
+pub fn add_missing_parents(dir: &PodDir, plan: &mut PodPlan, users: &[StepUser]) -> io::Result<()> {
+    for (step, user) in plan.steps.iter_mut().zip(users) {
+        for target in &user.missing {
+            if step.binds.iter().all(|bind| !is_below(target, &bind.target)) {
+                let source = dir.root().join(format!("parent-{}", unique_number()));
+                make_dir(&source, 0o777)?;
+                step.binds.push(Bind::new(source, target, false));
+            }
+        }
+        step.binds.sort_by(|a, b| a.target.cmp(&b.target));
+    }
+    Ok(())
+}
+
+/// Mounts a cached directory in all steps. Changes no step if this is impossible in one of them.
+pub fn add(
+    attempt: &Attempt<'_>,
+    (pod, plan): (&Pod, &mut PodPlan),
+    users: &[StepUser],
+    path: &str,
+    dir: &CacheDir,
+    mount_points: &mut MountPoints,
+) -> Result<(), String> {
+    let mut targets = Vec::new();
+    for ((planned, step), user) in plan.steps.iter().zip(&pod.steps).zip(users) {
+        if planned.image == NATIVE_IMAGE {
+            // A native step only fetches files, and may empty its workspace first.
+            targets.push(None);
+            continue;
+        }
+        let home = clean(planned.env.get("HOME").unwrap_or(&user.home));
+        let target = resolve(path, &home, &base_directory(planned, step));
+        check_target(&target, &home)?;
+        let containing = planned.binds.iter().filter(|bind| is_below(&target, &bind.target));
+        if let Some(bind) = containing.max_by_key(|bind| bind.target.len()) {
+            create_mount_point(attempt, bind, &target, mount_points)?;
+        }
+        targets.push(Some(target));
+    }
+    for (step, target) in plan.steps.iter_mut().zip(targets) {
+        step.binds.extend(target.map(|target| Bind::new(dir.files(), &target, false)));
+        step.binds.sort_by(|a, b| a.target.cmp(&b.target));
+    }
+    Ok(())
+}
+
+/// Returns the directory at which relative paths start in a step.
+fn base_directory(planned: &ContainerPlan, step: &Step) -> String {
+    let workspace = || {
+        let mut writable = step.volume_mounts.iter().filter(|mount| !mount.read_only);
+        let first = writable.find(|mount| mount.name.starts_with(WORKSPACE_VOLUME_PREFIX));
+        first.map(|mount| clean(&mount.mount_path))
+    };
+    planned.working_dir.clone().or_else(workspace).unwrap_or_else(|| "/workspace".to_owned())
+}
+
+/// Returns the path of a cached directory in a step.
+pub fn resolve(path: &str, home: &str, base: &str) -> String {
+    match path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/')) {
+        Some(rest) => clean(&format!("{home}/{rest}")),
+        None if path.starts_with('/') => clean(path),
+        None => clean(&format!("{base}/{path}")),
+    }
+}
+
+fn check_target(target: &str, home: &str) -> Result<(), String> {
+    let is_reserved = RESERVED_TREES.iter().any(|tree| is_below(target, tree))
+        && !target.starts_with("/tekton/home/");
+    if is_reserved || SYSTEM_DIRECTORIES.contains(&target) || target.contains('\0') {
+        return Err(format!("the container itself needs {target}; list the directory of a tool"));
+    }
+    let mut credentials = CREDENTIAL_PATHS.iter().map(|name| clean(&format!("{home}/{name}")));
+    if credentials.any(|path| is_below(&path, target)) {
+        return Err(format!("{target} can contain credentials; list a directory such as ~/.npm"));
+    }
+    Ok(())
+}
+
+fn create_mount_point(
+    attempt: &Attempt<'_>,
+    bind: &Bind,
+    target: &str,
+    mount_points: &mut MountPoints,
+) -> Result<(), String> {
+    let path = Path::new(target[bind.target.len()..].trim_start_matches('/'));
+    if path.as_os_str().is_empty() {
+        return Err(format!("{target} is already a workspace, a volume or another cache"));
+    }
+    if bind.on_host {
+        return Err(format!("{target} is in a hostPath volume"));
+    }
+    // The backend creates the mount point, because these directories do not have their files yet.
+    if bind.size_limit.is_some() || is_cache(bind, &caches_dir(&attempt.dir)) {
+        return Ok(());
+    }
+    let is_claim = bind.source.starts_with(runs_dir(&attempt.options.data_dir));
+    let existing = bind.open_directory().and_then(|root| root.subdirectory(path));
+    if is_claim && existing.is_ok_and(|directory| has_files(&directory, MAX_EMPTY_LEVELS)) {
+        return Err(format!(
+            "the cache would hide the files that the checkout or an earlier task has put in {target}"
+        ));
+    }
+    // In a claim, a mount point stays, because a restarted agent would not know who is using it.
+    let created = mount_points.create(bind, path, !is_claim);
+    created.map_err(|error| format!("cannot create {target}: {error}"))
+}
+
+/// Returns whether a directory contains more than `levels` levels of empty directories, which can
+/// be the mount points of other caches.
+fn has_files(directory: &ConfinedDir, levels: usize) -> bool {
+    let Ok(mut entries) = directory.entries() else { return true };
+    entries.any(|(name, found)| {
+        let inner = (found.is_dir() && levels > 0).then(|| directory.subdirectory(name));
+        inner.and_then(Result::ok).is_none_or(|inner| has_files(&inner, levels - 1))
+    })
+}
+
+/// The mount points of an attempt's caches in its workspaces and volumes.
+#[derive(Default)]
+pub struct MountPoints(BTreeMap<PathBuf, MountPoint>);
+
+struct MountPoint {
+    root: ConfinedDir,
+    path: PathBuf,
+    /// The open directory with a shared lock. Removing a mount point would detach the mounts of
+    /// other attempts.
+    lock: File,
+    /// The number of parent directories that this attempt has created.
+    created_parents: usize,
+}
+
+impl MountPoints {
+    fn create(&mut self, bind: &Bind, path: &Path, is_temporary: bool) -> io::Result<()> {
+        let source = bind.source.join(path);
+        while !self.0.contains_key(&source) {
+            let root = bind.open_directory()?;
+            let (directory, created) = create_directories(&root, path)?;
+            #[expect(clippy::disallowed_methods, reason = "the path of an open descriptor")]
+            let lock = File::open(descriptor_path(&directory))?;
+            if created > 0 && is_temporary {
+                fchmod(&lock, Mode::from_raw_mode(TEMPORARY_MODE))?;
+            }
+            // The holder of an exclusive lock is a step, or an attempt that removes the directory.
+            let _ = lock.try_lock_shared();
+            if lock.metadata()?.nlink() > 0 {
+                let (path, created_parents) = (path.to_owned(), created.saturating_sub(1));
+                self.0.insert(source.clone(), MountPoint { root, path, lock, created_parents });
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the temporary mount points that are empty, and that no other attempt uses.
+    pub fn remove(&mut self) {
+        for point in std::mem::take(&mut self.0).into_values().rev() {
+            let mode = point.lock.metadata().map_or(0, |found| found.mode() & 0o7777);
+            if mode != TEMPORARY_MODE || point.lock.try_lock().is_err() {
+                continue;
+            }
+            for path in point.path.ancestors().take(1 + point.created_parents) {
+                let Some((parent, name)) = path.parent().zip(path.file_name()) else { break };
+                if let Ok(parent) = point.root.subdirectory(parent) {
+                    // A directory in which a step has created files stays.
+                    let _ = unlinkat(&parent, name, AtFlags::REMOVEDIR);
+                }
+            }
+        }
+    }
+}
+
+/// Opens a directory without following links. Creates the missing parts of its path for all users,
+/// and also returns their number.
+fn create_directories(root: &ConfinedDir, path: &Path) -> io::Result<(ConfinedDir, usize)> {
+    let (mut current, mut created) = (root.find(".")?, 0);
+    for name in path {
+        let (uid, gid) = (current.metadata.uid(), current.metadata.gid());
+        let parent = current.into_directory()?;
+        let is_missing = parent.metadata(name).is_err();
+        if parent.metadata(name).is_ok_and(|found| !found.is_dir()) {
+            return Err(io::Error::other(format!("{} is a link or a file", name.display())));
+        }
+        current = parent.find_or_create_shared(name)?;
+        created += usize::from(is_missing);
+        if is_missing && user() == 0 {
+            let (uid, gid) = (Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
+            chownat(&parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+    }
+    Ok((current.into_directory()?, created))
+}
+
+/// Stores the mounts of the caches for [`add_to_shell`].
+pub fn store_for_shells(dir: &PodDir, plan: &PodPlan) -> io::Result<()> {
+    let caches = caches_dir(dir);
+    let mut mounts: BTreeMap<&str, Vec<&Bind>> = BTreeMap::new();
+    for step in &plan.steps {
+        mounts.insert(&step.name, step.binds.iter().filter(|it| is_cache(it, &caches)).collect());
+    }
+    ConfinedDir::open(&caches)?.write(SHELL_MOUNTS_FILE, &serde_json::to_vec(&mounts)?, 0o600)
+}
+
+/// Gives a shell the cached directories of a step that a breakpoint holds. `dir` is the directory
+/// of the step's attempt.
+pub fn add_to_shell(dir: &PodDir, step: &mut ContainerPlan) {
+    let stored =
+        ConfinedDir::open(&caches_dir(dir)).and_then(|it| it.read(SHELL_MOUNTS_FILE, 1 << 20));
+    let mounts = stored.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let mut mounts: BTreeMap<String, Vec<Bind>> = mounts.unwrap_or_default();
+    step.binds.extend(mounts.remove(&step.name).unwrap_or_default());
+    step.binds.sort_by(|a, b| a.target.cmp(&b.target));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_paths_of_the_system_and_of_credentials_are_refused() {
+        let target = |path| {
+            let target = resolve(path, "/home/me", "/workspace/source");
+            check_target(&target, "/home/me").ok().map(|()| target)
+        };
+        for (path, expected) in [
+            ("target/", "/workspace/source/target"),
+            ("~/.npm", "/home/me/.npm"),
+            ("~x", "/workspace/source/~x"),
+            ("/var/lib/containers", "/var/lib/containers"),
+            ("/tekton/home/.m2", "/tekton/home/.m2"),
+        ] {
+            assert_eq!(target(path).as_deref(), Some(expected));
+        }
+        for path in ["/", "../..", "/tekton/bin", "/proc/1", "/dev/shm", "~", "/home", "~/.ssh"] {
+            assert_eq!(target(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_last_attempt_removes_the_mount_point_of_a_cache() {
+        let project = tempfile::tempdir().unwrap();
+        let bind = Bind::new(project.path().to_owned(), "/workspace/source", false);
+        let (mut first, mut second) = (MountPoints::default(), MountPoints::default());
+        first.create(&bind, Path::new("target"), true).unwrap();
+        second.create(&bind, Path::new("target"), true).unwrap();
+        second.create(&bind, Path::new("modules/cache"), true).unwrap();
+        first.remove();
+        assert!(project.path().join("target").is_dir());
+        second.remove();
+        assert_eq!(std::fs::read_dir(project.path()).unwrap().count(), 0);
+
+        std::os::unix::fs::symlink(".", project.path().join("link")).unwrap();
+        assert!(first.create(&bind, Path::new("link/target"), true).is_err());
+    }
+}

@@ -1,0 +1,214 @@
+//! Saves the cached directories of a successful attempt, after its end has been reported.
+
+use std::sync::Arc;
+
+use tenon_blobs::{ChunkStore, SnapshotIndex};
+use tenon_confined::ConfinedDir;
+use tenon_entrypoint::cache_job::{Adaptation, CacheAction, OWNERS_FILE};
+use tenon_journal::output::format_size;
+use tenon_proto::agent::v1::ended::Outcome;
+use tenon_proto::agent::v1::{
+    AttemptId, DirectoryCacheRequest, DirectoryCachesSaved, SavedDirectoryCache, report,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::entry::{self, CacheDir, EntryState};
+use super::restore::in_use;
+use super::support::{IdMapping, Store, run_job};
+use super::{Cache, State, blocking, remove};
+use crate::backend::{Backend, Sink};
+use crate::clock::now_ms;
+use crate::directories::{remove_tree, user};
+use crate::lease::LeaseView;
+use crate::mask::Masker;
+use crate::pool::PoolEntry;
+
+/// The work on cached directories that follows the end of an attempt.
+pub(crate) struct Saves {
+    pub attempt: AttemptId,
+    backend: Arc<dyn Backend>,
+    ids: IdMapping,
+    secrets: Vec<Vec<u8>>,
+    pending: Vec<PendingSave>,
+    /// The caches that cannot be saved, or `None` if the coordinators expect no report.
+    results: Option<Vec<SavedDirectoryCache>>,
+}
+
+struct PendingSave {
+    request: DirectoryCacheRequest,
+    entry: PoolEntry,
+    state: EntryState,
+}
+
+impl Saves {
+    /// Moves the directories that must be saved into their pools, where they stay locked. Returns
+    /// `None` if the attempt has no caches.
+    pub(super) fn collect(
+        backend: &Arc<dyn Backend>,
+        attempt: &AttemptId,
+        outcome: &Outcome,
+        state: State,
+    ) -> Option<Saves> {
+        let has_run = matches!(outcome, Outcome::Ran(_));
+        let has_caches = !state.caches.is_empty();
+        let (mut pending, mut results) = (Vec::new(), Vec::new());
+        for cache in state.caches {
+            let key = cache.request.key.clone();
+            let is_wanted = has_run && state.has_succeeded && cache.request.max_bytes > 0;
+            let problem = match is_wanted.then(|| PendingSave::new(&**backend, attempt, cache)) {
+                Some(Ok(Some(save))) => {
+                    pending.push(save);
+                    continue;
+                }
+                Some(Err(problem)) => problem,
+                Some(Ok(None)) | None => String::new(),
+            };
+            results.push(SavedDirectoryCache { key, problem, ..SavedDirectoryCache::default() });
+        }
+        let (attempt, results) = (attempt.clone(), has_run.then_some(results));
+        let (backend, ids, secrets) = (backend.clone(), state.ids, state.secrets);
+        has_caches.then_some(Saves { attempt, backend, ids, secrets, pending, results })
+    }
+
+    /// Saves the directories, and reports the result. `chunks` is the store of the cluster.
+    pub async fn run(
+        mut self,
+        chunks: Option<Arc<dyn ChunkStore>>,
+        sink: &dyn Sink,
+        stop: &CancellationToken,
+        lease: &LeaseView,
+    ) {
+        let Some(mut caches) = self.results.take() else { return };
+        let mut useless = Vec::new();
+        let recorded = self.record_owners().await;
+        let mut outcomes = Vec::new();
+        for save in &self.pending {
+            let local_directory = save.request.local_directory.clone();
+            let store = Store { cluster: chunks.clone(), local_directory };
+            outcomes.push(match &recorded {
+                Ok(()) => save.upload(store, stop, lease).await,
+                Err(problem) => Err(problem.clone()),
+            });
+        }
+        let has_owners = self.restore_owners().await.is_ok();
+        for (save, outcome) in self.pending.into_iter().zip(outcomes) {
+            let PendingSave { request, entry, mut state } = save;
+            let saved = outcome.unwrap_or_else(|problem| {
+                let problem = Masker::new(self.secrets.iter().map(Vec::as_slice)).mask(&problem);
+                tracing::warn!(path = %request.path, %problem, "cannot save a cached directory");
+                SavedDirectoryCache { key: request.key.clone(), problem, ..Default::default() }
+            });
+            if saved.problem.is_empty() && has_owners {
+                state.snapshot.clone_from(&saved.snapshot);
+                (state.bytes, state.saved_ms) = (saved.bytes, now_ms());
+            } else {
+                state.author.clear();
+            }
+            let dir = CacheDir(entry.path().to_owned());
+            let is_useful = !saved.snapshot.is_empty() || !request.snapshot.is_empty();
+            if !is_useful || dir.set_state(&state).is_err() {
+                dir.unlist();
+                useless.push(entry);
+            }
+            caches.push(saved);
+        }
+        let saved = report::What::DirectoryCachesSaved(DirectoryCachesSaved { caches });
+        sink.report(now_ms(), saved, None).await;
+        for entry in useless {
+            // Otherwise the entry is evicted later.
+            let _ = remove(&*self.backend, entry.path()).await;
+        }
+    }
+
+    /// Lists the owners of the files, and makes the files readable for the agent.
+    async fn record_owners(&self) -> Result<(), String> {
+        if self.ids.is_privileged && user() != 0 {
+            return Err("a step is privileged, and only an agent that runs as root can read all \
+                attributes of its files; run Tenon as root, or use `--backend containers`"
+                .to_owned());
+        }
+        if self.ids.has_owners {
+            return self.run_for_all(&CacheAction::Record(user() != 0)).await;
+        }
+        let list = |save: &PendingSave| save.dir().saved().join(OWNERS_FILE);
+        self.pending.iter().try_for_each(|it| remove_tree(&list(it))).map_err(|it| it.to_string())
+    }
+
+    /// Reverts the changes of [`Saves::record_owners`].
+    async fn restore_owners(&self) -> Result<(), String> {
+        if !self.ids.has_owners || user() == 0 {
+            return Ok(());
+        }
+        self.run_for_all(&CacheAction::Apply(Adaptation::default())).await
+    }
+
+    async fn run_for_all(&self, action: &CacheAction) -> Result<(), String> {
+        let Some(first) = self.pending.first() else { return Ok(()) };
+        let actions = self.pending.iter().map(|save| (save.dir().saved(), action.clone()));
+        run_job(&*self.backend, self.ids, first.entry.path(), actions.collect()).await
+    }
+}
+
+impl PendingSave {
+    /// Returns `None` if the steps have run without the cache.
+    fn new(
+        backend: &dyn Backend,
+        attempt: &AttemptId,
+        cache: Cache,
+    ) -> Result<Option<PendingSave>, String> {
+        let Some((dir, data_dir)) = cache.dir.as_ref().zip(backend.data_dir()) else {
+            return Ok(None);
+        };
+        if !cache.save_problem.is_empty() {
+            return Err(cache.save_problem);
+        }
+        let state = EntryState { author: entry::author(attempt), ..in_use(&cache) };
+        let pool = dir.set_state(&state).and_then(|()| entry::pool_of(data_dir, &state.pool));
+        let entry = pool.and_then(|pool| pool.insert(&dir.0)).map_err(|it| it.to_string())?;
+        Ok(Some(PendingSave { request: cache.request, entry, state }))
+    }
+
+    fn dir(&self) -> CacheDir {
+        CacheDir(self.entry.path().to_owned())
+    }
+
+    async fn upload(
+        &self,
+        store: Store,
+        stop: &CancellationToken,
+        lease: &LeaseView,
+    ) -> Result<SavedDirectoryCache, String> {
+        let (files, dir) = (self.dir().files(), self.dir());
+        let measured = blocking(move || Ok(ConfinedDir::open(&files)?.used_bytes())).await;
+        let used = measured.map_err(|error| error.to_string())?;
+        self.entry.set_size(used).map_err(|error| error.to_string())?;
+        let too_large = |bytes| {
+            format!("its files have {}, but {}", format_size(bytes), self.request.limit_message)
+        };
+        if used > self.request.max_bytes {
+            return Err(too_large(used));
+        }
+        let saved = store.transfer(stop, lease, move |store, options| {
+            let index = SnapshotIndex::load(&dir.index());
+            let saved = tenon_blobs::save(&dir.saved(), store, index.as_ref(), options)?;
+            saved.index.store(&dir.index())?;
+            Ok(saved)
+        });
+        let saved = saved.await?;
+        if saved.bytes > self.request.max_bytes {
+            return Err(too_large(saved.bytes));
+        }
+        if !saved.unreadable.is_empty() || saved.changed > 0 {
+            return Err(
+                "some of its files are unreadable, or have changed during the save".to_owned()
+            );
+        }
+        Ok(SavedDirectoryCache {
+            key: self.request.key.clone(),
+            snapshot: saved.id.to_string(),
+            bytes: saved.bytes,
+            files: saved.files,
+            ..SavedDirectoryCache::default()
+        })
+    }
+}

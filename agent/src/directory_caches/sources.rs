@@ -1,0 +1,309 @@
+//! Lists the files of the workspaces from which a cached directory is built.
+
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsStr;
+use std::fs::Metadata;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use prost::Message as _;
+use tenon_blobs::ChunkId;
+use tenon_confined::ConfinedDir;
+use tenon_entrypoint::cache_job::modified_ns;
+use tenon_tekton::k8s::Volume;
+use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
+use tenon_tekton::v1::Step;
+
+use crate::pod::paths::clean;
+use crate::pod::{Bind, PodPlan, runs_dir};
+use crate::running_attempt::Attempt;
+
+/// The maximum number of files and directories that are listed in one workspace.
+const MAX_SOURCES: usize = 500_000;
+const MAX_DEPTH: usize = 128;
+/// The maximum total length of their paths, in bytes.
+const MAX_PATH_BYTES: usize = 32 << 20;
+/// The number of bytes after which a scan identifies all further files by their sizes and times.
+const MAX_READ_BYTES: u64 = 2 << 30;
+/// The size in bytes above which a file is identified by its size and time instead of its content.
+const MAX_HASHED_BYTES: u64 = 64 << 20;
+/// The same limit for workspaces whose files keep their times between runs.
+const MAX_HASHED_FOREIGN_BYTES: u64 = 1 << 20;
+
+/// A claim or a directory that the steps mount.
+pub struct Workspace {
+    pub bind: Bind,
+    /// Whether the files belong to the run, so that the agent may change their times.
+    pub is_own: bool,
+    /// The mount points of caches and of other volumes.
+    pub hidden: HashSet<PathBuf>,
+    /// The files before the first step.
+    pub sources: Vec<Source>,
+}
+
+/// A file, link or directory of a workspace.
+pub struct Source {
+    /// The path relative to the workspace.
+    pub path: PathBuf,
+    pub record: Record,
+    pub size: u64,
+    pub is_directory: bool,
+    /// Whether the agent may change its time.
+    pub is_movable: bool,
+    /// For a link, the path of the file in the workspace to which it leads.
+    pub leads_to: Option<PathBuf>,
+}
+
+/// What a cache stores about a source.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Record {
+    /// The path in the steps.
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub fingerprint: Vec<u8>,
+    #[prost(int64, tag = "3")]
+    pub modified_ns: i64,
+    /// While the inode and its change time stay the same, the file is not read again.
+    #[prost(uint64, tag = "4")]
+    pub inode: u64,
+    #[prost(int64, tag = "5")]
+    pub changed_ns: i64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct RecordList {
+    #[prost(message, repeated, tag = "1")]
+    records: Vec<Record>,
+}
+
+/// Records by their paths.
+pub type Records = HashMap<Vec<u8>, Record>;
+
+pub fn encode(records: Vec<Record>) -> Vec<u8> {
+    RecordList { records }.encode_to_vec()
+}
+
+/// Decodes records. If they are damaged, there are none, so all files count as changed.
+pub fn decode(bytes: &[u8]) -> Records {
+    by_path(RecordList::decode(bytes).unwrap_or_default().records)
+}
+
+fn by_path(records: impl IntoIterator<Item = Record>) -> Records {
+    records.into_iter().map(|record| (record.path.clone(), record)).collect()
+}
+
+/// Returns for each step the paths at which it mounts claims and directories.
+pub fn workspace_paths(pod: &Pod) -> Vec<Vec<String>> {
+    let has_sources = |volume: &&Volume| {
+        volume.persistent_volume_claim.is_some()
+            || volume.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER)
+    };
+    let volumes: Vec<&String> = pod.volumes.iter().filter(has_sources).map(|it| &it.name).collect();
+    let paths = |step: &Step| {
+        let mounts = step.volume_mounts.iter().filter(|mount| volumes.contains(&&mount.name));
+        mounts.map(|mount| clean(&mount.mount_path)).collect::<Vec<_>>()
+    };
+    pod.steps.iter().map(paths).collect()
+}
+
+impl Workspace {
+    /// Returns the workspaces that the steps really mount at the result of [`workspace_paths`].
+    /// Their sources are not listed yet.
+    pub fn all(attempt: &Attempt<'_>, plan: &PodPlan, paths: &[Vec<String>]) -> Vec<Workspace> {
+        let run_dir = runs_dir(&attempt.options.data_dir).join(&attempt.id.run_id);
+        let mut found: Vec<Workspace> = Vec::new();
+        for (step, paths) in plan.steps.iter().zip(paths) {
+            for bind in step.binds.iter().filter(|bind| paths.contains(&bind.target)) {
+                let below = |it: &Bind| {
+                    Some(Path::new(&it.target).strip_prefix(&bind.target).ok()?.to_owned())
+                };
+                let hidden: HashSet<PathBuf> = step.binds.iter().filter_map(below).collect();
+                if let Some(known) = found.iter_mut().find(|it| it.bind.source == bind.source) {
+                    // A directory is a source as long as one step sees it.
+                    known.hidden.retain(|path| hidden.contains(path));
+                    continue;
+                }
+                let is_own = bind.source.starts_with(&run_dir)
+                    || bind.source.starts_with(attempt.dir.root());
+                found.push(Workspace { bind: bind.clone(), is_own, hidden, sources: Vec::new() });
+            }
+        }
+        found
+    }
+
+    /// Lists the current sources. Files that `known` describes are not read. Returns `None` if
+    /// there are too many.
+    pub fn scan(&self, known: &Records) -> Option<Vec<Source>> {
+        let max_hashed = if self.is_own { MAX_HASHED_BYTES } else { MAX_HASHED_FOREIGN_BYTES };
+        Scan::new(self, known, max_hashed).run()
+    }
+
+    /// Returns the records that a cache stores after the steps have succeeded.
+    fn records_after_steps(&self) -> Vec<Record> {
+        let known = by_path(self.sources.iter().map(|source| source.record.clone()));
+        if !self.is_own {
+            // The user may have edited a file after a step has read it.
+            let is_edited = |record: &Record| {
+                known.get(&record.path).is_some_and(|it| it.fingerprint != record.fingerprint)
+            };
+            let records = self.scan(&known).into_iter().flatten().map(|source| source.record);
+            return records.filter(|record| !is_edited(record)).collect();
+        }
+        let scan = Scan { only_known: true, ..Scan::new(self, &known, 0) };
+        let now = scan.run().unwrap_or_default();
+        let now: HashMap<&Path, &Source> = now.iter().map(|it| (it.path.as_path(), it)).collect();
+        // If a step has changed a file, it is unknown from which content the cache was built.
+        let is_unchanged = |before: &&Source| {
+            now.get(before.path.as_path()).is_some_and(|now| {
+                (now.record.inode, now.size) == (before.record.inode, before.size)
+                    && now.record.modified_ns <= before.record.modified_ns
+            })
+        };
+        let without_status = |it: &Source| Record { inode: 0, changed_ns: 0, ..it.record.clone() };
+        self.sources.iter().filter(is_unchanged).map(without_status).collect()
+    }
+}
+
+/// Returns the encoded records of all workspaces after the steps have succeeded.
+pub fn encode_after_steps(workspaces: &[Workspace]) -> Vec<u8> {
+    encode(workspaces.iter().flat_map(Workspace::records_after_steps).collect())
+}
+
+struct Scan<'a> {
+    workspace: &'a Workspace,
+    known: &'a Records,
+    max_hashed: u64,
+    only_known: bool,
+    found: Vec<Source>,
+    path_bytes: usize,
+    read_bytes: u64,
+}
+
+impl<'a> Scan<'a> {
+    fn new(workspace: &'a Workspace, known: &'a Records, max_hashed: u64) -> Scan<'a> {
+        let found = Vec::new();
+        Scan {
+            workspace,
+            known,
+            max_hashed,
+            only_known: false,
+            found,
+            path_bytes: 0,
+            read_bytes: 0,
+        }
+    }
+
+    fn run(mut self) -> Option<Vec<Source>> {
+        // The mount of a single file has no sources.
+        let Ok(root) = self.workspace.bind.open_directory() else { return Some(Vec::new()) };
+        let top = root.find(".").ok()?.metadata;
+        self.visit_directory(&root, &root, PathBuf::new(), &top)?;
+        Some(self.found)
+    }
+
+    fn visit_directory(
+        &mut self,
+        root: &ConfinedDir,
+        directory: &ConfinedDir,
+        path: PathBuf,
+        metadata: &Metadata,
+    ) -> Option<()> {
+        let mut entries: Vec<_> = directory.entries().into_iter().flatten().collect();
+        entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        let mut names = Vec::new();
+        for (name, found) in entries {
+            let inner = path.join(&name);
+            // No build depends on the times of Git's objects.
+            if self.workspace.hidden.contains(&inner) || inner.ends_with(".git/objects") {
+                continue;
+            }
+            names.extend_from_slice(name.as_bytes());
+            names.push(0);
+            if self.only_known && !self.known.contains_key(&self.path_in_steps(&inner)) {
+                continue;
+            }
+            if self.found.len() >= MAX_SOURCES || self.path_bytes > MAX_PATH_BYTES {
+                return None;
+            }
+            if !found.is_dir() {
+                self.visit_file(root, directory, &name, inner, &found);
+            } else if inner.iter().count() > MAX_DEPTH {
+                return None;
+            } else if let Ok(subdirectory) = directory.subdirectory(&name) {
+                self.visit_directory(root, &subdirectory, inner, &found)?;
+            }
+        }
+        self.add(path, metadata, fingerprint(metadata, &names), None);
+        Some(())
+    }
+
+    fn visit_file(
+        &mut self,
+        root: &ConfinedDir,
+        directory: &ConfinedDir,
+        name: &OsStr,
+        path: PathBuf,
+        metadata: &Metadata,
+    ) {
+        if metadata.is_symlink() {
+            let target = rustix::fs::readlinkat(directory, name, Vec::new()).unwrap_or_default();
+            let leads_to = root.find(&path).ok().map(|entry| entry.path);
+            return self.add(path, metadata, fingerprint(metadata, target.as_bytes()), leads_to);
+        }
+        let status = (metadata.ino(), changed_ns(metadata));
+        let known = self.known.get(&self.path_in_steps(&path));
+        let known = known.filter(|known| (known.inode, known.changed_ns) == status);
+        let digest = known.map(|known| known.fingerprint.clone()).unwrap_or_else(|| {
+            let is_read = metadata.len() < self.max_hashed && self.read_bytes < MAX_READ_BYTES;
+            self.read_bytes += if is_read { metadata.len() } else { 0 };
+            let file = is_read.then(|| directory.open_file(name));
+            match file.map(|file| ChunkId::of_stream(std::io::Read::take(file?, metadata.len()))) {
+                Some(Ok(hash)) => fingerprint(metadata, &hash.0),
+                _ => {
+                    let status = format!("{} {}", metadata.len(), modified_ns(metadata));
+                    fingerprint(metadata, status.as_bytes())
+                }
+            }
+        });
+        self.add(path, metadata, digest, None);
+    }
+
+    fn add(&mut self, path: PathBuf, found: &Metadata, digest: Vec<u8>, leads_to: Option<PathBuf>) {
+        let record = Record {
+            path: self.path_in_steps(&path),
+            fingerprint: digest,
+            modified_ns: modified_ns(found),
+            inode: found.ino(),
+            changed_ns: changed_ns(found),
+        };
+        self.path_bytes +=
+            record.path.len() + leads_to.as_ref().map_or(0, |it| it.as_os_str().len());
+        let is_directory = found.is_dir();
+        // A file with several names can also have a name outside of the workspace.
+        let is_movable = self.workspace.is_own && (is_directory || found.nlink() == 1);
+        self.found.push(Source {
+            path,
+            record,
+            size: found.len(),
+            is_directory,
+            is_movable,
+            leads_to,
+        });
+    }
+
+    fn path_in_steps(&self, path: &Path) -> Vec<u8> {
+        [self.workspace.bind.target.as_bytes(), b"/", path.as_os_str().as_bytes()].concat()
+    }
+}
+
+/// Hashes the content of a file together with its type, and with whether it is executable.
+fn fingerprint(metadata: &Metadata, content: &[u8]) -> Vec<u8> {
+    let kind = (metadata.mode() & 0o170_100).to_le_bytes();
+    ChunkId::of(&[&kind[..], content].concat()).0[..16].to_vec()
+}
+
+fn changed_ns(metadata: &Metadata) -> i64 {
+    metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec())
+}

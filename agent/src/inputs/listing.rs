@@ -1,0 +1,137 @@
+//! Lists of files with their states, and the differences between them. This module does no I/O.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::workspace::as_path;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Kind {
+    /// A socket, a named pipe or a device. These are neither inputs nor outputs.
+    Special = 0,
+    Directory = 1,
+    File = 2,
+    Link = 3,
+}
+
+/// The state of a file, directory or symbolic link. Cached results contain this message.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Entry {
+    /// The path relative to the workspace.
+    #[prost(bytes = "vec", tag = "1")]
+    pub raw_path: Vec<u8>,
+    #[prost(enumeration = "Kind", tag = "2")]
+    pub kind: i32,
+    /// The permissions. 0 for a link.
+    #[prost(uint32, tag = "3")]
+    pub mode: u32,
+    /// The hash of a file, or the target of a link. Empty for a file that was not read.
+    #[prost(bytes = "vec", tag = "4")]
+    pub content: Vec<u8>,
+    /// The size of a file in bytes.
+    #[prost(uint64, tag = "5")]
+    pub size: u64,
+    #[prost(uint32, tag = "6")]
+    pub uid: u32,
+    #[prost(uint32, tag = "7")]
+    pub gid: u32,
+    /// The modification time in nanoseconds since the Unix epoch.
+    #[prost(int64, tag = "8")]
+    pub modified_ns: i64,
+}
+
+impl Entry {
+    pub fn path(&self) -> &Path {
+        as_path(&self.raw_path)
+    }
+
+    pub fn is_directory(&self) -> bool {
+        self.kind() == Kind::Directory
+    }
+
+    pub fn is_file(&self) -> bool {
+        self.kind() == Kind::File
+    }
+
+    pub fn has_content_of(&self, other: &Entry) -> bool {
+        self.kind == other.kind && self.content == other.content
+    }
+
+    /// Returns whether two entries are equal, apart from their times and owners.
+    pub fn is_equivalent(&self, other: &Entry) -> bool {
+        self.has_content_of(other) && self.mode == other.mode
+    }
+
+    pub fn owner(&self) -> (u32, u32) {
+        (self.uid, self.gid)
+    }
+}
+
+/// The effect of a task on one path. Cached results contain this message.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Change {
+    /// The state that the steps saw, or `None` if the path was not an input.
+    #[prost(message, optional, tag = "1")]
+    pub before: Option<Entry>,
+    /// The state that the steps left, or `None` if they removed the entry.
+    #[prost(message, optional, tag = "2")]
+    pub after: Option<Entry>,
+}
+
+impl Change {
+    pub fn path(&self) -> &Path {
+        self.after.as_ref().or(self.before.as_ref()).map_or(Path::new(""), Entry::path)
+    }
+
+    /// Returns the new state if it is a regular file.
+    pub fn file(&self) -> Option<&Entry> {
+        self.after.as_ref().filter(|entry| entry.is_file())
+    }
+}
+
+/// Returns the changes between two listings. A directory comes before its content.
+pub fn compare(before: &[Entry], after: &[Entry]) -> Vec<Change> {
+    let mut pairs: BTreeMap<&Path, (Option<&Entry>, Option<&Entry>)> = BTreeMap::new();
+    for entry in before {
+        pairs.entry(entry.path()).or_default().0 = Some(entry);
+    }
+    for entry in after {
+        pairs.entry(entry.path()).or_default().1 = Some(entry);
+    }
+    let changed = pairs.into_values().filter(|pair| match pair {
+        (Some(old), Some(new)) => !old.is_equivalent(new) || old.owner() != new.owner(),
+        _ => true,
+    });
+    changed.map(|(old, new)| Change { before: old.cloned(), after: new.cloned() }).collect()
+}
+
+/// Appends a field to the input of a hash, so that it cannot be confused with its neighbours.
+pub fn append_field(buffer: &mut Vec<u8>, field: &[u8]) {
+    buffer.extend((field.len() as u64).to_le_bytes());
+    buffer.extend(field);
+}
+
+/// Appends the paths, kinds, modes and contents of a listing to the input of a hash.
+pub fn append_listing(buffer: &mut Vec<u8>, entries: &[Entry]) {
+    buffer.extend((entries.len() as u64).to_le_bytes());
+    for entry in entries {
+        append_field(buffer, &entry.raw_path);
+        buffer.extend(entry.kind.to_le_bytes());
+        buffer.extend(entry.mode.to_le_bytes());
+        append_field(buffer, &entry.content);
+    }
+}
+
+/// Returns the entries that differ in more than their times and owners, each with the end of a
+/// sentence about it.
+pub fn describe_differences(before: &[Entry], after: &[Entry]) -> Vec<(Entry, &'static str)> {
+    let describe = |change: Change| match (change.before, change.after) {
+        (Some(old), Some(new)) if old.is_equivalent(&new) => None,
+        (Some(old), Some(new)) if old.has_content_of(&new) => Some((new, "has other permissions")),
+        (Some(_), Some(new)) => Some((new, "has changed")),
+        (None, new) => Some((new?, "was added")),
+        (old, None) => Some((old?, "was removed")),
+    };
+    compare(before, after).into_iter().filter_map(describe).collect()
+}

@@ -1,0 +1,128 @@
+//! Decides which paths of a workspace are inputs. This module does no I/O.
+//!
+//! A pattern matches a whole path, and a directory includes everything below it. If several patterns
+//! match a path or its parents, the last one decides.
+
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use tenon_blobs::{Globs, TooManyPatterns};
+
+use super::workspace::{Workspace, as_path};
+
+/// The patterns of a task, compiled for one workspace.
+pub struct Selection<'a> {
+    globs: Globs,
+    /// The rule for each of the globs.
+    rules: Vec<Rule>,
+    /// Matches the directories in which an including pattern can match something.
+    parents: Globs,
+    /// The position in `rules` for each glob of `parents`.
+    parent_rules: Vec<usize>,
+    workspace: &'a Workspace,
+}
+
+struct Rule {
+    includes: bool,
+    /// The position in the list of the task, or `None` for a rule that the task has not listed.
+    pattern: Option<usize>,
+}
+
+/// The position of the last rule that matches a path or one of its parents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Decision(Option<usize>);
+
+impl<'a> Selection<'a> {
+    /// Compiles the patterns of a task. A list that only excludes files starts from all files.
+    pub fn new(patterns: &[String], workspace: &'a Workspace) -> Result<Self, TooManyPatterns> {
+        let only_excludes = !patterns.is_empty() && patterns.iter().all(|it| it.starts_with('!'));
+        let listed = patterns.iter().enumerate().map(|(at, text)| (Some(at), text.as_str()));
+        let (mut globs, mut rules) = (Vec::new(), Vec::new());
+        let (mut parents, mut parent_rules) = (Vec::new(), Vec::new());
+        for (pattern, text) in only_excludes.then_some((None, ".")).into_iter().chain(listed) {
+            let (includes, text) = text.strip_prefix('!').map_or((true, text), |it| (false, it));
+            for mount in &workspace.mounts {
+                let Some(names) = resolve(text, &mount.target, as_path(&mount.path)) else {
+                    continue;
+                };
+                for length in (1..names.len()).filter(|_| includes) {
+                    parents.push(names[..length].join(&b'/'));
+                    parent_rules.push(rules.len());
+                    if names[length - 1] == b"**" {
+                        break;
+                    }
+                }
+                globs.push(names.join(&b'/'));
+                rules.push(Rule { includes, pattern });
+            }
+        }
+        let (globs, parents) = (Globs::new(globs)?, Globs::new(parents)?);
+        Ok(Selection { globs, rules, parents, parent_rules, workspace })
+    }
+
+    /// Returns the decision for a path, given that of its parent. Sets the element of `matched` for
+    /// each pattern that matches the path.
+    pub fn decide(&self, path: &Path, parent: Decision, matched: &mut [bool]) -> Decision {
+        let mut decision = parent;
+        for position in self.globs.matching(path.as_os_str().as_bytes()) {
+            decision = decision.max(Decision(Some(position)));
+            if let Some(flag) = self.rules[position].pattern.and_then(|at| matched.get_mut(at)) {
+                *flag = true;
+            }
+        }
+        decision
+    }
+
+    /// Returns whether an entry belongs in the view, even if it is an empty directory.
+    pub fn includes(&self, path: &Path, decision: Decision) -> bool {
+        decision.0.is_some_and(|position| self.rules[position].includes) || self.is_required(path)
+    }
+
+    /// Returns whether the containers need an entry, regardless of the patterns.
+    pub fn is_required(&self, path: &Path) -> bool {
+        self.workspace.required.iter().any(|required| as_path(required) == path)
+    }
+
+    /// Returns whether another volume is mounted over the content of a directory.
+    pub fn is_covered(&self, path: &Path) -> bool {
+        let Workspace { mount_points, mounts, .. } = self.workspace;
+        mount_points.iter().any(|mount_point| as_path(mount_point) == path)
+            && !mounts.iter().any(|mount| as_path(&mount.path).starts_with(path))
+    }
+
+    /// Returns whether a directory that is not included can contain entries that are.
+    pub fn may_include_below(&self, path: &Path, decision: Decision) -> bool {
+        let mut parents = self.parents.matching(path.as_os_str().as_bytes());
+        parents.any(|position| Decision(Some(self.parent_rules[position])) > decision)
+            || self.workspace.required.iter().any(|required| as_path(required).starts_with(path))
+    }
+}
+
+/// Converts a pattern to the globs for each name of a path in the workspace. Containers see the
+/// directory `mounted` of the workspace at `target`. Returns `None` for a path outside of `target`.
+fn resolve(pattern: &str, target: &str, mounted: &Path) -> Option<Vec<Vec<u8>>> {
+    let mut names = pattern.split('/').filter(|name| !matches!(*name, "" | "."));
+    if pattern.starts_with('/') {
+        for expected in target.split('/').filter(|name| !name.is_empty()) {
+            if names.next().is_some_and(|name| name != expected) {
+                return None;
+            }
+        }
+    }
+    let mut globs: Vec<Vec<u8>> = mounted.iter().map(|name| escape(name.as_bytes())).collect();
+    globs.extend(names.map(|name| name.as_bytes().to_vec()));
+    if globs.is_empty() {
+        globs.push(b"*".to_vec());
+    }
+    Some(globs)
+}
+
+/// Returns the glob that matches exactly this name.
+fn escape(name: &[u8]) -> Vec<u8> {
+    let mut glob = Vec::new();
+    for byte in name {
+        glob.extend(b"*?[\\".contains(byte).then_some(b'\\'));
+        glob.push(*byte);
+    }
+    glob
+}

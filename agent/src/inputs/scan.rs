@@ -1,0 +1,175 @@
+//! Lists the inputs in a workspace, or all entries of a view.
+
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use tenon_journal::output::format_size;
+use tokio_util::sync::CancellationToken;
+
+use super::apply::TEMPORARY_PREFIX;
+use super::listing::{Entry, Kind};
+use super::node::{Node, Tree, at};
+use super::patterns::{Decision, Selection};
+
+/// The maximum number of nested directories.
+const MAX_DEPTH: usize = 128;
+/// The maximum number of names in one directory, including those that are not inputs.
+const MAX_NAMES: usize = 2_000_000;
+/// The maximum total length of the paths and link targets in one scan, in bytes.
+const MAX_PATH_BYTES: usize = 64 << 20;
+/// The permissions of the directories that the agent creates to mount cached directories. Whether
+/// they exist depends on other tasks, so empty directories with these permissions are not inputs.
+const MOUNT_POINT_MODE: u32 = 0o777;
+
+/// The number and the total size of the entries that a scan accepts.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    pub entries: usize,
+    pub bytes: u64,
+}
+
+/// The limits for the inputs in one workspace.
+pub const INPUT_LIMITS: Limits = Limits { entries: 200_000, bytes: 10_000_000_000 };
+/// The limits for the view of one workspace after the steps.
+pub const VIEW_LIMITS: Limits = Limits { entries: 1_000_000, bytes: 100_000_000_000 };
+
+/// One pass over a directory tree. It does not read the content of files.
+pub struct Scan<'a> {
+    selection: Option<&'a Selection<'a>>,
+    /// Whether each pattern of the task has matched a path.
+    matched: &'a mut [bool],
+    limits: Limits,
+    cancel: &'a CancellationToken,
+    /// Whether directories that the agent cannot read count as empty.
+    skips_closed: bool,
+    entries: Vec<Entry>,
+    bytes: u64,
+    path_bytes: usize,
+}
+
+impl<'a> Scan<'a> {
+    /// Creates a scan of the inputs in a workspace.
+    pub fn inputs(
+        selection: &'a Selection<'a>,
+        matched: &'a mut [bool],
+        cancel: &'a CancellationToken,
+    ) -> Scan<'a> {
+        Scan { selection: Some(selection), matched, limits: INPUT_LIMITS, ..Scan::view(cancel) }
+    }
+
+    /// Creates a scan of all entries of a view.
+    pub fn view(cancel: &'a CancellationToken) -> Scan<'a> {
+        Scan {
+            selection: None,
+            matched: &mut [],
+            limits: VIEW_LIMITS,
+            cancel,
+            skips_closed: false,
+            entries: Vec::new(),
+            bytes: 0,
+            path_bytes: 0,
+        }
+    }
+
+    pub fn skip_closed_directories(self) -> Scan<'a> {
+        Scan { skips_closed: true, ..self }
+    }
+
+    /// Returns the entries, sorted by their paths. A directory comes before its content.
+    pub fn run(mut self, root: &Node) -> io::Result<Vec<Entry>> {
+        self.visit(root, Path::new(""), Decision::default(), 0)?;
+        Ok(self.entries)
+    }
+
+    fn visit(&mut self, dir: &Node, path: &Path, parent: Decision, depth: usize) -> io::Result<()> {
+        check_cancelled(self.cancel)?;
+        let names = match dir.names(MAX_NAMES) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied && self.skips_closed => {
+                return Ok(());
+            }
+            // Another task has removed the directory.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            names => names.map_err(at(path))?,
+        };
+        // The limit also counts `.` and `..`.
+        if depth > MAX_DEPTH || names.len() + 2 >= MAX_NAMES {
+            let problem = format!("has over {MAX_DEPTH} parents or {MAX_NAMES} entries");
+            return Err(io::Error::other(format!("the directory {} {problem}", path.display())));
+        }
+        for name in names {
+            let path = path.join(&name);
+            let (mut decision, mut is_included) = (parent, true);
+            if let Some(selection) = self.selection {
+                decision = selection.decide(&path, parent, self.matched);
+                is_included = selection.includes(&path, decision);
+                let is_needed = is_included || selection.may_include_below(&path, decision);
+                if !is_needed || name.as_bytes().starts_with(TEMPORARY_PREFIX.as_bytes()) {
+                    continue;
+                }
+            }
+            let Some(node) = dir.child(&name).map_err(at(&path))? else { continue };
+            if !is_included && !node.metadata.is_dir() {
+                continue;
+            }
+            let mut entry = node.describe(&path).map_err(at(&path))?;
+            if !entry.is_directory() {
+                self.add(entry)?;
+            } else if self.selection.is_some_and(|selection| selection.is_covered(&path)) {
+                // The steps see the permissions of the other volume instead.
+                entry.mode = MOUNT_POINT_MODE;
+                self.add(entry)?;
+            } else {
+                let may_be_mount_point = entry.mode & MOUNT_POINT_MODE == MOUNT_POINT_MODE
+                    && self.selection.is_some_and(|selection| !selection.is_required(&path));
+                self.add(entry)?;
+                let count = self.entries.len();
+                self.visit(&node, &path, decision, depth + 1)?;
+                if self.entries.len() == count && (!is_included || may_be_mount_point) {
+                    self.entries.pop();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, entry: Entry) -> io::Result<()> {
+        self.bytes = self.bytes.saturating_add(entry.size);
+        if self.entries.len() >= self.limits.entries || self.bytes > self.limits.bytes {
+            let (entries, size) = (self.limits.entries, format_size(self.limits.bytes));
+            let message = format!("the limit of {entries} files and {size} is exceeded");
+            return Err(io::Error::other(message));
+        }
+        self.path_bytes += entry.raw_path.len() + entry.content.len();
+        if self.path_bytes > MAX_PATH_BYTES {
+            let message = format!("the limit of {} MiB of paths is exceeded", MAX_PATH_BYTES >> 20);
+            return Err(io::Error::other(message));
+        }
+        if entry.kind() != Kind::Special {
+            self.entries.push(entry);
+        }
+        Ok(())
+    }
+}
+
+/// Adds the hashes of the files to the result of a scan. Leaves out files that no longer exist.
+pub fn hash_files(
+    tree: &mut Tree,
+    entries: Vec<Entry>,
+    cancel: &CancellationToken,
+) -> io::Result<Vec<Entry>> {
+    let mut hashed = Vec::with_capacity(entries.len());
+    for mut entry in entries {
+        if entry.is_file() {
+            check_cancelled(cancel)?;
+            let Some(node) = tree.find(entry.path()).map_err(at(entry.path()))? else { continue };
+            entry.content = node.hash().map_err(at(entry.path()))?;
+        }
+        hashed.push(entry);
+    }
+    Ok(hashed)
+}
+
+pub fn check_cancelled(cancel: &CancellationToken) -> io::Result<()> {
+    if cancel.is_cancelled() { Err(io::Error::other("the task was stopped")) } else { Ok(()) }
+}

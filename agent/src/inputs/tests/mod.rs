@@ -1,0 +1,367 @@
+//! Tests of the file work on real directories. A function takes the place of the steps.
+
+mod random;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use tempfile::TempDir;
+use tenon_proto::agent::v1::CachedInputs;
+use tokio_util::sync::CancellationToken;
+
+use super::apply::Conflicts;
+use super::files::{InputFiles, State};
+use super::result::{Changes, Effects};
+use super::workspace::{Mount, Workspace};
+use crate::directories::{make_dir, remove_tree};
+
+/// A directory of a user with a local cache.
+struct Project {
+    home: TempDir,
+    patterns: Vec<String>,
+    workspace: Workspace,
+}
+
+impl Project {
+    fn new(patterns: &str, files: &[&str]) -> Project {
+        let project = Project::inside(tempfile::tempdir().unwrap(), patterns);
+        files.iter().for_each(|path| write(&project.real().join(path), path));
+        project
+    }
+
+    fn inside(home: TempDir, patterns: &str) -> Project {
+        let real = home.path().join("real");
+        make_dir(&real, 0o755).unwrap();
+        let workspace = Workspace {
+            base: real.into_os_string().into_encoded_bytes(),
+            mounts: vec![Mount { target: "/workspace/source".to_owned(), path: Vec::new() }],
+            has_user_data: true,
+            ..Workspace::default()
+        };
+        let patterns = patterns.split(',').map(|pattern| pattern.trim().to_owned()).collect();
+        Project { home, patterns, workspace }
+    }
+
+    fn real(&self) -> PathBuf {
+        self.home.path().join("real")
+    }
+
+    fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.real().join(path)).unwrap()
+    }
+
+    /// Starts an attempt, and returns it with the hashed inputs.
+    fn begin(&self) -> InputFiles {
+        let dir = self.home.path().join("attempt");
+        remove_tree(&dir).unwrap();
+        let state = State {
+            workspaces: vec![self.workspace.clone()],
+            local_directory: self.home.path().join("chunks").display().to_string(),
+            ..State::default()
+        };
+        let mut files = InputFiles {
+            state,
+            dir,
+            data_dir: self.home.path().to_owned(),
+            key: "attempt".to_owned(),
+            cluster_store: None,
+            artifacts: Vec::new(),
+            cancel: CancellationToken::new(),
+        };
+        files.select(&self.patterns).unwrap();
+        files.hash().unwrap();
+        files
+    }
+
+    /// Runs steps on a view, and returns the changes without applying them.
+    fn run_steps(&self, steps: impl FnOnce(&Path)) -> (InputFiles, Effects) {
+        let mut files = self.begin();
+        let digest = files.state.digest();
+        files.create_views().unwrap();
+        assert_eq!(files.state.digest(), digest, "the view is equal to the inputs");
+        steps(&files.view(0).files());
+        let changes = files.view(0).changes(&files.state.workspaces[0], &files.cancel).unwrap();
+        (files, Effects { workspaces: vec![Changes { changes }], ..Effects::default() })
+    }
+
+    /// Runs steps, applies their changes, and returns the cached result and the conflicts.
+    fn run(&self, steps: impl FnOnce(&Path)) -> (CachedInputs, Conflicts) {
+        let (files, effects) = self.run_steps(steps);
+        let (conflicts, _) = files.apply_views(&effects).unwrap().remove(0);
+        (save(&files, &effects), conflicts)
+    }
+
+    fn use_result(&self, result: &CachedInputs) -> std::io::Result<()> {
+        let files = self.begin();
+        assert_eq!(files.state.digest(), result.digest);
+        files.apply_cached(result, &files.download(result)?).map(drop)
+    }
+
+    fn input_paths(&self) -> String {
+        let files = self.begin();
+        let paths: Vec<_> = files.state.inputs().map(|it| it.path().to_str().unwrap()).collect();
+        paths.join(" ")
+    }
+}
+
+fn save(files: &InputFiles, effects: &Effects) -> CachedInputs {
+    let snapshots = files.save(effects).unwrap().into_iter().map(|(name, it)| (name, it.id));
+    CachedInputs {
+        digest: files.state.digest(),
+        snapshots: snapshots.collect(),
+        ..CachedInputs::default()
+    }
+}
+
+fn write(path: &Path, content: &str) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, content).unwrap();
+}
+
+fn set_mode(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+fn modified(path: &Path) -> SystemTime {
+    fs::metadata(path).unwrap().modified().unwrap()
+}
+
+/// Describes each entry below a directory by its kind, mode and content.
+fn dump(root: &Path) -> BTreeMap<PathBuf, String> {
+    let (mut all, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
+    while let Some(dir) = pending.pop() {
+        for entry in fs::read_dir(dir).unwrap() {
+            let path = entry.unwrap().path();
+            let metadata = fs::symlink_metadata(&path).unwrap();
+            let mode = metadata.mode() & 0o7777;
+            let text = if metadata.is_symlink() {
+                format!("link 0 {}", fs::read_link(&path).unwrap().display())
+            } else if metadata.is_dir() {
+                pending.push(path.clone());
+                format!("directory {mode:o} ")
+            } else {
+                format!("file {mode:o} {}", fs::read_to_string(&path).unwrap())
+            };
+            all.insert(path.strip_prefix(root).unwrap().to_owned(), text);
+        }
+    }
+    all
+}
+
+#[test]
+fn patterns_select_files_and_the_directories_that_lead_to_them() {
+    let files = ["a.md", "docs/b.md", "src/a.rs", "src/gen/b.rs", "src/gen/keep"];
+    for (patterns, expected) in [
+        ("*.md", "a.md"),
+        ("**/*.md", "a.md docs docs/b.md"),
+        ("./src/, !src/gen", "src src/a.rs"),
+        ("src, !src/gen, src/*/keep", "src src/a.rs src/gen src/gen/keep"),
+        ("src/gen/keep, !src", ""),
+        ("!src, !docs/**", "a.md docs"),
+        ("/workspace/source/docs, /workspace/other/src", "docs docs/b.md"),
+        ("/workspace, !**/*.*", "docs src src/gen src/gen/keep"),
+    ] {
+        assert_eq!(Project::new(patterns, &files).input_paths(), expected, "{patterns}");
+    }
+
+    let mut project = Project::new("*.rs, missing, gen", &files);
+    project.workspace.mounts[0].path = b"src".to_vec();
+    project.workspace.mount_points = vec![b"src/gen".to_vec()];
+    assert_eq!(project.input_paths(), "src src/a.rs src/gen");
+    assert_eq!(project.begin().select(&project.patterns).unwrap(), [true, false, true]);
+}
+
+#[test]
+fn links_are_inputs_but_their_targets_are_not() {
+    let project = Project::new("link, link/secret", &[]);
+    write(&project.home.path().join("outside/secret"), "secret");
+    symlink("../outside", project.real().join("link")).unwrap();
+    assert_eq!(project.input_paths(), "link");
+
+    // The steps replace the link with a directory.
+    project.run(|view| {
+        fs::remove_file(view.join("link")).unwrap();
+        write(&view.join("link/secret"), "output");
+    });
+    assert_eq!(project.read("link/secret"), "output");
+    assert_eq!(project.read("../outside/secret"), "secret");
+}
+
+#[test]
+fn a_miss_names_the_file_and_times_and_owners_do_not_count() {
+    let project = Project::new("src", &["src/a.rs", "src/b.rs", "README"]);
+    let (result, _) = project.run(|_| {});
+    let path = |name: &str| project.real().join(name);
+    File::open(path("src/a.rs")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    chown(path("src/a.rs"), Some(1234), Some(1234)).expect("this test must run as root");
+    write(&path("README"), "other");
+    assert_eq!(project.begin().state.digest(), result.digest);
+    project.run(|view| {
+        assert_eq!(modified(&view.join("src/a.rs")), SystemTime::UNIX_EPOCH);
+        let copy = fs::metadata(view.join("src/a.rs")).unwrap();
+        assert_eq!((copy.uid(), copy.nlink()), (1234, 1));
+    });
+
+    let explain = || project.begin().explain_miss(&result).unwrap();
+    set_mode(&path("src/b.rs"), 0o755);
+    assert_eq!(explain(), "src/b.rs has other permissions");
+    fs::remove_file(path("src/b.rs")).unwrap();
+    assert_eq!(explain(), "src/b.rs was removed");
+    write(&path("src/a.rs"), "new");
+    assert_eq!(explain(), "src/a.rs has changed, and 1 more input differs");
+    write(&path("src/a/new.rs"), "new");
+    assert_eq!(explain(), "src/a/new.rs was added, and 2 more inputs differ");
+}
+
+#[test]
+fn the_digest_is_that_of_the_view_if_a_file_changes_before_it_is_copied() {
+    let project = Project::new("a", &["a"]);
+    let mut files = project.begin();
+    write(&project.real().join("a"), "edited");
+    files.create_views().unwrap();
+    assert_eq!(files.state.digest(), project.begin().state.digest());
+}
+
+#[test]
+fn files_that_the_task_could_not_see_are_never_lost() {
+    let project = Project::new("**/*.rs", &["src/a.rs", "src/notes", "log"]);
+    let (_, conflicts) = project.run(|view| {
+        fs::remove_dir_all(view.join("src")).unwrap();
+        write(&view.join("log"), "first");
+    });
+    assert_eq!(project.input_paths(), "");
+    assert_eq!(project.read("src/notes"), "src/notes");
+    assert_eq!(conflicts.backed_up, [Path::new("log")]);
+    assert_eq!(project.read("../replaced/attempt-0/log"), "log");
+
+    // The output of an earlier run needs no backup.
+    let (_, conflicts) = project.run(|view| write(&view.join("log"), "second"));
+    assert!(conflicts.backed_up.is_empty());
+    assert_eq!(project.read("log"), "second");
+
+    let (files, effects) = project.run_steps(|view| write(&view.join("src"), "a file"));
+    let error = files.apply_views(&effects).unwrap_err().to_string();
+    assert!(error.starts_with("src: the task has created a file"), "{error}");
+    assert_eq!(project.read("src/notes"), "src/notes");
+}
+
+#[test]
+fn an_edit_during_the_task_wins_in_a_directory_of_the_user_but_not_in_a_claim() {
+    for (has_user_data, winner) in [(true, "user"), (false, "task")] {
+        let mut project = Project::new(".", &["changed", "removed", "untouched"]);
+        project.workspace.has_user_data = has_user_data;
+        let (_, conflicts) = project.run(|view| {
+            write(&view.join("changed"), "task");
+            fs::remove_file(view.join("removed")).unwrap();
+            for name in ["changed", "removed", "untouched"] {
+                write(&project.real().join(name), "user");
+            }
+        });
+        assert_eq!(project.read("changed"), winner);
+        assert_eq!(project.read("untouched"), "user");
+        assert_eq!(project.real().join("removed").exists(), has_user_data);
+        let reported = if has_user_data { conflicts.kept } else { conflicts.overwritten };
+        assert_eq!(reported, [Path::new("changed"), Path::new("removed")]);
+    }
+}
+
+#[test]
+fn a_moved_file_stays_if_its_destination_cannot_be_written() {
+    let project = Project::new("notes", &["notes/x.md", "archive/old.md"]);
+    let (files, effects) = project
+        .run_steps(|view| fs::rename(view.join("notes/x.md"), view.join("archive")).unwrap());
+    assert!(files.apply_views(&effects).is_err());
+    assert_eq!(project.read("notes/x.md"), "notes/x.md");
+}
+
+#[test]
+fn an_empty_mount_point_does_not_replace_a_file() {
+    let mut project = Project::new("src", &["src/a"]);
+    project.workspace.mount_points = vec![b".env".to_vec(), b"target".to_vec()];
+    let (_, effects) = project.run_steps(|view| {
+        write(&view.join(".env"), "");
+        fs::create_dir(view.join("target")).unwrap();
+    });
+    assert!(effects.workspaces[0].changes.is_empty());
+}
+
+#[test]
+fn mount_points_of_cached_directories_do_not_change_the_digest() {
+    let mut project = Project::new(".", &["src/a"]);
+    project.workspace.mount_points = vec![b"own".to_vec()];
+    write(&project.real().join("own/file"), "covered");
+    let digest = project.begin().state.digest();
+    for (path, mode) in [("own", 0o1777), ("other", 0o777), ("other/target", 0o1777)] {
+        make_dir(&project.real().join(path), mode).unwrap();
+    }
+    assert_eq!(project.begin().state.digest(), digest);
+    make_dir(&project.real().join("empty"), 0o755).unwrap();
+    assert_ne!(project.begin().state.digest(), digest);
+}
+
+#[test]
+fn programs_in_a_directory_of_the_user_get_no_set_id_bits() {
+    let project = Project::new("old", &["old"]);
+    set_mode(&project.real().join("old"), 0o4755);
+    project.run(|view| {
+        for (name, mode) in [("old", 0o4755), ("new", 0o6755)] {
+            write(&view.join(name), "program");
+            set_mode(&view.join(name), mode);
+        }
+    });
+    assert!(dump(&project.real()).values().eq(["file 755 program"; 2]));
+}
+
+#[test]
+fn a_restarted_agent_applies_the_changes_again() {
+    let project = Project::new("src", &["src/a", "src/b"]);
+    let (mut files, effects) = project.run_steps(|view| {
+        fs::rename(view.join("src/a"), view.join("out")).unwrap();
+        write(&view.join("src/b"), "formatted");
+    });
+    files.store_state().unwrap();
+    files.apply_views(&effects).unwrap();
+    let applied = dump(&project.real());
+
+    files.state = State::load(&files.dir).unwrap().unwrap();
+    let (conflicts, _) = files.apply_views(&effects).unwrap().remove(0);
+    assert!(conflicts.kept.is_empty() && conflicts.backed_up.is_empty(), "{conflicts:?}");
+    assert_eq!(dump(&project.real()), applied);
+}
+
+#[test]
+fn restored_files_are_newer_than_the_inputs_and_are_then_left_alone() {
+    let project = Project::new("src", &["src/a"]);
+    let (result, _) = project.run(|view| write(&view.join("out/app"), "app"));
+    let (input, output) = (project.real().join("src/a"), project.real().join("out/app"));
+    let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
+    File::open(&input).unwrap().set_modified(tomorrow).unwrap();
+    project.use_result(&result).unwrap();
+    assert!(modified(&output) > modified(&input));
+
+    let identity = || (fs::metadata(&output).unwrap().ino(), modified(&output));
+    let before = identity();
+    project.use_result(&result).unwrap();
+    assert_eq!(identity(), before);
+}
+
+#[test]
+fn a_damaged_result_leaves_the_workspace_unchanged() {
+    let project = Project::new("src", &["src/a"]);
+    let (result, _) = project.run(|view| write(&view.join("out"), "right"));
+    let (other, _) = project.run(|view| write(&view.join("out"), "wrong"));
+    write(&project.real().join("out"), "old");
+    let before = dump(&project.real());
+
+    for snapshot in [other.snapshots["changes-0"].clone(), "0".repeat(64)] {
+        let mut damaged = result.clone();
+        damaged.snapshots.insert("changes-0".to_owned(), snapshot);
+        project.use_result(&damaged).unwrap_err();
+    }
+    remove_tree(&project.home.path().join("chunks")).unwrap();
+    project.use_result(&result).unwrap_err();
+    assert_eq!(dump(&project.real()), before);
+}

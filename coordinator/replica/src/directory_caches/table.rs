@@ -1,0 +1,421 @@
+//! The table of cached directories: chooses the snapshot for an attempt, and accepts or refuses saves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenon_engine::directory_cache::SavedDirectoryCache;
+use tenon_engine::{AttemptId, RunId, Time};
+use tenon_journal::output::format_size;
+
+use super::identity::mask;
+use super::{
+    CacheFilter, CacheGrant, CacheIdentity, CacheLimitChanges, CacheLimits, CacheRecord,
+    CacheSource, CachingTask, GrantedDirectory, Rank, SecretUse,
+};
+
+const DAY_MS: i64 = 24 * 3_600_000;
+/// The time in milliseconds for which an agent can save directories after their attempt succeeded.
+pub(super) const SAVE_TIMEOUT_MS: i64 = 3_600_000;
+/// The maximum number of attempts whose saves are expected. The oldest ones are dropped first.
+const MAX_EXPECTED_SAVES: usize = 10_000;
+/// The maximum number of agents that are recorded for one cache.
+const MAX_AGENTS: usize = 8;
+
+/// All cached directories, and the attempts that use them.
+#[derive(Clone, Debug, Default)]
+pub struct CacheTable {
+    limits: CacheLimits,
+    records: BTreeMap<String, CacheRecord>,
+    /// The family and the key of each record.
+    families: BTreeSet<(String, String)>,
+    bytes: u128,
+    grants: BTreeMap<AttemptId, CacheGrant>,
+    changes: CacheChanges,
+}
+
+/// The parts of a table that have changed, and must be stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CacheChanges {
+    pub records: BTreeSet<String>,
+    pub grants: BTreeSet<AttemptId>,
+    pub limits: bool,
+}
+
+impl CacheTable {
+    /// Creates a table from its stored parts.
+    pub(crate) fn new(
+        limits: CacheLimits,
+        records: Vec<CacheRecord>,
+        grants: Vec<CacheGrant>,
+    ) -> CacheTable {
+        let grants = grants.into_iter().map(|grant| (grant.attempt.clone(), grant)).collect();
+        let mut table = CacheTable { limits, grants, ..CacheTable::default() };
+        records.into_iter().for_each(|record| table.insert(record));
+        table.take_changes();
+        table
+    }
+
+    pub fn limits(&self) -> CacheLimits {
+        self.limits
+    }
+
+    /// Returns all caches, sorted by key.
+    pub fn records(&self) -> impl Iterator<Item = &CacheRecord> {
+        self.records.values()
+    }
+
+    /// Returns the caches that match a filter. The most recently used one comes first.
+    pub fn list(&self, filter: &CacheFilter) -> Vec<CacheRecord> {
+        let mut records: Vec<_> = self.records().filter(|it| filter.matches(it)).cloned().collect();
+        records.sort_by_key(|record| std::cmp::Reverse(record.used));
+        records
+    }
+
+    /// Returns the grants of running attempts, and of those whose saves are expected.
+    pub fn grants(&self) -> impl Iterator<Item = &CacheGrant> {
+        self.grants.values()
+    }
+
+    pub fn grant(&self, attempt: &AttemptId) -> Option<&CacheGrant> {
+        self.grants.get(attempt)
+    }
+
+    pub(crate) fn record(&self, key: &str) -> Option<&CacheRecord> {
+        self.records.get(key)
+    }
+
+    /// Returns the number of caches, and their total size in bytes.
+    pub fn totals(&self) -> (u64, u64) {
+        (self.records.len() as u64, u64::try_from(self.bytes).unwrap_or(u64::MAX))
+    }
+
+    /// Returns the namespace and the ID of each snapshot that a cache or an attempt needs.
+    pub fn snapshots(&self) -> impl Iterator<Item = (&str, &str)> {
+        let saved = self
+            .records()
+            .filter_map(|it| Some((it.identity.namespace.as_str(), it.snapshot.as_deref()?)));
+        let granted = self.grants().flat_map(|grant| &grant.directories).filter_map(|it| {
+            Some((it.identity.namespace.as_str(), it.source.as_ref()?.snapshot.as_str()))
+        });
+        saved.chain(granted)
+    }
+
+    /// Returns the maximum size in bytes of a cache, and a message that explains this limit.
+    pub(crate) fn available(&self, identity: &CacheIdentity, quota: Option<u64>) -> (u64, String) {
+        self.limits.within_quota(quota).available(identity, self.records())
+    }
+
+    /// Returns the agents that probably have a copy of the directories from which a task starts.
+    pub(crate) fn agents_for_task(&self, task: &CachingTask) -> BTreeSet<String> {
+        let sources = task.paths.iter().filter_map(|path| {
+            let identity = task.identity(path);
+            let mut candidates = self.find_candidates(task, &identity).into_iter();
+            let source = candidates.find(|it| identity.find_obstacle(&it.identity).is_none());
+            source.filter(|it| it.identity.pool == identity.pool)
+        });
+        sources.flat_map(|source| source.agents.iter().cloned()).collect()
+    }
+
+    /// Returns the agents that probably have a copy of any directory of a pipeline.
+    pub(crate) fn agents_for_pipeline(&self, family: &str, pipeline: &str) -> BTreeSet<String> {
+        let records = self.records_of_family(family).filter(|record| {
+            record.identity.pipeline == pipeline && record.identity.rank != Rank::Fork
+        });
+        records.flat_map(|record| record.agents.iter().cloned()).collect()
+    }
+
+    fn records_of_family(&self, family: &str) -> impl Iterator<Item = &CacheRecord> + use<'_> {
+        let family = family.to_owned();
+        let entries = self.families.range((family.clone(), String::new())..);
+        let entries = entries.take_while(move |(other, _)| *other == family);
+        entries.filter_map(|(_, key)| self.records.get(key))
+    }
+
+    /// Returns the caches from which a directory could start, the best one first. The task's own
+    /// caches are preferred to those of other tasks, and its own scope to that of the main branch.
+    fn find_candidates(&self, task: &CachingTask, own: &CacheIdentity) -> Vec<&CacheRecord> {
+        let scopes = if task.may_restore { task.readable_scopes() } else { Vec::new() };
+        let keys: Vec<String> = scopes.iter().map(|scope| task.key(scope, &own.path)).collect();
+        let ranked = self.records_of_family(&own.family).filter_map(|record| {
+            let other = &record.identity;
+            let distance = scopes.iter().position(|scope| *scope == other.scope)?;
+            let is_other_task = !keys.contains(&other.key);
+            let is_similar = other.path == own.path && other.images == own.images;
+            let order = (is_other_task, distance, std::cmp::Reverse(record.saved));
+            (record.snapshot.is_some() && (is_similar || !is_other_task)).then_some((order, record))
+        });
+        let mut ranked: Vec<_> = ranked.collect();
+        ranked.sort_by_key(|(order, _)| *order);
+        ranked.into_iter().map(|(_, record)| record).collect()
+    }
+
+    /// Chooses the content of one directory.
+    fn choose(&self, task: &CachingTask, path: &str) -> GrantedDirectory {
+        let mut identity = task.identity(path);
+        let candidates = self.find_candidates(task, &identity);
+        let record = candidates.iter().find(|it| identity.find_obstacle(&it.identity).is_none());
+        let withheld = candidates.first().filter(|_| record.is_none());
+        let obstacle = withheld.and_then(|it| identity.find_obstacle(&it.identity));
+        let problem = self.records.get(&identity.key).and_then(|own| own.problem.as_ref());
+        let notice = problem.map(|problem| format!("the previous save failed: {problem}"));
+        // An agent can also continue with the files of an attempt that it is still saving.
+        let active = self.grants().flat_map(|grant| &grant.directories).map(|it| &it.identity);
+        let earlier = active.filter(|it| it.key == identity.key && it.pool == identity.pool);
+        let inherited = earlier.chain(record.map(|it| &it.identity)).map(|it| it.secrets);
+        identity.secrets = inherited.fold(identity.secrets, SecretUse::max);
+        let source = record.and_then(|record| {
+            Some(CacheSource {
+                key: record.identity.key.clone(),
+                snapshot: record.snapshot.clone()?,
+                description: describe_source(&record.identity, &identity),
+                is_other_task: record.identity.key != task.key(&record.identity.scope, path),
+            })
+        });
+        let notice = notice.or_else(|| obstacle.map(str::to_owned));
+        GrantedDirectory { identity, source, may_save: task.may_save, notice }
+    }
+
+    /// Chooses the content of the directories for an attempt that was placed on an agent.
+    pub(crate) fn begin(
+        &mut self,
+        time: Time,
+        attempt: &AttemptId,
+        agent: &str,
+        task: &CachingTask,
+    ) {
+        // Earlier placements of the task were lost, or have failed.
+        self.remove_grants(|grant| {
+            grant.attempt.run == attempt.run && grant.attempt.task_run == attempt.task_run
+        });
+        let mut directories = Vec::new();
+        for path in &task.paths {
+            let directory = self.choose(task, path);
+            let source = directory.source.as_ref();
+            if let Some(record) = source.and_then(|it| self.records.get_mut(&it.key)) {
+                record.used = time;
+                record.hits += 1;
+                if record.identity.pool == directory.identity.pool {
+                    add_agent(&mut record.agents, agent);
+                }
+                self.changes.records.insert(record.identity.key.clone());
+            }
+            directories.push(directory);
+        }
+        let (attempt, agent) = (attempt.clone(), agent.to_owned());
+        self.changes.grants.insert(attempt.clone());
+        let grant = CacheGrant { attempt, agent, started: time, succeeded: None, directories };
+        self.grants.insert(grant.attempt.clone(), grant);
+    }
+
+    /// Records the end of an attempt. Returns whether its agent may now save directories.
+    pub(crate) fn end(&mut self, time: Time, attempt: &AttemptId, has_succeeded: bool) -> bool {
+        let grant = self.grants.get_mut(attempt).filter(|grant| grant.succeeded.is_none());
+        let Some(grant) = grant else { return false };
+        self.changes.grants.insert(attempt.clone());
+        if !has_succeeded || !grant.directories.iter().any(|directory| directory.may_save) {
+            self.grants.remove(attempt);
+            return false;
+        }
+        grant.succeeded = Some(time);
+        let expected = || self.grants().filter_map(|it| Some((it.succeeded?, &it.attempt)));
+        if expected().count() > MAX_EXPECTED_SAVES {
+            let oldest = expected().min().map(|(_, attempt)| attempt.clone());
+            self.remove_grants(|grant| Some(&grant.attempt) == oldest.as_ref());
+        }
+        true
+    }
+
+    /// Removes the grants of a finished run's attempts that have not succeeded.
+    pub(crate) fn end_run(&mut self, run: RunId) {
+        self.remove_grants(|grant| grant.attempt.run == run && grant.succeeded.is_none());
+    }
+
+    /// Stores the directories that an agent has saved for a successful attempt. `quota` is the
+    /// storage quota of its namespace. Anything that the grant does not allow is ignored.
+    ///
+    /// Returns a warning for each save that has failed.
+    pub(crate) fn save(
+        &mut self,
+        time: Time,
+        (attempt, agent): (&AttemptId, &str),
+        saved: &[SavedDirectoryCache],
+        quota: Option<u64>,
+    ) -> Vec<String> {
+        let is_expected = |grant: &CacheGrant| grant.agent == agent && grant.succeeded.is_some();
+        if !self.grants.get(attempt).is_some_and(is_expected) {
+            return Vec::new();
+        }
+        self.changes.grants.insert(attempt.clone());
+        let grant = self.grants.remove(attempt).filter(|grant| !is_overdue(grant, time));
+        let Some(grant) = grant else { return Vec::new() };
+        let mut warnings = Vec::new();
+        for directory in grant.directories.into_iter().filter(|directory| directory.may_save) {
+            let identity = directory.identity;
+            let Some(saved) = saved.iter().find(|it| it.key == identity.key) else { continue };
+            let previous = self.records.get(&identity.key).cloned();
+            // A start in the future comes from a wrong clock, and must not block all later saves.
+            let is_newer = |it: &CacheRecord| it.started > grant.started && it.started <= time;
+            if previous.as_ref().is_some_and(is_newer) {
+                continue;
+            }
+            let mut record = CacheRecord {
+                identity: identity.clone(),
+                snapshot: saved.snapshot.clone(),
+                problem: None,
+                bytes: saved.bytes,
+                files: saved.files,
+                run: attempt.run,
+                started: grant.started,
+                saved: time,
+                used: time,
+                hits: previous.as_ref().map_or(0, |it| it.hits),
+                agents: previous.as_ref().map(|it| it.agents.clone()).unwrap_or_default(),
+            };
+            // Only the reason is recorded if the first save of a cache fails.
+            let (started, agents) = (Time::default(), Vec::new());
+            let empty = CacheRecord {
+                snapshot: None,
+                bytes: 0,
+                files: 0,
+                started,
+                agents,
+                ..record.clone()
+            };
+            add_agent(&mut record.agents, agent);
+            let problem = if saved.snapshot.is_none() {
+                saved.problem.clone()
+            } else if self.insert_within_limits(record, quota) {
+                None
+            } else {
+                let (_, limit) = self.available(&identity, quota);
+                Some(format!("its files have {}, but {limit}", format_size(saved.bytes)))
+            };
+            let Some(problem) = problem else { continue };
+            let (path, task) = (mask(identity.path), identity.task);
+            warnings.push(format!("the cache {path} of task {task} was not saved: {problem}"));
+            match previous {
+                Some(previous) => self.insert(CacheRecord { problem: Some(problem), ..previous }),
+                None => {
+                    self.insert_within_limits(
+                        CacheRecord { problem: Some(problem), ..empty },
+                        quota,
+                    );
+                }
+            }
+        }
+        warnings
+    }
+
+    /// Stores a record, and evicts others to make room. Returns false if it does not fit.
+    fn insert_within_limits(&mut self, record: CacheRecord, quota: Option<u64>) -> bool {
+        let limits = self.limits.within_quota(quota);
+        let Some(victims) = limits.find_victims(&record, self.records()) else { return false };
+        for key in victims {
+            self.remove(&key);
+        }
+        self.insert(record);
+        true
+    }
+
+    /// Deletes the caches that match a filter, and returns them. Attempts that use them, or that
+    /// would create them, can no longer save these directories.
+    pub fn clear(&mut self, filter: &CacheFilter) -> Vec<CacheRecord> {
+        let removed = self.remove_records(|record| filter.matches(record));
+        let keys: BTreeSet<&String> = removed.iter().map(|record| &record.identity.key).collect();
+        for grant in self.grants.values_mut() {
+            for directory in &mut grant.directories {
+                let is_cleared = filter.matches_active(&directory.identity)
+                    || directory.source.as_ref().is_some_and(|source| keys.contains(&source.key));
+                if is_cleared && std::mem::take(&mut directory.may_save) {
+                    self.changes.grants.insert(grant.attempt.clone());
+                }
+            }
+        }
+        removed
+    }
+
+    /// Returns whether [`CacheTable::expire`] would change anything.
+    pub fn has_expired(&self, now: Time) -> bool {
+        let oldest = self.oldest_use(now);
+        self.records().any(|record| record.used < oldest)
+            || self.grants().any(|grant| is_overdue(grant, now))
+    }
+
+    /// Deletes the caches that have been unused for too long, and stops waiting for overdue saves.
+    pub fn expire(&mut self, now: Time) {
+        let oldest = self.oldest_use(now);
+        self.remove_records(|record| record.used < oldest);
+        self.remove_grants(|grant| is_overdue(grant, now));
+    }
+
+    fn oldest_use(&self, now: Time) -> Time {
+        now.plus_millis(-i64::from(self.limits.unused_days) * DAY_MS)
+    }
+
+    pub fn change_limits(&mut self, changes: CacheLimitChanges) {
+        self.limits = self.limits.with_changes(changes);
+        self.changes.limits = true;
+    }
+
+    /// Deletes the selected caches, and returns them.
+    pub fn remove_records(
+        &mut self,
+        is_selected: impl Fn(&CacheRecord) -> bool,
+    ) -> Vec<CacheRecord> {
+        let selected = self.records().filter(|record| is_selected(record));
+        let keys: Vec<String> = selected.map(|record| record.identity.key.clone()).collect();
+        keys.iter().filter_map(|key| self.remove(key)).collect()
+    }
+
+    pub fn remove_grants(&mut self, is_selected: impl Fn(&CacheGrant) -> bool) {
+        let changed = &mut self.changes.grants;
+        self.grants.retain(|attempt, grant| {
+            let is_removed = is_selected(grant);
+            changed.extend(is_removed.then(|| attempt.clone()));
+            !is_removed
+        });
+    }
+
+    pub(crate) fn take_changes(&mut self) -> CacheChanges {
+        std::mem::take(&mut self.changes)
+    }
+
+    fn insert(&mut self, record: CacheRecord) {
+        let key = record.identity.key.clone();
+        self.remove(&key);
+        self.bytes += u128::from(record.bytes);
+        self.families.insert((record.identity.family.clone(), key.clone()));
+        self.changes.records.insert(key.clone());
+        self.records.insert(key, record);
+    }
+
+    fn remove(&mut self, key: &str) -> Option<CacheRecord> {
+        let record = self.records.remove(key)?;
+        self.bytes -= u128::from(record.bytes);
+        self.families.remove(&(record.identity.family.clone(), key.to_owned()));
+        self.changes.records.insert(key.to_owned());
+        Some(record)
+    }
+}
+
+fn is_overdue(grant: &CacheGrant, now: Time) -> bool {
+    grant.succeeded.is_some_and(|succeeded| succeeded.plus_millis(SAVE_TIMEOUT_MS) < now)
+}
+
+fn add_agent(agents: &mut Vec<String>, agent: &str) {
+    agents.retain(|other| other != agent);
+    agents.insert(0, agent.to_owned());
+    agents.truncate(MAX_AGENTS);
+}
+
+/// Describes the cache `source` for a user of the cache `own`.
+fn describe_source(source: &CacheIdentity, own: &CacheIdentity) -> String {
+    let runs = match source.branch.as_str() {
+        _ if source.rank == Rank::MainBranch => "the main branch",
+        "" => "an earlier run",
+        branch => branch,
+    };
+    if source.task == own.task && source.pipeline == own.pipeline {
+        return runs.to_owned();
+    }
+    format!("task {} of {runs}", source.task)
+}

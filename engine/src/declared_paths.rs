@@ -1,0 +1,319 @@
+//! The annotations in which a task lists paths: its cached directories and its inputs.
+//!
+//! Both are lists that are separated by commas or line breaks. They have no effect in runs without
+//! [`RunContext::has_warm_caches`](crate::run_context::RunContext::has_warm_caches), so that the
+//! commands of older releases replay unchanged.
+
+use std::collections::BTreeMap;
+
+use tenon_tekton::budget::Budget;
+use tenon_tekton::params::task_replacements;
+use tenon_tekton::pod::NATIVE_IMAGE;
+use tenon_tekton::v1::{Param, ParamSpec};
+
+use crate::run::Run;
+use crate::task_cache::HIDDEN_SECRET_MARK;
+use crate::taskrun::{TaskRunState, find_step_actions};
+
+/// The annotation that lists the directories which stay warm between runs.
+pub const CACHE_PATHS: &str = "tenon.dev/cache-paths";
+/// The annotation that lists the files of its workspaces that a task reads.
+pub const INPUTS: &str = "tenon.dev/inputs";
+/// The maximum number of cached directories of one task.
+pub const MAX_CACHE_PATHS: usize = 16;
+/// The maximum number of patterns in [`INPUTS`].
+const MAX_INPUT_PATTERNS: usize = 256;
+/// The maximum length of one path or pattern, in bytes.
+pub(crate) const MAX_PATH_BYTES: usize = 512;
+/// The maximum length of an annotation in bytes, before and after the substitution of variables.
+const MAX_ANNOTATION_BYTES: usize = 16 << 10;
+/// The memory in bytes that the substitution can use, including its copy of the params.
+const MAX_SUBSTITUTION_BYTES: usize = 4 << 20;
+/// The directories of a container that belong to the kernel or to Tekton.
+const RESERVED_DIRECTORIES: [&str; 4] = ["/dev", "/proc", "/sys", "/tekton"];
+/// The directory below `/tekton` that tasks use as their home.
+const TEKTON_HOME: &str = "/tekton/home";
+pub(crate) const GIT_CLONE: &str = "git-clone";
+
+/// Splits the value of an annotation into its entries. Lines that start with `#` are comments.
+pub(crate) fn split(text: &str) -> Result<Vec<String>, String> {
+    if text.len() > MAX_ANNOTATION_BYTES {
+        return Err(too_long());
+    }
+    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    let entries = lines.flat_map(|line| line.split(',')).map(str::trim);
+    Ok(entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect())
+}
+
+fn too_long() -> String {
+    format!("the value must have at most {} KiB", MAX_ANNOTATION_BYTES >> 10)
+}
+
+/// Checks the rules that paths and patterns have in common.
+fn check_entry(entry: &str) -> Result<(), String> {
+    if entry.len() > MAX_PATH_BYTES {
+        return Err(format!("an entry must have at most {MAX_PATH_BYTES} bytes"));
+    }
+    let why = if entry.contains(char::is_control) {
+        "contains a control character"
+    } else if ["- ", "\"", "[\""].iter().any(|start| entry.starts_with(start)) {
+        "is written in YAML or JSON: separate plain paths with commas or line breaks"
+    } else if entry.starts_with('[') && !entry.contains(']') {
+        "has no closing bracket: separate plain paths with commas or line breaks"
+    } else if entry.contains('{') != entry.contains('}') {
+        "has alternatives in braces, which are not supported: list each of them separately"
+    } else if entry.trim_start_matches('!').split('/').any(|part| part == "..") {
+        "contains `..`: use an absolute path"
+    } else {
+        return Ok(());
+    };
+    Err(format!("{entry:?} {why}"))
+}
+
+/// Checks the entries of [`CACHE_PATHS`], and returns them in a normal form. Directories inside
+/// other listed directories are omitted, because these already contain them.
+pub(crate) fn parse_cache_paths(entries: &[String]) -> Result<Vec<String>, String> {
+    if entries.len() > MAX_CACHE_PATHS {
+        return Err(format!("a task can have at most {MAX_CACHE_PATHS} cached directories"));
+    }
+    let mut paths: Vec<String> = Vec::new();
+    for entry in entries {
+        let path = parse_cache_path(entry)?;
+        if !paths.iter().any(|other| is_within(&path, other)) {
+            paths.retain(|other| !is_within(other, &path));
+            paths.push(path);
+        }
+    }
+    Ok(paths)
+}
+
+fn parse_cache_path(entry: &str) -> Result<String, String> {
+    check_entry(entry)?;
+    let parts: Vec<&str> = entry.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let root = if entry.starts_with('/') { "/" } else { "" };
+    let path = format!("{root}{}", parts.join("/"));
+    let is_reserved = RESERVED_DIRECTORIES.iter().any(|reserved| is_within(&path, reserved));
+    let why = if parts.is_empty() || path == "~" || path == TEKTON_HOME {
+        "is too general: name a directory inside it"
+    } else if entry.starts_with('!') || entry.contains(['*', '?']) {
+        "is a pattern: list whole directories"
+    } else if path.starts_with('~') && !entry.starts_with("~/") {
+        "starts with `~`, but only `~/` stands for the home directory"
+    } else if entry.starts_with('$') && !entry.starts_with("$(") {
+        "starts with an environment variable: write `~/` for the home directory, or use a param"
+    } else if is_reserved && !is_within(&path, TEKTON_HOME) {
+        "is reserved for the system"
+    } else {
+        return Ok(path);
+    };
+    Err(format!("{entry:?} {why}"))
+}
+
+/// Returns whether `path` is `directory` or below it.
+fn is_within(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Checks the entries of [`INPUTS`].
+pub(crate) fn check_inputs(patterns: &[String]) -> Result<(), String> {
+    if patterns.len() > MAX_INPUT_PATTERNS {
+        return Err(format!("a task can have at most {MAX_INPUT_PATTERNS} patterns"));
+    }
+    patterns.iter().try_for_each(|pattern| check_entry(pattern))?;
+    if patterns.iter().any(|pattern| pattern == "!") {
+        return Err("`!` needs a pattern for the files that it excludes".to_owned());
+    }
+    Ok(())
+}
+
+/// Checks the value of [`CACHE_PATHS`] or [`INPUTS`] before the values of its variables are known.
+/// Returns whether it has any entries.
+pub(crate) fn check_annotation(key: &str, text: &str) -> Result<bool, String> {
+    let entries = split(text)?;
+    let is_known = |rest: &str| {
+        rest.split_once(')').is_some_and(|(name, _)| {
+            let is_path =
+                name.starts_with("workspaces.") && name.rsplit('.').next() == Some("path");
+            is_path || name.starts_with("params.") || name.starts_with("params[")
+        })
+    };
+    if let Some(entry) = entries.iter().find(|entry| !entry.split("$(").skip(1).all(is_known)) {
+        return Err(unknown_variable(entry));
+    }
+    // The `[*]` of an array is not a wildcard.
+    let entries: Vec<String> = entries.iter().map(|entry| entry.replace("[*])", ")")).collect();
+    match key {
+        INPUTS => check_inputs(&entries)?,
+        _ => drop(parse_cache_paths(&entries)?),
+    }
+    Ok(!entries.is_empty())
+}
+
+fn unknown_variable(entry: &str) -> String {
+    format!(
+        "{entry:?} has an unknown variable: use params of the task or `$(workspaces.NAME.path)`"
+    )
+}
+
+/// Returns the entries of an annotation of a TaskRun, with all variables substituted.
+fn resolve_entries(task_run: &TaskRunState, text: &str) -> Result<Vec<String>, String> {
+    let mut entries = split(text)?;
+    if text.contains("$(") {
+        let bound = &task_run.object.spec.workspaces;
+        for declared in task_run.resolved.spec.workspaces.iter().filter(|it| it.optional) {
+            if !bound.iter().any(|binding| binding.name == declared.name) {
+                let variable = format!("$(workspaces.{}.path)", declared.name);
+                entries.retain(|entry| !entry.contains(&variable));
+            }
+        }
+        let budget = Budget::with_ceiling(Some(MAX_SUBSTITUTION_BYTES));
+        crate::artifacts::variables(task_run, &budget).apply_to_list(&mut entries);
+        budget.check().map_err(|_| too_long())?;
+        entries = split(&entries.join("\n"))?;
+    }
+    if entries.iter().any(|entry| entry.contains(HIDDEN_SECRET_MARK)) {
+        return Err("an entry contains a part of a Secret".to_owned());
+    }
+    match entries.iter().find(|entry| entry.contains("$(") && entry.len() <= MAX_PATH_BYTES) {
+        Some(entry) => Err(unknown_variable(entry)),
+        None => Ok(entries),
+    }
+}
+
+impl TaskRunState {
+    /// Lets the Task's own lists of paths replace those that the TaskRun has inherited.
+    pub(crate) fn prefer_own_paths(&mut self, embedded: Option<&BTreeMap<String, String>>) {
+        let own = embedded.unwrap_or(&self.resolved.annotations);
+        for key in [CACHE_PATHS, INPUTS] {
+            if let Some(value) = own.get(key) {
+                self.object.metadata.annotations.insert(key.to_owned(), value.clone());
+            }
+        }
+    }
+
+    /// Substitutes the params of the Pipeline in the lists of paths that are part of the Pipeline or
+    /// its run. Params of the task take precedence, and are substituted later.
+    pub(crate) fn propagate_params_to_paths(
+        &mut self,
+        declared: &[ParamSpec],
+        given: &[Param],
+        budget: &Budget,
+    ) {
+        let (own_declared, own_given) = (&self.resolved.spec.params, &self.object.spec.params);
+        let is_own = |name: &String| {
+            own_given.iter().any(|param| param.name == *name)
+                || own_declared.iter().any(|param| param.name == *name && param.default.is_some())
+        };
+        for key in [CACHE_PATHS, INPUTS] {
+            let Some(text) = self.object.metadata.annotations.get_mut(key) else { continue };
+            if !text.contains("$(params") || self.resolved.annotations.contains_key(key) {
+                continue;
+            }
+            let Ok(mut entries) = split(text) else { continue };
+            let pairs = (declared.len() + given.len()) * (own_declared.len() + own_given.len());
+            if budget.charge_operations(pairs).is_err() {
+                return;
+            }
+            let declared: Vec<_> =
+                declared.iter().filter(|param| !is_own(&param.name)).cloned().collect();
+            let given: Vec<_> =
+                given.iter().filter(|param| !is_own(&param.name)).cloned().collect();
+            task_replacements(&declared, &given, budget).apply_to_list(&mut entries);
+            *text = entries.join("\n");
+        }
+    }
+}
+
+impl Run {
+    /// Returns the cached directories of a TaskRun. The error explains an invalid annotation.
+    pub(crate) fn cache_paths(&self, task_run: &TaskRunState) -> Result<Vec<String>, String> {
+        let Some(text) = self.path_annotation(task_run, CACHE_PATHS) else { return Ok(Vec::new()) };
+        // Native steps have no use for the directories that a whole Pipeline lists.
+        if self.native_steps(task_run).len() == task_run.resolved.spec.steps.len() {
+            return Ok(Vec::new());
+        }
+        let paths = resolve_entries(task_run, text).and_then(|entries| parse_cache_paths(&entries));
+        paths.map_err(|why| format!("invalid annotation {CACHE_PATHS}: {why}"))
+    }
+
+    /// Returns the patterns for the inputs of a TaskRun. The list is empty if it declares none. The
+    /// error explains an invalid annotation.
+    pub(crate) fn input_patterns(&self, task_run: &TaskRunState) -> Result<Vec<String>, String> {
+        let Some(text) = self.path_annotation(task_run, INPUTS) else { return Ok(Vec::new()) };
+        // The result of a clone depends on the Git server.
+        if self.native_steps(task_run).iter().any(|name| name == GIT_CLONE) {
+            return Ok(Vec::new());
+        }
+        let patterns = resolve_entries(task_run, text);
+        let patterns = patterns.and_then(|patterns| check_inputs(&patterns).map(|()| patterns));
+        patterns.map_err(|why| format!("invalid annotation {INPUTS}: {why}"))
+    }
+
+    fn path_annotation<'a>(&self, task_run: &'a TaskRunState, key: &str) -> Option<&'a str> {
+        let is_supported = self.header.has_warm_caches() && !self.materials.delegated;
+        task_run.object.metadata.annotations.get(key).filter(|_| is_supported).map(String::as_str)
+    }
+
+    /// Returns the kind of each native step of a TaskRun, such as `git-clone`.
+    fn native_steps(&self, task_run: &TaskRunState) -> Vec<String> {
+        let known = (&self.materials.step_actions, &self.materials.resolved);
+        let (spec, params) = (&task_run.resolved.spec, &task_run.object.spec.params);
+        // A TaskRun whose StepActions are missing fails before it starts.
+        let actions = find_step_actions(spec, params, known, &Budget::new()).into_iter().flatten();
+        let native = actions.map(|(_, action)| action).filter(|it| it.image == NATIVE_IMAGE);
+        native.filter_map(|mut action| action.command.pop()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cache_paths(text: &str) -> Result<Vec<String>, String> {
+        parse_cache_paths(&split(text)?)
+    }
+
+    #[test]
+    fn cache_paths_get_a_normal_form() {
+        let paths =
+            cache_paths("./target/debug, ~/.cargo/\n# comment, more\n/a//b, target, target");
+        assert_eq!(paths.unwrap(), ["~/.cargo", "/a/b", "target"]);
+        assert_eq!(cache_paths("/tekton/home/.m2, /system").unwrap().len(), 2);
+        assert_eq!(cache_paths(" \n"), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn errors_name_the_invalid_cache_path() {
+        for (text, expected) in [
+            ("target, /", "\"/\" is too general"),
+            (".", "too general"),
+            ("~/", "too general"),
+            ("../target", "contains `..`"),
+            ("**/node_modules", "is a pattern"),
+            ("~root/.npm", "only `~/`"),
+            ("$HOME/.npm", "environment variable"),
+            ("/tekton/results", "reserved"),
+            ("- target", "YAML or JSON"),
+            ("[a, b]", "no closing bracket"),
+            ("[\"a\"]", "YAML or JSON"),
+            ("a,".repeat(17).as_str(), "at most 16"),
+            ("a".repeat(513).as_str(), "at most 512 bytes"),
+            (" ".repeat(20_000).as_str(), "at most 16 KiB"),
+        ] {
+            assert!(cache_paths(text).unwrap_err().contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_invalid_pattern() {
+        let check = |text| check_inputs(&split(text).unwrap());
+        assert_eq!(check("., src/**, !**/*.md, [ab].rs, app/[id], /workspace/source/go.*"), Ok(()));
+        for (text, expected) in [
+            ("src, !", "needs a pattern"),
+            ("src, !../a", "contains `..`"),
+            ("*.{js,ts}", "list each of them"),
+        ] {
+            assert!(check(text).unwrap_err().contains(expected), "{text}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Tests of `tenon cache` for cached directories, locally and on a cluster.
+
+use serde_json::{Value, json};
+use tenon_tests::fleet::Fleet;
+use tenon_tests::{Tenon, finish, http_get, wait_until};
+
+/// A task that adds a file of 100 kB to its cached directory, and prints the number of files.
+const COUNT: &str = r"
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {generateName: count-, annotations: {tenon.dev/cache-paths: /cache}}
+spec:
+  taskSpec:
+    steps:
+    - name: s
+      image: busybox
+      script: head -c 100000 /dev/urandom > $(mktemp -p /cache) && ls /cache | wc -l
+";
+
+/// Returns the sizes of the listed directories in whole kilobytes, which omits the agent's metadata.
+fn kilobytes(listed: &Value) -> Vec<u64> {
+    let directories = listed.as_array().unwrap().iter();
+    directories.map(|directory| directory["bytes"].as_u64().unwrap() / 1000).collect()
+}
+
+fn stored_bytes(tenon: &Tenon) -> u64 {
+    let files = std::fs::read_dir(tenon.state_dir().join("caches/chunks")).unwrap();
+    files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
+}
+
+#[test]
+fn each_project_has_its_own_directories_until_they_are_evicted_or_cleared() {
+    let tenon = Tenon::docker();
+    for project in ["one", "two"] {
+        tenon.file(&format!("{project}/.tekton/count.yaml"), COUNT);
+    }
+    let in_project = |project: &str, args: &[&str]| {
+        let mut command = tenon.command(args);
+        finish(command.current_dir(tenon.dir().join(project)).spawn().unwrap()).expect(0)
+    };
+    let count = |project: &str, more: &[&str]| {
+        let args = [&["run", "-f", ".tekton/count.yaml", "-o", "json"], more].concat();
+        in_project(project, &args).log().concat()
+    };
+    let sizes = || {
+        let listed = in_project("one", &["cache", "list", "--directories", "-o", "json"]).stdout;
+        kilobytes(&serde_json::from_str(&listed).unwrap())
+    };
+    assert_eq!([count("one", &[]), count("one", &[]), count("two", &[])], ["1", "2", "1"]);
+    assert_eq!(count("one", &["--no-cache"]), "1");
+    assert_eq!(sizes(), [100, 200]);
+
+    in_project("one", &["cache", "limits", "--total", "250000"]);
+    assert_eq!(count("two", &[]), "2");
+    assert_eq!(sizes(), [200], "the project that was used less recently is evicted");
+    let clear = ["cache", "clear", "--directories", "--this-project"];
+    assert_eq!(in_project("one", &clear).stdout, "removed 0\n");
+    assert!((200_000..250_000).contains(&stored_bytes(&tenon)), "{}", stored_bytes(&tenon));
+    assert_eq!(in_project("two", &clear).stdout, "removed 1\n");
+    assert!(stored_bytes(&tenon) < 1000, "{}", stored_bytes(&tenon));
+    in_project("two", &["cache", "limits", "--per-directory", "1000"]);
+    let first = in_project("two", &["run", "-f", ".tekton/count.yaml"]).stderr;
+    assert!(first.contains("the cache /cache of task count was not saved: its files"), "{first}");
+    let next = in_project("two", &["run", "-f", ".tekton/count.yaml", "-o", "json"]).stdout;
+    assert!(next.contains("the previous save failed"), "{next}");
+}
+
+#[test]
+fn the_directories_of_a_cluster_are_listed_measured_and_cleared() {
+    let fleet = Fleet::start_on(Tenon::docker(), 1, &[]);
+    let count = |more: &[&str]| fleet.run(COUNT, &[&["-o", "json"], more].concat()).expect(0).log();
+    let wait_for_size = |size: u64| {
+        wait_until("the save", || {
+            kilobytes(&fleet.json(&["cache", "list", "--directories"])) == [size]
+        });
+    };
+    assert_eq!(count(&[]), ["1"]);
+    wait_for_size(100);
+    assert_eq!(count(&[]), ["2"]);
+    wait_for_size(200);
+    assert_eq!(count(&["--refresh-cache"]), ["1"]);
+    wait_for_size(100);
+    let table = fleet.ask(&["cache", "list", "--directories"]).expect(0).stdout;
+    assert!(table.starts_with("Namespace default\n") && table.contains("/cache\n"), "{table}");
+    let metrics = http_get(fleet.coordinators[0].url.trim_start_matches("http://"), "/metrics");
+    assert!(metrics.unwrap().contains("\ntenon_cached_directories 1\n"));
+    assert!(!fleet.tenon.state_dir().join("caches").exists(), "the client stores nothing");
+
+    assert_eq!(fleet.json(&["cache", "prune"]), json!({"removed": 0}));
+    assert_eq!(fleet.json(&["cache", "clear", "--tasks"]), json!({"removed": 0}));
+    assert_eq!(fleet.json(&["cache", "clear"]), json!({"removed": 1}));
+    assert_eq!(count(&[]), ["1"]);
+}
