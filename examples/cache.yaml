@@ -1,35 +1,26 @@
-# A build that keeps what it has downloaded for the next one.
+# A task that keeps its downloads for the next run. Run it twice:
 #
-#   tenon claims create npm-cache     once; without it every run begins with an empty directory
 #   tenon run -f examples/cache.yaml
 apiVersion: tekton.dev/v1
-kind: PipelineRun
+kind: Pipeline
 metadata:
-  generateName: cache-
+  name: cache
 spec:
-  workspaces:
-    - name: cache
-      persistentVolumeClaim:
-        claimName: npm-cache
-  pipelineSpec:
-    workspaces:
-      - name: cache
-    tasks:
-      - name: build
-        workspaces:
-          - name: cache
-        taskSpec:
-          workspaces:
-            - name: cache
-          steps:
-            - name: download
-              image: busybox
-              script: |
-                #!/bin/sh
-                cd "$(workspaces.cache.path)"
-                if [ -e left-pad ]; then
-                  echo "left-pad is there since $(cat left-pad)"
-                else
-                  echo "downloading left-pad"
-                  date > left-pad
-                fi
+  tasks:
+    - name: build
+      taskSpec:
+        metadata:
+          annotations:
+            tenon.dev/cache-paths: /downloads
+        steps:
+          - name: download
+            image: busybox
+            script: |
+              #!/bin/sh
+              mkdir -p /downloads && cd /downloads
+              if [ -e left-pad ]; then
+                echo "left-pad was downloaded on $(cat left-pad)"
+              else
+                echo "downloading left-pad"
+                date > left-pad
+              fi

@@ -24,6 +24,9 @@ spec:
       workspaces:
         - name: source
       taskSpec:
+        metadata:
+          annotations:
+            tenon.dev/cache-paths: ~/.cache/pip
         workspaces:
           - name: source
         steps:
@@ -39,14 +42,16 @@ spec:
       workspaces:
         - name: source
       taskSpec:
+        metadata:
+          annotations:
+            # Base images and layers are kept for the next run. The second path tells Buildah which layers the registry has.
+            tenon.dev/cache-paths: /workspace/storage, /var/lib/containers/cache
         workspaces:
           - name: source
         results:
           - name: image
             description: The name of the pushed image, with its digest
         volumes:
-          - name: storage
-            emptyDir: {}
           - name: login
             secret: {secretName: registry}
         steps:
@@ -56,7 +61,6 @@ spec:
             # With --allow-user-namespaces, these privileges only apply inside the task's own user namespace.
             securityContext: {privileged: true}
             volumeMounts:
-              - {name: storage, mountPath: /var/lib/containers}
               - {name: login, mountPath: /login}
             env:
               - {name: IMAGE, value: $(params.image)}
@@ -65,9 +69,9 @@ spec:
             script: |
               printf '[[registry]]\nprefix = "docker.io"\nlocation = "%s"\n' "$MIRROR" \
                 > /etc/containers/registries.conf.d/mirror.conf
-              buildah --storage-driver overlay build --tag "$IMAGE" \
+              buildah --root /workspace/storage --storage-driver overlay build --layers --pull=newer --tag "$IMAGE" \
                 --secret "id=certificates,src=${SSL_CERT_FILE:-/dev/null}" .
-              buildah --storage-driver overlay push --digestfile /tmp/digest "$IMAGE"
+              buildah --root /workspace/storage --storage-driver overlay push --digestfile /tmp/digest "$IMAGE"
               printf '%s@%s' "$IMAGE" "$(cat /tmp/digest)" > "$(results.image.path)"
 
     - name: try

@@ -1,4 +1,4 @@
-# Installs, builds and tests a Node.js package. Downloaded packages stay in the workspace `cache` for the next run.
+# Installs, builds and tests a Node.js package. Downloaded packages are kept for the next run.
 #
 #   cd examples/node && tenon run
 apiVersion: tekton.dev/v1
@@ -8,21 +8,19 @@ metadata:
 spec:
   workspaces:
     - name: source
-    - name: cache
   tasks:
     - name: test
       workspaces:
         - name: source
-        - name: cache
       taskSpec:
+        metadata:
+          annotations:
+            tenon.dev/cache-paths: ~/.npm
         workspaces:
           - name: source
-          - name: cache
         stepTemplate:
           image: node:24
           workingDir: $(workspaces.source.path)
-          env:
-            - {name: npm_config_cache, value: $(workspaces.cache.path)/npm}
         steps:
           - name: install
             script: npm ci --prefer-offline --no-audit

@@ -8,16 +8,16 @@ metadata:
 spec:
   workspaces:
     - name: source
-    - name: cache
   tasks:
     - name: test
       workspaces:
         - name: source
-        - name: cache
       taskSpec:
+        metadata:
+          annotations:
+            tenon.dev/cache-paths: ~/.cache/pip
         workspaces:
           - name: source
-          - name: cache
         sidecars:
           - name: database
             image: postgres:17
@@ -33,7 +33,6 @@ spec:
           image: python:3.13
           workingDir: $(workspaces.source.path)
           env:
-            - {name: PIP_CACHE_DIR, value: $(workspaces.cache.path)/pip}
             # Each step is a new container, but all steps of a task share /workspace.
             - {name: PYTHONPATH, value: /workspace/packages}
         steps:

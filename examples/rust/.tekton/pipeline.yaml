@@ -1,4 +1,4 @@
-# Builds and tests a Rust crate. Downloaded and compiled crates stay in the workspace `cache` for the next run.
+# Builds and tests a Rust crate. Downloaded and compiled crates are kept for the next run.
 #
 #   cd examples/rust && tenon run
 apiVersion: tekton.dev/v1
@@ -8,22 +8,19 @@ metadata:
 spec:
   workspaces:
     - name: source
-    - name: cache
   tasks:
     - name: test
       workspaces:
         - name: source
-        - name: cache
       taskSpec:
+        metadata:
+          annotations:
+            tenon.dev/cache-paths: /usr/local/cargo/registry, target
         workspaces:
           - name: source
-          - name: cache
         stepTemplate:
           image: rust:1
           workingDir: $(workspaces.source.path)
-          env:
-            - {name: CARGO_HOME, value: $(workspaces.cache.path)/cargo}
-            - {name: CARGO_TARGET_DIR, value: $(workspaces.cache.path)/target}
         steps:
           - name: build
             script: cargo build --locked

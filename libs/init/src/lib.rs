@@ -56,8 +56,6 @@ pub struct Plan {
     pub secrets: Vec<String>,
     /// The programs that must be installed if the tasks run without containers.
     pub programs: Vec<&'static str>,
-    /// True if the pipeline has the workspace `cache`.
-    pub uses_cache: bool,
     /// The options with which `tenon run` builds the project's Dockerfiles, or `None` if it has
     /// none.
     pub image_build_options: Option<String>,
@@ -119,7 +117,6 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     notes.sort();
     notes.dedup();
     let (text, secrets) = (render::render(&pipeline, &notes), pipeline.secrets());
-    let uses_cache = pipeline.uses_cache();
     let image_build_options = dockerfile::run_options(&pipeline);
     let Pipeline { found, mut programs, .. } = pipeline;
     programs.sort_unstable();
@@ -132,13 +129,6 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
         gaps,
         secrets,
         programs,
-        uses_cache,
         image_build_options,
     })
-}
-
-/// Returns the name of the volume claim used as the package cache of the project in
-/// `directory_name`.
-pub fn cache_claim_name(directory_name: &str) -> String {
-    format!("{}-cache", pipeline::to_name(directory_name, "project"))
 }

@@ -15,9 +15,9 @@ pub const VARIABLE_MARK: char = '\0';
 pub const SOURCE: &str = "\0(workspaces.source.path)";
 /// The unique ID of the run.
 pub const RUN_ID: &str = "\0(context.pipelineRun.uid)";
-/// The mount path of the workspace `cache`. If a run does not bind the workspace, this path is an
-/// ordinary directory of the container.
-pub const CACHE: &str = "/cache";
+/// The parent of the cached directories. It is below `/workspace`, so that the steps of a task also
+/// share these directories on Tekton, which does not keep them.
+pub const CACHE: &str = "/workspace/cache";
 /// Maximum length of a generated name. It is below Tekton's limit of 63 characters to leave room
 /// for suffixes.
 const MAX_NAME_LENGTH: usize = 50;
@@ -58,6 +58,10 @@ pub struct Task {
     pub artifacts: Vec<Artifact>,
     /// The glob patterns of the test reports that the task writes.
     pub test_reports: Vec<String>,
+    /// The directories that are kept for later runs of the task.
+    pub cache_paths: Vec<String>,
+    /// The patterns of all files that the task reads. Empty if they are unknown.
+    pub inputs: Vec<&'static str>,
     /// The untranslated parts of the job that can affect its result.
     pub gaps: Vec<Note>,
     /// The variables of an imported job. `None` if the job starts without the project's files.
@@ -151,18 +155,13 @@ impl Pipeline {
         });
         names.collect()
     }
-
-    pub fn uses_cache(&self) -> bool {
-        self.tasks.iter().any(Task::uses_cache)
-    }
 }
 
 impl Task {
-    pub fn uses_cache(&self) -> bool {
-        let path = format!("{CACHE}/");
-        let in_env = |value: &EnvValue| matches!(value, EnvValue::Text(it) if it.contains(&path));
-        self.env.iter().any(|(_, value)| in_env(value))
-            || self.steps.iter().any(|step| step.script.contains(&path))
+    pub fn add_cache_path(&mut self, path: String) {
+        if !self.cache_paths.contains(&path) {
+            self.cache_paths.push(path);
+        }
     }
 
     pub fn has_env(&self, name: &str) -> bool {

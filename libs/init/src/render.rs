@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::pipeline::{
-    CACHE, EnvValue, Params, Pipeline, Probe, Sidecar, Task, VARIABLE_MARK, param_reference,
+    EnvValue, Params, Pipeline, Probe, Sidecar, Task, VARIABLE_MARK, param_reference,
 };
 use crate::{Note, shell};
 
@@ -44,10 +44,6 @@ pub fn render(pipeline: &Pipeline, notes: &[Note]) -> String {
         out.line(2, &format!("- name: {}\n  default: \"\"", quote(name)));
     }
     out.line(2, "workspaces:\n- name: source\n  description: The directory of the project");
-    if pipeline.uses_cache() {
-        out.line(2, "- name: cache\n  description: Downloaded packages, kept for later runs");
-        out.line(4, "optional: true");
-    }
     out.line(2, "tasks:");
     for (index, task) in pipeline.tasks.iter().enumerate() {
         if index > 0 {
@@ -111,9 +107,6 @@ impl Writer {
         }
         self.matrix(&task.matrix);
         self.line(4, "workspaces:\n- name: source");
-        if task.uses_cache() {
-            self.line(4, "- name: cache");
-        }
         self.line(4, "taskSpec:");
         self.task_spec(task);
     }
@@ -138,11 +131,16 @@ impl Writer {
     }
 
     fn annotations(&mut self, task: &Task) {
-        if !task.artifacts.is_empty() || !task.test_reports.is_empty() {
+        let lists = [
+            ("tenon.dev/inputs", task.inputs.join(", ")),
+            ("tenon.dev/cache-paths", task.cache_paths.join(", ")),
+            ("tenon.dev/test-reports", task.test_reports.join(", ")),
+        ];
+        if !task.artifacts.is_empty() || lists.iter().any(|(_, value)| !value.is_empty()) {
             self.line(6, "metadata:\n  annotations:");
         }
-        if !task.test_reports.is_empty() {
-            self.field(10, "tenon.dev/test-reports", &task.test_reports.join(", "));
+        for (name, value) in lists.iter().filter(|(_, value)| !value.is_empty()) {
+            self.field(10, name, value);
         }
         if !task.artifacts.is_empty() {
             self.line(10, "tenon.dev/artifacts: |");
@@ -166,9 +164,6 @@ impl Writer {
         self.line(6, "workspaces:\n- name: source");
         if task.is_source_read_only {
             self.line(8, "readOnly: true");
-        }
-        if task.uses_cache() {
-            self.line(6, &format!("- {{name: cache, mountPath: {CACHE}, optional: true}}"));
         }
         if !task.sidecars.is_empty() {
             self.line(6, "sidecars:");

@@ -23,6 +23,27 @@ pub const COMPOSER_DIRECTORY: &str = "/workspace/bin";
 /// The Java releases with long-term support. Only their images are maintained.
 const JAVA_RELEASES: [u32; 5] = [8, 11, 17, 21, 25];
 
+/// The directories below [`CACHE`] that are kept between runs, as `(language, tool, directory)`. A
+/// directory without a tool is kept in all tasks of its language.
+const CACHED_DIRECTORIES: [(Language, &str, &str); 16] = [
+    (Language::Rust, "", "cargo/registry"),
+    (Language::Rust, "", "cargo/git"),
+    (Language::Python, "", "pip"),
+    (Language::Python, "uv ", "uv"),
+    (Language::Python, "poetry", "pypoetry/artifacts"),
+    (Language::Python, "pre-commit", "pre-commit"),
+    (Language::Node, "", "npm"),
+    (Language::Node, "yarn", "yarn"),
+    (Language::Node, "pnpm", "pnpm"),
+    (Language::Node, "cypress", "Cypress"),
+    (Language::Go, "", "go"),
+    (Language::Java, "", "maven"),
+    (Language::Java, "gradle", "gradle/caches"),
+    (Language::Java, "gradle", "gradle/wrapper"),
+    (Language::Php, "", "composer"),
+    (Language::Ruby, "", "bundler"),
+];
+
 /// Programs that many official images lack, each with the Debian packages that provide it.
 const SYSTEM_PACKAGES: [(&str, &str); 28] = [
     ("bats", "bats"),
@@ -126,28 +147,47 @@ impl Language {
         })
     }
 
-    /// Sets the environment variables that move the package caches into the workspace `cache`.
-    pub fn configure_cache(self, task: &mut Task) {
-        let directories: &[(&str, &str)] = match self {
-            Self::Rust => &[("CARGO_HOME", "cargo")],
-            Self::Python => &[("PIP_CACHE_DIR", "pip"), ("XDG_CACHE_HOME", "tools")],
-            Self::Node => &[("npm_config_cache", "npm"), ("XDG_CACHE_HOME", "tools")],
-            Self::Go => &[("GOMODCACHE", "go/modules"), ("GOCACHE", "go/build")],
-            Self::Java => &[("GRADLE_USER_HOME", "gradle")],
-            Self::Php => &[("COMPOSER_CACHE_DIR", "composer")],
-            Self::Ruby => &[("BUNDLE_USER_CACHE", "bundler")],
+    /// Moves the package caches below [`CACHE`], and keeps them for later runs. `text` is searched
+    /// for the names of optional tools.
+    ///
+    /// Only the listed subdirectories are kept. Their parents can contain credentials, which pull
+    /// requests must not read, and installed programs that belong to one commit.
+    pub fn configure_cache(self, task: &mut Task, text: &str) {
+        let variables: &[(&str, &str)] = match self {
+            Self::Rust => &[("CARGO_HOME", "/cargo")],
+            Self::Python => &[("PIP_CACHE_DIR", "/pip"), ("XDG_CACHE_HOME", "")],
+            Self::Node => &[("npm_config_cache", "/npm"), ("XDG_CACHE_HOME", "")],
+            Self::Go => &[("GOMODCACHE", "/go/modules"), ("GOCACHE", "/go/build")],
+            Self::Java => &[("GRADLE_USER_HOME", "/gradle")],
+            Self::Php => &[("COMPOSER_CACHE_DIR", "/composer")],
+            Self::Ruby => &[("BUNDLE_USER_CACHE", "/bundler")],
         };
         let mut set = |name, value: &str| task.set_default_env(name, EnvValue::Text(value.into()));
-        directories.iter().for_each(|(name, path)| set(name, &format!("{CACHE}/{path}")));
+        variables.iter().for_each(|(name, path)| set(name, &format!("{CACHE}{path}")));
         match self {
             Self::Java => {
                 set("MAVEN_OPTS", &format!("-Dmaven.repo.local={CACHE}/maven"));
                 // The image sets this variable to a path, which older `mvnw` scripts pass to Maven.
                 set("MAVEN_CONFIG", "");
             }
+            Self::Node => {
+                if text.contains("yarn") {
+                    set("YARN_GLOBAL_FOLDER", &format!("{CACHE}/yarn/berry"));
+                }
+                // By default, pnpm creates its store in the project. Version 11 renamed the variable.
+                if text.contains("pnpm") {
+                    set("npm_config_store_dir", &format!("{CACHE}/pnpm"));
+                    set("pnpm_config_store_dir", &format!("{CACHE}/pnpm"));
+                }
+            }
             Self::Php => set("COMPOSER_ALLOW_SUPERUSER", "1"),
             Self::Ruby => set("BUNDLE_GLOBAL_GEM_CACHE", "true"),
             _ => {}
+        }
+        for (language, tool, directory) in CACHED_DIRECTORIES {
+            if language == self && text.contains(tool) {
+                task.add_cache_path(format!("{CACHE}/{directory}"));
+            }
         }
     }
 }

@@ -63,7 +63,7 @@ fn development_dependencies_are_installed() {
             "{}",
             created.plan.pipeline
         );
-        assert!(created.plan.uses_cache);
+        assert!(created.cache_paths("python").contains(&"/workspace/cache/python"));
     }
 }
 

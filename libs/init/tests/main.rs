@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod caches;
 mod detection;
 mod events;
 mod gaps;
@@ -73,6 +74,14 @@ impl Created {
 
     fn image(&self, task: &str) -> &str {
         self.task(task)["taskSpec"]["stepTemplate"]["image"].as_str().unwrap()
+    }
+
+    fn annotation(&self, task: &str, name: &str) -> &str {
+        self.task(task)["taskSpec"]["metadata"]["annotations"][name].as_str().unwrap_or_default()
+    }
+
+    fn cache_paths(&self, task: &str) -> Vec<&str> {
+        self.annotation(task, "tenon.dev/cache-paths").split_terminator(", ").collect()
     }
 
     /// Returns the script of a step, or an empty string if the task has no such step.

@@ -1,4 +1,4 @@
-//! Imported jobs that rely on the programs, locales and caches of GitHub's runners.
+//! Imported jobs that rely on the programs and locales of GitHub's runners.
 
 use crate::{Created, create};
 
@@ -37,30 +37,4 @@ fn a_missing_program_fails_the_job_even_if_its_exit_code_is_ignored() {
     };
     assert_eq!(run("test -z \"$(kustomize build)\""), 127);
     assert_eq!(run("false && kustomize; own-tool || true"), 0);
-}
-
-#[test]
-fn the_cache_action_for_rust_keeps_the_build_output() {
-    let created = import("{steps: [{uses: Swatinem/rust-cache@v2}, {run: cargo test}]}");
-    let script = created.script("job", "run");
-    let position = |line: &str| script.find(line).unwrap_or_else(|| panic!("{script}"));
-    assert!(position("restore_cache \"cargo job") < position("cargo test"));
-    assert!(position("cargo test") < position("--version)\" target"));
-}
-
-#[test]
-fn a_cache_key_changes_with_the_files_that_it_hashes() {
-    for (inputs, expected) in [
-        (r#"key: "k-${{ hashFiles('**/a.lock', 'b') }}""#, Some("checksum_files '*a.lock' b)")),
-        (r#"key: "${{ hashFiles(format('{0}/a', 'x')) }}""#, Some("checksum_files '*')")),
-        (r#"key: "k-${{ hashFiles('a') }}", restore-keys: k-"#, None),
-    ] {
-        let cache = format!("{{uses: actions/cache@v4, with: {{path: out, {inputs}}}}}");
-        let created = import(&format!("{{steps: [{cache}, {{run: make}}]}}"));
-        let script = created.script("job", "run");
-        match expected {
-            Some(call) => assert_eq!(script.matches(call).count(), 1, "{script}"),
-            None => assert!(!script.contains("checksum_files"), "{script}"),
-        }
-    }
 }

@@ -158,17 +158,16 @@ fn an_imported_workflow_runs_here_and_on_a_cluster_and_deploys_only_on_request()
     let project = Project::new(Tenon::host(), &files);
     let said = project.tenon(&["init"]).expect(0).stdout;
     assert!(said.contains(".github/workflows/ci.yml:20: step \"codecov/"), "{said}");
+    assert!(said.contains("ci.yml:8: each run starts without `runs`"), "{said}");
     let first = project.tenon(&["run"]).expect(0).stdout;
     assert!(first.contains("seen one in 1 two in 1") && !first.contains("shipping"), "{first}");
     let second = project.tenon(&["run", "-p", "enable=deploy"]).expect(0).stdout;
-    assert!(second.contains("seen one in 2 two in 2") && second.contains("shipping"), "{second}");
+    assert!(second.contains("seen one in 1 two in 1") && second.contains("shipping"), "{second}");
     assert_eq!(project.read("input.txt"), "in", "each task works on its own copy");
 
     let fleet = Fleet::start_on(Tenon::host(), 1, &[]);
-    for expected in ["seen one in 1 two in 1", "seen one in 2 two in 2"] {
-        let run = project.tenon(&["run", "--server", &fleet.servers()]).expect(0).stdout;
-        assert!(run.contains(expected), "{run}");
-    }
+    let run = project.tenon(&["run", "--server", &fleet.servers()]).expect(0).stdout;
+    assert!(run.contains("seen one in 1 two in 1"), "{run}");
 }
 
 #[test]

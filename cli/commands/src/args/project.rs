@@ -10,10 +10,9 @@ use super::Output;
 /// jobs, and lists everything that it could not translate. Otherwise, it detects Rust, Python,
 /// Node.js, Go, Java, PHP, Ruby, C and Dockerfiles, and creates a task for each of them.
 ///
-/// The command writes .tekton/pipeline.yaml, and tenon.toml with the workspaces for the project
-/// directory and a package cache. Then you can start the pipeline with `tenon run`. In a connected
-/// repository, .tekton/triggers.yaml starts it for pushes and pull requests. Existing files do not
-/// change.
+/// The command writes .tekton/pipeline.yaml, and tenon.toml with the workspace for the project
+/// directory. Then you can start the pipeline with `tenon run`. In a connected repository,
+/// .tekton/triggers.yaml starts it for pushes and pull requests. Existing files do not change.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon init && tenon run\n  \

@@ -139,17 +139,12 @@ pub fn configured_workspaces() -> Option<Vec<String>> {
     Some(lines.filter_map(|line| Some(line.split_once('=')?.0.to_owned())).collect())
 }
 
-/// Returns the text of a `tenon.toml` that binds these workspaces, so that `tenon run` works
-/// without `-w`.
-pub fn format_settings(workspaces: &[(&str, String)]) -> String {
-    let entries: Vec<String> =
-        workspaces.iter().map(|(name, source)| format!("{name} = \"{source}\"")).collect();
-    format!(
-        "# Default options of `tenon run` in this directory. `tenon help-config` describes the format.\n\
-         [run]\nworkspace = {{ {} }}\n",
-        entries.join(", ")
-    )
-}
+/// The text of a `tenon.toml` with which `tenon run` works without `-w`.
+pub const SETTINGS: &str = "\
+# Default options of `tenon run` in this directory. `tenon help-config` describes the format.
+[run]
+workspace = { source = \".\" }
+";
 
 /// Writes files, each given as a path and a text. Without `force`, an existing file is an error.
 /// Writes nothing if one of the paths contains a link.

@@ -61,13 +61,9 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
         (PIPELINE_PATH, plan.pipeline.clone()),
         (TRIGGERS_PATH, plan.triggers.clone()),
     ];
-    let workspaces = workspace_bindings(&plan);
     match files::configured_workspaces() {
-        None => contents.insert(0, (SETTINGS_PATH, files::format_settings(&workspaces))),
-        // An option -w replaces all bindings of the file. The workspace `cache` is optional.
-        Some(names) if !names.iter().any(|name| name == "source") => {
-            next.extend(workspaces.iter().map(|(name, source)| format!(" -w {name}={source}")));
-        }
+        None => contents.insert(0, (SETTINGS_PATH, files::SETTINGS.to_owned())),
+        Some(names) if !names.iter().any(|name| name == "source") => next.push_str(" -w source=."),
         Some(_) => {}
     }
     let mut next_without_images = None;
@@ -130,17 +126,6 @@ fn create_plan(args: &InitProjectArgs) -> Result<Plan, Failure> {
         return Err(input::diagnostics_failure(&checked.diagnostics).hint(DETECT_HINT));
     }
     Ok(plan)
-}
-
-/// Returns the names of the workspaces of a new pipeline, each with its value for the option `-w`.
-fn workspace_bindings(plan: &Plan) -> Vec<(&'static str, String)> {
-    let mut bindings = vec![("source", ".".to_owned())];
-    if plan.uses_cache {
-        let directory = std::env::current_dir().unwrap_or_default();
-        let name = directory.file_name().unwrap_or_default().to_string_lossy();
-        bindings.push(("cache", format!("claim:{}", tenon_init::cache_claim_name(&name))));
-    }
-    bindings
 }
 
 fn format_report(report: &InitReport<'_>) -> String {

@@ -11,4 +11,5 @@ if [ -n "$SSL_CERT_FILE" ]; then
   DOCKERFILE=/tmp/Dockerfile
   set -- --volume "$SSL_CERT_FILE:/run/certificates.pem:ro"
 fi
-buildah --root /workspace/storage --storage-driver overlay build --format docker --file "$DOCKERFILE" "$@" .
+buildah --root /workspace/storage --storage-driver overlay build --layers --pull=newer \
+  --format docker --file "$DOCKERFILE" "$@" .

@@ -7,6 +7,12 @@ use crate::project::Project;
 use crate::toolchain::{Language, gradle_image};
 use crate::{Note, versions};
 
+/// The files that `cargo fmt` reads. It fails if a module in another kind of file is missing.
+///
+/// A pattern without a match causes a warning. `*rust*` stands for the optional `rust-toolchain`,
+/// because it also matches the settings of rustfmt.
+const RUSTFMT_INPUTS: [&str; 5] = ["**/*.rs", "**/*.toml", "**/*rust*", "!.git", "!target"];
+
 pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
     let file = project.first(&["Cargo.toml"])?;
     let manifest = project.text(file);
@@ -15,12 +21,22 @@ pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
     let mut recipe = Recipe::new(file, Language::Rust, version.as_deref());
     // A shared `target` directory would make the user's own Cargo rebuild everything.
     recipe.env.push(("CARGO_TARGET_DIR", format!("{CACHE}/target")));
+    recipe.cache_paths.push(format!("{CACHE}/target"));
     let scope = if manifest.contains("[workspace]") { " --workspace" } else { "" };
     recipe.build.push(format!("cargo build{scope}"));
     recipe.test.push(format!("cargo test{scope}"));
     if project.first(&["rustfmt.toml", ".rustfmt.toml"]).is_some() {
-        recipe.lint.push(add_rust_component("cargo fmt", "rustfmt"));
-        recipe.lint.push("cargo fmt --all --check".to_owned());
+        // The output of a channel such as `nightly` can change while the files stay the same.
+        let has_toolchain_file =
+            project.first(&["rust-toolchain.toml", "rust-toolchain"]).is_some();
+        let commands = if has_toolchain_file && version.is_none() {
+            &mut recipe.lint
+        } else {
+            &mut recipe.format
+        };
+        commands.push(add_rust_component("cargo fmt", "rustfmt"));
+        commands.push("cargo fmt --all --check".to_owned());
+        recipe.format_inputs = RUSTFMT_INPUTS.into();
     }
     if project.first(&["clippy.toml", ".clippy.toml"]).is_some()
         || manifest.contains("lints.clippy")

@@ -10,6 +10,8 @@ use crate::{Note, TaskOrigin, codes};
 
 const FILE_NAMES: [&str; 2] = ["Dockerfile", "Containerfile"];
 const IMAGE: &str = "quay.io/buildah/stable:v1";
+/// The directory in which `build_image.sh` stores base images and layers.
+const STORAGE: &str = "/workspace/storage";
 /// The options of `tenon run` that give Buildah its rights, without root access to the machine.
 const RIGHTS: &str = "--backend containers --allow-user-namespaces";
 
@@ -68,6 +70,7 @@ pub fn add_tasks(
             )],
             run_after: run_after.clone(),
             is_disabled,
+            cache_paths: vec![STORAGE.to_owned()],
             is_privileged: true,
             is_source_read_only: true,
             image: IMAGE.to_owned(),

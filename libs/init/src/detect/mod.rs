@@ -1,8 +1,8 @@
 //! Detects the languages of a project from its build files, and creates a task for each of them.
 //!
 //! A task has the steps `install`, `build`, `test` and `lint`, as far as the project needs them.
-//! Steps are separate containers: only the project directory, `/workspace` and the cache keep their
-//! files from one step to the next.
+//! Steps are separate containers: only the project directory and `/workspace` keep their files from
+//! one step to the next.
 
 mod compiled;
 pub mod dockerfile;
@@ -30,6 +30,8 @@ struct Recipe {
     /// The program that must be installed if the task runs without containers.
     program: &'static str,
     env: Vec<(&'static str, String)>,
+    /// The directories that are kept between runs, in addition to the language's package caches.
+    cache_paths: Vec<String>,
     /// A step that fetches a tool from another image.
     first_step: Option<Step>,
     /// Setup commands that are prepended to the `build`, `test` and `lint` steps.
@@ -40,6 +42,9 @@ struct Recipe {
     /// Commands that only check the syntax. They run if the project has no tests.
     check: Vec<String>,
     lint: Vec<String>,
+    /// Commands that check the formatting in a separate task, which only reads `format_inputs`.
+    format: Vec<String>,
+    format_inputs: Vec<&'static str>,
     /// The steps whose commands the project defines explicitly, for example in `package.json`.
     /// Makefile targets do not override them.
     declared: Vec<&'static str>,
@@ -155,7 +160,7 @@ fn add_task(
     project: &Project<'_>,
     directory: &str,
     (name, what): (&str, &str),
-    recipe: Recipe,
+    mut recipe: Recipe,
     pipeline: &mut Pipeline,
     notes: &mut Vec<Note>,
 ) {
@@ -166,10 +171,22 @@ fn add_task(
         let message = format!("no tests were found, so task {name} succeeds without running any");
         notes.push(Note { file: file.clone(), line: 1, code: codes::INIT_NO_TESTS, message });
     }
-    let origin = TaskOrigin { what: what.to_owned(), file, task: name.clone(), enabled: true };
-    pipeline.found.push(origin);
+    let format_task = (!recipe.format.is_empty()).then(|| Task {
+        name: reserve_name(&format!("{name}-format"), &mut used),
+        comments: vec!["Only runs again after one of its inputs has changed.".to_owned()],
+        inputs: std::mem::take(&mut recipe.format_inputs),
+        is_source_read_only: true,
+        image: recipe.image.clone(),
+        working_dir: working_directory(directory),
+        steps: vec![Step::new("check", &recipe.format)],
+        ..Task::default()
+    });
     pipeline.programs.push(recipe.program);
-    pipeline.tasks.push(create_task(name, directory, recipe));
+    for task in [create_task(project, name, directory, recipe)].into_iter().chain(format_task) {
+        let (what, file) = (what.to_owned(), file.clone());
+        pipeline.found.push(TaskOrigin { what, file, task: task.name.clone(), enabled: true });
+        pipeline.tasks.push(task);
+    }
 }
 
 /// Returns the path at which steps see a directory of the project.
@@ -177,10 +194,16 @@ fn working_directory(directory: &str) -> String {
     format!("{SOURCE}/{directory}").trim_end_matches('/').to_owned()
 }
 
-fn create_task(name: String, directory: &str, recipe: Recipe) -> Task {
+fn create_task(project: &Project<'_>, name: String, directory: &str, recipe: Recipe) -> Task {
     let working_dir = working_directory(directory);
     let mut task = Task { name, image: recipe.image, working_dir, ..Task::default() };
-    recipe.language.inspect(|language| language.configure_cache(&mut task));
+    if let Some(language) = recipe.language {
+        let commands = [&recipe.install[..], &recipe.build, &recipe.test, &recipe.lint].concat();
+        let dependencies = project.text("package.json");
+        let cypress = if dependencies.contains("\"cypress\"") { " cypress" } else { "" };
+        language.configure_cache(&mut task, &(commands.join("\n") + cypress));
+    }
+    recipe.cache_paths.into_iter().for_each(|path| task.add_cache_path(path));
     for (name, value) in recipe.env {
         task.set_default_env(name, EnvValue::Text(value));
     }
@@ -211,6 +234,11 @@ fn example_task() -> Task {
         )],
         ..Task::default()
     }
+}
+
+/// Returns the lines of a script file, without its first two lines, which Tekton adds by default.
+fn script_lines(script: &str) -> Vec<String> {
+    script.lines().skip(2).map(str::to_owned).collect()
 }
 
 fn lines(lines: &[&str]) -> Vec<String> {

@@ -2,7 +2,6 @@
 
 use super::{Recipe, read_json, select_version};
 use crate::Note;
-use crate::pipeline::CACHE;
 use crate::project::Project;
 use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
 
@@ -49,17 +48,15 @@ fn add_installation(
 ) -> &'static str {
     let declared = package["packageManager"].as_str().unwrap_or_default();
     let (manager, install) = if project.has("pnpm-lock.yaml") || declared.starts_with("pnpm@") {
-        // Without this option, pnpm creates its store in the project, which is another mount.
-        ("pnpm", "pnpm install --store-dir /cache/pnpm")
+        ("pnpm", "pnpm install")
     } else if project.has(".yarnrc.yml") || project.text("yarn.lock").contains("__metadata:") {
-        recipe.env.push(("YARN_GLOBAL_FOLDER", format!("{CACHE}/yarn")));
         ("yarn", "yarn install --immutable")
     } else if project.has("yarn.lock") || declared.starts_with("yarn@") {
         ("yarn", "yarn install --frozen-lockfile")
     } else if project.first(&["package-lock.json", "npm-shrinkwrap.json"]).is_some() {
-        ("npm", "npm ci")
+        ("npm", "npm ci --prefer-offline --no-audit --no-fund")
     } else {
-        ("npm", "npm install --no-package-lock")
+        ("npm", "npm install --no-package-lock --no-audit --no-fund")
     };
     if manager != "npm" {
         recipe.activate.push(USE_NPM_TOOLS.to_owned());
@@ -68,6 +65,7 @@ fn add_installation(
     }
     let has_entries = |key: &&str| package[*key].as_object().is_some_and(|it| !it.is_empty());
     let has_dependencies = ["dependencies", "devDependencies"].iter().any(has_entries);
+    // `node_modules` is not cached, because builds can leave files there that later commits lack.
     if has_dependencies || manager != "npm" || !package["workspaces"].is_null() {
         recipe.install.push(install.to_owned());
     }

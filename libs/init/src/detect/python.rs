@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use toml::Value;
 
 use super::task_runner::TaskRunner;
-use super::{Recipe, capture, lines, select_version};
+use super::{Recipe, capture, lines, script_lines, select_version};
 use crate::project::Project;
 use crate::toolchain::Language;
 use crate::{Note, codes, shell};
 
-const VIRTUAL_ENV: &str = "/workspace/venv";
+/// The cached directory that `reuse_environment.sh` empties when its files are outdated.
+const ENVIRONMENT_CACHE: &str = "/workspace/cache/python";
+const VIRTUAL_ENV: &str = "/workspace/cache/python/venv";
 const PYTEST: &str = "python3 -m pytest -p no:cacheprovider";
 /// The usual names of extras, dependency groups and requirements files for development.
 const DEVELOPMENT_NAMES: [&str; 8] =
@@ -34,7 +36,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let version = select_version(project, Language::Python, (file, constraint.as_deref()), notes);
     let mut recipe = Recipe::new(file, Language::Python, version.as_deref());
     // The bytecode cache must not be written into the project.
-    recipe.env.push(("PYTHONPYCACHEPREFIX", "/workspace/pycache".to_owned()));
+    recipe.env.push(("PYTHONPYCACHEPREFIX", format!("{ENVIRONMENT_CACHE}/bytecode")));
     recipe.test.extend(test_command(project, &settings));
     recipe.check.push("python3 -m compileall -q -x '/(\\.|venv|node_modules)' .".to_owned());
     recipe.lint = lint_commands(project, &settings);
@@ -56,7 +58,9 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     }
     if !install.is_empty() {
         recipe.activate.push(format!(". {VIRTUAL_ENV}/bin/activate"));
-        recipe.install = vec![format!("python3 -m venv {VIRTUAL_ENV}"), recipe.activate[0].clone()];
+        recipe.cache_paths.push(ENVIRONMENT_CACHE.to_owned());
+        recipe.install = script_lines(include_str!("reuse_environment.sh"));
+        recipe.install.extend(recipe.activate.clone());
         recipe.install.extend(install);
     }
     if project.has("uv.lock") {
@@ -112,11 +116,12 @@ fn install_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
         } else {
             " --no-root"
         };
-        return lines(&[
-            "python3 -m venv /workspace/poetry",
-            "/workspace/poetry/bin/pip install --quiet poetry",
-            &format!("/workspace/poetry/bin/poetry install --all-extras{root}"),
-        ]);
+        let poetry = format!("{ENVIRONMENT_CACHE}/poetry");
+        return vec![
+            format!("[ -d {poetry} ] || python3 -m venv {poetry}"),
+            format!("{poetry}/bin/pip install --quiet poetry"),
+            format!("{poetry}/bin/poetry install --all-extras{root}"),
+        ];
     }
     if project.has("Pipfile") {
         return lines(&["pip install --quiet pipenv", "pipenv install --dev"]);

@@ -24,6 +24,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
         // The default directory for gems is not shared between steps. Unlike BUNDLE_PATH, this
         // variable keeps the gems of the image visible.
         recipe.env.push(("GEM_HOME", format!("{CACHE}/gems/{}", recipe.image.replace(':', "-"))));
+        recipe.cache_paths.push(format!("{CACHE}/gems"));
         recipe.install.push("bundle check || bundle install".to_owned());
         prefix = "bundle exec ";
     }

@@ -108,6 +108,9 @@ impl TaskRunner {
                 notes.push(Note { file, line: index + 1, code: codes::INIT_COMMAND, message });
                 continue;
             }
+            if step == "lint" {
+                recipe.format.clear();
+            }
             *commands = install_missing_programs(&script, &recipe.image);
             // The Node.js images are based on a Debian release that has no package for `just`.
             let is_from_npm = self.program == "just" && recipe.language == Some(Language::Node);

@@ -1,4 +1,4 @@
-//! The directories through which jobs pass artifacts and outputs on to later jobs.
+//! The directories through which jobs pass artifacts, outputs and cached paths on to later jobs.
 //!
 //! Each instance of a job owns the directory `.tenon-artifacts/FILE/JOB.INSTANCE` of the project,
 //! and empties it when it starts. A job reads only from the jobs that it waits for, so it never
@@ -10,10 +10,11 @@ use crate::pipeline::{RUN_ID, SOURCE, to_name};
 /// The subdirectory of the project that contains the directories of all jobs.
 pub const DIRECTORY: &str = ".tenon-artifacts";
 /// The shell functions that write to the directory of their job.
-pub const WRITERS: [&str; 4] = ["upload_artifact", "save_output", "save_artifacts", "save_dotenv"];
+pub const WRITERS: [&str; 5] =
+    ["pass_on_files", "upload_artifact", "save_output", "save_artifacts", "save_dotenv"];
 /// The shell functions that read from the directories of other jobs.
-pub const READERS: [&str; 4] =
-    ["download_artifact", "read_output", "receive_artifacts", "load_dotenv"];
+pub const READERS: [&str; 5] =
+    ["receive_files", "download_artifact", "read_output", "receive_artifacts", "load_dotenv"];
 
 /// Converts the name of a job or file to the name of a directory. Different names give different
 /// results.

@@ -8,6 +8,7 @@
 //! is a gap, which makes the pipeline fail (see `crate::gaps`). An ordinary note is only enough for
 //! a difference that cannot make a failing job succeed.
 
+mod caches;
 mod exchange;
 mod github;
 mod gitlab;

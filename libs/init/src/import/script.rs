@@ -7,7 +7,7 @@ use super::jobs::to_param;
 use super::limits::charge_script;
 use super::predefined::Predefined;
 use super::yaml::Node;
-use super::{exchange, runner_tools, unknown_variables};
+use super::{caches, exchange, runner_tools, unknown_variables};
 use crate::pipeline::{EnvValue, Params, RUN_ID, SOURCE, Sidecar, Step, Task, param_reference};
 use crate::project::Project;
 use crate::render::{has_placeholder, has_tekton_variable};
@@ -30,7 +30,7 @@ const COPY_PROJECT: &str = include_str!("functions/copy_project.sh");
 
 /// The definitions of shell functions. A generated script includes a definition only if it calls one
 /// of the names next to it.
-const FUNCTIONS: [(&[&str], &str); 19] = [
+const FUNCTIONS: [(&[&str], &str); 18] = [
     (&["check_out"], COPY_PROJECT),
     (&["check_out"], include_str!("functions/check_out.sh")),
     (
@@ -42,9 +42,8 @@ const FUNCTIONS: [(&[&str], &str); 19] = [
     (&["compare_numbers"], include_str!("functions/compare_numbers.sh")),
     (&["require_plain_names"], include_str!("functions/require_plain_names.sh")),
     (&["checksum_files"], include_str!("functions/checksum_files.sh")),
-    (&["has_cache"], include_str!("functions/has_cache.sh")),
-    (&["restore_cache"], include_str!("functions/restore_cache.sh")),
-    (&["save_cache"], include_str!("functions/save_cache.sh")),
+    (&["pass_on_files"], include_str!("functions/pass_on_files.sh")),
+    (&["receive_files"], include_str!("functions/receive_files.sh")),
     (&["upload_artifact"], include_str!("functions/upload_artifact.sh")),
     (&["download_artifact"], include_str!("functions/download_artifact.sh")),
     (&["save_output"], include_str!("functions/save_output.sh")),
@@ -69,6 +68,8 @@ pub struct JobScript {
     /// The directory to copy the project into, or `None` if the job starts without the project's
     /// files.
     pub checkout: Option<String>,
+    /// The directories of the project that should be kept between runs.
+    pub linked_directories: BTreeSet<&'static str>,
     pub predefined: Predefined,
     /// The position of this combination in the job's matrix, counted from 0.
     pub instance: usize,
@@ -159,6 +160,8 @@ impl JobScript {
             lacking.extend(shell::runs(&resolved, &["docker"]).then(|| "docker".to_owned()));
             head.extend(runner_tools::fail_if_not_found(&lacking, location));
         }
+        let builds_crate = languages.contains(&Language::Rust) && project.has("Cargo.toml");
+        head.extend(caches::link_directories(&mut self, &resolved, builds_crate));
         // rustup cannot update itself if CARGO_HOME differs from its installation directory.
         let updates_rustup = resolved.lines().any(|line| {
             line.contains("rustup")
@@ -166,7 +169,7 @@ impl JobScript {
                 && !line.contains("--no-self-update")
         });
         languages.retain(|language| *language != Language::Rust || !updates_rustup);
-        languages.iter().for_each(|language| language.configure_cache(&mut self.task));
+        languages.iter().for_each(|language| language.configure_cache(&mut self.task, &resolved));
         if languages.contains(&Language::Rust) {
             head.push("export PATH=\"$CARGO_HOME/bin:$PATH\"".to_owned());
         }

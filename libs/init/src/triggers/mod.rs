@@ -208,7 +208,6 @@ fn combine(triggers: &[Trigger]) -> String {
 
 fn render(condition: &str, checkout: &str, pipeline: &Pipeline) -> String {
     let condition = condition.replace('\n', "\n      ");
-    let cache = if pipeline.uses_cache() { "  - {name: cache, emptyDir: {}}\n" } else { "" };
     let declared = pipeline.params();
     let mut params = String::new();
     for (name, value) in EVENT_PARAMS.iter().filter(|(name, _)| declared.contains(name)) {
@@ -237,6 +236,6 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {{requests: {{storage: 1Gi}}}}
-{cache}"#
+"#
     )
 }

@@ -49,9 +49,8 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
             action
         }
         "actions/download-artifact" => transfer::download(context, inputs, reference)?,
-        "swatinem/rust-cache" => caches::cargo_target(context),
-        // The task already has a cache for Gradle.
-        "gradle/actions/setup-gradle" => Action::Setup(Vec::new()),
+        // The task already keeps the directories of Cargo and Gradle.
+        "swatinem/rust-cache" | "gradle/actions/setup-gradle" => Action::Setup(Vec::new()),
         "actions-rs/cargo" => {
             Action::Run(format!("cargo {} {}", input("command")?, input("args")?).trim().to_owned())
         }

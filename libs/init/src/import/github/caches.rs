@@ -3,68 +3,93 @@
 //! On GitHub, any cache can be missing. If a cache cannot be translated exactly, it is therefore
 //! enough to restore nothing.
 
+use std::collections::BTreeMap;
+
+use tenon_tekton::budget::Budget;
+
 use super::actions::{Action, paths};
 use super::context::{JobContext, Target, output_variable};
 use super::expression::split_template;
+use super::known::action_of;
+use crate::import::caches::{
+    CacheUse, Transfers, keep_known_directories, locations, may_be_needed_later,
+};
 use crate::import::script::{checksum_suffix, path_pattern, run_suffix};
 use crate::import::yaml::Node;
 use crate::{codes, shell};
 
-/// Package manager cache directories that the `cache` workspace already covers.
-const CACHED_DIRECTORIES: [&str; 7] =
-    ["~/.npm", "~/.cache", "~/.cargo", "~/.m2", "~/.gradle", "~/go/pkg", "~/.composer"];
+const CACHE: &str = "actions/cache";
+const RESTORE: &str = "actions/cache/restore";
+const SAVE: &str = "actions/cache/save";
 /// Parts of expressions whose value changes with the commit or the run.
 const CHANGING_PROPERTIES: [&str; 2] = [".sha", "github.run_"];
 
-/// Keeps Cargo's build output for the next run of the job. The task already caches the downloads.
-pub fn cargo_target(context: &mut JobContext<'_>) -> Action {
-    let key = format!("\"cargo {} $(rustc --version)\"", shell::escape(context.id));
-    let key = key.replace('\n', " ");
-    context.final_commands.push(format!("save_cache {key} target"));
-    Action::Setup(vec![format!("restore_cache {key}")])
+/// Finds the jobs of a workflow that may get cached files from earlier jobs.
+pub fn find_transfers(jobs: &[(String, Node)], budget: &Budget) -> Transfers {
+    let positions: BTreeMap<&str, usize> =
+        jobs.iter().enumerate().map(|(index, (id, _))| (id.as_str(), index)).collect();
+    let uses = jobs.iter().map(|(id, job)| {
+        let has_needed_paths = |step: &&Node| {
+            let text = step.get("with").and_then(|inputs| inputs.text_of("path"));
+            text.is_some_and(|text| text.lines().map(str::trim).any(may_be_needed_later))
+        };
+        let steps = job.items_of("steps").into_iter().filter(has_needed_paths);
+        let actions: Vec<String> = steps.filter_map(action_of).map(|(name, _)| name).collect();
+        let needs = job.texts_of("needs").into_iter();
+        CacheUse {
+            job: id,
+            predecessors: needs.filter_map(|need| positions.get(need).copied()).collect(),
+            saves: actions.iter().any(|name| name == CACHE || name == SAVE),
+            restores: actions.iter().any(|name| name == CACHE || name == RESTORE),
+        }
+    });
+    Transfers::find(&uses.collect::<Vec<_>>(), budget)
 }
 
 /// Translates `actions/cache`, `actions/cache/restore` or `actions/cache/save`.
 pub fn translate(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str) -> Action {
     let all = paths(context, inputs).unwrap_or_default();
-    let is_covered = |path: &&String| {
-        CACHED_DIRECTORIES.iter().any(|covered| path.trim_start_matches('!').starts_with(covered))
-    };
-    let paths: Vec<&String> = all.iter().filter(|path| !is_covered(path)).collect();
-    if all.is_empty() || paths.iter().any(|path| path.starts_with('!')) {
+    let all: Vec<&str> = all.iter().map(String::as_str).collect();
+    if all.is_empty() || all.iter().any(|path| path.starts_with('!')) {
         let message = "nothing is cached, because the paths are computed or exclude files";
         context.note(step, codes::INIT_FIELD, message);
         return Action::Setup(Vec::new());
     }
-    if paths.is_empty() {
+    if let Some(message) = keep_known_directories(&all, &mut context.script) {
+        context.note(step, codes::INIT_FIELD, message);
+    }
+    let paths: Vec<&str> = all.iter().copied().filter(|path| may_be_needed_later(path)).collect();
+    let transfers = &context.workflow.cache_transfers;
+    let sources = transfers.source_arguments(context.id).filter(|_| action != SAVE);
+    let passes_on = action != RESTORE && transfers.has_receiver(context.id);
+    if paths.is_empty() || sources.is_none() && !passes_on {
         return Action::Setup(Vec::new());
     }
     let text = inputs.text_of("key").unwrap_or_default().trim();
     // With such `restore-keys`, the workflow accepts files that were saved for another checksum.
     let mut prefixes = inputs.text_of("restore-keys").unwrap_or_default().lines().map(str::trim);
     let accepts_older = prefixes.any(|prefix| !prefix.is_empty() && text.starts_with(prefix));
-    let patterns: Vec<String> = paths.iter().map(|path| path_pattern(path)).collect();
-    let patterns = patterns.join(" ");
-    // The key is computed once, and kept in this variable until the files are saved.
+    let patterns = paths.iter().flat_map(|path| locations(path)).map(|path| path_pattern(&path));
+    let patterns = patterns.collect::<Vec<_>>().join(" ");
+    let key = key_word(context, text, &patterns, accepts_older);
+    if action == SAVE {
+        return Action::Setup(vec![format!("pass_on_files {key} {patterns}")]);
+    }
+    // The key is computed once, and kept in this variable until the files are passed on.
     let variable = format!("_cache_{}", context.final_commands.len());
-    let key = format!("\"${variable}\"");
-    let mut commands =
-        vec![format!("{variable}={}", key_word(context, text, &patterns, accepts_older))];
-    // GitHub never replaces the files of a key.
-    let guard = if accepts_older { String::new() } else { format!("has_cache {key} || ") };
-    let save = format!("{guard}save_cache {key} {patterns}");
-    if action == "actions/cache/save" {
-        commands.extend([save, format!("unset {variable}")]);
-        return Action::Setup(commands);
+    let mut commands = vec![format!("{variable}={key}")];
+    if let Some(sources) = sources {
+        // GitHub never replaces the files of a key.
+        let mut on_hit = vec![if accepts_older { "true".into() } else { format!("{variable}=") }];
+        // Otherwise `cache-hit` stays empty, so that the steps that create the files always run.
+        let id = step.text_of("id").filter(|_| !accepts_older && paths.len() == all.len());
+        on_hit.extend(id.map(|id| format!("{}=true", output_variable(id, "cache-hit"))));
+        let on_hit = on_hit.join("; ");
+        commands.push(format!("if receive_files \"${variable}\" {sources}; then {on_hit}; fi"));
     }
-    // Otherwise `cache-hit` stays empty, so that the steps that create the files always run.
-    if let Some(id) = step.text_of("id").filter(|_| !accepts_older && paths.len() == all.len()) {
-        let output = output_variable(id, "cache-hit");
-        commands.push(format!("if has_cache {key}; then {output}=true; fi"));
-    }
-    commands.push(format!("restore_cache {key}"));
-    if action == "actions/cache" {
-        context.final_commands.push(format!("[ -z \"${{{variable}-}}\" ] || {save}"));
+    if passes_on {
+        let command = format!("pass_on_files \"${variable}\" {patterns}");
+        context.final_commands.push(format!("[ -z \"${{{variable}-}}\" ] || {command}"));
     } else {
         commands.push(format!("unset {variable}"));
     }

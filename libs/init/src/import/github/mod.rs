@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
+use super::caches::Transfers;
 use super::jobs::{
     Disabled, Job, ONLY_FOR_SOME_EVENTS, Variant, check_job_count, seems_to_check,
     sort_by_dependencies,
@@ -56,6 +57,7 @@ struct Workflow<'a> {
     after_skip: BTreeSet<String>,
     /// The jobs whose tasks always run, although their conditions depend on values of the run.
     conditional: BTreeSet<String>,
+    cache_transfers: Transfers,
     /// True if a job downloads artifacts.
     has_downloads: bool,
     /// True if the workflow may set `BASH_ENV`, which only affects steps that start their own shell.
@@ -125,6 +127,7 @@ pub fn translate(
         skipped: BTreeSet::new(),
         after_skip: BTreeSet::new(),
         conditional: BTreeSet::new(),
+        cache_transfers: caches::find_transfers(nodes, &project.budget),
         sets_startup_file: root.mentions("BASH_ENV"),
         has_downloads: (nodes.iter())
             .any(|(_, node)| known::uses_action(node, "actions/download-artifact")),

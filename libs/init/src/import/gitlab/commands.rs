@@ -1,15 +1,11 @@
-//! Translates the scripts of a GitLab job, and the transfers of caches and artifacts around them.
+//! Translates the scripts of a GitLab job, and the transfers of artifacts around them.
 
-use super::variables::{Variables, replace_references, to_shell_word};
-use crate::import::script::{JobScript, checksum_suffix, path_pattern, run_suffix};
+use super::variables::to_shell_word;
+use crate::import::script::JobScript;
 use crate::import::yaml::Node;
 use crate::project::is_inside;
 use crate::render::has_placeholder;
 use crate::{codes, shell};
-
-/// The predefined variables whose values change with the commit or the run.
-const CHANGING_VARIABLES: [&str; 5] =
-    ["CI_COMMIT_SHA", "CI_COMMIT_SHORT_SHA", "CI_PIPELINE_ID", "CI_PIPELINE_IID", "CI_JOB_ID"];
 
 /// Returns the commands in fields such as `script`.
 pub fn commands(job: &Node, keys: &[&str]) -> String {
@@ -29,33 +25,6 @@ pub fn artifact_paths(job: &Node) -> Vec<&Node> {
 pub fn dotenv_paths(job: &Node) -> Vec<&Node> {
     let reports = job.get("artifacts").and_then(|artifacts| artifacts.get("reports"));
     reports.map(|reports| reports.items_of("dotenv")).unwrap_or_default()
-}
-
-/// Adds the commands that restore the caches of a job. Returns the commands that save them.
-///
-/// On GitLab, any cache can be missing. Options that only find more caches are therefore ignored.
-pub fn restore_caches(job: &Node, variables: &Variables, script: &mut JobScript) -> Vec<String> {
-    let mut saving = Vec::new();
-    for cache in job.items_of("cache").into_iter().filter(|cache| cache.has("paths")) {
-        let node = cache.get("key");
-        let text = node.and_then(|key| key.text().or(key.text_of("prefix"))).unwrap_or("default");
-        let mut key = to_shell_word(text);
-        let hashed =
-            node.map(|key| [key.texts_of("files"), key.texts_of("files_commits")].concat());
-        if shell::variables(&variables.expand(text)).any(|name| CHANGING_VARIABLES.contains(&name))
-        {
-            key.push_str(&run_suffix());
-        } else if let Some(hashed) = hashed.filter(|hashed| !hashed.is_empty()) {
-            key.push_str(&checksum_suffix(&hashed));
-        }
-        let pattern =
-            |path: &str| replace_references(path, path_pattern, |name| format!("\"${name}\""));
-        let paths: Vec<String> = cache.texts_of("paths").into_iter().map(pattern).collect();
-        let policy = variables.expand(cache.text_of("policy").unwrap_or_default());
-        script.lines.extend((policy != "push").then(|| format!("restore_cache {key}")));
-        saving.extend((policy != "pull").then(|| format!("save_cache {key} {}", paths.join(" "))));
-    }
-    saving
 }
 
 /// Adds the job's scripts, and the commands that pass its files on. The commands in `on_success` run

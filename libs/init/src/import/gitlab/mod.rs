@@ -1,6 +1,7 @@
 //! Translates the jobs of a GitLab CI file.
 
 mod artifacts;
+mod caches;
 mod commands;
 mod conditions;
 mod config;
@@ -13,6 +14,7 @@ use std::collections::BTreeSet;
 use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::MAX_COMBINATIONS;
+use super::caches::Transfers;
 use super::exchange::directory_name;
 use super::jobs::{
     Disabled, Job, ONLY_FOR_SOME_EVENTS, Variant, seems_to_check, sort_by_dependencies, to_param,
@@ -61,6 +63,7 @@ struct File<'a> {
     project: &'a Project<'a>,
     root: &'a Node,
     jobs: Vec<PlannedJob<'a>>,
+    cache_transfers: Transfers,
 }
 
 /// Translates a GitLab CI file into jobs, in dependency order. Gaps that belong to no job are added
@@ -83,12 +86,13 @@ pub fn translate(
     charge_job(shared_size(root), &project.budget)
         .map_err(|exceeded| limit_note(exceeded, &root.location))?;
     let scenarios = rules::scenarios(root, project, gaps);
-    let mut file = File { project, root, jobs: Vec::new() };
+    let mut file = File { project, root, jobs: Vec::new(), cache_transfers: Transfers::default() };
     for definition in &definitions {
         let planned = plan_job(&file, definition, &stages, &scenarios);
         file.jobs
             .push(planned.map_err(|exceeded| limit_note(exceeded, &definition.node.location))?);
     }
+    file.cache_transfers = caches::find_transfers(&file.jobs, &project.budget);
     let mut jobs = Vec::new();
     for planned in &file.jobs {
         let job = translate_job(&file, planned, notes);
@@ -287,7 +291,8 @@ fn translate_instance(
         script.lines.extend(receive("load_dotenv", dotenv_paths));
     }
     add_services(node, &with_params, &mut script, &file.project.budget);
-    let save_caches = commands::restore_caches(node, &constants, &mut script);
+    let save_caches =
+        caches::translate((id, node), &file.cache_transfers, &constants, &mut script, notes);
     script.lines.extend(receive("receive_artifacts", artifact_paths));
     let allow_failure =
         decision.rule.and_then(|rule| rule.get("allow_failure")).or(node.get("allow_failure"));
