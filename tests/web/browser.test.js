@@ -348,7 +348,7 @@ spec:
     await Promise.all([[360, 'light'], [1440, 'dark']].map(async ([width, scheme]) => {
       const page = await world.open('/', { width, scheme });
       const context = page.context();
-      for (const address of ['/runs', `/runs/${runs.failed}`, `/runs/${runs.failed}/unit/test`, `/runs/${runs.failed}?view=graph`, '/queue', '/agents', '/agents/a1', '/cluster', '/wall', '/tests', '/schedules', '/signin']) {
+      for (const address of ['/runs', `/runs/${runs.failed}`, `/runs/${runs.failed}/unit/test`, `/runs/${runs.failed}?view=graph`, '/queue', '/caches', '/agents', '/agents/a1', '/cluster', '/wall', '/tests', '/schedules', '/signin']) {
         await page.goto(world.relay.url + address);
         await page.locator('main h1, main h2').first().waitFor({ state: 'attached' });
         if (address.includes('/unit/')) await page.locator('.row').first().waitFor();

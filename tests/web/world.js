@@ -109,14 +109,14 @@ export class LogFeed {
 
 /** A cluster with one coordinator and one agent, and a browser that connects to it through a proxy. */
 export class World {
-  static async start() {
+  static async start({ backend = 'host' } = {}) {
     const world = new World();
     world.dir = mkdtempSync(path.join(tmpdir(), 'tenon-web-'));
     world.problems = [];
     world.children = [];
     const state = world.state = { XDG_STATE_HOME: world.dir };
     const [{ child, line }, browser] = await Promise.all([
-      startTenon(['dev', 'up', '--coordinators', '1', '--agents', '1', '--backend', 'host', '--dir', path.join(world.dir, 'fleet'), '-o', 'json'], state),
+      startTenon(['dev', 'up', '--coordinators', '1', '--agents', '1', '--backend', backend, '--dir', path.join(world.dir, 'fleet'), '-o', 'json'], state),
       World.launchBrowser(),
     ]);
     world.children.push(child);

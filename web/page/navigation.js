@@ -35,6 +35,7 @@ const SECTIONS = [
       { page: 'agents', label: 'Agents', keys: 'g a' },
       { page: 'queue', label: 'Queue', keys: 'g q' },
       { page: 'quotas', label: 'Quotas' },
+      { page: 'caches', label: 'Caches' },
       { page: 'cluster', label: 'Coordinators' },
     ],
   },

@@ -9,7 +9,7 @@
 export const PAGE_MODULES = {
   run: [
     'run.js', 'actions.js', 'activity.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
-    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js',
+    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js', 'cacheuse.js',
   ],
   repository: ['repository.js'],
   refs: ['refs.js'],
@@ -26,6 +26,7 @@ export const PAGE_MODULES = {
   agents: ['agents.js', 'pools.js'],
   queue: ['queue.js'],
   quotas: ['quotas.js', 'chart.js'],
+  caches: ['caches.js'],
   cluster: ['cluster.js'],
   secrets: ['secrets.js'],
   people: ['people.js'],

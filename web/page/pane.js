@@ -2,6 +2,7 @@
 
 import { createPersistentStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
 import { buildQuery, toApiError } from './api.js';
+import { CacheNotes, OriginalRunLink, describeHit } from './cacheuse.js';
 import { Duration } from './clocks.js';
 import { ErrorNotice, copyToClipboard } from './components.js';
 import { formatCount, pluralize, sanitize } from './format.js';
@@ -40,9 +41,11 @@ export function LogPane({ view, selection }) {
     ${attempt?.steps?.length > 0 && html`<ul class="steps">${attempt.steps.map((/** @type {any} */ entry) => html`<li key=${entry.name}>
       <a href="${taskUrl}/${encodeURIComponent(entry.name)}${attemptNumber < attempts.length ? `?attempt=${attemptNumber}` : ''}" aria-current=${entry === step ? 'true' : undefined}>
         <${StatusBadge} status=${entry.status} short=${true} />${sanitize(entry.name)} ${entry.startedAt && html`<small><${Duration} from=${entry.startedAt} to=${entry.endedAt} /></small>`}</a></li>`)}</ul>`}
+    <${CacheNotes} attempt=${attempt} />
     ${step?.startedAt
       ? html`<${StepLog} key=${`${view.run.id} ${run.name} ${step.name} ${attemptNumber}`} view=${view} task=${task} run=${run} step=${step} attempt=${attemptNumber} />`
-      : html`<div class="why"><${StatusIcon} status=${taskStatus(task)} /><p>${sanitize(notStartedReason(view, task) || run?.why || attempt?.message || 'This task has not started yet.')}
+      : html`<div class="why"><${StatusIcon} status=${taskStatus(task)} /><p>${sanitize(describeHit(attempt) || notStartedReason(view, task) || run?.why || attempt?.message || 'This task has not started yet.')}
+        <${OriginalRunLink} attempt=${attempt} />
         ${task.reusedFrom && html`<br /><a href=${buildPath('runs', task.reusedFrom, task.name, '-')}>Open its log in that run</a>`}</p></div>`}
   </section>`;
 }

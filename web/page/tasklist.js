@@ -1,6 +1,7 @@
 // The tasks of a run, shown as a timeline or as a graph.
 
 import { html, useEffect, useMemo, useState } from './base.js';
+import { describeHit } from './cacheuse.js';
 import { Duration } from './clocks.js';
 import { sanitize } from './format.js';
 import { TaskGraph } from './graph.js';
@@ -126,10 +127,11 @@ function TaskLink({ view, task, run, waitReason, span, isSelected }) {
   const url = buildPath('runs', view.run.id, taskUrlName(task, run), step?.name ?? '-');
   const status = run && task.matrix ? run.status : taskStatus(task);
   const bars = timelineSegments(view, task, run, span);
+  const note = attempt ? describeHit(attempt) : sanitize(waitReason);
   return html`<a class="task" href=${url} aria-current=${isSelected ? 'true' : undefined}>
     <${StatusBadge} status=${status} short=${true} />
     <span class="name">${sanitize(run && task.matrix ? matrixLabel(run) : task.name)}${(attempt?.attempt ?? 1) > 1 && html` <span class="muted">attempt ${attempt?.attempt}</span>`}</span>
-    ${waitReason && !attempt ? html`<span class="muted wide" title=${sanitize(waitReason)}>${sanitize(waitReason)}</span>` : html`
+    ${note ? html`<span class="muted wide" title=${note}>${note}</span>` : html`
       <${Timing} bars=${bars} from=${attempt?.startedAt} to=${attempt?.endedAt} />`}
   </a>`;
 }

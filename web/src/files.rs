@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 65] = files![
+static EMBEDDED: [Embedded; 67] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -39,6 +39,8 @@ static EMBEDDED: [Embedded; 65] = files![
     "artifacts.js"
     "audit.js"
     "base.js"
+    "caches.js"
+    "cacheuse.js"
     "chart.js"
     "clocks.js"
     "cluster.js"

@@ -21,12 +21,13 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 27] = [
+const PAGE_ROUTES: [&str; 28] = [
     "/",
     "/agents",
     "/agents/{name}",
     "/artifacts",
     "/audit",
+    "/caches",
     "/cluster",
     "/compare",
     "/connect",
