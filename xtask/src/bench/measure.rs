@@ -28,6 +28,12 @@ pub enum Goal {
 }
 
 impl Measure {
+    /// Creates the row of a measurement that has no value, with the beginning of the error.
+    pub fn failed(name: &str, error: &str) -> Measure {
+        let name = format!("{name}: {:.100}", error.lines().next().unwrap_or_default());
+        Measure { name, value: f64::NAN, unit: "".into(), rival: None, goal: Goal::None }
+    }
+
     /// Returns true if the measured value meets its goal, or `None` if there is no goal.
     fn is_goal_met(&self) -> Option<bool> {
         match self.goal {
@@ -72,12 +78,15 @@ pub fn to_table(measures: &[Measure]) -> String {
             Some(false) => "no",
             None => "–",
         };
+        let value = if measure.value.is_nan() {
+            "not measured".to_owned()
+        } else {
+            format!("{} {}", round(measure.value), measure.unit)
+        };
         writeln!(
             table,
-            "| {} | {} {} | {rival} | {} | {met} |",
+            "| {} | {value} | {rival} | {} | {met} |",
             measure.name,
-            round(measure.value),
-            measure.unit,
             format_goal(measure.goal),
         )
         .expect("writing to a String cannot fail");

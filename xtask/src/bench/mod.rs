@@ -11,6 +11,7 @@ mod local;
 mod measure;
 mod planning;
 mod protect;
+mod push;
 mod watch;
 mod web;
 mod workspace;
@@ -31,6 +32,9 @@ Suites:
     --quick        Measure for a shorter time (control-plane and fleet)
     --only NAME    Only this measurement; can be repeated (control-plane and fleet)
   planning       The placement of tasks on agents, without a cluster
+  push           From `git push` to the commit status, compared with a warm local checkout
+    --quick        Measure only once, and with a smaller cache
+    --only NAME    Only change, readme, new-agent, image, large-cache or parallel; can be repeated
   web            The web page in Chromium
     --quick        Measure for a shorter time, and with less data
     --only NAME    Only this measurement, such as `repositories`; can be repeated
@@ -52,6 +56,7 @@ pub fn run(args: &[String], ask: bool) -> ExitCode {
         Some(suite @ ("control-plane" | "fleet")) => clusters::run(suite, &options),
         Some("web") => web::run(&options),
         Some("planning") => planning::run(),
+        Some("push") => push::run(&options, ask),
         Some("workspace") => workspace::run(),
         _ => {
             eprint!("{USAGE}");

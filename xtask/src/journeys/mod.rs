@@ -6,8 +6,8 @@
 pub mod cases;
 mod images;
 mod machine;
-mod process;
-mod session;
+pub mod process;
+pub mod session;
 pub mod testbed;
 
 use std::io::Read;

@@ -116,7 +116,7 @@ fn judge(case: &Case, Progress { output, status }: &Progress) -> Result {
 
 /// Finds the cluster's URL in the output of `tenon dev up`. Returns `None` while the cluster is
 /// still starting.
-fn find_server(output: &str) -> Option<String> {
+pub fn find_server(output: &str) -> Option<String> {
     let mut objects = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     objects.find_map(|object| object["server"].as_str().map(str::to_owned))
 }

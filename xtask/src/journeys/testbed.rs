@@ -20,7 +20,7 @@ use crate::files::{create_dir, read_file, write_file};
 use crate::registry::{Registry, RegistryOptions, format_client_config};
 
 /// The name under which steps reach the loopback interface of the machine.
-const HOST_NAME_IN_STEPS: &str = "host.tenon.internal";
+pub const HOST_NAME_IN_STEPS: &str = "host.tenon.internal";
 /// The user ID and the group ID of `nobody`.
 const USER_ID: &str = "65534";
 const SUBORDINATE_IDS: &str = "nobody:1000000:65536\n";

@@ -1,0 +1,95 @@
+//! The suite `push`: measures the time from `git push` to the final commit status, compared with the
+//! same commands in a warm local checkout.
+//!
+//! The projects are on a real Gitea, which sends webhooks to a cluster with three agents. The steps
+//! use the toolchain images of the journeys. The timeline of each push is printed to stderr.
+
+mod caches;
+mod cluster;
+mod examples;
+mod gitea;
+mod http;
+mod local_checkout;
+mod project;
+mod timeline;
+
+use self::cluster::Cluster;
+use super::measure::{Goal, Measure};
+use crate::command::Result;
+use crate::docker_daemon;
+use crate::journeys::testbed::{Testbed, cache_dir, find_or_build_tenon};
+use crate::release_package::PROFILE;
+
+type Measurement = fn(&Cluster<'_>, Effort) -> Result<Vec<Measure>>;
+
+/// The measurements, with their names for `--only`.
+const MEASUREMENTS: [(&str, Measurement); 6] = [
+    ("change", examples::change_on_warm_agent),
+    ("readme", caches::change_of_readme),
+    ("new-agent", examples::change_on_new_agent),
+    ("image", examples::image_rebuild),
+    ("large-cache", caches::large_cache),
+    ("parallel", caches::parallel_tasks),
+];
+
+/// The amount of work in each measurement.
+#[derive(Clone, Copy)]
+struct Effort {
+    repetitions: usize,
+    /// The number of files in the large cache, in thousands.
+    thousands_of_files: u32,
+}
+
+const FULL: Effort = Effort { repetitions: 5, thousands_of_files: 50 };
+const QUICK: Effort = Effort { repetitions: 1, thousands_of_files: 5 };
+
+/// Runs the selected measurements with the program in `TENON`, or with a new build.
+pub fn run(options: &[String], ask: bool) -> Result<Vec<Measure>> {
+    let (only, effort) = parse_options(options)?;
+    let tenon = find_or_build_tenon(PROFILE)?;
+    let _daemon = docker_daemon::ensure_running(ask)?;
+    let testbed = Testbed::start(&cache_dir()?, ask)?;
+    testbed.install(&tenon)?;
+    let cluster = Cluster::start(&testbed, ask)?;
+    let mut measures = Vec::new();
+    for (name, measure) in MEASUREMENTS {
+        if only.is_empty() || only.contains(&name) {
+            eprintln!("==> {name}");
+            match cluster.use_agents(&cluster::AGENTS).and_then(|()| measure(&cluster, effort)) {
+                Ok(measured) => measures.extend(measured),
+                Err(error) => {
+                    eprintln!("{error}");
+                    measures.push(Measure::failed(name, &error));
+                }
+            }
+        }
+    }
+    Ok(measures)
+}
+
+fn parse_options(options: &[String]) -> Result<(Vec<&str>, Effort)> {
+    let names = MEASUREMENTS.map(|(name, _)| name);
+    let mut only = Vec::new();
+    let mut effort = FULL;
+    let mut options = options.iter().map(String::as_str);
+    while let Some(option) = options.next() {
+        match option {
+            "--quick" => effort = QUICK,
+            "--only" => only.push(
+                options
+                    .next()
+                    .filter(|name| names.contains(name))
+                    .ok_or_else(|| format!("--only needs one of {}", names.join(", ")))?,
+            ),
+            _ => return Err(format!("unknown option {option}")),
+        }
+    }
+    Ok((only, effort))
+}
+
+/// Creates a duration in seconds whose goal is `factor` times that of a rival, plus `extra`.
+fn compare(name: String, value: f64, rival: (&str, f64), factor: f64, extra: f64) -> Measure {
+    let limit = ((rival.1 * factor + extra) * 100.0).floor() / 100.0;
+    let rival = Some((rival.0.to_owned(), rival.1));
+    Measure { name, value, unit: "s".into(), rival, goal: Goal::AtMost(limit) }
+}

@@ -1,0 +1,124 @@
+//! A developer's checkout of a repository that is connected to the cluster.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime};
+
+use serde_json::{Value, json};
+
+use super::cluster::Cluster;
+use super::gitea::USER;
+use super::{http, timeline};
+use crate::command::{Result, command, read_output};
+use crate::files::write_file;
+
+const RUN_TIMEOUT: Duration = Duration::from_secs(900);
+/// The number of lines that are shown from the log of a failed run.
+const SHOWN_LINES: usize = 20;
+
+pub struct Project<'a> {
+    cluster: &'a Cluster<'a>,
+    name: String,
+    pub dir: PathBuf,
+}
+
+/// A push whose run has succeeded.
+pub struct Push {
+    /// The time from the start of `git push` until Gitea had the final commit status.
+    pub seconds: f64,
+    pub events: Vec<Value>,
+}
+
+impl<'a> Project<'a> {
+    /// Creates a repository for the files in `dir`. Each push starts a PipelineRun with `spec`. If
+    /// `has_source` is true, the run gets the commit in the workspace `source`.
+    pub fn create(
+        cluster: &'a Cluster<'a>,
+        name: &str,
+        dir: PathBuf,
+        spec: Value,
+        has_source: bool,
+    ) -> Result<Project<'a>> {
+        let mut run = json!({
+            "apiVersion": "tekton.dev/v1",
+            "kind": "PipelineRun",
+            "metadata": {"name": "push", "annotations": {
+                "pipelinesascode.tekton.dev/on-event": "push",
+                "pipelinesascode.tekton.dev/on-target-branch": "main",
+            }},
+        });
+        run["spec"] = spec;
+        if has_source {
+            run["metadata"]["annotations"]["tenon.dev/checkout"] = json!("source");
+            run["spec"]["workspaces"] =
+                json!([{"name": "source", "volumeClaimTemplate": {"spec": {}}}]);
+        }
+        let project = Project { cluster, name: name.to_owned(), dir };
+        project.write(".tekton/push.yaml", &format!("{run:#}"))?;
+        project.git(&["init", "--quiet", "--initial-branch=main"])?;
+        cluster.add_repository(name)?;
+        Ok(project)
+    }
+
+    pub fn write(&self, path: &str, content: &str) -> Result {
+        write_file(&self.dir.join(path), content)
+    }
+
+    fn git(&self, args: &[&str]) -> Result<String> {
+        let mut git =
+            command("git", ["-c", "user.name=Bench", "-c", "user.email=bench@example.test"]);
+        git.args(args).current_dir(&self.dir).env("GIT_CONFIG_GLOBAL", "/dev/null");
+        git.env("no_proxy", "127.0.0.1");
+        read_output(git)
+    }
+
+    /// Commits and pushes all changes, and waits until the cluster has nothing left to do for them.
+    /// `purpose` is the heading of the timeline.
+    pub fn push(&self, purpose: &str) -> Result<Push> {
+        self.git(&["add", "--all"])?;
+        self.git(&["commit", "--quiet", "--allow-empty", "--message", purpose])?;
+        let commit = self.git(&["rev-parse", "HEAD"])?;
+        let request = format!("GET /repos/{USER}/{}/commits/{}/status", self.name, commit.trim());
+        let gitea = &self.cluster.gitea;
+
+        let start_time = SystemTime::now();
+        let start = Instant::now();
+        self.git(&["push", "--quiet", &gitea.push_url(&self.name), "main"])?;
+        let push_seconds = start.elapsed().as_secs_f64();
+        let status = http::poll("the commit status", RUN_TIMEOUT, || {
+            let status = gitea.call(&request, &Value::Null)?["statuses"][0].clone();
+            Ok((status["status"].as_str().is_some_and(|state| state != "pending"))
+                .then_some(status))
+        })?;
+        let seconds = start.elapsed().as_secs_f64();
+
+        let run = status["target_url"].as_str().and_then(|url| url.rsplit('/').next());
+        let run = run.unwrap_or_default();
+        if status["status"] != "success" {
+            let log = self.cluster.tenon(&["logs", run]).unwrap_or_else(|error| error);
+            let lines: Vec<&str> = log.lines().collect();
+            let end = lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n");
+            return Err(format!("the run has failed: {}\n{end}", status["description"]));
+        }
+        let events = self.cluster.tenon(&["logs", run, "--output", "json"])?;
+        let events = events.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+        let push = Push { seconds, events };
+        eprintln!("{}, {purpose}: {seconds:.2} s", self.name);
+        let deliveries = self.cluster.tenon(&["repos", "deliveries", &self.name, "-o", "json"])?;
+        let deliveries: Value = serde_json::from_str(&deliveries).unwrap_or_default();
+        eprint!("{}", timeline::format(&push, &deliveries[0], start_time, push_seconds));
+        let cached_directories = push.cached_directories().count();
+        if cached_directories > 0 {
+            self.cluster.wait_for_saves(run, cached_directories)?;
+            eprintln!("{:>8.2}  caches saved", start.elapsed().as_secs_f64());
+        }
+        Ok(push)
+    }
+}
+
+impl Push {
+    /// Returns the reports about the cached directories of all tasks.
+    pub fn cached_directories(&self) -> impl Iterator<Item = &Value> {
+        let ends = self.events.iter().filter(|event| event["kind"] == "task-end");
+        ends.filter_map(|event| event["directoryCaches"].as_array()).flatten()
+    }
+}
