@@ -5,6 +5,7 @@ import subprocess
 import sys
 import threading
 import time
+import time
 import unittest
 from collections.abc import Mapping
 
@@ -127,11 +128,12 @@ class ServeTests(unittest.TestCase):
         greeting.may_go_on.clear()
         for number in range(1, 5):
             node.ask(pb.VERB_START, attempt(), number)
-        # A call whose timeout has expired is never executed.
-        node.ask(pb.VERB_START, attempt(), 5, within=1)
         greeting.begun.wait(TIMEOUT)
+        # A call whose timeout expires while it waits for another call is never executed.
+        node.ask(pb.VERB_START, attempt(), 5, within=1)
         node.ask(pb.VERB_CHECK, attempt("b"), 6)
         self.assertEqual(node.answer().call, 6)
+        time.sleep(0.002)
         greeting.may_go_on.set()
         self.assertEqual({node.answer().call for _ in range(4)}, {1, 2, 3, 4})
         self.assertEqual(greeting.most, 1)
