@@ -5,7 +5,6 @@ import subprocess
 import sys
 import threading
 import time
-import time
 import unittest
 from collections.abc import Mapping
 
