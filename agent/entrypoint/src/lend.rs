@@ -22,9 +22,10 @@ use std::process::ExitCode;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use tenon_confined::{ConfinedDir, descriptor_path};
+use tenon_entrypoint::access_list::AccessList;
 use tenon_entrypoint::lent::{FoundFile, LentDirectory, is_owned_by, walk};
 
-use self::access_list::AccessList;
+use self::access_list::STEPS_GROUP;
 use crate::sys;
 
 /// Lets steps that run as other users work in a directory, by granting their group the owner's
@@ -155,14 +156,14 @@ fn grant_all(directory: &Path, lent: &LentDirectory, user: &Metadata) -> io::Res
 
 fn grant_access(path: &CStr, meta: &Metadata) -> io::Result<()> {
     // An existing ACL is from an earlier call or from the user, and is kept.
-    if shared_mode(meta.mode()) == meta.mode() || AccessList::read(path)?.is_some() {
+    if shared_mode(meta.mode()) == meta.mode() || access_list::read(path)?.is_some() {
         return Ok(());
     }
-    set_list(path, meta, &AccessList::lent(meta.mode()))
+    set_list(path, meta, &AccessList::with_delegate(meta.mode(), *STEPS_GROUP))
 }
 
 fn revoke_access(path: &CStr, meta: &Metadata) -> io::Result<()> {
-    let original = AccessList::read(path)?.and_then(|list| list.original());
+    let original = access_list::read(path)?.and_then(|list| list.without(*STEPS_GROUP));
     original.map_or(Ok(()), |original| set_list(path, meta, &original))
 }
 
@@ -171,7 +172,7 @@ fn set_list(path: &CStr, meta: &Metadata, list: &AccessList) -> io::Result<()> {
     if meta.mode() & libc::S_ISGID != 0 && !is_root() {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    list.write(path)
+    access_list::write(path, list)
 }
 
 /// Returns a file mode in which the group and others also have the permissions of the owner.

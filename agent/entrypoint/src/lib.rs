@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access_list;
 pub mod breakpoint;
 pub mod cache_job;
 pub mod frame;

@@ -16,6 +16,7 @@ use crate::failure::Failure;
 use crate::owner::boot_id;
 use crate::pod::{PodPlan, runs_dir};
 use crate::running_attempt::Attempt;
+use crate::workspaces::millis;
 
 /// The longest tick of the clock from which the kernel takes the times of files.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
@@ -238,8 +239,4 @@ pub(super) fn in_use(cache: &Cache) -> EntryState {
         boot: boot_id(),
         ..EntryState::default()
     }
-}
-
-fn millis(since: Instant) -> u64 {
-    u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }

@@ -12,6 +12,7 @@ use tenon_tekton::pod::Pod;
 
 use super::listing::Entry;
 use super::node::{Node, Tree};
+use crate::pod::paths::clean;
 use crate::pod::{Bind, ContainerPlan, PodPlan};
 
 /// A directory of this machine that the containers mount completely or in parts. Volumes that refer
@@ -167,26 +168,13 @@ fn find_binds<'a>(
     for (mounts, container) in declared.zip(plan.containers()) {
         for bind in container.binds.iter().filter(|bind| !bind.on_host) {
             // Of several mounts with the same path, the plan contains the last one.
-            let mount = mounts.iter().rfind(|mount| is_same_path(&mount.mount_path, &bind.target));
+            let mount = mounts.iter().rfind(|mount| clean(&mount.mount_path) == bind.target);
             let Some(mount) = mount.filter(|mount| volumes.contains(&mount.name)) else { continue };
             let volume = pod.volumes.iter().find(|volume| volume.name == mount.name);
             binds.extend(volume.map(|volume| (volume, bind)));
         }
     }
     binds
-}
-
-/// Returns whether a path in a container is equal to a normalised one.
-fn is_same_path(path: &str, normalised: &str) -> bool {
-    let mut names = Vec::new();
-    for name in path.split('/').filter(|name| !matches!(*name, "" | ".")) {
-        if name == ".." {
-            names.pop();
-        } else {
-            names.push(name);
-        }
-    }
-    normalised.split('/').skip(1).eq(names)
 }
 
 /// Returns the mounted directory, or the parent of a mounted file.
