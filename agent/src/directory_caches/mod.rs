@@ -8,12 +8,14 @@
 //! A problem with a cache never fails a task. The steps then get an empty directory, or no mount.
 
 mod entry;
+mod eviction;
 mod file_times;
 mod merged;
 mod mounts;
 mod restore;
 mod save;
 mod sources;
+mod store;
 mod support;
 
 use std::path::{Path, PathBuf};
@@ -33,13 +35,14 @@ use crate::pod::{PodDir, PodPlan, PullPolicy, attempt_key};
 use crate::running_attempt::Attempt;
 pub(crate) use entry::start_time;
 use entry::{CacheDir, Origin};
+pub use eviction::clear;
+pub(crate) use eviction::{evict, evict_if_due};
 pub(crate) use merged::MergedDir;
 use mounts::MountPoints;
 pub(crate) use mounts::add_to_shell;
 pub(crate) use save::Saves;
 use sources::Workspace;
-pub use support::{CacheSupport, IdMapping, StepUser, clear};
-pub(crate) use support::{evict, evict_if_due};
+pub use support::{CacheSupport, IdMapping, StepUser};
 
 /// The name of the directory of an attempt that contains its caches.
 const CACHES_DIR: &str = "caches";

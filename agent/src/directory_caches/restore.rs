@@ -9,7 +9,8 @@ use tenon_entrypoint::cache_job::{Adaptation, CacheAction, TimeShift};
 
 use super::entry::{self, CacheDir, Choice, EntryState, Origin};
 use super::file_times::{self, Baseline};
-use super::support::{IdMapping, Store, run_job};
+use super::store::Store;
+use super::support::{IdMapping, run_job};
 use super::{AttemptCaches, Cache, State, blocking, caches_dir, remove, sources};
 use crate::directories::{remove_tree, user};
 use crate::failure::Failure;

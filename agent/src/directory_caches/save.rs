@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::entry::{self, CacheDir, EntryState};
 use super::restore::in_use;
-use super::support::{IdMapping, Store, run_job};
+use super::store::Store;
+use super::support::{IdMapping, run_job};
 use super::{Cache, State, blocking, remove};
 use crate::backend::{Backend, Sink};
 use crate::clock::now_ms;

@@ -1,43 +1,24 @@
-//! What cached directories need from a backend and from a chunk store, and their eviction.
+//! The operations that a backend provides for cached directories.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tenon_blobs::{ChunkStore, Error, LocalStore, Options};
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::{CacheAction, CacheJob};
-use tokio_util::sync::CancellationToken;
 
-use super::entry::{CacheDir, POOL_PREFIX};
 use super::mounts::resolve;
-use super::{blocking, remove};
 use crate::backend::Backend;
-use crate::directories::{entries, user};
+use crate::directories::user;
 use crate::failure::Failure;
-use crate::housekeeping::pools::lock_evicted;
-use crate::lease::LeaseView;
 use crate::pod::paths::{clean, is_below};
 use crate::pod::users::User;
 use crate::pod::{ContainerPlan, PodPlan};
-use crate::pool::{POOLS_DIR, PoolEntry, last_use};
 use crate::running_attempt::Attempt;
 
 /// The name of the file with the instructions for the entrypoint's command `cache`.
 const JOB_FILE: &str = "job";
-/// The name of the file whose time tells when local runs have last evicted directories.
-const EVICTED_FILE: &str = "pools-evicted";
-const LOCAL_EVICTION_INTERVAL: Duration = Duration::from_secs(3600);
-/// The disk space in bytes that the caches of a local run leave free.
-const MIN_FREE_BYTES: u64 = 1_000_000_000;
-/// The maximum time to wait while another process uses the local chunk store.
-const STORE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of retries of a transfer after temporary errors.
-const MAX_RETRIES: u32 = 5;
 
 /// A backend that can mount cached directories.
 pub trait CacheSupport: Send + Sync {
@@ -144,93 +125,4 @@ pub(super) async fn run_job(
         Ok(false) => Err("cannot read or change the owners and times of its files".to_owned()),
         Err(reason) => Err(format!("cannot start the helper that changes its owners: {reason}")),
     }
-}
-
-/// The source and destination of snapshots.
-#[derive(Clone)]
-pub(super) struct Store {
-    pub cluster: Option<Arc<dyn ChunkStore>>,
-    pub local_directory: String,
-}
-
-impl Store {
-    /// Runs a save or a restore. Unlike for a workspace, it is soon given up after errors.
-    pub async fn transfer<T: Send + 'static>(
-        self,
-        stop: &CancellationToken,
-        lease: &LeaseView,
-        work: impl Fn(&dyn ChunkStore, &Options) -> Result<T, Error> + Send + Sync + 'static,
-    ) -> Result<T, String> {
-        if self.cluster.is_none() && self.local_directory.is_empty() {
-            return Err("this agent has no storage for caches".to_owned());
-        }
-        let retries = AtomicU32::new(0);
-        let done = crate::workspaces::retry(stop, lease, move |options| {
-            match self.open().and_then(|store| work(&*store, options)) {
-                Err(error @ (Error::NoSpace { .. } | Error::Locked { .. })) => Ok(Err(error)),
-                Err(error) if retries.fetch_add(1, Ordering::Relaxed) < MAX_RETRIES => Err(error),
-                done => Ok(done),
-            }
-        });
-        done.await.and_then(|done| done).map_err(|error| format!("{error} [{}]", error.code()))
-    }
-
-    fn open(&self) -> Result<Arc<dyn ChunkStore>, Error> {
-        if let Some(store) = &self.cluster {
-            return Ok(store.clone());
-        }
-        let directory = Path::new(&self.local_directory);
-        let store: Arc<dyn ChunkStore> =
-            LocalStore::open_shared(directory, MIN_FREE_BYTES, STORE_TIMEOUT)?;
-        Ok(store)
-    }
-}
-
-/// Removes the pooled directories that exceed the limits of the agent. Returns their number.
-pub(crate) async fn evict(backend: &dyn Backend, floor: u64) -> usize {
-    let Some(data_dir) = backend.data_dir().map(Path::to_owned) else { return 0 };
-    let evicted = blocking(move || Ok(lock_evicted(&data_dir, floor))).await.unwrap_or_default();
-    let mut count = 0;
-    for entry in evicted {
-        CacheDir(entry.path().to_owned()).unlist();
-        match remove(backend, entry.path()).await {
-            Ok(()) => count += 1,
-            Err(error) => {
-                tracing::warn!(path = %entry.path().display(), %error, "cannot evict a directory");
-            }
-        }
-    }
-    count
-}
-
-/// Evicts directories unless another process has done so recently. Local runs call this, because
-/// they have no housekeeping.
-pub(crate) async fn evict_if_due(backend: &dyn Backend) {
-    let Some(data_dir) = backend.data_dir() else { return };
-    let age = last_use(&data_dir.join(EVICTED_FILE)).and_then(|time| time.elapsed().ok());
-    if age.is_none_or(|age| age > LOCAL_EVICTION_INTERVAL)
-        && last_use(&data_dir.join(POOLS_DIR)).is_some()
-        && ConfinedDir::open(data_dir).and_then(|it| it.write(EVICTED_FILE, b"", 0o600)).is_ok()
-    {
-        evict(backend, 0).await;
-    }
-}
-
-/// Removes the cached directories in an agent's directory that no attempt is using. Returns their
-/// number. A directory with files of other users may remain, but is never used again.
-pub async fn clear(data_dir: &Path) -> usize {
-    let pools = entries(&data_dir.join(POOLS_DIR)).unwrap_or_default();
-    let mut count = 0;
-    for pool in pools.iter().filter(|it| it.file_name().to_string_lossy().starts_with(POOL_PREFIX))
-    {
-        for found in entries(&pool.path()).unwrap_or_default() {
-            let Some(entry) = PoolEntry::try_lock(&found.path()) else { continue };
-            CacheDir(entry.path().to_owned()).unlist();
-            match crate::local_claims::remove(data_dir, entry.path()).await {
-                Ok(()) => count += 1,
-                Err(error) => tracing::warn!(%error, "cannot remove a cached directory"),
-            }
-        }
-    }
-    count
 }

@@ -1,0 +1,58 @@
+//! Transfers the snapshots of cached directories to and from a chunk store.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use tenon_blobs::{ChunkStore, Error, LocalStore, Options};
+use tokio_util::sync::CancellationToken;
+
+use crate::lease::LeaseView;
+
+/// The disk space in bytes that the caches of a local run leave free.
+const MIN_FREE_BYTES: u64 = 1_000_000_000;
+/// The maximum time to wait while another process uses the local chunk store.
+const STORE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of retries of a transfer after temporary errors.
+const MAX_RETRIES: u32 = 5;
+
+/// The source and destination of snapshots.
+#[derive(Clone)]
+pub(super) struct Store {
+    pub cluster: Option<Arc<dyn ChunkStore>>,
+    pub local_directory: String,
+}
+
+impl Store {
+    /// Runs a save or a restore. Unlike for a workspace, it is soon given up after errors.
+    pub async fn transfer<T: Send + 'static>(
+        self,
+        stop: &CancellationToken,
+        lease: &LeaseView,
+        work: impl Fn(&dyn ChunkStore, &Options) -> Result<T, Error> + Send + Sync + 'static,
+    ) -> Result<T, String> {
+        if self.cluster.is_none() && self.local_directory.is_empty() {
+            return Err("this agent has no storage for caches".to_owned());
+        }
+        let retries = AtomicU32::new(0);
+        let done = crate::workspaces::retry(stop, lease, move |options| {
+            match self.open().and_then(|store| work(&*store, options)) {
+                Err(error @ (Error::NoSpace { .. } | Error::Locked { .. })) => Ok(Err(error)),
+                Err(error) if retries.fetch_add(1, Ordering::Relaxed) < MAX_RETRIES => Err(error),
+                done => Ok(done),
+            }
+        });
+        done.await.and_then(|done| done).map_err(|error| format!("{error} [{}]", error.code()))
+    }
+
+    fn open(&self) -> Result<Arc<dyn ChunkStore>, Error> {
+        if let Some(store) = &self.cluster {
+            return Ok(store.clone());
+        }
+        let directory = Path::new(&self.local_directory);
+        let store: Arc<dyn ChunkStore> =
+            LocalStore::open_shared(directory, MIN_FREE_BYTES, STORE_TIMEOUT)?;
+        Ok(store)
+    }
+}
