@@ -67,7 +67,8 @@ impl Pool {
         }
     }
 
-    /// Moves a directory into the pool as a new entry, which is locked and marked as used.
+    /// Moves a directory into the pool. The returned entry is locked, and counts as recently used
+    /// for eviction.
     pub fn insert(&self, directory: &Path) -> io::Result<PoolEntry> {
         let lock = File::open(directory)?;
         lock.lock()?;

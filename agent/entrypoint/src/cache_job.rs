@@ -34,11 +34,12 @@ pub struct CacheJob {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheAction {
-    /// Writes the list of owners. With `true`, also makes all files readable for the agent.
+    /// Records the owner of each file in [`OWNERS_FILE`]. With `true`, also makes all files
+    /// readable for the agent.
     Record(bool),
     /// Gives all files to the agent, so that it can restore a snapshot over them.
     Take,
-    /// Restores the listed owners and permissions.
+    /// Gives each file of a cache the owner and permissions that [`OWNERS_FILE`] records for it.
     Apply(Adaptation),
     /// Sets the modification times of files in a workspace, in nanoseconds since the Unix epoch.
     SetTimes(Vec<(PathBuf, i64)>),
@@ -47,18 +48,19 @@ pub enum CacheAction {
 /// The differences between the attempt that has saved a cache and the attempt that uses it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Adaptation {
-    /// The owner of files that are not listed.
+    /// The owner of the files that [`OWNERS_FILE`] does not list.
     pub default_owner: Ids,
-    /// Pairs of an earlier user of the steps and the user who gets these files.
+    /// For each user of the steps that saved the cache, the current user who gets that user's
+    /// files.
     pub users: Vec<(Ids, Ids)>,
     pub times: TimeShift,
 }
 
-/// Moves the times of files before a limit, and keeps their order. Times are in nanoseconds since
-/// the Unix epoch.
+/// Makes the files of a cache older than `limit`, and keeps the order of their modification times.
+/// Times are in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimeShift {
-    /// The time at which the cache was saved. Later times are deliberate, and do not change.
+    /// The time at which the cache was saved. Files that a tool has dated later keep their times.
     pub saved: i64,
     pub limit: i64,
 }

@@ -35,8 +35,8 @@ const MAX_SOURCES_BYTES: u64 = 256 << 20;
 /// The maximum time for which an attempt waits for a save in progress of its own cache.
 const SAVE_WAIT: Duration = Duration::from_secs(15);
 const SAVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The number of entries from which an attempt overwrites the directory of another cache, instead
-/// of creating a new one.
+/// If a pool has at least this many entries, an attempt overwrites the directory of another cache
+/// instead of creating a new one.
 const PREFERRED_ENTRIES: usize = 4;
 
 /// A cached directory, in a pool or in the directory of an attempt.
@@ -48,7 +48,7 @@ pub struct CacheDir(pub PathBuf);
 #[serde(default)]
 pub struct EntryState {
     pub pool: String,
-    /// The cache of the last attempt.
+    /// The key of the cache for which the last attempt used this directory.
     pub key: String,
     /// The snapshots that the last attempt has requested and received.
     pub bases: Vec<String>,
@@ -67,10 +67,12 @@ pub struct EntryState {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Origin {
     pub users: Vec<Ids>,
-    /// The end of its steps by the clock of its agent, in nanoseconds since the Unix epoch.
+    /// The time at which the attempt's steps ended, by its agent's clock, in nanoseconds since the
+    /// Unix epoch.
     pub saved_ns: i64,
     pub is_privileged: bool,
-    /// Whether the snapshot itself has the owners that the steps have seen.
+    /// Whether the snapshot stores the same owners that the steps saw, so that a restore as root
+    /// needs no correction.
     #[serde(default)]
     pub has_owners: bool,
 }
@@ -155,7 +157,7 @@ pub fn pool_of(data_dir: &Path, name: &str) -> io::Result<Pool> {
     Pool::new(data_dir, &format!("{POOL_PREFIX}{name}"))
 }
 
-/// Returns the value of [`EntryState::author`] for an attempt.
+/// Returns a name for the TaskRun of an attempt that is unique among all runs.
 pub fn author(attempt: &AttemptId) -> String {
     format!("{}/{}", attempt.run_id, attempt.task_run)
 }
@@ -177,10 +179,10 @@ pub fn return_unsaved(data_dir: &Path, caches_dir: &Path) {
 /// How suitable an entry is for a request, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
-    /// It has a newer snapshot of the same cache, which the coordinators did not know yet.
+    /// The entry has a newer snapshot of the requested cache than the coordinators knew.
     Successor,
     Exact,
-    /// It becomes a successor if a save in progress succeeds.
+    /// The entry is being saved, and becomes a [`Fit::Successor`] if the save succeeds.
     Saving,
     SameCache,
     SameBase,

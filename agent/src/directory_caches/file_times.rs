@@ -20,16 +20,18 @@ use super::{CACHES_DIR, caches_dir};
 use crate::directories::{entries, remove_tree};
 use crate::pod::PodDir;
 
-/// The name of the file with the times below which a running attempt's sources must not fall.
+/// The name of the file with the earliest modification time that a running attempt allows for each
+/// source file. Other attempts on the same claim must not set older times.
 const FLOORS_FILE: &str = "floors";
 const MAX_FLOORS_BYTES: u64 = 256 << 20;
-/// The limit for the times in a cache if the sources are unknown: one day after the Unix epoch.
+/// If the source files cannot be listed, all cached files are dated before this time, which is one
+/// day after the Unix epoch.
 const OLDEST_LIMIT_NS: i64 = 86_400_000_000_000;
 
 /// The sources from which a restored cache was built.
 pub struct Baseline {
     pub records: Records,
-    /// Only `saved` is set until [`adjust`] has run.
+    /// The change of the cached files' times. [`adjust`] computes its field `limit`.
     pub shift: TimeShift,
 }
 
@@ -45,7 +47,8 @@ pub fn now_ns() -> i64 {
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Lists the sources of the workspaces, and determines their new times and those of the caches.
+/// Scans the workspaces, and plans modification times so that only changed source files look newer
+/// than the cached files. The caller applies the returned actions and each baseline's shift.
 pub fn adjust(
     dir: &PodDir,
     run_dir: &Path,
@@ -102,8 +105,8 @@ fn machine_path(workspace: &Workspace, source: &Source) -> Vec<u8> {
     path.as_os_str().as_bytes().to_vec()
 }
 
-/// Returns the times of the movable sources by their paths on this machine. Lowers the limits of
-/// the caches for the other sources.
+/// Returns the new modification times of the source files that the agent may change, by their paths
+/// on this machine. For other changed source files, it makes the caches older instead.
 fn plan_times(
     workspaces: &[Workspace],
     baselines: &mut [Baseline],

@@ -61,7 +61,7 @@ pub struct AttemptCaches {
 struct State {
     caches: Vec<Cache>,
     ids: IdMapping,
-    /// The users of the steps, except for root. Only root if there are no others.
+    /// The users other than root that the steps run as, or only root if all steps run as root.
     users: Vec<Ids>,
     has_fs_group: bool,
     has_breakpoints: bool,
@@ -236,7 +236,8 @@ fn without_forced_pulls(plan: &PodPlan) -> PodPlan {
     plan
 }
 
-/// Returns the value of [`State::users`].
+/// Returns the distinct users other than root that the steps run as, or only root if there are
+/// none.
 fn main_users(plan: &PodPlan, users: &[StepUser], fs_group: Option<u32>) -> Vec<Ids> {
     let mut found: Vec<Ids> = Vec::new();
     for (step, user) in plan.steps.iter().zip(users) {

@@ -29,7 +29,8 @@ const SYSTEM_DIRECTORIES: [&str; 12] = [
 const CREDENTIAL_PATHS: [&str; 2] = [".ssh", ".docker"];
 /// The start of the names of the volumes that Tekton creates for workspaces.
 const WORKSPACE_VOLUME_PREFIX: &str = "ws-";
-/// The mode that identifies a mount point which the last attempt that uses it must remove.
+/// The mode that marks a temporary mount point. The last attempt that uses such a directory removes
+/// it.
 const TEMPORARY_MODE: u32 = 0o1777;
 const MAX_EMPTY_LEVELS: usize = 8;
 const SHELL_MOUNTS_FILE: &str = "mounts.json";
@@ -143,8 +144,8 @@ fn create_mount_point(
     created.map_err(|error| format!("cannot create {target}: {error}"))
 }
 
-/// Returns whether a directory contains more than `levels` levels of empty directories, which can
-/// be the mount points of other caches.
+/// Returns whether a directory contains any file, or is more than `levels` levels deep. Empty
+/// subdirectories do not count, because they can be the mount points of other caches.
 fn has_files(directory: &ConfinedDir, levels: usize) -> bool {
     let Ok(mut entries) = directory.entries() else { return true };
     entries.any(|(name, found)| {

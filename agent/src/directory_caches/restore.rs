@@ -1,4 +1,4 @@
-//! Brings the cached directories of an attempt to their snapshots.
+//! Restores the cached directories of an attempt from their snapshots, before its first step.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -71,7 +71,8 @@ impl Saves {
         has_caches.then_some(Saves { attempt, backend, ids, secrets, pending, results })
     }
 
-    /// Saves the directories, and reports the result. `chunks` is the store of the cluster.
+    /// Uploads the attempt's cached directories, and sends the report `DirectoryCachesSaved`.
+    /// `chunks` is the cluster's chunk store, or `None` in a local run.
     pub async fn run(
         mut self,
         chunks: Option<Arc<dyn ChunkStore>>,

@@ -22,13 +22,14 @@ use crate::running_attempt::Attempt;
 /// The maximum number of files and directories that are listed in one workspace.
 const MAX_SOURCES: usize = 500_000;
 const MAX_DEPTH: usize = 128;
-/// The maximum total length of their paths, in bytes.
+/// The maximum total length of the paths that are listed in one workspace, in bytes.
 const MAX_PATH_BYTES: usize = 32 << 20;
 /// The number of bytes after which a scan identifies all further files by their sizes and times.
 const MAX_READ_BYTES: u64 = 2 << 30;
 /// The size in bytes above which a file is identified by its size and time instead of its content.
 const MAX_HASHED_BYTES: u64 = 64 << 20;
-/// The same limit for workspaces whose files keep their times between runs.
+/// The size in bytes above which a file in a user's directory or a shared claim is not hashed. It
+/// is low because such files keep their modification times between runs.
 const MAX_HASHED_FOREIGN_BYTES: u64 = 1 << 20;
 
 /// A claim or a directory that the steps mount.
@@ -38,7 +39,7 @@ pub struct Workspace {
     pub is_own: bool,
     /// The mount points of caches and of other volumes.
     pub hidden: HashSet<PathBuf>,
-    /// The files before the first step.
+    /// The files and directories that the workspace had before the first step.
     pub sources: Vec<Source>,
 }
 
@@ -58,7 +59,7 @@ pub struct Source {
 /// What a cache stores about a source.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
-    /// The path in the steps.
+    /// The path of the file in the containers of the steps.
     #[prost(bytes = "vec", tag = "1")]
     pub path: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]

@@ -17,7 +17,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of retries of a transfer after temporary errors.
 const MAX_RETRIES: u32 = 5;
 
-/// The source and destination of snapshots.
+/// The chunk store of the cluster, or the directory of the store for local runs.
 #[derive(Clone)]
 pub(super) struct Store {
     pub cluster: Option<Arc<dyn ChunkStore>>,
@@ -25,7 +25,8 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Runs a save or a restore. Unlike for a workspace, it is soon given up after errors.
+    /// Runs a save or a restore. It is retried only a few times, because a task can run without its
+    /// cache.
     pub async fn transfer<T: Send + 'static>(
         self,
         stop: &CancellationToken,

@@ -22,7 +22,8 @@ const JOB_FILE: &str = "job";
 
 /// A backend that can mount cached directories.
 pub trait CacheSupport: Send + Sync {
-    /// Returns the user of each step. `paths` are the requested paths. Pulls missing images.
+    /// Returns the user that each step runs as, and pulls missing images to find it. `paths` are
+    /// the task's entries in `tenon.dev/cache-paths`.
     fn step_users<'a>(
         &'a self,
         attempt: &'a Attempt<'a>,
@@ -44,7 +45,8 @@ pub struct StepUser {
     pub gid: u32,
     /// The value of `HOME`, unless the Task sets this variable.
     pub home: String,
-    /// The results of [`StepUser::parents`] that do not exist in the image.
+    /// The parents of cached directories that are missing in the image, and must be created as
+    /// writable directories.
     pub missing: Vec<String>,
 }
 
@@ -84,7 +86,7 @@ pub struct IdMapping {
     pub has_owners: bool,
     /// Whether the steps see the IDs that the files have for root on this machine.
     pub has_machine_ids: bool,
-    /// The value of [`CacheJob::id_offset`].
+    /// The ID that the root user of the steps has for the entrypoint's command `cache`.
     pub offset: u32,
     /// Whether the steps can set `trusted` extended attributes, which only root can read. Image
     /// builders then mark replaced directories with them.

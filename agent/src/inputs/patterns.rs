@@ -1,4 +1,4 @@
-//! Decides which paths of a workspace are inputs. This module does no I/O.
+//! Matches the paths of a workspace against the patterns of `tenon.dev/inputs`, without I/O.
 //!
 //! A pattern matches a whole path, and a directory includes everything below it. If several patterns
 //! match a path or its parents, the last one decides.

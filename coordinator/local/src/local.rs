@@ -127,7 +127,7 @@ pub struct LocalCoordinator {
     recovered: Vec<RunId>,
     /// A watch channel that is notified whenever a run ends.
     ends: watch::Receiver<u64>,
-    /// The state of the saves of cached directories.
+    /// The saves of cached directories that are in progress or have failed.
     saves: watch::Receiver<LocalSaves>,
     running: RunningThreads,
     /// The sessions of the agent and of executors.
@@ -331,7 +331,7 @@ impl LocalCoordinator {
     }
 
     /// Waits until the agent has saved the cached directories of all tasks that have succeeded.
-    /// [`LocalCoordinator::close`] abandons the remaining saves.
+    /// Call this before [`LocalCoordinator::close`], which does not wait for these saves.
     pub async fn wait_for_cached_directories(&self) {
         let (mut saves, mut ended) = (self.saves.clone(), self.running.ended.clone());
         while !saves.borrow_and_update().expected.is_empty() && !*ended.borrow_and_update() {

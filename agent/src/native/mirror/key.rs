@@ -20,7 +20,7 @@ const CONFIGURATION_FILES: [&str; 2] = [".gitconfig", ".ssh/config"];
 
 /// Identifies the mirror for the first step of a task.
 pub(super) struct MirrorKey {
-    /// Consists of hexadecimal digits.
+    /// The name of the mirror, which consists of hexadecimal digits.
     pub name: String,
     pub url_hash: String,
 }
@@ -64,8 +64,8 @@ fn runs_only_tenon(pod: &Pod) -> bool {
     pod.sidecars.is_empty() && pod.breakpoints.is_none() && pod.steps.iter().all(is_native)
 }
 
-/// Returns whether a path has the form `/workspace/NAME`. A deeper mount could follow a link in
-/// another volume, and replace a program.
+/// Returns whether a mount path has the form `/workspace/NAME`. A deeper path could pass through a
+/// link in another volume, so that the mount replaces a program such as Git.
 fn is_workspace_path(path: &str) -> bool {
     let name = path.strip_prefix(BASE_DIR).and_then(|rest| rest.strip_prefix('/'));
     name.is_some_and(|name| {

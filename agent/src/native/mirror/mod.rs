@@ -40,7 +40,7 @@ const MANIFEST_EXTENSION: &str = "json";
 /// The content of a mirror.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Manifest {
-    /// The numbers of the packs.
+    /// The numbers in the file names of the mirror's packs.
     packs: Vec<u64>,
     /// The IDs of the commits and tags that were fetched.
     tips: Vec<String>,
@@ -52,7 +52,8 @@ struct Manifest {
 #[derive(Debug, Serialize, Deserialize)]
 struct Offer {
     manifest: Manifest,
-    /// The number of the empty files that the step can fill.
+    /// The number `N` in the names of the empty files `N.pack`, `N.idx` and `N.json` that the step
+    /// can fill.
     next: u64,
 }
 

@@ -35,7 +35,7 @@ pub use table::CacheTable;
 #[serde(rename_all = "camelCase")]
 pub struct CacheRecord {
     pub identity: CacheIdentity,
-    /// `None` if all saves have failed.
+    /// The ID of the snapshot with the directory's files, or `None` if all saves have failed.
     pub snapshot: Option<String>,
     /// The reason why the latest save has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,7 +43,7 @@ pub struct CacheRecord {
     /// The total size of the files in bytes, as the agent has reported it.
     pub bytes: u64,
     pub files: u64,
-    /// The run that has saved the content.
+    /// The run whose task saved this snapshot.
     pub run: RunId,
     /// The time at which the saving attempt was placed. Earlier attempts cannot replace the content.
     pub started: Time,

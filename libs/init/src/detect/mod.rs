@@ -42,7 +42,8 @@ struct Recipe {
     /// Commands that only check the syntax. They run if the project has no tests.
     check: Vec<String>,
     lint: Vec<String>,
-    /// Commands that check the formatting in a separate task, which only reads `format_inputs`.
+    /// The commands that check the formatting. They get their own task, which is skipped while the
+    /// files in `format_inputs` are unchanged.
     format: Vec<String>,
     format_inputs: Vec<&'static str>,
     /// The steps whose commands the project defines explicitly, for example in `package.json`.
