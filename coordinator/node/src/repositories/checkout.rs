@@ -235,6 +235,9 @@ impl Checkout {
                 "the path of a YAML file in .tekton exceeds the limit of {MAX_PATH_BYTES} bytes"
             )));
         }
+        if ids.len() > 1 {
+            self.prefetch_files(&ids).await?;
+        }
         let mut sources = Vec::new();
         for (name, text) in names.into_iter().zip(self.read_files(&ids).await?) {
             let text = text
@@ -242,6 +245,20 @@ impl Checkout {
             sources.push(Source { name, text: text.into() });
         }
         Ok(sources)
+    }
+
+    /// Fetches files by their object IDs in one request. Otherwise, Git sends a request for each
+    /// file that it reads, as it also does if the server refuses this request.
+    async fn prefetch_files(&self, ids: &[String]) -> Result<(), StepError> {
+        // A server that knows which commits are here would leave out their files.
+        let mut args = vec!["-c", "fetch.negotiationAlgorithm=noop", "fetch", "--quiet", "--stdin"];
+        args.extend(["--no-tags", "--no-write-fetch-head", "--filter=blob:none"]);
+        args.extend(["--", self.source.0]);
+        let output = run_git(&self.git, self.dir.path(), &args, &(ids.join("\n") + "\n")).await?;
+        match find_exceeded_limit(&output) {
+            Some(_) => Err(git_error(&self.git, &output)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the content of a file. `None` if the commit does not contain the file.
@@ -377,4 +394,66 @@ fn fetch<'a>(depth: &'a str, remote: &'a str, wanted: &[&'a str]) -> Vec<&'a str
         vec!["fetch", "--quiet", "--no-tags", "--force", depth, "--filter=blob:none", "--", remote];
     args.extend(wanted);
     args
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the checkout of a repository with 20 pipeline files, and that repository.
+    async fn check_out_many_files(server_filters: bool) -> (Checkout, TempDir) {
+        let (server, dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        std::fs::create_dir(server.path().join(".tekton")).unwrap();
+        for number in 10..30 {
+            let file = server.path().join(format!(".tekton/{number}.yaml"));
+            std::fs::write(file, format!("number: {number}")).unwrap();
+        }
+        let url = server.path().to_str().unwrap();
+        let settings = [
+            ("remote.origin.url", url),
+            ("remote.origin.promisor", "true"),
+            ("user.name", "Test"),
+            ("user.email", "test@example.com"),
+        ];
+        let git = GitConfig {
+            url: url.to_owned(),
+            login: None,
+            protocols: "file".to_owned(),
+            settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
+            environment: Vec::new(),
+            largest_file: None,
+        };
+        let filters = ["config", "uploadpack.allowFilter", &server_filters.to_string()];
+        for args in [&["init"][..], &filters, &["add", "."], &["commit", "--message=Add files"]] {
+            run_required(&git, server.path(), args).await.unwrap();
+        }
+        for args in [vec!["init", "--bare"], fetch("--depth=1", ORIGIN, &["HEAD"])] {
+            run_required(&git, dir.path(), &args).await.unwrap();
+        }
+        let checkout = Checkout {
+            git,
+            dir,
+            source: (ORIGIN, "HEAD".to_owned()),
+            commit: "FETCH_HEAD".to_owned(),
+            title: String::new(),
+            author: String::new(),
+            time: None,
+            message: String::new(),
+        };
+        (checkout, server)
+    }
+
+    #[tokio::test]
+    async fn all_pipeline_files_are_fetched_in_one_request() {
+        for (server_filters, expected_packs) in [(true, 2), (false, 1)] {
+            let (checkout, _server) = check_out_many_files(server_filters).await;
+            let sources = checkout.read_pipeline_files().await.unwrap();
+            assert_eq!(sources.len(), 20);
+            assert_eq!(&*sources[19].text, "number: 29");
+            // Each fetch leaves one pack.
+            let files = std::fs::read_dir(checkout.dir.path().join("objects/pack")).unwrap();
+            let packs = files.flatten().filter(|file| file.path().extension().unwrap() == "pack");
+            assert_eq!(packs.count(), expected_packs);
+        }
+    }
 }
