@@ -1,6 +1,6 @@
 //! The selection of the best agent for an attempt.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Agent, Packing, fit};
@@ -94,11 +94,12 @@ impl Fleet {
     }
 
     /// Returns the most suitable agent that has enough free capacity for an attempt. `None` if
-    /// there is no such agent. `warm` contains the agents that have its cached directories.
+    /// there is no such agent. `warm` contains the agents that have its cached directories,
+    /// starting with the most recent copy.
     pub(super) fn choose(
         &self,
         requirements: &Arc<Requirements>,
-        warm: Option<&BTreeSet<String>>,
+        warm: Option<&[String]>,
         reserved: &BTreeMap<String, AttemptId>,
         candidates: &mut Candidates,
     ) -> Option<&str> {
@@ -117,8 +118,12 @@ impl Fleet {
             .retain(|(_, at)| fit::check_free_capacity(&self.agents[*at], requirements).is_ok());
         let free =
             candidates.iter().filter(|(_, at)| !reserved.contains_key(&self.agents[*at].name));
-        let is_cold = |at: usize| warm.is_none_or(|warm| !warm.contains(&self.agents[at].name));
-        let best = free.min_by_key(|(dislike, at)| (*dislike, is_cold(*at), self.load(*at)));
+        let best = free.min_by_key(|((has_lost, unmet, missing_images), at)| {
+            let age = warm.into_iter().flatten().position(|name| *name == self.agents[*at].name);
+            // Agents only list their images when they connect. A warm agent has pulled them since.
+            let missing_images = if age.is_some() { 0 } else { *missing_images };
+            (*has_lost, *unmet, age.is_none(), missing_images, self.load(*at), age)
+        });
         best.map(|(_, at)| self.agents[*at].name.as_str())
     }
 

@@ -81,6 +81,10 @@ pub struct GrantedDirectory {
     /// Tells users why a cache was withheld, or why it is outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
+    /// The successful TaskRuns whose saves of this cache were still expected at the placement, as
+    /// `RUN/TASK_RUN`. The agent may start from their files instead of `source`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_saves: Vec<String>,
 }
 
 /// The cache from which a directory starts.

@@ -105,22 +105,41 @@ impl CacheTable {
     }
 
     /// Returns the agents that probably have a copy of the directories from which a task starts.
-    pub(crate) fn agents_for_task(&self, task: &CachingTask) -> BTreeSet<String> {
-        let sources = task.paths.iter().filter_map(|path| {
-            let identity = task.identity(path);
-            let mut candidates = self.find_candidates(task, &identity).into_iter();
-            let source = candidates.find(|it| identity.find_obstacle(&it.identity).is_none());
-            source.filter(|it| it.identity.pool == identity.pool)
-        });
-        sources.flat_map(|source| source.agents.iter().cloned()).collect()
+    /// The agent with the most recent copy comes first.
+    pub(crate) fn agents_for_task(&self, task: &CachingTask) -> Vec<String> {
+        let (mut saving, mut sources) = (Vec::new(), Vec::new());
+        for path in task.paths.iter().filter(|_| task.may_restore) {
+            let own = task.identity(path);
+            let keys: Vec<_> = task.readable_scopes().iter().map(|it| task.key(it, path)).collect();
+            saving.extend(self.expected_saves(|it| it.pool == own.pool && keys.contains(&it.key)));
+            let mut candidates = self.find_candidates(task, &own).into_iter();
+            let source = candidates.find(|it| own.find_obstacle(&it.identity).is_none());
+            sources.extend(source.filter(|it| it.identity.pool == own.pool));
+        }
+        rank_agents(&saving, sources)
     }
 
-    /// Returns the agents that probably have a copy of any directory of a pipeline.
-    pub(crate) fn agents_for_pipeline(&self, family: &str, pipeline: &str) -> BTreeSet<String> {
-        let records = self.records_of_family(family).filter(|record| {
-            record.identity.pipeline == pipeline && record.identity.rank != Rank::Fork
-        });
-        records.flat_map(|record| record.agents.iter().cloned()).collect()
+    /// Returns the agents that probably have a copy of any directory of a pipeline. The agent with
+    /// the most recent copy comes first.
+    pub(crate) fn agents_for_pipeline(&self, family: &str, pipeline: &str) -> Vec<String> {
+        let is_selected = |it: &CacheIdentity| {
+            it.family == family && it.pipeline == pipeline && it.rank != Rank::Fork
+        };
+        let records = self.records_of_family(family).filter(|it| is_selected(&it.identity));
+        rank_agents(&self.expected_saves(is_selected), records.collect())
+    }
+
+    /// Returns the latest successful attempts that are still saving one of the selected caches. The
+    /// most recently placed one comes first.
+    fn expected_saves(&self, is_selected: impl Fn(&CacheIdentity) -> bool) -> Vec<&CacheGrant> {
+        let is_saving = |grant: &&CacheGrant| {
+            grant.succeeded.is_some()
+                && grant.directories.iter().any(|it| it.may_save && is_selected(&it.identity))
+        };
+        let mut grants: Vec<_> = self.grants().filter(is_saving).collect();
+        grants.sort_by_key(|grant| std::cmp::Reverse(grant.started));
+        grants.truncate(MAX_AGENTS);
+        grants
     }
 
     fn records_of_family(&self, family: &str) -> impl Iterator<Item = &CacheRecord> + use<'_> {
@@ -171,7 +190,10 @@ impl CacheTable {
             })
         });
         let notice = notice.or_else(|| obstacle.map(str::to_owned));
-        GrantedDirectory { identity, source, may_save: task.may_save, notice }
+        let saving = self.expected_saves(|it| task.may_restore && it.key == identity.key);
+        let name = |it: &CacheGrant| format!("{}/{}", it.attempt.run, it.attempt.task_run);
+        let pending_saves = saving.into_iter().map(name).collect();
+        GrantedDirectory { identity, source, may_save: task.may_save, notice, pending_saves }
     }
 
     /// Chooses the content of the directories for an attempt that was placed on an agent.
@@ -399,6 +421,15 @@ impl CacheTable {
 
 fn is_overdue(grant: &CacheGrant, now: Time) -> bool {
     grant.succeeded.is_some_and(|succeeded| succeeded.plus_millis(SAVE_TIMEOUT_MS) < now)
+}
+
+/// Lists the agents that are saving a cache, followed by those of the most recently used records.
+fn rank_agents(saving: &[&CacheGrant], mut records: Vec<&CacheRecord>) -> Vec<String> {
+    records.sort_by_key(|record| std::cmp::Reverse(record.used));
+    let recorded = records.into_iter().flat_map(|record| &record.agents);
+    let mut seen = BTreeSet::new();
+    let agents = saving.iter().map(|grant| &grant.agent).chain(recorded);
+    agents.filter(|agent| seen.insert(*agent)).cloned().collect()
 }
 
 fn add_agent(agents: &mut Vec<String>, agent: &str) {

@@ -150,7 +150,7 @@ fn namespaces_repositories_projects_and_forks_have_their_own_pools() {
     assert!(pools.insert(task("fork").identity("target").pool));
     assert!(pools.insert(task("main").identity("other").pool));
     assert!(pools.contains(&named("lint", "pr").identity("target").pool));
-    assert_eq!(story.table.agents_for_task(&task("pr")), ["a".to_owned()].into());
+    assert_eq!(story.table.agents_for_task(&task("pr")), ["a"]);
     assert!(story.table.agents_for_task(&task("fork")).is_empty());
 }
 
@@ -355,4 +355,29 @@ fn a_matrix_combination_never_starts_from_the_cache_of_another_one() {
     story.save(&attempt, &debug, "built", 1);
     let attempt = story.begin(&combination("build (mode=release)"));
     assert_eq!(story.table.grant(&attempt).unwrap().directories[0].source, None);
+}
+
+#[test]
+fn the_next_attempt_is_sent_to_a_save_in_progress_and_may_continue_with_its_files() {
+    let (mut story, main) = (Story::default(), task("main"));
+    let pending_saves = |story: &mut Story, task: &CachingTask| {
+        let attempt = story.begin(task);
+        story.table.grant(&attempt).unwrap().directories[0].pending_saves.clone()
+    };
+    let first = story.succeed(&main);
+    assert_eq!(story.table.agents_for_task(&main), ["a"], "the cache has no record yet");
+    story.save(&first, &main, "first", 1);
+
+    let second = AttemptId { task_run: "second".into(), ..first };
+    story.table.begin(Time(story.now), &second, "b", &main);
+    assert!(pending_saves(&mut story, &main).is_empty(), "the attempt can still fail");
+    story.table.end(Time(story.now), &second, true);
+    assert_eq!(story.table.agents_for_task(&task("pr")), ["b", "a"]);
+    assert_eq!(story.table.agents_for_pipeline(&main.family(), "ci"), ["b", "a"]);
+    assert_eq!(pending_saves(&mut story, &main), [format!("{}/second", second.run)]);
+    for other in [task("pr"), CachingTask { may_restore: false, ..task("main") }] {
+        assert!(pending_saves(&mut story, &other).is_empty(), "{other:?}");
+    }
+    story.table.clear(&CacheFilter { branch: "main".into(), ..CacheFilter::default() });
+    assert!(pending_saves(&mut story, &main).is_empty());
 }

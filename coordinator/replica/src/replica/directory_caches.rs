@@ -1,6 +1,5 @@
 //! Updates the table of cached directories when attempts start and end, and stores it.
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use serde::Serialize;
@@ -74,7 +73,8 @@ impl Replica {
         Ok(limits.and_then(|limits| limits.hard.get(&QuotaResource::Storage).copied()))
     }
 
-    /// Returns the agents on which a waiting attempt should run because of cached directories.
+    /// Returns the agents on which a waiting attempt should run because of cached directories, the
+    /// best one first.
     ///
     /// An attempt that creates a claim draws the later tasks of its run to its agent. It therefore
     /// prefers the agents that have the directories of these tasks.
@@ -83,18 +83,19 @@ impl Replica {
         attempt: &AttemptId,
         secrets: SecretUse,
         uses_claims: bool,
-    ) -> BTreeSet<String> {
-        if self.directory_caches.records().next().is_none() {
-            return BTreeSet::new();
+    ) -> Vec<String> {
+        let table = &self.directory_caches;
+        if table.records().next().is_none() && table.grants().next().is_none() {
+            return Vec::new();
         }
         if let Some(task) = self.caching_task(attempt, secrets) {
             return self.directory_caches.agents_for_task(&task);
         }
         let recent = self.index.recent();
         let record = recent.get(&attempt.run).map(|recent| &recent.record).filter(|_| uses_claims);
-        let Some(record) = record else { return BTreeSet::new() };
+        let Some(record) = record else { return Vec::new() };
         let origin = record.stored_origin.as_deref().filter(|origin| !origin.from_fork);
-        let Some(origin) = origin else { return BTreeSet::new() };
+        let Some(origin) = origin else { return Vec::new() };
         let own_name = pipeline_name(record.summary.pipeline.as_deref(), &record.summary.name);
         let pipeline = origin.pipeline_in_repository().unwrap_or(own_name);
         self.directory_caches.agents_for_pipeline(&family_of(origin, "", pipeline), pipeline)

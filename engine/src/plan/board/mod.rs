@@ -43,7 +43,7 @@ pub struct Scheduler {
     /// The agents that have the files of shared PersistentVolumeClaims, by the ID of the claim.
     claim_locations: BTreeMap<RunId, ClaimLocation>,
     /// For waiting attempts, the agents that have a copy of their cached directories.
-    warm_agents: BTreeMap<AttemptId, BTreeSet<String>>,
+    warm_agents: BTreeMap<AttemptId, Vec<String>>,
     reserved: BTreeMap<String, AttemptId>,
     /// The requirements that no current agent can meet. No agent is reserved for attempts with
     /// these requirements.
@@ -138,14 +138,15 @@ impl Scheduler {
         self.warm_agents.remove(attempt);
     }
 
-    /// Sets the agents that have a copy of a waiting attempt's cached directories. They are
-    /// preferred if they have room, but the attempt never waits for them.
+    /// Sets the agents that have a copy of a waiting attempt's cached directories, starting with
+    /// the most recent copy. They are preferred if they have room, but the attempt never waits for
+    /// them.
     ///
     /// `find` is only called once for each attempt.
     pub fn set_warm_agents(
         &mut self,
         attempt: &AttemptId,
-        find: impl FnOnce(&Requirements) -> BTreeSet<String>,
+        find: impl FnOnce(&Requirements) -> Vec<String>,
     ) {
         if !self.warm_agents.contains_key(attempt)
             && let Some(waiting) = self.queue.get(attempt)

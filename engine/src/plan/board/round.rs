@@ -139,7 +139,7 @@ impl Scheduler {
                 return None;
             }
         }
-        let warm = self.warm_agents.get(attempt);
+        let warm = self.warm_agents.get(attempt).map(Vec::as_slice);
         let found = self.fleet.choose(&requirements, warm, &self.reserved, &mut wave.candidates);
         found.map(str::to_owned)
     }

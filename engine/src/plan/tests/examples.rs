@@ -425,3 +425,23 @@ fn attempts_prefer_an_agent_with_their_cached_directories_but_never_wait_for_it(
     let agents: Vec<&str> = placements.iter().map(|it| it.agent.as_str()).collect();
     assert_eq!(agents, ["c", "c", "a", "b", "a", "b"]);
 }
+
+#[test]
+fn the_most_recent_copy_of_a_cache_counts_more_than_the_images_that_an_agent_has_listed() {
+    let mut scheduler = Scheduler::new(Packing::Spread);
+    let mut cold = agent("a", 2, 0);
+    cold.images.insert("busybox".to_owned());
+    for agent in [cold, agent("b", 2, 0), agent("c", 2, 0)] {
+        scheduler.set_agent(agent);
+    }
+    for run in 1..=5 {
+        let mut needs = needs();
+        needs.images = ["busybox".to_owned()].into();
+        let task = waiting(run, needs);
+        scheduler.wait(task.clone());
+        scheduler.set_warm_agents(&task.attempt, |_| vec!["c".to_owned(), "b".to_owned()]);
+    }
+    let placements = scheduler.schedule(Time(0), usize::MAX);
+    let agents: Vec<&str> = placements.iter().map(|it| it.agent.as_str()).collect();
+    assert_eq!(agents, ["c", "b", "c", "b", "a"]);
+}
