@@ -63,6 +63,15 @@ pub(crate) enum Blobs {
     Shared(Arc<ObjectStore>),
 }
 
+/// The number of coordinators that must have a chunk.
+#[derive(Clone, Copy)]
+enum Copies {
+    /// Enough to show that the chunk was stored. Any two majorities have a member in common.
+    One,
+    /// Enough to survive the loss of a minority.
+    Majority,
+}
+
 /// The connections to other nodes, and the limits for concurrent transfers.
 pub(crate) struct PeerConnections {
     clients: Mutex<BTreeMap<u64, (String, PeersClient<Channel>)>>,
@@ -124,6 +133,11 @@ impl Handle {
     /// Returns the IDs of the chunks that an agent still has to upload, because a majority of the
     /// coordinators does not have them yet.
     pub async fn missing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
+        self.find_chunks_without(Copies::Majority, ids).await
+    }
+
+    /// Asks a majority of the coordinators, and returns the chunks that have too few copies there.
+    async fn find_chunks_without(&self, copies: Copies, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
         let blobs = self.require_member()?.blobs.clone();
         if let Blobs::Shared(_) = blobs {
             return self.with_store(&blobs, move |store| store.missing(&ids)).await;
@@ -166,7 +180,11 @@ impl Handle {
         if answered < needed {
             return Err(failure.unwrap_or_else(no_majority));
         }
-        let is_kept = |id: &ChunkId| there.get(id).is_some_and(|count| *count >= needed);
+        let enough = match copies {
+            Copies::One => 1,
+            Copies::Majority => needed,
+        };
+        let is_kept = |id: &ChunkId| there.get(id).is_some_and(|count| *count >= enough);
         Ok(ids.iter().filter(|id| !is_kept(id)).copied().collect())
     }
 

@@ -5,16 +5,21 @@
 //! create it. Like every chunk, it is visible to all coordinators, survives their restarts, and is
 //! deleted by the garbage collection.
 
+use std::ops::RangeInclusive;
+
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
 use tenon_fault::Result;
 use tenon_replica::wall_clock::now;
 
+use super::Copies;
 use crate::Handle;
 use crate::chunks::to_fault;
 
 /// A receipt is valid in the period in which it was issued, and in the next one. This is the length
 /// of a period in milliseconds.
 const PERIOD_MS: i64 = 3_600_000;
+/// The number of past periods whose receipts still prove an upload.
+const RECENT_PERIODS: i64 = 24;
 
 /// The identity to which access to a workspace snapshot is granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,13 +44,35 @@ impl Handle {
 
     /// Returns whether `holder` has a valid receipt for a snapshot.
     pub async fn has_receipt(&self, holder: &Holder, snapshot: SnapshotId) -> Result<bool> {
-        let current = now().0 / PERIOD_MS;
         // The clock of the issuing coordinator may be slightly ahead.
-        let ids = (current - 1..=current + 1)
-            .map(|period| Ok(self.create_receipt(holder, snapshot, period)?.id))
+        self.has_receipt_from(holder, snapshot, -1..=1).await
+    }
+
+    /// Returns whether `holder` has had a receipt for a snapshot during the last day. An agent can
+    /// report a snapshot long after its upload, for example after an outage.
+    pub async fn had_receipt_recently(
+        &self,
+        holder: &Holder,
+        snapshot: SnapshotId,
+    ) -> Result<bool> {
+        Ok(self.has_receipt(holder, snapshot).await?
+            || self.has_receipt_from(holder, snapshot, -RECENT_PERIODS..=-2).await?)
+    }
+
+    /// Returns whether a receipt was issued in one of the `periods`, where 0 is the current one.
+    async fn has_receipt_from(
+        &self,
+        holder: &Holder,
+        snapshot: SnapshotId,
+        periods: RangeInclusive<i64>,
+    ) -> Result<bool> {
+        let current = now().0 / PERIOD_MS;
+        let ids = periods
+            .map(|offset| Ok(self.create_receipt(holder, snapshot, current + offset)?.id))
             .collect::<Result<Vec<_>>>()?;
         let count = ids.len();
-        Ok(self.missing_chunks(ids).await?.len() < count)
+        // A coordinator that responds first may not have received the receipt.
+        Ok(self.find_chunks_without(Copies::One, ids).await?.len() < count)
     }
 
     fn create_receipt(

@@ -5,6 +5,7 @@ use std::sync::mpsc;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenon_blobs::{ChunkId, EncodedChunk, Error, Options, SnapshotId, save};
+use tenon_node::Holder;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::{Hello, TaskInvocation, Transfer, WorkspaceUse, claim_use};
 use tenon_webclient::AllowedHosts;
@@ -168,6 +169,22 @@ async fn a_fork_only_starts_with_cached_directories_of_tasks_without_credentials
     }
     workers.shutdown().await;
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receipt_counts_on_a_coordinator_that_has_missed_it() {
+    let mut nodes = cluster_with(3, with_key).await;
+    let (holder, snapshot) = (Holder::Agent("a".to_owned()), SnapshotId(ChunkId::of(b"files")));
+    nodes[2].stop().await;
+    nodes[0].handle().issue_receipt(&holder, snapshot).await.unwrap();
+    nodes[0].stop().await;
+    nodes[2].restart().await;
+    let late = nodes[2].handle();
+    let ask = async || late.has_receipt(&holder, snapshot).await.ok();
+    assert!(crate::support::wait_until("a majority to respond", ask).await);
+    let other = Holder::Agent("b".to_owned());
+    assert!(!late.had_receipt_recently(&other, snapshot).await.unwrap());
+    crate::support::stop(&mut nodes[1..]).await;
 }
 
 /// Stores a snapshot whose manifest consists of these pieces of encoded records.
