@@ -7,10 +7,15 @@ use tenon_client::{Access, Client, Options};
 use tenon_node::chunks::to_wire;
 use tenon_proto::agent::v1::agents_client::AgentsClient;
 use tenon_proto::agent::v1::blobs_client::BlobsClient;
-use tenon_proto::agent::v1::{AgentMessage, ChunkIds, Hello, agent_message, coordinator_message};
+use tenon_proto::agent::v1::departures_client::DeparturesClient;
+use tenon_proto::agent::v1::{
+    AgentMessage, ArtifactsSaved, ChunkIds, ClaimUse, Hello, PrepareExitRequest, SavedArtifact,
+    TaskInvocation, Transfer, WorkspaceUse, agent_message, claim_use, coordinator_message, report,
+};
 use tenon_proto::status::from_status;
 use tenon_trust::SharedIdentity;
 use tokio_stream::StreamExt;
+use tonic::transport::Channel;
 
 use super::permissions::Secured;
 use super::*;
@@ -100,6 +105,50 @@ impl User<'_> {
         let id = response["run"]["id"].as_str().map(str::to_owned);
         id.ok_or_else(|| crate::support::text(&response["code"]))
     }
+}
+
+/// Uploads the chunks that the cluster asks for, as an agent does.
+async fn upload_as_agent(channel: &Channel, directory: &Directory) {
+    let mut blobs = BlobsClient::new(channel.clone());
+    for chunk in directory.chunks() {
+        if !blobs.missing(ids(&chunk)).await.unwrap().into_inner().ids.is_empty() {
+            blobs.put(to_wire(vec![chunk])).await.unwrap();
+        }
+    }
+}
+
+/// Waits for the next attempt of an agent.
+async fn next_start(agent: &mut TestAgent) -> TaskInvocation {
+    loop {
+        if let coordinator_message::Message::Start(start) = agent.hear().await.unwrap() {
+            return start;
+        }
+    }
+}
+
+/// Ends an attempt, and reports a snapshot as the new content of its workspace.
+async fn end_with_snapshot(agent: &mut TestAgent, start: &TaskInvocation, snapshot: SnapshotId) {
+    let saved = Some(Transfer { snapshot: snapshot.to_string(), ..Transfer::default() });
+    let used =
+        WorkspaceUse { claim: start.claim_uses[0].name.clone(), saved, ..Default::default() };
+    agent.end_with(start.attempt.as_ref().unwrap(), 0, vec![used]).await;
+}
+
+/// Returns the request for a run in the namespace `a`, whose three tasks use one workspace in turn.
+/// The last task waits forever, because no agent has its label.
+fn three_tasks() -> Value {
+    let workspaces = json!([{"name": "w"}]);
+    let spec = json!({"workspaces": workspaces, "steps": [{"name": "say", "image": "x"}]});
+    let task = |name: &str, after: &[&str]| json!({"name": name, "runAfter": after, "workspaces": workspaces, "taskSpec": spec});
+    let mut run = pipeline_run("three", &[]);
+    let tasks = [task("one", &[]), task("two", &["one"]), task("three", &["two"])];
+    let nowhere = json!({"nodeSelector": {"room": "none"}});
+    run["spec"] = json!({
+        "workspaces": [{"name": "w", "volumeClaimTemplate": {"spec": {}}}],
+        "taskRunSpecs": [{"pipelineTaskName": "three", "podTemplate": nowhere}],
+        "pipelineSpec": {"workspaces": workspaces, "tasks": tasks},
+    });
+    json!({"manifest": run.to_string(), "namespace": "a"})
 }
 
 fn bind(snapshot: SnapshotId) -> Value {
@@ -219,7 +268,6 @@ async fn an_agent_only_saves_its_own_files_as_a_cached_directory() {
     stranger.upload(&own).await;
     let channel = secured.dial(&secured.callers[&'a']).await.unwrap();
     let mut agent = TestAgent::start_session(channel.clone(), hello("a1", "first")).await.unwrap();
-    let mut blobs = BlobsClient::new(channel.clone());
     let can_read = async |directory: &Directory| {
         BlobsClient::new(channel.clone()).get(ids(&directory.chunks()[1])).await.is_ok()
     };
@@ -238,11 +286,7 @@ async fn an_agent_only_saves_its_own_files_as_a_cached_directory() {
     let (attempt, request) = start(&mut agent).await;
     assert!(request.snapshot.is_empty() && !can_read(&foreign).await);
     agent.succeed(&attempt).await;
-    for chunk in own.chunks() {
-        if !blobs.missing(ids(&chunk)).await.unwrap().into_inner().ids.is_empty() {
-            blobs.put(to_wire(vec![chunk])).await.unwrap();
-        }
-    }
+    upload_as_agent(&channel, &own).await;
     agent.save_directory(&attempt, &request.key, own.id()).await;
     assert_eq!(start(&mut agent).await.1.snapshot, own.id().to_string());
     assert!(can_read(&own).await);
@@ -254,6 +298,69 @@ async fn an_agent_only_saves_its_own_files_as_a_cached_directory() {
     let cleared = stranger.client.clear_cached_directories(Default::default()).await.unwrap();
     assert_eq!((listed.directories.len(), cleared.removed), (0, 0));
     assert_eq!(user.client.clear_cached_directories(Default::default()).await.unwrap().removed, 1);
+    drop(agent);
+    secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_cannot_report_a_foreign_snapshot_as_a_claim_or_an_artifact() {
+    let secured = Secured::start(Limits::default()).await;
+    let (foreign, own) = (Directory::with_file(b"foreign"), Directory::with_file(b"own"));
+    let (user, owner) =
+        (User::new(&secured, "submitter:a").await, User::new(&secured, "submitter:b").await);
+    owner.upload(&foreign).await;
+    let channel = secured.dial(&secured.callers[&'a']).await.unwrap();
+    let restoring = Hello { protocol: 2, ..hello("a1", "first") };
+    let mut agent = TestAgent::start_session(channel.clone(), restoring.clone()).await.unwrap();
+    user.post("/v1/runs", three_tasks()).await;
+
+    let first = next_start(&mut agent).await;
+    upload_as_agent(&channel, &own).await;
+    let artifacts = [("own", &own), ("foreign", &foreign)].map(|(name, files)| SavedArtifact {
+        name: name.to_owned(),
+        snapshot: files.id().to_string(),
+        ..SavedArtifact::default()
+    });
+    let saved = ArtifactsSaved { artifacts: artifacts.into(), duration_ms: None };
+    agent.report(first.attempt.as_ref().unwrap(), report::What::ArtifactsSaved(saved)).await;
+    end_with_snapshot(&mut agent, &first, own.id()).await;
+    let second = next_start(&mut agent).await;
+    assert_eq!(second.claim_uses[0].from, Some(claim_use::From::Snapshot(own.id().to_string())));
+    let (_, listed) = secured.send(&user.access, "GET", "/v1/artifacts", &Value::Null).await;
+    assert_eq!(listed["artifacts"].as_array().unwrap().len(), 2, "{listed}");
+    assert_eq!(listed.to_string().matches("has no record").count(), 1, "{listed}");
+    assert_eq!(user.download(&foreign.chunks()[1]).await, "denied/chunk");
+
+    end_with_snapshot(&mut agent, &second, foreign.id()).await;
+    let prepare_exit = async |saved: Vec<ClaimUse>| {
+        let (agent, incarnation) = ("a1".to_owned(), "first".to_owned());
+        let request = PrepareExitRequest { agent, incarnation, saved };
+        let response = DeparturesClient::new(channel.clone()).prepare_exit(request).await;
+        response.unwrap().into_inner().unsaved
+    };
+    let find_unsaved = async || prepare_exit(Vec::new()).await.pop();
+    let unsaved = wait_until("the claim to exist only on the agent", find_unsaved).await;
+    assert_eq!(user.download(&foreign.chunks()[1]).await, "denied/chunk");
+
+    // An agent that leaves must save the claim until it names its own files.
+    drop(agent);
+    let leaving = Hello { slots: 0, ..restoring };
+    let agent = TestAgent::start_session(channel.clone(), leaving).await.unwrap();
+    let saved_as = |files: &Directory| {
+        let from = Some(claim_use::From::Snapshot(files.id().to_string()));
+        vec![ClaimUse { from, ..unsaved.clone() }]
+    };
+    let is_leaving = async || {
+        let look = |coordinator: &tenon_replica::Coordinator| {
+            coordinator.agents().any(|hello| hello.slots == 0)
+        };
+        secured.server.handle().query(look).await.unwrap().then_some(())
+    };
+    wait_until("the agent to be leaving", is_leaving).await;
+    assert_eq!(prepare_exit(saved_as(&foreign)).await.len(), 1);
+    assert_eq!(user.download(&foreign.chunks()[1]).await, "denied/chunk");
+    let is_saved = async || prepare_exit(saved_as(&own)).await.is_empty().then_some(());
+    wait_until("the claim to be saved", is_saved).await;
     drop(agent);
     secured.server.stop().await;
 }

@@ -11,6 +11,7 @@ use tenon_trust::Subject;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
+use crate::snapshot_access::{remove_foreign_claims, restricted_holder};
 
 impl Api {
     /// Records the snapshots that a leaving agent has saved. Returns the number of attempts that
@@ -22,7 +23,11 @@ impl Api {
     ) -> Result<PrepareExitResponse> {
         Subject::check_agent(&agent)?;
         context.caller.check_agent_name(&agent)?;
-        let snapshots = saved.into_iter().map(parse_saved_claim).collect::<Result<Vec<_>>>()?;
+        let mut snapshots = saved.into_iter().map(parse_saved_claim).collect::<Result<Vec<_>>>()?;
+        if let Some(holder) = restricted_holder(&context.caller) {
+            let check = remove_foreign_claims(&self.node, &holder, &mut snapshots);
+            self.before_deadline(&context, check).await?;
+        }
         if snapshots.is_empty() {
             self.barrier(&context).await?;
         } else {

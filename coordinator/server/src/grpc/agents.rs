@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, caller};
 use crate::fault::to_status;
-use crate::snapshot_access::{remove_foreign_saves, restricted_holder};
+use crate::snapshot_access::{remove_foreign_snapshots, restricted_holder};
 
 /// Maximum size of an agent's hello message, in bytes. The limit exists because every coordinator
 /// keeps the content in memory.
@@ -25,6 +25,9 @@ const MAX_HELLO_BYTES: usize = 1 << 20;
 /// Maximum length of the ID of an agent's spool (its on-disk queue of undelivered reports). The ID
 /// is normally a ULID.
 const MAX_INCARNATION_LENGTH: usize = 64;
+/// The time for which a session stays open after its reports could not be checked. The agent can then
+/// receive the response to an earlier heartbeat, and keeps its lease while it retries.
+const FAILED_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl Agents for Service {
@@ -52,8 +55,12 @@ impl Agents for Service {
         let inbound = inbound.then(move |mut message| {
             let (node, holder) = (node.clone(), holder.clone());
             async move {
-                if let (Ok(message), Some(holder)) = (&mut message, &holder) {
-                    remove_foreign_saves(&node, holder, message).await;
+                if let (Ok(message), Some(holder)) = (&mut message, &holder)
+                    && let Err(fault) = remove_foreign_snapshots(&node, holder, message).await
+                {
+                    tracing::warn!(?holder, %fault, "cannot check the snapshots of an agent");
+                    tokio::time::sleep(FAILED_CHECK_DELAY).await;
+                    return Err(to_status(fault));
                 }
                 message
             }

@@ -9,10 +9,10 @@
 //!
 //! A user proves an upload by sending the root chunk of the snapshot. The root contains the IDs of
 //! the other chunks, which only somebody who has the files or can read the snapshot knows. An
-//! agent proves the upload of a cached directory in the same way.
+//! agent proves the upload of each snapshot that it reports in the same way.
 
-mod cache_saves;
 mod downloads;
+mod reports;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -28,9 +28,9 @@ use tokio::time::Instant;
 
 use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
-pub(crate) use cache_saves::remove_foreign_saves;
 pub use downloads::Downloads;
 use downloads::WantedChunk;
+pub(crate) use reports::{remove_foreign_claims, remove_foreign_snapshots};
 
 /// The API method whose permissions determine the namespaces in which a user can read files.
 const DOWNLOAD_METHOD: &str = "tenon.control.v1.Files/GetChunks";
@@ -55,20 +55,13 @@ fn restricted_token(caller: &Caller) -> Option<Holder> {
     restricted_holder(caller).filter(|holder| matches!(holder, Holder::Token(_)))
 }
 
-impl Api {
-    /// Returns the identity of a caller who has to prove the upload of these chunks. Agents only do
-    /// so while they have cached directories, and always send a root alone.
-    async fn find_proving_holder(&self, caller: &Caller, chunks: usize) -> Result<Option<Holder>> {
-        let holder = restricted_holder(caller);
-        let Some(Holder::Agent(name)) = holder.clone() else { return Ok(holder) };
-        if chunks != 1 {
-            return Ok(None);
-        }
-        let has_grant =
-            self.node.read_directory_caches(move |table| table.grants().any(|it| it.agent == name));
-        Ok(has_grant.await?.then_some(holder).flatten())
-    }
+/// Returns the identity of a caller who may prove an upload with this number of chunks. Agents always
+/// send a root alone.
+fn find_proving_holder(caller: &Caller, chunks: usize) -> Option<Holder> {
+    if chunks == 1 { restricted_holder(caller) } else { restricted_token(caller) }
+}
 
+impl Api {
     /// Returns the IDs of the chunks that the caller must upload.
     pub async fn find_missing_chunks(
         &self,
@@ -78,10 +71,7 @@ impl Api {
         let missing = self.node.missing_chunks(ids.clone()).await?;
         // An upload ends with a query for the root alone. The user must send the root even if
         // somebody else has already uploaded the same directory.
-        if missing.is_empty()
-            && ids.len() == 1
-            && self.find_proving_holder(&context.caller, 1).await?.is_some()
-        {
+        if missing.is_empty() && ids.len() == 1 && restricted_holder(&context.caller).is_some() {
             return find_roots(self.node.get_chunks(ids).await?).await;
         }
         Ok(missing)
@@ -94,7 +84,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<()> {
         self.node.put_chunks(chunks.clone()).await?;
-        if let Some(holder) = self.find_proving_holder(&context.caller, chunks.len()).await? {
+        if let Some(holder) = find_proving_holder(&context.caller, chunks.len()) {
             for root in find_roots(chunks).await? {
                 let receipt = self.node.issue_receipt(&holder, SnapshotId(root));
                 self.before_deadline(context, receipt).await?;
