@@ -8,6 +8,7 @@ pub(crate) mod conventions;
 mod fleet;
 mod gauges;
 mod machine;
+pub(crate) mod names;
 mod page;
 mod pools;
 mod quotas;

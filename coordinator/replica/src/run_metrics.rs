@@ -2,7 +2,6 @@
 //! where these exist, so that Tekton dashboards and alerts work. Only the leader counts, so that
 //! each run is counted once.
 
-use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use opentelemetry::KeyValue;
@@ -11,11 +10,8 @@ use tenon_engine::event::Status;
 use tenon_engine::{Event, Kind};
 
 use crate::metrics::conventions::{ConventionMetrics, Outcome};
+use crate::metrics::names::SeriesNames;
 use crate::metrics::recent_results::RecentResults;
-
-/// Maximum number of distinct names in a metric label, such as those of pipelines, tasks or agents.
-/// Further names are reported as `other`.
-pub(crate) const MAX_NAMED_SERIES: usize = 200;
 
 /// The result of a finished run, task or attempt, which is counted in the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +107,7 @@ pub struct RunMetrics {
     task_run_times: Histogram<f64>,
     run_waits: Histogram<f64>,
     task_waits: Histogram<f64>,
-    named: Mutex<[BTreeSet<(String, String)>; 2]>,
+    named: Mutex<[SeriesNames; 2]>,
     recent: RecentResults,
     conventions: ConventionMetrics,
 }
@@ -216,15 +212,11 @@ impl RunMetrics {
         let is_run = fared.task.is_empty();
         let known =
             &mut self.named.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(is_run)];
-        let key = (fared.namespace.clone(), format!("{}/{}", fared.pipeline, fared.task));
-        if !known.contains(&key) {
-            if known.len() < MAX_NAMED_SERIES {
-                known.insert(key);
-            } else {
-                let names = [&mut fared.namespace, &mut fared.pipeline, &mut fared.task];
-                for name in names.into_iter().filter(|name| !name.is_empty()) {
-                    "other".clone_into(name);
-                }
+        let key = format!("{}/{}/{}", fared.namespace, fared.pipeline, fared.task);
+        if !known.admit(&fared.namespace, &key) {
+            let names = [&mut fared.namespace, &mut fared.pipeline, &mut fared.task];
+            for name in names.into_iter().filter(|name| !name.is_empty()) {
+                "other".clone_into(name);
             }
         }
         fared
@@ -237,6 +229,7 @@ mod tests {
     use tenon_engine::{RunId, Time};
 
     use super::*;
+    use crate::metrics::names::MAX_NAMED_SERIES;
     use crate::metrics::{Gauges, Metrics};
 
     fn end(kind: Kind, pipeline: &str) -> Event {
@@ -307,5 +300,23 @@ mod tests {
         let other =
             format!("{count}{{namespace=\"other\",pipeline=\"other\",status=\"failed\"}} 50");
         assert!(text.lines().any(|line| line == other));
+    }
+
+    #[test]
+    fn a_namespace_with_many_pipelines_leaves_series_for_the_others() {
+        let metrics = Metrics::new();
+        for number in 0..1100 {
+            let event = end(Kind::RunEnd, &format!("p{number}"));
+            metrics.runs.count(FinishedRunResult::of(&event).unwrap());
+        }
+        let event = Event { namespace: Some("shop".to_owned()), ..end(Kind::RunEnd, "build") };
+        metrics.runs.count(FinishedRunResult::of(&event).unwrap());
+        let text = metrics.text(&Gauges::default());
+        for expected in [
+            r#"tenon_pipeline_recent_failures{namespace="shop",pipeline="build"} 1"#,
+            r#"tekton_pipelines_controller_pipelinerun_duration_seconds_count{namespace="shop",pipeline="build",status="failed"} 1"#,
+        ] {
+            assert!(text.lines().any(|line| line == expected), "{expected}");
+        }
     }
 }

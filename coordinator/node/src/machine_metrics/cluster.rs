@@ -80,7 +80,8 @@ impl Handle {
                 // The run may have been removed since it was listed.
                 let Ok(Some(record)) = index.get(run) else { continue };
                 let has_started = record.summary.status != RunStatus::Pending;
-                runs.push((record.summary.pipeline_name().to_owned(), has_started));
+                let pipeline = record.summary.pipeline_name().to_owned();
+                runs.push((record.summary.namespace.clone(), pipeline, has_started));
             }
             Ok(runs)
         });

@@ -2,7 +2,7 @@
 //!
 //! <https://opentelemetry.io/docs/specs/semconv/cicd/cicd-metrics/>
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use opentelemetry::KeyValue;
@@ -10,8 +10,9 @@ use opentelemetry::metrics::{AsyncInstrument, Counter, Histogram, Meter};
 use tenon_engine::event::Status;
 use tenon_engine::{Event, Kind};
 
+use super::names::SeriesNames;
 use super::{FleetGauges, lock};
-use crate::run_metrics::{DURATION_BUCKETS, MAX_NAMED_SERIES, run_wait_ms, seconds};
+use crate::run_metrics::{DURATION_BUCKETS, run_wait_ms, seconds};
 
 /// The prefix of the names of these metrics.
 pub(super) const PREFIX: &str = "cicd.";
@@ -26,6 +27,7 @@ const MAX_VALUE_BYTES: usize = 253;
 /// The end of a run or of an attempt, as far as it affects these metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
+    namespace: String,
     pipeline: String,
     reason: Option<String>,
     /// Set if a run has ended.
@@ -63,8 +65,14 @@ impl Outcome {
             Kind::TaskLost => (None, false, true),
             _ => return None,
         };
-        let pipeline = event.pipeline_name().unwrap_or_default().to_owned();
-        Some(Outcome { pipeline, reason: event.reason.clone(), run, is_run_error, is_agent_error })
+        Some(Outcome {
+            namespace: event.namespace.clone().unwrap_or_default(),
+            pipeline: event.pipeline_name().unwrap_or_default().to_owned(),
+            reason: event.reason.clone(),
+            run,
+            is_run_error,
+            is_agent_error,
+        })
     }
 }
 
@@ -86,16 +94,13 @@ fn result_name(status: Status) -> &'static str {
 
 /// The values that an attribute has had. Users choose them, and each one creates time series.
 #[derive(Default)]
-struct KnownValues(Mutex<BTreeSet<String>>);
+struct KnownValues(Mutex<SeriesNames>);
 
 impl KnownValues {
-    /// Returns `value`, or `fallback` if there is no room for a new value.
-    fn limit(&self, value: &str, fallback: &str) -> String {
-        let mut known = lock(&self.0);
-        if known.len() < MAX_NAMED_SERIES && value.len() <= MAX_VALUE_BYTES {
-            known.insert(value.to_owned());
-        }
-        if known.contains(value) { value.to_owned() } else { fallback.to_owned() }
+    /// Returns `value`, or `fallback` if the namespace has no room for a new value.
+    fn limit(&self, namespace: &str, value: &str, fallback: &str) -> String {
+        let is_known = value.len() <= MAX_VALUE_BYTES && lock(&self.0).admit(namespace, value);
+        if is_known { value.to_owned() } else { fallback.to_owned() }
     }
 }
 
@@ -161,10 +166,12 @@ impl ConventionMetrics {
 
     /// Adds the end of a run or of an attempt to the metrics.
     pub(crate) fn count(&self, outcome: &Outcome) {
-        let pipeline =
-            KeyValue::new(PIPELINE_NAME, self.pipelines.limit(&outcome.pipeline, "other"));
+        let namespace = &outcome.namespace;
+        let pipeline = self.pipelines.limit(namespace, &outcome.pipeline, "other");
+        let pipeline = KeyValue::new(PIPELINE_NAME, pipeline);
         let reason = outcome.reason.as_deref().unwrap_or(OTHER_ERROR);
-        let error_type = || KeyValue::new(ERROR_TYPE, self.error_types.limit(reason, OTHER_ERROR));
+        let error_type =
+            || KeyValue::new(ERROR_TYPE, self.error_types.limit(namespace, reason, OTHER_ERROR));
         if outcome.is_run_error {
             self.run_errors.add(1, &[pipeline.clone(), error_type()]);
         }
@@ -189,17 +196,21 @@ impl ConventionMetrics {
 
     fn count_system_error(&self, component: &'static str, error_type: &str) {
         let component = KeyValue::new("cicd.system.component", component);
-        let error_type = KeyValue::new(ERROR_TYPE, self.error_types.limit(error_type, OTHER_ERROR));
+        // These errors belong to no namespace, and share one reserve.
+        let error_type = self.error_types.limit("", error_type, OTHER_ERROR);
+        let error_type = KeyValue::new(ERROR_TYPE, error_type);
         self.system_errors.add(1, &[component, error_type]);
     }
 
-    /// Replaces the active runs. Each run is given as its pipeline, and whether it has started.
-    pub fn set_active_runs(&self, runs: impl IntoIterator<Item = (String, bool)>) {
+    /// Replaces the active runs. Each run is given as its namespace, its pipeline, and whether it has
+    /// started.
+    pub fn set_active_runs(&self, runs: impl IntoIterator<Item = (String, String, bool)>) {
         let mut active = lock(&self.active_runs);
         // Backends keep showing the last value of a series that ends, so it continues with 0.
         active.values_mut().for_each(|counts| *counts = [0; 2]);
-        for (pipeline, has_started) in runs {
-            let counts = active.entry(self.pipelines.limit(&pipeline, "other")).or_default();
+        for (namespace, pipeline, has_started) in runs {
+            let pipeline = self.pipelines.limit(&namespace, &pipeline, "other");
+            let counts = active.entry(pipeline).or_default();
             counts[usize::from(has_started)] += 1;
         }
     }
@@ -210,6 +221,7 @@ mod tests {
     use tenon_engine::Time;
 
     use super::*;
+    use crate::metrics::names::MAX_NAMED_SERIES;
 
     #[test]
     fn each_error_is_counted_once_and_for_its_cause() {
@@ -231,10 +243,12 @@ mod tests {
     #[test]
     fn the_values_of_an_attribute_are_limited() {
         let values = KnownValues::default();
-        assert_eq!(values.limit(&"x".repeat(MAX_VALUE_BYTES + 1), "other"), "other");
+        assert_eq!(values.limit("web", &"x".repeat(MAX_VALUE_BYTES + 1), "other"), "other");
         for number in 0..MAX_NAMED_SERIES {
-            assert_eq!(values.limit(&number.to_string(), "other"), number.to_string());
+            assert_eq!(values.limit("web", &number.to_string(), "other"), number.to_string());
         }
-        assert_eq!([values.limit("new", "other"), values.limit("7", "other")], ["other", "7"]);
+        let limit = |namespace, value| values.limit(namespace, value, "other");
+        assert_eq!([limit("web", "new"), limit("web", "7")], ["other", "7"]);
+        assert_eq!(limit("shop", "new"), "new");
     }
 }

@@ -10,7 +10,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 
 use super::lock;
-use crate::run_metrics::MAX_NAMED_SERIES;
+use super::names::MAX_NAMED_SERIES;
 
 /// The states of an agent, as in OpenTelemetry's attribute `cicd.worker.state`.
 const STATES: [&str; 3] = ["available", "busy", "offline"];

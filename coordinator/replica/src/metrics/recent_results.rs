@@ -16,7 +16,8 @@ use crate::wall_clock::now;
 const WINDOW_SECONDS: u64 = 3600;
 /// Failures within this number of seconds are stored as one entry.
 const RESOLUTION_SECONDS: u64 = 60;
-/// Maximum number of pipelines with recent results. Further ones are reported as `other`.
+/// Maximum number of pipelines with recent results. Further ones are reported as `other`, unless
+/// they can replace a pipeline of a namespace that has more.
 const MAX_PIPELINES: usize = 1000;
 
 /// The recent results of one pipeline. Times are in seconds since 1970.
@@ -38,7 +39,7 @@ impl Pipelines {
         if is_full(self) {
             self.expire(time);
         }
-        if is_full(self) {
+        if is_full(self) && !self.make_room_for(&key.0) {
             key = ("other".to_owned(), "other".to_owned());
         }
         let results = self.0.entry(key).or_default();
@@ -48,6 +49,26 @@ impl Pipelines {
             Some((since, count)) if time < *since + RESOLUTION_SECONDS => *count += 1,
             _ => results.failures.push_back((time, 1)),
         }
+    }
+
+    /// Removes a pipeline of the namespace with the most pipelines, unless that would leave it with
+    /// fewer than `namespace`. Returns whether a pipeline was removed.
+    fn make_room_for(&mut self, namespace: &str) -> bool {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for (owner, _) in self.0.keys() {
+            *counts.entry(owner).or_default() += 1;
+        }
+        let own = counts.get(namespace).copied().unwrap_or(0);
+        let largest = counts.into_iter().max_by_key(|(_, count)| *count);
+        let Some((largest, _)) = largest.filter(|(_, count)| *count > own + 1) else {
+            return false;
+        };
+        // The pipeline with the fewest failures is the least likely to have an alert.
+        let evicted = (self.0.iter())
+            .filter(|((owner, _), _)| owner == largest)
+            .min_by_key(|(_, results)| (results.count_failures(), results.last_success))
+            .map(|(key, _)| key.clone());
+        evicted.is_some_and(|key| self.0.remove(&key).is_some())
     }
 
     fn expire(&mut self, time: u64) {
@@ -139,6 +160,19 @@ mod tests {
         assert_eq!(failures_at(13_601), Some(1));
         assert_eq!(failures_at(15_599), Some(0));
         assert_eq!(failures_at(15_600), None);
+    }
+
+    #[test]
+    fn two_busy_namespaces_get_half_of_the_series_each() {
+        let mut all = Pipelines::default();
+        for namespace in ["web", "shop"] {
+            for number in 0..MAX_PIPELINES {
+                all.add((namespace.to_owned(), number.to_string()), number > 0, 10_000);
+            }
+        }
+        let of_shop = all.0.keys().filter(|(namespace, _)| namespace == "shop");
+        assert_eq!(of_shop.count(), MAX_PIPELINES / 2);
+        assert!(all.0.contains_key(&key("0")), "the failing pipeline stays");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 
 use super::lock;
-use crate::run_metrics::MAX_NAMED_SERIES;
+use super::names::MAX_NAMED_SERIES;
 
 /// The delivery to one sink at the time of a measurement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
