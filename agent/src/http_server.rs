@@ -1,6 +1,7 @@
 //! A small HTTP/1 server for the spans of steps and the metrics of the agent. Its clients are not
 //! trusted, so it limits the number, the memory and the lifetime of connections.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
@@ -17,11 +18,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-/// Maximum number of open connections of one server. Further connections wait.
-const MAX_CONNECTIONS: usize = 4;
 /// Maximum size of the read buffer of a connection, which also limits the headers.
 const MAX_BUFFER_BYTES: usize = 64 << 10;
 /// The time after which a connection is closed. Each connection carries one request.
@@ -32,6 +31,16 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub(crate) type Request = hyper::Request<Incoming>;
 pub(crate) type Response = hyper::Response<Full<Bytes>>;
 
+/// The maximum number of open connections of a server, and what happens to a further one.
+#[derive(Clone, Copy)]
+pub(crate) enum ConnectionLimit {
+    /// It waits. This suits a server with one client, which can only delay itself.
+    Wait(usize),
+    /// It replaces the oldest connection, so that idle clients cannot block others. This suits a
+    /// server that responds immediately.
+    CloseOldest(usize),
+}
+
 /// The part of a server that responds to requests.
 pub(crate) trait Handler: Send + Sync {
     fn respond(&self, request: Request) -> BoxFuture<'_, Response>;
@@ -41,19 +50,32 @@ pub(crate) trait Handler: Send + Sync {
 pub(crate) async fn serve<S, A>(
     mut poll_accept: impl FnMut(&mut Context<'_>) -> Poll<io::Result<(S, A)>>,
     handler: Arc<dyn Handler>,
+    limit: ConnectionLimit,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut connections = JoinSet::new();
+    let mut by_age = VecDeque::<AbortHandle>::new();
     loop {
-        if connections.len() >= MAX_CONNECTIONS {
+        if let ConnectionLimit::Wait(max) = limit
+            && connections.len() >= max
+        {
             connections.join_next().await;
         }
         let Ok((stream, _)) = poll_fn(&mut poll_accept).await else {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        connections.spawn(serve_connection(stream, Arc::clone(&handler)));
+        while connections.try_join_next().is_some() {}
+        by_age.retain(|connection| !connection.is_finished());
+        if let ConnectionLimit::CloseOldest(max) = limit
+            && by_age.len() >= max
+            && let Some(oldest) = by_age.pop_front()
+        {
+            oldest.abort();
+            connections.join_next().await;
+        }
+        by_age.push_back(connections.spawn(serve_connection(stream, Arc::clone(&handler))));
     }
 }
 

@@ -10,9 +10,13 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 
-use crate::http_server::{self, Handler, Request, Response, error_response, response};
+use crate::http_server::{
+    self, ConnectionLimit, Handler, Request, Response, error_response, response,
+};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// Maximum number of open connections to the endpoint.
+const MAX_CONNECTIONS: usize = 64;
 
 /// The metrics of an agent. Clones share their values.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +34,9 @@ pub struct AgentMetrics {
 impl AgentMetrics {
     /// Serves the metrics at `/metrics`, until the future is dropped.
     pub async fn serve(self, listener: TcpListener) {
-        http_server::serve(move |context| listener.poll_accept(context), Arc::new(self)).await;
+        let limit = ConnectionLimit::CloseOldest(MAX_CONNECTIONS);
+        http_server::serve(move |context| listener.poll_accept(context), Arc::new(self), limit)
+            .await;
     }
 
     fn format(&self) -> String {
@@ -66,5 +72,37 @@ impl Handler for AgentMetrics {
             error_response(StatusCode::NOT_FOUND, "an agent only serves /metrics")
         };
         Box::pin(std::future::ready(answer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn idle_connections_do_not_block_the_metrics() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let scrape = async {
+            let mut idle = Vec::new();
+            for _ in 0..MAX_CONNECTIONS + 10 {
+                idle.push(TcpStream::connect(address).await.unwrap());
+            }
+            let mut scraper = TcpStream::connect(address).await.unwrap();
+            scraper.write_all(b"GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+            let mut page = String::new();
+            scraper.read_to_string(&mut page).await.unwrap();
+            assert!(page.contains("tenon_agent_slots 0"), "{page}");
+            assert_eq!(idle[0].read(&mut [0]).await.unwrap(), 0, "the oldest one is closed");
+        };
+        tokio::select! {
+            () = AgentMetrics::default().serve(listener) => panic!("the server has stopped"),
+            done = tokio::time::timeout(Duration::from_secs(20), scrape) => done.unwrap(),
+        }
     }
 }

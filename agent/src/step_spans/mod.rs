@@ -164,8 +164,12 @@ impl SpanForwarder {
     }
 }
 
+/// Maximum number of open connections to the socket of a container.
+const MAX_CONNECTIONS: usize = 4;
+
 async fn serve(listener: UnixListener, endpoint: Arc<Endpoint>) {
-    http_server::serve(move |context| listener.poll_accept(context), endpoint).await;
+    let limit = http_server::ConnectionLimit::Wait(MAX_CONNECTIONS);
+    http_server::serve(move |context| listener.poll_accept(context), endpoint, limit).await;
 }
 
 /// Creates the socket of a container, to which all users of the container can connect.
