@@ -29,7 +29,13 @@ pub fn to_web_url(url: &str) -> String {
 /// because an HTTPS token must never be sent over plain HTTP.
 pub fn is_same_server(one: &str, other: &str) -> bool {
     let server = |url: &str| -> Vec<String> {
-        to_web_url(url).split('/').take(3).map(str::to_owned).collect()
+        // The conversion would remove `.git` from a host name that has no path.
+        let url = if url.starts_with("http") && url.contains("://") {
+            url.to_owned()
+        } else {
+            to_web_url(url)
+        };
+        url.split('/').take(3).map(str::to_owned).collect()
     };
     server(one) == server(other)
 }

@@ -9,6 +9,11 @@ use crate::address::{split_owner_and_name, to_web_url};
 use crate::forge::Forge;
 use crate::json::text;
 
+/// The API of github.com.
+pub(crate) const GITHUB_API: &str = "https://api.github.com";
+/// The API of Bitbucket Cloud. It is the default for this forge, whatever the repository's URL is.
+pub(crate) const BITBUCKET_API: &str = "https://api.bitbucket.org/2.0";
+
 /// A prepared HTTP request to the API of a forge (a Git host such as GitHub). The caller is
 /// responsible for sending it.
 #[derive(Clone, PartialEq, Eq)]
@@ -82,11 +87,11 @@ impl<'a> RepositoryApi<'a> {
         let parts = RepositoryPath::parse(forge, &path, api)?;
         let root = format!("{scheme}://{host}{}", parts.base);
         let usual = match forge {
-            Forge::GitHub if host == "github.com" => "https://api.github.com".to_owned(),
+            Forge::GitHub if host == "github.com" => GITHUB_API.to_owned(),
             Forge::GitHub => format!("{root}/api/v3"),
             Forge::GitLab => format!("{root}/api/v4"),
             Forge::Gitea => format!("{root}/api/v1"),
-            Forge::Bitbucket => "https://api.bitbucket.org/2.0".to_owned(),
+            Forge::Bitbucket => BITBUCKET_API.to_owned(),
             Forge::BitbucketServer => format!("{root}/rest"),
             Forge::Git => return None,
         };

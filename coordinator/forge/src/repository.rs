@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::address::{remove_credentials, to_web_url};
-use crate::api::RepositoryApi;
+use crate::address::{is_same_server, remove_credentials, to_web_url};
+use crate::api::{BITBUCKET_API, GITHUB_API, RepositoryApi};
 use crate::app::App;
 use crate::forge::Forge;
 
@@ -102,8 +102,32 @@ impl Repository {
     /// `forge` is the fallback if no forge type is stored.
     pub fn forge_api(&self, forge: Option<Forge>) -> Option<RepositoryApi<'_>> {
         let forge = self.forge.or(forge)?;
+        // The fallback comes from a webhook request, whose sender must not select the server.
+        if self.separate_api_server(Some(forge)) != self.separate_api_server(self.forge) {
+            return None;
+        }
         let api = RepositoryApi::new(forge, &self.url, self.api.as_deref(), self.token.as_deref())?;
         Some(if self.app.is_some() { api.for_github_app() } else { api })
+    }
+
+    /// Returns whether these settings send credentials to a server that gets none with the `previous`
+    /// settings of the same repository.
+    pub fn has_new_api_server(&self, previous: &Repository) -> bool {
+        let known = previous.separate_api_server(previous.forge);
+        self.separate_api_server(self.forge)
+            .is_some_and(|api| known.is_none_or(|known| !is_same_server(api, known)))
+    }
+
+    /// Returns the URL of the API for this type of forge, unless the API belongs to the Git server.
+    fn separate_api_server(&self, forge: Option<Forge>) -> Option<&str> {
+        let usual = (forge == Some(Forge::Bitbucket)).then_some(BITBUCKET_API);
+        let api = self.api.as_deref().or(usual)?;
+        let services =
+            [("https://github.com", GITHUB_API), ("https://bitbucket.org", BITBUCKET_API)];
+        let is_of_service = services
+            .iter()
+            .any(|(site, own)| is_same_server(&self.url, site) && is_same_server(api, own));
+        (!is_of_service && !is_same_server(api, &self.url)).then_some(api)
     }
 
     /// Returns the URL of a commit's web page, or `None` if the Git server has no such pages.
@@ -156,6 +180,42 @@ impl Repository {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sender_of_a_webhook_cannot_move_the_token_to_another_server() {
+        let target = |url: &str, sender| {
+            let repository = Repository { url: url.to_owned(), ..Repository::default() };
+            repository.forge_api(Some(sender)).map(|api| api.build_repository_call().url)
+        };
+        for sender in Forge::ALL {
+            let url = target("https://git.test/o/r", sender);
+            assert_eq!(url.is_none(), matches!(sender, Forge::Bitbucket | Forge::Git), "{url:?}");
+            assert!(url.is_none_or(|url| url.starts_with("https://git.test/")), "{sender}");
+        }
+        assert!(target("https://bitbucket.org/o/r", Forge::Bitbucket).is_some());
+    }
+
+    #[test]
+    fn only_another_server_counts_as_a_new_api() {
+        let own = "https://git.test/o/r";
+        for (url, old_api, forge, api, is_new) in [
+            (own, None, Forge::Bitbucket, None, true),
+            (own, None, Forge::Git, Some("https://api.test"), true),
+            (own, None, Forge::Gitea, Some("http://git.test/api/v1"), true),
+            (own, None, Forge::Gitea, Some("https://git.test.git"), true),
+            (own, None, Forge::GitHub, Some(GITHUB_API), true),
+            (own, None, Forge::GitLab, Some("https://git.test/lab/api/v4"), false),
+            (own, Some("https://api.test/1"), Forge::Bitbucket, Some("https://api.test/2"), false),
+            ("git@github.com:o/r.git", None, Forge::GitHub, Some(GITHUB_API), false),
+            ("https://bitbucket.org/o/r", None, Forge::Bitbucket, None, false),
+        ] {
+            let (url, old_api) = (url.to_owned(), old_api.map(str::to_owned));
+            let previous = Repository { url, api: old_api, ..Repository::default() };
+            let changed =
+                Repository { forge: Some(forge), api: api.map(str::to_owned), ..previous.clone() };
+            assert_eq!(changed.has_new_api_server(&previous), is_new, "{forge} {api:?}");
+        }
+    }
 
     #[test]
     fn each_forge_has_its_own_address_for_a_commit() {

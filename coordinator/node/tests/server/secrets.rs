@@ -166,3 +166,28 @@ async fn a_wrong_token_for_a_private_server_is_refused_without_details() {
     assert!(explained.contains("git cannot read"), "{explained}");
     secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_token_does_not_follow_the_api_to_another_server() {
+    let secured = Secured::start(Limits::default()).await;
+    // Without polling and `requireAccess`, the coordinator contacts none of these servers.
+    let add = async |client: char, mut body: Value| {
+        body["url"] = "http://127.0.0.1:1/team/app".into();
+        (body["namespace"], body["poll"]) = ("team".into(), "0".into());
+        send(&secured, client, "/v1/repositories", Some(body)).await["code"].clone()
+    };
+    assert_eq!(add('O', json!({"forge": "gitea", "token": "first"})).await, Value::Null);
+
+    for client in ['d', 'O'] {
+        assert_eq!(add(client, json!({"forge": "bitbucket"})).await, "denied/credentials");
+    }
+    let elsewhere = "http://127.0.0.1:2";
+    assert_eq!(add('O', json!({"api": elsewhere})).await, "denied/credentials");
+    let stored = send(&secured, 'O', "/v1/repositories/app", None).await;
+    assert_eq!((&stored["forge"], &stored["hasToken"]), (&json!("gitea"), &json!(true)));
+
+    assert_eq!(add('d', json!({"forge": "gitlab"})).await, Value::Null);
+    assert_eq!(add('O', json!({"api": "http://127.0.0.1:1/api/v4"})).await, Value::Null);
+    assert_eq!(add('O', json!({"api": elsewhere, "token": "second"})).await, Value::Null);
+    secured.server.stop().await;
+}

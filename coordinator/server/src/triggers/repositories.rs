@@ -102,6 +102,8 @@ impl Api {
             self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;
             check_credentials_are_own(&repository, &request)?;
             repository.has_restricted_addresses = true;
+        } else if repository.has_new_api_server(&previous) {
+            check_credentials_are_own(&repository, &request)?;
         }
         if is_new || request.secret.as_deref().is_some_and(|secret| !secret.trim().is_empty()) {
             repository.has_restricted_secret = is_limited;
