@@ -96,17 +96,16 @@ impl Submission {
         context.is_truncated = false;
         context.labels = limit_size(labels, String::len, &mut context.is_truncated);
         context.params = limit_size(params, param_size, &mut context.is_truncated);
+        mask_keys(&mut context.labels, &mask);
         context.labels.values_mut().for_each(&mask);
+        mask_keys(&mut context.params, &mask);
         for value in context.params.values_mut() {
             match value {
                 ParamValue::String(text) => mask(text),
                 ParamValue::Array(items) => items.iter_mut().for_each(&mask),
                 ParamValue::Object(entries) => {
-                    for (mut key, mut text) in std::mem::take(entries) {
-                        mask(&mut key);
-                        mask(&mut text);
-                        entries.insert(key, text);
-                    }
+                    mask_keys(entries, &mask);
+                    entries.values_mut().for_each(&mask);
                 }
             }
         }
@@ -155,6 +154,14 @@ pub(crate) fn limit_size<'a, V: Clone + 'a>(
         kept.insert(key.clone(), value.clone());
     }
     kept
+}
+
+/// Masks the keys of a map. If several keys become equal, the last entry remains.
+fn mask_keys<V>(entries: &mut BTreeMap<String, V>, mask: impl Fn(&mut String)) {
+    for (mut key, value) in std::mem::take(entries) {
+        mask(&mut key);
+        entries.insert(key, value);
+    }
 }
 
 fn param_size(value: &ParamValue) -> usize {

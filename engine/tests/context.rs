@@ -161,6 +161,21 @@ fn secrets_are_masked_in_labels_and_in_the_keys_of_objects() {
 }
 
 #[test]
+fn secrets_are_masked_in_the_names_of_labels_and_params() {
+    let mut submission = pipeline_run(json!({
+        "pipelineSpec": {"tasks": [task("t", &[], json!({}))]},
+        "params": [{"name": "my-secret", "value": "a"}],
+    }));
+    submission.run.metadata_mut().labels = [("team/secret".to_owned(), "b".to_owned())].into();
+    submission.collect_labels_and_params(|text| *text = text.replace("secret", "***"));
+    let context = submission.context.unwrap();
+    assert_eq!(
+        json!([context.labels, context.params]),
+        json!([{"team/***": "b"}, {"my-***": "a"}])
+    );
+}
+
+#[test]
 fn each_placement_has_its_own_queue_time_and_agent_labels() {
     let mut sim = Sim::with_export(task_run(json!({
         "retries": 1,
