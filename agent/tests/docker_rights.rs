@@ -3,6 +3,7 @@
 
 use crate::support::{Machine, docker};
 use serde_json::{Value, json};
+use tenon_agent::cancel::Cancel;
 use tenon_agent::policy::Policy;
 use tenon_proto::agent::v1::Ending;
 use tenon_proto::agent::v1::ended::Outcome;
@@ -39,6 +40,27 @@ async fn default_permissions_are_minimal() {
     let first = "CapBnd:00000000800404fb\nNoNewPrivs:1\nSeccomp:2\nno-mknod\n100\n";
     assert!(log.starts_with(first), "{log}");
     assert!(log.contains("\nsu\n") && log.contains(" 7        7 "), "{log}");
+}
+
+#[tokio::test]
+async fn the_pause_container_has_limits() {
+    let machine = Machine::with(Policy { pids_limit: 100, ..Policy::default() }).await;
+    let (name, cancel) = (format!("limited-{}", std::process::id()), Cancel::default());
+    let pod = json!({
+        "name": name,
+        "steps": [{"script": "trap exit TERM; echo up; while :; do sleep 0.1; done"}],
+        "sidecars": [{"command": ["sleep", "1000"]}],
+    });
+    let inspect = async {
+        machine.printed.notified().await;
+        let ids = docker(&["ps", "-q", "--filter", "label=tenon.container=pause"]);
+        let format = "{{.Config.Hostname}} {{.HostConfig.PidsLimit}} {{.HostConfig.Memory}}";
+        let limits: Vec<_> = ids.lines().map(|id| docker(&["inspect", "-f", format, id])).collect();
+        cancel.stop.cancel();
+        limits
+    };
+    let (_, limits) = tokio::join!(machine.run_with(pod, vec![], vec![], &cancel), inspect);
+    assert!(limits.contains(&format!("{name} 100 {}", 128 << 20)), "{limits:?}");
 }
 
 #[tokio::test]

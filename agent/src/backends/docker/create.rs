@@ -32,6 +32,8 @@ pub enum Network {
 const CPU_PERIOD: i64 = 100_000;
 /// The smallest CPU quota per period that the kernel accepts, in microseconds.
 const MIN_CPU_QUOTA: i64 = 1_000;
+/// The memory limit of the pause container. It leaves room for the container runtime.
+pub const PAUSE_MEMORY_BYTES: i64 = 128 << 20;
 
 /// Returns the Docker request that creates the container of a step or sidecar.
 pub fn step_container(

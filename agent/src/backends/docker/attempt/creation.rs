@@ -184,6 +184,10 @@ impl DockerContainers<'_> {
             );
             self.memory_volumes.names().for_each(|name| create::hold_volume(&mut body, name));
             create::share_ipc(&mut body, None);
+            create::limit_processes(&mut body, self.attempt.options.policy.pids_limit);
+            if self.backend.machine.memory_limit == Some(true) {
+                create::limit_memory(&mut body, create::PAUSE_MEMORY_BYTES);
+            }
             if uses_host_users {
                 create::use_host_users(&mut body);
             }
