@@ -48,7 +48,7 @@ pub struct DirectoryCacheUse {
     /// The cache that provided the files, as a text for people, such as `the main branch`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The ID of the snapshot that was restored.
+    /// The ID of the snapshot that was restored. Missing if the cache comes from a task with Secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<String>,
     /// The total size of the restored files, in bytes.

@@ -1,8 +1,8 @@
 //! Determines which snapshots the replicated state refers to, and to whom they belong.
 //!
-//! A snapshot belongs to the namespaces of the artifacts, persistent claims, cached tasks, cached
-//! directories and runs that refer to it. An ended run refers to its snapshots while it can be
-//! resumed or repeated, or while its files can be downloaded.
+//! A snapshot belongs to the namespaces of the artifacts, persistent claims, cached tasks and runs
+//! that refer to it. An ended run refers to its snapshots while it can be resumed or repeated, or
+//! while its files can be downloaded.
 //!
 //! The origin of a new run determines which of these snapshots it may start with.
 
@@ -28,6 +28,9 @@ use crate::{Handle, blocking};
 /// The safety margin, in milliseconds, for which a finished run's snapshots are kept after they
 /// expire.
 const RETENTION_MARGIN_MS: i64 = 3_600_000;
+/// The namespace of the snapshots of cached directories. They belong to none, because only the table
+/// of caches decides which origins may read them.
+const NO_NAMESPACE: &str = "";
 
 impl Handle {
     /// Calls `visit` with the namespace and the ID of each snapshot that is still needed, until it
@@ -194,7 +197,8 @@ fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)>
     let cached = engine.cached_results().chain(offered).flat_map(|result| {
         result.workspaces.values().map(|snapshot| (result.namespace.as_str(), snapshot.id.as_str()))
     });
-    let all = claims.chain(cached).chain(coordinator.replica().directory_caches().snapshots());
+    let directories = coordinator.replica().directory_caches().snapshots();
+    let all = claims.chain(cached).chain(directories.map(|(_, id)| (NO_NAMESPACE, id)));
     all.filter_map(|(namespace, id)| Some((namespace.to_owned(), parse_snapshot_id(id)?))).collect()
 }
 

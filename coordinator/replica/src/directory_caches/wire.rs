@@ -69,11 +69,17 @@ pub(crate) fn note_suspects(replica: &Replica, report: &proto::Report) {
 }
 
 /// Adds the notices of an attempt's grant to the report of its end, so that its event shows them.
+///
+/// Also removes the snapshots of caches that come from tasks with Secrets. Submitters of all
+/// namespaces can download any snapshot whose ID they know.
 pub(crate) fn add_notices(replica: &Replica, attempt: &AttemptId, report: &mut Report) {
     let Report::Ended { directory_caches, .. } = report else { return };
     let Some(grant) = replica.directory_caches().grant(attempt) else { return };
-    for used in directory_caches.iter_mut().filter(|used| used.message.is_none()) {
+    for used in directory_caches {
         let directory = grant.directories.iter().find(|it| it.identity.path == used.path);
-        used.message = directory.and_then(|directory| directory.notice.clone());
+        used.message = used.message.take().or_else(|| directory?.notice.clone());
+        if directory.is_none_or(|directory| !directory.identity.secrets.is_none()) {
+            used.snapshot = None;
+        }
     }
 }
