@@ -56,8 +56,8 @@ pub struct VerifiedOrigin {
     /// Whether the run's definition comes from a fork.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub from_fork: bool,
-    /// Whether somebody who is no operator has set params for the run of a branch. Params can reach
-    /// scripts, and this person may have no right to push to the branch.
+    /// Whether a comment, or somebody who is no operator, has set params for the run of a branch or
+    /// tag. Params can reach scripts, and their author may have no right to push there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_params_of_submitter: bool,
     /// Whether this is a rerun for a commit that its branch or tag had already left. Its result says

@@ -336,10 +336,6 @@ impl Handle {
         request: &StartRequest,
     ) -> Result<(SelectedRun, TriggerEvent, Vec<Source>)> {
         let name = revision.check_request(request)?;
-        if request.has_params_of_submitter() {
-            // Older coordinators would give the run all rights of its branch.
-            self.check_repository_rules_support().await?;
-        }
         let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
         let invalid = |why: String| Fault::new(codes::INVALID_REPOSITORY_FILES, shorten(&why));

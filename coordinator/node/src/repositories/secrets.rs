@@ -20,7 +20,7 @@ use tenon_tekton::load::{Node, Source, Value, load};
 
 use super::keys::{REPOSITORY_SECRET, repository_scope};
 use super::limited_secrets::read_limits;
-use super::submit::event_params;
+use super::submit::has_params_of_comment;
 use crate::{Handle, stored};
 
 /// The annotation that marks a run's copy of a Secret as the Secret of a repository. The annotation
@@ -63,8 +63,7 @@ impl Handle {
         if !event.is_own_code() {
             return Ok(secrets);
         }
-        // The author of a comment may have no right to push to the branch or tag.
-        let has_params_of_comment = event_params(repository, event) != repository.params;
+        let has_params_of_comment = has_params_of_comment(repository, event);
         let scope = Some(repository_scope(&repository.name));
         for mut document in stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await? {
             let name = document["metadata"]["name"].as_str().unwrap_or_default().to_owned();

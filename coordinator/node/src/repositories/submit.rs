@@ -140,6 +140,10 @@ impl Handle {
             request.check_may_reach_credentials()?;
         }
         let origin = verified_origin(trigger, &selected_run.name);
+        if origin.has_params_of_submitter {
+            // Older coordinators would give the run all rights of its branch.
+            self.check_repository_rules_support().await?;
+        }
         self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
         Ok((prepared, origin))
     }
@@ -352,6 +356,12 @@ pub fn event_params(repository: &Repository, event: &Event) -> BTreeMap<String, 
     let given = CommentCommand::parse_params(&event.comment).into_iter();
     let given = given.filter(|(name, _)| repository.params.contains_key(name));
     repository.params.clone().into_iter().chain(given).collect()
+}
+
+/// Returns whether a comment overrides a template variable of the repository. Its author may have no
+/// right to push to the branch or tag.
+pub fn has_params_of_comment(repository: &Repository, event: &Event) -> bool {
+    event_params(repository, event) != repository.params
 }
 
 /// Returns the URLs of an event's target repository and source repository, in that order.

@@ -7,7 +7,7 @@ use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web
 
 use super::forge_requests::{read_outcome, send, with_token};
 use super::manual_start::StartRequest;
-use super::submit::RunTrigger;
+use super::submit::{RunTrigger, has_params_of_comment};
 use crate::object_keys::repository_key;
 use crate::{Handle, stored};
 
@@ -39,7 +39,8 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         commit: checkout.commit.clone(),
         pull_request: event.number.filter(|_| !is_push),
         from_fork: !event.is_own_code(),
-        has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter),
+        has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter)
+            || (is_push && has_params_of_comment(repository, event)),
         is_outdated: false,
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
