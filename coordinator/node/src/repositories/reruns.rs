@@ -70,9 +70,12 @@ impl RepositoryWorker {
             found.sort_by(|one, other| one.id.cmp(&other.id));
             Ok(found)
         };
-        for Run { id, rerun_of, repository, .. } in blocking(find).await? {
-            // A rerun with other files has no repository.
-            if let Some(of) = rerun_of.filter(|_| cache.repositories.contains_key(&repository)) {
+        for Run { id, rerun_of, repository, namespace, .. } in blocking(find).await? {
+            // A rerun with other files has no repository, and a repository can move to another
+            // namespace.
+            let known = cache.repositories.get(&repository);
+            let is_own = known.is_some_and(|known| known.namespace == namespace);
+            if let Some(of) = rerun_of.filter(|_| is_own) {
                 cache.reruns.entry(repository).or_default().push(Rerun { of, id });
             }
         }
