@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tenon_builtin::approval::{describe_approvers, is_approver};
 use tenon_cel::{CostBudget, Meter};
-use tenon_engine::VerifiedOrigin;
 use tenon_engine::custom::Decision;
 use tenon_engine::task_cache::recipe::{IGNORE, MODE, OFF};
+use tenon_engine::{RunObject, VerifiedOrigin};
 use tenon_tekton::k8s::Secret;
 
 use crate::as_code::AnnotationPattern;
@@ -216,6 +216,13 @@ impl PreparedRun {
             && serde_json::to_string(submission).map_or(true, |json| json.contains(IGNORE))
         {
             submission.run.metadata_mut().annotations.insert(MODE.to_owned(), OFF.to_owned());
+            if let RunObject::PipelineRun(run) = &mut submission.run {
+                // These annotations would override those of the run.
+                let settings = run.spec.task_run_specs.iter_mut();
+                for metadata in settings.filter_map(|settings| settings.metadata.as_mut()) {
+                    metadata.annotations.remove(MODE);
+                }
+            }
         }
     }
 }
