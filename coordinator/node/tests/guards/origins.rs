@@ -3,12 +3,18 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde_json::{Value, json};
+use tenon_blobs::{ChunkId, SnapshotId};
+use tenon_id_tokens::AttemptIdentity;
+use tenon_proto::agent::v1::coordinator_message::Message;
+use tenon_proto::agent::v1::report::What;
+use tenon_proto::agent::v1::{DirectoryCacheUse, Ended, Ran, StepEnded, TaskInvocation, ended};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::repositories::{KEY, add, outcome, process_repositories, started, with_key};
 use crate::support::agent::{TestAgent, hello};
 use crate::support::forge::{Repository, TestForge, push, request, tell};
-use crate::support::{TestNode, cluster_with, stop, text, wait_until};
+use crate::support::{TEST_TIMEOUT, TestNode, cluster_with, stop, text, wait_until};
 
 const SPEC: &str =
     "spec: {pipelineSpec: {tasks: [{name: t, taskSpec: {steps: [{name: say, image: a}]}}]}}";
@@ -19,6 +25,24 @@ fn build(labels: &str, annotations: &str) -> String {
         "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata:\n  name: build\n  labels: {{{labels}}}\n  \
          annotations: {{{KEY}/on-event: '[push, pull_request]', {KEY}/on-target-branch: '[*]', {annotations}}}\n{SPEC}\n"
     )
+}
+
+/// Returns the PipelineRun `build`, whose task has these annotations and reads the Secret `deploy`.
+fn build_with_secret(annotations: &Value, task_run_specs: &Value) -> String {
+    let secret = json!({"secretKeyRef": {"name": "deploy", "key": "token"}});
+    let step = json!({"name": "say", "image": "a", "env": [{"name": "T", "valueFrom": secret}]});
+    let task = json!({"metadata": {"annotations": annotations}, "steps": [step]});
+    let pipeline = json!({"tasks": [{"name": "t", "taskSpec": task}]});
+    let spec = json!({"taskRunSpecs": task_run_specs, "pipelineSpec": pipeline});
+    build("", "").replace(SPEC, &format!("spec: {spec}"))
+}
+
+async fn next_start(agent: &mut TestAgent) -> TaskInvocation {
+    loop {
+        if let Message::Start(start) = agent.hear().await.unwrap() {
+            return start;
+        }
+    }
 }
 
 /// A cluster with the repository `app`.
@@ -71,6 +95,30 @@ impl Team {
 
     async fn propose(&self, file: &str) -> String {
         self.deliver("topic", file, |commit| request(commit, 7, "open", false)).await
+    }
+
+    async fn change_repository(&self, mut settings: Value) {
+        (settings["name"], settings["url"]) = (json!("app"), json!(self.repository.url()));
+        let changed = self.node().post("/v1/repositories", settings).await;
+        assert_eq!(changed.status, 200, "{changed:?}");
+    }
+
+    /// Gives the repository the Secret `deploy`, which only the main branch gets.
+    async fn add_limited_secret(&self) {
+        let value =
+            json!({"repository": "app", "name": "deploy", "key": "token", "value": "s3cret"});
+        let limits = json!({"repository": "app", "limits": {"branches": ["main"]}});
+        for (path, body) in [("/v1/secrets", value), ("/v1/secrets/deploy/limits", limits)] {
+            let response = self.node().post(path, body).await;
+            assert_eq!(response.status, 200, "{response:?}");
+        }
+    }
+
+    /// Returns whether a commit status links to the run in the response to a rerun.
+    fn has_status_for(&self, rerun: &Value) -> bool {
+        let id = text(&rerun["run"]["id"]);
+        let heard = self.forge.heard.lock().unwrap();
+        heard.iter().any(|(_, _, body)| text(&body["target_url"]).ends_with(&id))
     }
 
     async fn submit(&self, manifest: &str) -> Value {
@@ -234,14 +282,8 @@ async fn a_rerun_keeps_its_origin_unless_it_has_other_files() {
     let unchanged = team.node().post(&path, json!({})).await.json();
     assert_eq!(place_of(&unchanged["run"]), json!(["rerun", "app", "main", true]));
 
-    let is_linked = |run: &Value| {
-        let heard = team.forge.heard.lock().unwrap();
-        heard
-            .iter()
-            .any(|(_, _, body)| text(&body["target_url"]).ends_with(&text(&run["run"]["id"])))
-    };
-    wait_until("the commit status", async || is_linked(&unchanged).then_some(())).await;
-    assert!(!is_linked(&changed), "{:?}", team.forge.statuses(&commit));
+    wait_until("the commit status", async || team.has_status_for(&unchanged).then_some(())).await;
+    assert!(!team.has_status_for(&changed), "{:?}", team.forge.statuses(&commit));
     team.stop().await;
 }
 
@@ -278,5 +320,109 @@ async fn a_shell_could_get_the_id_tokens_of_a_repository_while_its_run_is_active
     team.start_agent().await;
     team.node().wait_for_run_status(&pushed, "succeeded").await;
     assert!(!has_credentials());
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rerun_in_the_former_namespace_of_a_repository_sets_no_commit_status() {
+    let mut team = Team::start().await;
+    team.start_agent().await;
+    let former = team.push("main", &build("", "")).await;
+    team.change_repository(json!({"namespace": "other"})).await;
+    let current = team.push("main", &build("", "")).await;
+    let mut reruns = Vec::new();
+    for (run, namespace) in [(former, "default"), (current, "other")] {
+        let ended = team.node().wait_for_run_status(&run, "succeeded").await;
+        assert_eq!(ended["namespace"], namespace);
+        reruns.push(team.node().post(&format!("/v1/runs/{run}/rerun"), json!({})).await.json());
+    }
+
+    wait_until("the commit status", async || team.has_status_for(&reruns[1]).then_some(())).await;
+    assert!(!team.has_status_for(&reruns[0]));
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_params_of_a_comment_get_neither_the_id_tokens_nor_the_caches_of_the_main_branch() {
+    let team = Team::start().await;
+    team.change_repository(json!({"params": [{"name": "level", "value": "1"}]})).await;
+    let mut agent = TestAgent::dial(&team.node().url, hello("a1", "x")).await.unwrap();
+    let mut inspect_next_task = async || {
+        let start = next_start(&mut agent).await;
+        let attempt = start.attempt.unwrap();
+        agent.succeed(&attempt).await;
+        let mut identity = AttemptIdentity { run_id: attempt.run_id, ..Default::default() };
+        team.node().handle().add_run_origin(&mut identity).await.unwrap();
+        (identity.subject(), start.directory_caches[0].key.clone())
+    };
+    let pushed = team.push("main", &build("", "tenon.dev/cache-paths: /cache")).await;
+    let of_main = inspect_next_task().await;
+    let commit = team.get(&pushed).await["commit"].clone();
+    let comment = async |id: &str, note: &str| {
+        let body = json!({
+            "user": {"username": "ann", "id": 5}, "commit": {"id": commit},
+            "project": {"web_url": "https://git.test/team/app", "default_branch": "main"},
+            "object_attributes": {"note": note},
+        });
+        tell(&team.node().url, "app", id, &("Note Hook", body)).await;
+    };
+
+    comment("plain", "/test build").await;
+    assert_eq!(inspect_next_task().await, of_main);
+    comment("with-params", "/test build level=2").await;
+    let (subject, cache) = inspect_next_task().await;
+    assert_eq!(subject, "ns:default:manual");
+    assert_ne!(cache, of_main.1);
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cached_directory_of_a_task_with_a_limited_secret_is_not_available_as_a_snapshot() {
+    let team = Team::start().await;
+    team.add_limited_secret().await;
+    let mut agent = TestAgent::dial(&team.node().url, hello("a1", "x")).await.unwrap();
+    let file = build_with_secret(&json!({"tenon.dev/cache-paths": "/cache"}), &json!([]));
+    let snapshot = SnapshotId(ChunkId::of(b"private packages"));
+    team.push("main", &file).await;
+    let start = next_start(&mut agent).await;
+    let attempt = start.attempt.unwrap();
+    agent.succeed(&attempt).await;
+    agent.save_directory(&attempt, &start.directory_caches[0].key, snapshot).await;
+
+    let run = team.push("main", &file).await;
+    let mut start = next_start(&mut agent).await;
+    let (attempt, request) = (start.attempt.unwrap(), start.directory_caches.remove(0));
+    assert_eq!(request.snapshot, snapshot.to_string());
+    let used =
+        DirectoryCacheUse { path: request.path, snapshot: request.snapshot, ..Default::default() };
+    let step = StepEnded { step: "say".into(), started_at_ms: Some(1_000), ..Default::default() };
+    let outcome = Some(ended::Outcome::Ran(Ran {}));
+    let end = Ended { outcome, directory_caches: vec![used], ..Default::default() };
+    agent.begin(&attempt).await;
+    agent.report(&attempt, What::StepEnded(step)).await;
+    agent.report(&attempt, What::Ended(end)).await;
+    team.node().wait_for_run_status(&run, "succeeded").await;
+
+    let events = team.node().get(&format!("/v1/events?run={run}")).await;
+    let events = events.text();
+    assert!(events.contains(r#""hit""#) && !events.contains(&snapshot.to_string()), "{events}");
+    let handle = team.node().handle();
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    assert!(!handle.is_snapshot_of(snapshot, |owner| owner == "default", deadline).await.unwrap());
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_result_of_a_task_with_a_limited_secret_is_not_cached_for_other_branches() {
+    let team = Team::start().await;
+    team.add_limited_secret().await;
+    let mut agent = TestAgent::dial(&team.node().url, hello("a1", "x")).await.unwrap();
+    let cached = json!({"tenon.dev/cache": "true", "tenon.dev/cache-ignore": "deploy"});
+    let refresh = json!({"annotations": {"tenon.dev/cache-mode": "refresh"}});
+    let settings = json!([{"pipelineTaskName": "t", "metadata": refresh}]);
+    team.push("main", &build_with_secret(&cached, &settings)).await;
+
+    let start = next_start(&mut agent).await;
+    assert_eq!((start.secrets_json.len(), start.remembering), (1, None));
     team.stop().await;
 }
