@@ -130,6 +130,34 @@ fn a_forgotten_input_fails_the_task_and_its_changes_are_still_applied() {
 }
 
 #[test]
+fn appending_to_a_forgotten_input_fails_the_task_and_keeps_the_file() {
+    let tenon = Tenon::containers();
+    tenon.file("app/src/a", "one");
+    let changelog = tenon.dir().join("app/CHANGELOG");
+    let append = |inputs| task("release", Some(inputs), "echo new >> CHANGELOG");
+    let run = |inputs| tenon.run(&pipeline(&[append(inputs)]), &["-w", "source=app", "-o", "json"]);
+    let assert_refused = |output: CommandOutput| {
+        let end = end_of(&output, "release");
+        assert_eq!(end["reason"], "ChangesNotApplied", "{end}");
+        assert!(end["message"].as_str().unwrap().contains("it would replace CHANGELOG"), "{end}");
+    };
+    tenon.file("app/CHANGELOG", "old\n");
+    assert_refused(run("src"));
+    assert_eq!(read(&changelog), "old\n");
+
+    // A result that was cached without the file is refused too.
+    fs::remove_file(&changelog).unwrap();
+    assert_cache_status(&run("src").expect(0), "release", "stored");
+    tenon.file("app/CHANGELOG", "old\n");
+    assert_refused(run("src"));
+    run("src, CHANGELOG").expect(0);
+    assert_eq!(read(&changelog), "old\nnew\n");
+
+    let checkout = task("checkout", None, "mkdir src; echo old > CHANGELOG");
+    assert_refused(tenon.run(&run_with_claim(&[checkout, append("src")]), &["-o", "json"]));
+}
+
+#[test]
 fn a_cached_directory_is_neither_an_input_nor_an_output() {
     let tenon = Tenon::containers();
     tenon.file("app/target/count", "of the user");

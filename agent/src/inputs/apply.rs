@@ -15,7 +15,6 @@ use rustix::fs::{AtFlags, Mode, mkdirat, renameat, unlinkat};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::backup::Backup;
 use super::listing::{Change, Entry, Kind};
 use super::node::{Node, SET_ID_BITS, Sharing, Tree, at};
 use super::workspace::Workspace;
@@ -30,8 +29,6 @@ pub struct Conflicts {
     pub kept: Vec<PathBuf>,
     /// The paths that somebody else has changed since the task started, and that were replaced.
     pub overwritten: Vec<PathBuf>,
-    /// The replaced files that are in the backup.
-    pub backed_up: Vec<PathBuf>,
 }
 
 /// Applies the changes of one task to one workspace.
@@ -39,7 +36,8 @@ pub struct Applier<'a> {
     workspace: &'a Workspace,
     /// Opens the content of a new or changed file.
     open: &'a mut dyn FnMut(&Entry) -> io::Result<File>,
-    backup: &'a mut Backup,
+    /// The earlier outputs of the task that its changes replace, sorted by their paths.
+    earlier_outputs: &'a [Entry],
     sharing: Sharing,
     temporary: String,
     /// For cached changes: the time of the newest input, and the time that restored files get.
@@ -55,7 +53,7 @@ impl<'a> Applier<'a> {
     pub fn new(
         workspace: &'a Workspace,
         open: &'a mut dyn FnMut(&Entry) -> io::Result<File>,
-        backup: &'a mut Backup,
+        earlier_outputs: &'a [Entry],
         id: &str,
         newest_input_ns: Option<i64>,
     ) -> Applier<'a> {
@@ -65,7 +63,7 @@ impl<'a> Applier<'a> {
         Applier {
             workspace,
             open,
-            backup,
+            earlier_outputs,
             sharing: Sharing::IntendedOwner,
             temporary: format!("{TEMPORARY_PREFIX}{id}"),
             cached_times: newest_input_ns.map(|it| (it, now_ns.max(it.saturating_add(1_000)))),
@@ -148,9 +146,9 @@ impl<'a> Applier<'a> {
             if before.is_some() && !self.may_overwrite(path) {
                 return Ok(());
             }
-            return self.create_output(parent, name, before, &wanted);
+            return self.create(parent, name, &wanted);
         };
-        let mut current = read_state(&node, path, &[before, Some(after)])?;
+        let current = read_state(&node, path, &[before, Some(after)])?;
         if let Some(before) = before.filter(|before| before.kind == after.kind) {
             // Attributes that the task has not changed stay as they are now.
             if before.owner() == after.owner() {
@@ -183,34 +181,25 @@ impl<'a> Applier<'a> {
                 )),
                 removed => removed.map_err(io::Error::from),
             }
-            .and_then(|()| self.create_output(parent, name, before, &wanted));
+            .and_then(|()| self.create(parent, name, &wanted));
         }
-        if before.is_none() && self.workspace.has_user_data && current.kind() != Kind::Special {
-            if current.is_file() && current.content.is_empty() {
-                current.content = node.hash().unwrap_or_default();
-            }
-            if self.backup.keep(parent, name, &current)? {
-                self.conflicts.backed_up.push(path.to_owned());
-            }
+        let is_unseen = before.is_none() && current.kind() != Kind::Special;
+        if is_unseen && !self.is_earlier_output(&current) && !self.may_overwrite(path) {
+            return Ok(());
         }
         if after.is_directory() {
             remove_file(parent, name)?;
         }
-        self.create_output(parent, name, before, &wanted)
+        self.create(parent, name, &wanted)
     }
 
-    /// Like [`Applier::create`], but also records that the content is not the work of the user.
-    fn create_output(
-        &mut self,
-        parent: &Node,
-        name: &OsStr,
-        before: Option<&Entry>,
-        wanted: &Entry,
-    ) -> io::Result<()> {
-        if self.workspace.has_user_data && before.is_none() && !wanted.is_directory() {
-            self.backup.add_output(wanted);
-        }
-        self.create(parent, name, wanted)
+    /// Returns whether a file or link is an earlier output that has not changed since it was read.
+    fn is_earlier_output(&self, current: &Entry) -> bool {
+        let found = self.earlier_outputs.binary_search_by(|it| it.path().cmp(current.path()));
+        found.is_ok_and(|index| {
+            let output = &self.earlier_outputs[index];
+            (output.size, output.modified_ns) == (current.size, current.modified_ns)
+        })
     }
 
     /// Sets the attributes of a file or link that already has the right content.

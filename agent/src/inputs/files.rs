@@ -1,6 +1,6 @@
 //! The file work for the inputs of one attempt. All functions block, and none needs containers.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,9 +13,10 @@ use tenon_proto::agent::v1::{ArtifactRequest, CachedInputs, InputsSnapshot};
 use tokio_util::sync::CancellationToken;
 
 use super::apply::{Applier, Conflicts, find_missing_files};
-use super::backup::Backup;
 use super::listing::{Entry, append_field, append_listing, describe_differences};
+use super::messages::describe_unseen;
 use super::node::Tree;
+use super::outputs::{OutputHash, OutputList, find_replaced, hash_output, hash_outputs};
 use super::patterns::Selection;
 use super::result::{self, CachedResult, Changes, Effects, open_download};
 use super::scan::{Scan, hash_files};
@@ -47,6 +48,13 @@ pub struct State {
     pub local_directory: String,
     #[prost(bool, tag = "5")]
     pub has_breakpoints: bool,
+    /// The value of `InputsRequest.task`.
+    #[prost(string, tag = "6")]
+    pub task: String,
+    #[prost(string, repeated, tag = "7")]
+    pub patterns: Vec<String>,
+    #[prost(message, repeated, tag = "8")]
+    pub candidates: Vec<CachedInputs>,
 }
 
 impl State {
@@ -79,9 +87,6 @@ impl State {
     }
 }
 
-/// The conflicts in one workspace, and the directory with its replaced files.
-pub type Applied = (Conflicts, PathBuf);
-
 /// The inputs of one attempt.
 pub struct InputFiles {
     pub state: State,
@@ -98,7 +103,8 @@ pub struct InputFiles {
 
 impl InputFiles {
     /// Lists the inputs in the real workspaces. Returns whether each pattern has matched a path.
-    pub fn select(&mut self, patterns: &[String]) -> io::Result<Vec<bool>> {
+    pub fn select(&mut self) -> io::Result<Vec<bool>> {
+        let patterns = &self.state.patterns;
         let mut matched = vec![false; patterns.len()];
         for workspace in &mut self.state.workspaces {
             let selection = Selection::new(patterns, workspace).map_err(io::Error::other)?;
@@ -144,9 +150,7 @@ impl InputFiles {
         let earlier = CachedResult::new(self.open_store()?, candidate).inputs()?;
         let mut differences = Vec::new();
         for (workspace, earlier) in self.state.workspaces.iter().zip(&earlier) {
-            let is_ambiguous = self.state.workspaces.len() > 1;
-            let root = workspace.mounts.iter().find(|mount| is_ambiguous && mount.path.is_empty());
-            let root = Path::new(root.map_or("", |mount| mount.target.as_str()));
+            let root = self.displayed_root(workspace);
             let found = describe_differences(earlier, &workspace.inputs).into_iter();
             differences.extend(found.map(|(entry, what)| (entry, root, what)));
         }
@@ -195,7 +199,8 @@ impl InputFiles {
         &self,
         candidate: &CachedInputs,
         effects: &Effects,
-    ) -> io::Result<Vec<Applied>> {
+    ) -> io::Result<Vec<Conflicts>> {
+        let earlier = self.find_earlier_outputs(effects)?;
         let files = self.state.inputs().filter(|entry| !entry.is_directory());
         let newest_ns = files.map(|entry| entry.modified_ns).max().unwrap_or(0);
         let (dir, mut applied) = (self.downloads(), Vec::new());
@@ -209,36 +214,95 @@ impl InputFiles {
                 }
                 opened => opened,
             };
-            applied.push(self.apply(index, changes, &mut open, Some(newest_ns))?);
+            applied.push(self.apply(
+                index,
+                changes,
+                &earlier[index],
+                &mut open,
+                Some(newest_ns),
+            )?);
         }
         Ok(applied)
     }
 
     /// Applies the changes that the steps have made in the views.
-    pub fn apply_views(&self, effects: &Effects) -> io::Result<Vec<Applied>> {
+    pub fn apply_views(&self, effects: &Effects) -> io::Result<Vec<Conflicts>> {
+        let earlier = self.find_earlier_outputs(effects)?;
         let apply_view = |(index, changes): (usize, &Changes)| {
             let mut view = Tree::open(&self.view(index).files())?;
-            self.apply(index, changes, &mut |file: &Entry| view.read(file.path()), None)
+            let mut open = |file: &Entry| view.read(file.path());
+            self.apply(index, changes, &earlier[index], &mut open, None)
         };
         effects.workspaces.iter().enumerate().map(apply_view).collect()
+    }
+
+    /// Returns the earlier outputs of the task that its changes replace in each workspace. Fails if
+    /// they would replace any other file that is not an input.
+    fn find_earlier_outputs(&self, effects: &Effects) -> io::Result<Vec<Vec<Entry>>> {
+        let (mut outputs, mut unseen) = (Vec::new(), Vec::new());
+        for (index, Changes { changes }) in effects.workspaces.iter().enumerate() {
+            let workspace = &self.state.workspaces[index];
+            let replaced = find_replaced(workspace, changes)?;
+            let known = self.recognise_outputs(index, &replaced)?;
+            let (own, others): (Vec<Entry>, Vec<Entry>) =
+                replaced.into_iter().partition(|entry| known.contains(&hash_output(entry)));
+            outputs.push(own);
+            // An input that the task has not seen was created while it was running. This is a conflict.
+            let selection =
+                Selection::new(&self.state.patterns, workspace).map_err(io::Error::other)?;
+            let paths = others.iter().map(Entry::path).filter(|it| !selection.includes_file(it));
+            unseen.extend(paths.map(|path| self.displayed_root(workspace).join(path)));
+        }
+        describe_unseen(&unseen).map_or(Ok(outputs), |message| Err(io::Error::other(message)))
+    }
+
+    /// Returns hashes of the task's earlier outputs in a workspace, as far as they are needed to
+    /// recognise `entries`.
+    fn recognise_outputs(
+        &self,
+        index: usize,
+        entries: &[Entry],
+    ) -> io::Result<HashSet<OutputHash>> {
+        if entries.is_empty() {
+            return Ok(HashSet::new());
+        }
+        let workspace = &self.state.workspaces[index];
+        let mut known = OutputList::new(&self.data_dir, &self.state.task, workspace).read()?;
+        // The workspace can come from another agent or directory.
+        for candidate in self.state.candidates.iter().filter(|_| workspace.outlives_runs) {
+            if entries.iter().all(|entry| known.contains(&hash_output(entry))) {
+                break;
+            }
+            let effects =
+                self.open_store().and_then(|it| CachedResult::new(it, candidate).effects());
+            if let Some(earlier) = effects.as_ref().ok().and_then(|it| it.workspaces.get(index)) {
+                known.extend(hash_outputs(&earlier.changes));
+            }
+        }
+        Ok(known)
     }
 
     fn apply(
         &self,
         index: usize,
         changes: &Changes,
+        earlier_outputs: &[Entry],
         open: &mut dyn FnMut(&Entry) -> io::Result<std::fs::File>,
         newest_input_ns: Option<i64>,
-    ) -> io::Result<Applied> {
-        let (workspace, name) = (&self.state.workspaces[index], format!("{}-{index}", self.key));
-        let mut backup = Backup::new(&self.data_dir, &name, workspace.directory());
-        let id = ChunkId::of(name.as_bytes()).to_string();
-        let applier = Applier::new(workspace, open, &mut backup, &id[..16], newest_input_ns);
-        let conflicts = applier.apply(&changes.changes);
-        if let Err(error) = backup.finish() {
-            tracing::warn!(%error, "cannot update the backups of replaced files");
-        }
-        Ok((conflicts?, backup.dir))
+    ) -> io::Result<Conflicts> {
+        let workspace = &self.state.workspaces[index];
+        // The list comes first, so that it is complete if the agent is killed.
+        OutputList::new(&self.data_dir, &self.state.task, workspace).add(&changes.changes)?;
+        let id = ChunkId::of(format!("{}-{index}", self.key).as_bytes()).to_string();
+        Applier::new(workspace, open, earlier_outputs, &id[..16], newest_input_ns)
+            .apply(&changes.changes)
+    }
+
+    /// Returns the path that precedes the files of a workspace in messages.
+    fn displayed_root<'a>(&self, workspace: &'a Workspace) -> &'a Path {
+        let is_ambiguous = self.state.workspaces.len() > 1;
+        let root = workspace.mounts.iter().find(|mount| is_ambiguous && mount.path.is_empty());
+        Path::new(root.map_or("", |mount| mount.target.as_str()))
     }
 
     /// Saves the effects of the steps for the cache. Returns the snapshots by their names.

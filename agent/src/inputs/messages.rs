@@ -1,9 +1,8 @@
 //! The notes and warnings about declared inputs that users see.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::apply::Conflicts;
-use super::backup::RETENTION_DAYS;
 use super::files::State;
 use crate::mask::Masker;
 use crate::pod::PodPlan;
@@ -42,8 +41,8 @@ pub fn describe_hidden_files(state: &State) -> String {
     )
 }
 
-/// Returns the messages about the conflicts in one workspace. `backup` contains its replaced files.
-pub fn describe_conflicts(conflicts: &Conflicts, backup: &Path) -> Vec<String> {
+/// Returns the messages about the conflicts in one workspace.
+pub fn describe_conflicts(conflicts: &Conflicts) -> Vec<String> {
     let kept = name_paths(&conflicts.kept).map(|paths| {
         format!(
             "warning: {paths} changed in the workspace while the task was running; the task's own \
@@ -53,14 +52,17 @@ pub fn describe_conflicts(conflicts: &Conflicts, backup: &Path) -> Vec<String> {
     let overwritten = name_paths(&conflicts.overwritten).map(|paths| {
         format!("warning: the task has overwritten the changes of another task to {paths}")
     });
-    let backed_up = name_paths(&conflicts.backed_up).map(|paths| {
-        format!(
-            "the task has replaced {paths}, which it could not see; the previous content stays in \
-             {} for {RETENTION_DAYS} days",
-            backup.display()
-        )
-    });
-    [kept, overwritten, backed_up].into_iter().flatten().collect()
+    [kept, overwritten].into_iter().flatten().collect()
+}
+
+/// Returns the error message for files that a task would replace without having seen them, or `None`
+/// if there are none.
+pub fn describe_unseen(paths: &[PathBuf]) -> Option<String> {
+    Some(format!(
+        "it would replace {}, which it could not see and has not written before; add such files to \
+         tenon.dev/inputs, or delete them if they are outdated outputs",
+        name_paths(paths)?
+    ))
 }
 
 fn name_paths(paths: &[PathBuf]) -> Option<String> {

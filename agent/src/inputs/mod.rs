@@ -10,11 +10,11 @@
 
 mod access;
 mod apply;
-mod backup;
 mod files;
 mod listing;
 mod messages;
 mod node;
+mod outputs;
 mod patterns;
 mod result;
 mod scan;
@@ -114,11 +114,14 @@ pub async fn before_steps<C: Containers>(
         Err(io::Error::other("the Docker daemon cannot access the files of the agent").into())
     } else {
         let state = State {
-            workspaces: workspace::find_workspaces(&request.volumes, task, pod, plan),
+            workspaces: workspace::find_workspaces(request, task, pod, plan),
             miss: String::new(),
             save: request.save,
             local_directory: request.local_directory.clone(),
             has_breakpoints: pod.breakpoints.is_some(),
+            task: request.task.clone(),
+            patterns: request.patterns.clone(),
+            candidates: request.candidates.clone(),
         };
         let worker = Worker::new(attempt, plan, state, false);
         prepare(containers, request, &worker, plan).await
@@ -148,8 +151,7 @@ async fn prepare<C: Containers>(
 ) -> Result<(), Failure> {
     let sink = containers.attempt().sink;
     sink.progress("reading the inputs", 0, 0);
-    let patterns = request.patterns.clone();
-    let matched = worker.run(move |files| files.select(&patterns)).await?;
+    let matched = worker.run(InputFiles::select).await?;
     for warning in messages::describe_unmatched(&request.patterns, &matched) {
         sink.note(&sanitize(plan, &warning)).await;
     }

@@ -78,6 +78,13 @@ impl<'a> Selection<'a> {
         decision.0.is_some_and(|position| self.rules[position].includes) || self.is_required(path)
     }
 
+    /// Returns whether a file at this path is an input.
+    pub fn includes_file(&self, path: &Path) -> bool {
+        let paths = path.ancestors().filter(|it| !it.as_os_str().is_empty());
+        let decision = paths.fold(Decision::default(), |last, it| self.decide(it, last, &mut []));
+        self.includes(path, decision)
+    }
+
     /// Returns whether the containers need an entry, regardless of the patterns.
     pub fn is_required(&self, path: &Path) -> bool {
         self.workspace.required.iter().any(|required| as_path(required) == path)

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
-use tenon_proto::agent::v1::TaskInvocation;
+use tenon_proto::agent::v1::{InputsRequest, TaskInvocation};
 use tenon_tekton::k8s::Volume;
 use tenon_tekton::pod::Pod;
 
@@ -43,6 +43,9 @@ pub struct Workspace {
     /// The inputs. As soon as there is a view, this is its content before the first step.
     #[prost(message, repeated, tag = "8")]
     pub inputs: Vec<Entry>,
+    /// Whether the directory can contain files of earlier runs.
+    #[prost(bool, tag = "9")]
+    pub outlives_runs: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -116,14 +119,14 @@ impl Workspace {
     }
 }
 
-/// Returns the workspaces for the volumes with these names, in an order that only depends on the task.
+/// Returns the workspaces for the volumes of a request, in an order that only depends on the task.
 pub fn find_workspaces(
-    volumes: &[String],
+    request: &InputsRequest,
     task: &TaskInvocation,
     pod: &Pod,
     plan: &PodPlan,
 ) -> Vec<Workspace> {
-    let binds = find_binds(volumes, pod, plan);
+    let binds = find_binds(&request.volumes, pod, plan);
     let mut workspaces: Vec<Workspace> = Vec::new();
     for (volume, bind) in &binds {
         let directories = binds.iter().map(|(_, other)| (*other, mounted_directory(other)));
@@ -144,6 +147,8 @@ pub fn find_workspaces(
         let claim = volume.persistent_volume_claim.as_ref();
         workspace.is_lent |= claim.is_none();
         workspace.has_user_data |= claim.is_none_or(|it| task.claims.contains_key(&it.claim_name));
+        let is_shared = claim.is_some_and(|it| request.shared_claims.contains(&it.claim_name));
+        workspace.outlives_runs |= is_shared || workspace.has_user_data;
         let path = bind.source.strip_prefix(directory).map(to_bytes).unwrap_or_default();
         let mount = Mount { target: bind.target.clone(), path };
         if !workspace.mounts.contains(&mount) {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use tenon_confined::ConfinedDir;
 
-use super::files::{Applied, InputFiles};
+use super::apply::Conflicts;
+use super::files::InputFiles;
 use super::messages::{describe_conflicts, sanitize};
 use super::node::Sharing;
 use super::result::{Changes, Effects};
@@ -57,7 +58,7 @@ pub(super) async fn apply_changes<C: Containers>(
     worker: &Worker,
     plan: &PodPlan,
     effects: &Arc<Effects>,
-    write: impl FnOnce(&mut InputFiles) -> io::Result<Vec<Applied>> + Send + 'static,
+    write: impl FnOnce(&mut InputFiles) -> io::Result<Vec<Conflicts>> + Send + 'static,
 ) -> Result<(), Failure> {
     let applied = async {
         if user() != 0 {
@@ -68,8 +69,8 @@ pub(super) async fn apply_changes<C: Containers>(
         worker.run(write).await
     };
     let applied = applied.await.map_err(|error| not_applied(plan, &error))?;
-    for (conflicts, backup) in applied {
-        for message in describe_conflicts(&conflicts, &backup) {
+    for conflicts in applied {
+        for message in describe_conflicts(&conflicts) {
             containers.attempt().sink.note(&sanitize(plan, &message)).await;
         }
     }

@@ -128,6 +128,8 @@ pub(crate) fn inputs_request_to_wire(request: InputsRequest<'_>) -> proto::Input
         candidates: request.candidates.iter().filter_map(candidate).collect(),
         save: request.saves,
         local_directory: String::new(),
+        task: request.task,
+        shared_claims: request.shared_claims,
     }
 }
 

@@ -20,6 +20,7 @@ use tenon_tekton::substitute::apply_to_binding;
 use super::attempt_state::{AttemptCacheState, LookupState};
 use super::recipe::ignored_names;
 use super::{CachedResult, Snapshot, TaskCache};
+use crate::claims::claim_key;
 use crate::report::{MAX_ID_BYTES, MAX_MESSAGE_BYTES, truncate};
 use crate::taskrun::TaskRunState;
 use crate::{AttemptId, Engine, Time};
@@ -48,6 +49,10 @@ pub struct InputsRequest<'a> {
     pub candidates: &'a [CachedResult],
     /// Whether the result of a successful attempt will be cached.
     pub saves: bool,
+    /// The name of the task with its matrix combination.
+    pub task: String,
+    /// The names of the Pod's claims that outlive runs, or are copies of such claims.
+    pub shared_claims: Vec<String>,
 }
 
 /// What an agent has done for an [`InputsRequest`].
@@ -191,11 +196,15 @@ impl Engine {
         let run = self.runs.get(&attempt.run)?;
         let task_run = run.task_run(&attempt.task_run)?;
         let patterns = run.input_patterns(task_run).ok().filter(|patterns| !patterns.is_empty())?;
+        let pod = self.pod(attempt)?;
+        let is_shared = |name: &&str| self.shared.contains(&claim_key(&run.header.namespace, name));
         Some(InputsRequest {
             patterns,
-            volumes: filtered_volumes(task_run, self.pod(attempt)?),
+            volumes: filtered_volumes(task_run, pod),
             candidates: self.input_candidates(attempt),
             saves: task_run.compares_inputs(),
+            task: task_run.name_with_combination(),
+            shared_claims: pod.claims().into_keys().filter(is_shared).map(str::to_owned).collect(),
         })
     }
 

@@ -23,6 +23,8 @@ struct Project {
     home: TempDir,
     patterns: Vec<String>,
     workspace: Workspace,
+    task: &'static str,
+    candidates: Vec<CachedInputs>,
 }
 
 impl Project {
@@ -42,7 +44,7 @@ impl Project {
             ..Workspace::default()
         };
         let patterns = patterns.split(',').map(|pattern| pattern.trim().to_owned()).collect();
-        Project { home, patterns, workspace }
+        Project { home, patterns, workspace, task: "build", candidates: Vec::new() }
     }
 
     fn real(&self) -> PathBuf {
@@ -60,6 +62,9 @@ impl Project {
         let state = State {
             workspaces: vec![self.workspace.clone()],
             local_directory: self.home.path().join("chunks").display().to_string(),
+            task: self.task.to_owned(),
+            patterns: self.patterns.clone(),
+            candidates: self.candidates.clone(),
             ..State::default()
         };
         let mut files = InputFiles {
@@ -71,7 +76,7 @@ impl Project {
             artifacts: Vec::new(),
             cancel: CancellationToken::new(),
         };
-        files.select(&self.patterns).unwrap();
+        files.select().unwrap();
         files.hash().unwrap();
         files
     }
@@ -90,8 +95,14 @@ impl Project {
     /// Runs steps, applies their changes, and returns the cached result and the conflicts.
     fn run(&self, steps: impl FnOnce(&Path)) -> (CachedInputs, Conflicts) {
         let (files, effects) = self.run_steps(steps);
-        let (conflicts, _) = files.apply_views(&effects).unwrap().remove(0);
+        let conflicts = files.apply_views(&effects).unwrap().remove(0);
         (save(&files, &effects), conflicts)
+    }
+
+    /// Runs a step that writes `content` to the file `log`, and applies its changes.
+    fn write_log(&self, content: &str) -> std::io::Result<()> {
+        let (files, effects) = self.run_steps(|view| write(&view.join("log"), content));
+        files.apply_views(&effects).map(drop)
     }
 
     fn use_result(&self, result: &CachedInputs) -> std::io::Result<()> {
@@ -171,7 +182,7 @@ fn patterns_select_files_and_the_directories_that_lead_to_them() {
     project.workspace.mounts[0].path = b"src".to_vec();
     project.workspace.mount_points = vec![b"src/gen".to_vec()];
     assert_eq!(project.input_paths(), "src src/a.rs src/gen");
-    assert_eq!(project.begin().select(&project.patterns).unwrap(), [true, false, true]);
+    assert_eq!(project.begin().select().unwrap(), [true, false, true]);
 }
 
 #[test]
@@ -227,25 +238,68 @@ fn the_digest_is_that_of_the_view_if_a_file_changes_before_it_is_copied() {
 
 #[test]
 fn files_that_the_task_could_not_see_are_never_lost() {
-    let project = Project::new("**/*.rs", &["src/a.rs", "src/notes", "log"]);
-    let (_, conflicts) = project.run(|view| {
-        fs::remove_dir_all(view.join("src")).unwrap();
-        write(&view.join("log"), "first");
-    });
+    let project = Project::new("**/*.rs", &["src/a.rs", "src/notes"]);
+    project.run(|view| fs::remove_dir_all(view.join("src")).unwrap());
     assert_eq!(project.input_paths(), "");
     assert_eq!(project.read("src/notes"), "src/notes");
-    assert_eq!(conflicts.backed_up, [Path::new("log")]);
-    assert_eq!(project.read("../replaced/attempt-0/log"), "log");
-
-    // The output of an earlier run needs no backup.
-    let (_, conflicts) = project.run(|view| write(&view.join("log"), "second"));
-    assert!(conflicts.backed_up.is_empty());
-    assert_eq!(project.read("log"), "second");
 
     let (files, effects) = project.run_steps(|view| write(&view.join("src"), "a file"));
     let error = files.apply_views(&effects).unwrap_err().to_string();
     assert!(error.starts_with("src: the task has created a file"), "{error}");
     assert_eq!(project.read("src/notes"), "src/notes");
+}
+
+#[test]
+fn replacing_an_unseen_file_fails_and_changes_nothing_with_and_without_a_hit() {
+    for (patterns, has_user_data) in [("src", true), ("src", false), ("., !*.md", true)] {
+        let mut project = Project::new(patterns, &["src/a"]);
+        project.workspace.has_user_data = has_user_data;
+        let steps = |view: &Path| {
+            write(&view.join("src/a"), "formatted");
+            write(&view.join("CHANGES.md"), "new");
+        };
+        let (files, effects) = project.run_steps(steps);
+        let result = save(&files, &effects);
+        write(&project.real().join("CHANGES.md"), "old");
+        let before = dump(&project.real());
+
+        let (files, effects) = project.run_steps(steps);
+        let fresh = files.apply_views(&effects).unwrap_err().to_string();
+        assert!(fresh.starts_with("it would replace CHANGES.md, which it could not"), "{fresh}");
+        assert_eq!(project.use_result(&result).unwrap_err().to_string(), fresh);
+        assert_eq!(dump(&project.real()), before);
+    }
+}
+
+#[test]
+fn a_task_only_replaces_the_outputs_that_it_has_written_itself() {
+    let mut project = Project::new("src", &["src/a"]);
+    project.write_log("first").unwrap();
+    project.write_log("second").unwrap();
+    assert_eq!(project.read("log"), "second");
+
+    project.task = "test";
+    project.write_log("of another task").unwrap_err();
+    project.task = "build";
+    write(&project.real().join("log"), "edited");
+    project.write_log("third").unwrap_err();
+    assert_eq!(project.read("log"), "edited");
+
+    // A file that already has the content of an output counts as one.
+    project.write_log("edited").unwrap();
+    project.write_log("fourth").unwrap();
+}
+
+#[test]
+fn another_agent_recognises_the_outputs_in_a_shared_claim_by_the_cached_results() {
+    let mut project = Project::new("src", &["src/a"]);
+    let (result, _) = project.run(|view| write(&view.join("log"), "first"));
+    remove_tree(&project.home.path().join("task-outputs")).unwrap();
+    project.candidates = vec![CachedInputs::default(), result];
+    project.write_log("second").unwrap_err();
+    project.workspace.outlives_runs = true;
+    project.write_log("second").unwrap();
+    assert_eq!(project.read("log"), "second");
 }
 
 #[test]
@@ -256,15 +310,16 @@ fn an_edit_during_the_task_wins_in_a_directory_of_the_user_but_not_in_a_claim() 
         let (_, conflicts) = project.run(|view| {
             write(&view.join("changed"), "task");
             fs::remove_file(view.join("removed")).unwrap();
-            for name in ["changed", "removed", "untouched"] {
+            write(&view.join("new"), "task");
+            for name in ["changed", "new", "removed", "untouched"] {
                 write(&project.real().join(name), "user");
             }
         });
-        assert_eq!(project.read("changed"), winner);
+        assert_eq!([project.read("changed"), project.read("new")], [winner; 2]);
         assert_eq!(project.read("untouched"), "user");
         assert_eq!(project.real().join("removed").exists(), has_user_data);
         let reported = if has_user_data { conflicts.kept } else { conflicts.overwritten };
-        assert_eq!(reported, [Path::new("changed"), Path::new("removed")]);
+        assert_eq!(reported, ["changed", "new", "removed"].map(Path::new));
     }
 }
 
@@ -327,8 +382,8 @@ fn a_restarted_agent_applies_the_changes_again() {
     let applied = dump(&project.real());
 
     files.state = State::load(&files.dir).unwrap().unwrap();
-    let (conflicts, _) = files.apply_views(&effects).unwrap().remove(0);
-    assert!(conflicts.kept.is_empty() && conflicts.backed_up.is_empty(), "{conflicts:?}");
+    let conflicts = files.apply_views(&effects).unwrap().remove(0);
+    assert!(conflicts.kept.is_empty() && conflicts.overwritten.is_empty(), "{conflicts:?}");
     assert_eq!(dump(&project.real()), applied);
 }
 

@@ -2,7 +2,7 @@
 //!
 //! `SEED` selects the edits, and `EDITS` their number.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -136,6 +136,27 @@ fn check_merge(before: &Files, view: &Files, after: &Files) {
     }
 }
 
+/// Describes a file or link by its path, kind and content. Returns `None` for a directory.
+fn identify(path: &Path, state: &str) -> Option<String> {
+    let parts: Vec<&str> = state.splitn(3, ' ').collect();
+    (parts[0] != "directory").then(|| format!("{} {} {}", path.display(), parts[0], parts[2]))
+}
+
+/// Returns whether a task would replace a file that is neither an input nor one of its `outputs`.
+/// Otherwise, adds its new outputs.
+fn is_refused(before: &Files, view: &Files, outputs: &mut HashSet<String>) -> bool {
+    let seen = expected_view(before);
+    let created = || view.iter().filter(|(path, _)| !seen.contains_key(*path));
+    let replaces_other_file = created().any(|(path, state)| {
+        let old = before.get(path).and_then(|old| identify(path, old));
+        old.is_some_and(|old| !outputs.contains(&old) && Some(old) != identify(path, state))
+    });
+    if !replaces_other_file {
+        outputs.extend(created().filter_map(|(path, state)| identify(path, state)));
+    }
+    replaces_other_file
+}
+
 #[test]
 fn no_cached_result_differs_from_a_fresh_run() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
@@ -148,6 +169,7 @@ fn no_cached_result_differs_from_a_fresh_run() {
     let chunks = cached.home.path().join("chunks");
     let _open_store = tenon_blobs::LocalStore::open_shared(&chunks, 0, Default::default()).unwrap();
     let (mut results, mut commits, mut hits) = (HashMap::new(), vec![Files::new()], 0);
+    let (mut outputs, mut refusals) = (HashSet::new(), 0);
     for _ in 0..edits {
         if random.below(3) == 0 {
             check_out(&cached.real(), &commits[random.below(commits.len())]);
@@ -159,10 +181,15 @@ fn no_cached_result_differs_from_a_fresh_run() {
             assert_eq!(dump(view), expected_view(&before));
             run_task(view);
         });
-        let has_succeeded = files.apply_views(&effects).is_ok();
-        let after = dump(&fresh.real());
-        if has_succeeded {
-            check_merge(&before, &dump(&files.view(0).files()), &after);
+        let error = files.apply_views(&effects).err().map(|error| error.to_string());
+        let (view, after) = (dump(&files.view(0).files()), dump(&fresh.real()));
+        let has_refused = error.as_ref().is_some_and(|it| it.starts_with("it would replace"));
+        assert_eq!(has_refused, is_refused(&before, &view, &mut outputs), "{before:#?} {view:#?}");
+        if has_refused {
+            refusals += 1;
+            assert_eq!(after, before);
+        } else if error.is_none() {
+            check_merge(&before, &view, &after);
         }
 
         let applied = if let Some(result) = results.get(&cached.begin().state.digest()) {
@@ -173,13 +200,15 @@ fn no_cached_result_differs_from_a_fresh_run() {
             results.insert(files.state.digest(), save(&files, &effects));
             files.apply_views(&effects).map(drop)
         };
-        assert_eq!((applied.is_ok(), dump(&cached.real())), (has_succeeded, after), "{before:#?}");
-        commits.push(before);
-        for project in [&cached, &fresh] {
-            remove_tree(&project.home.path().join("replaced")).unwrap();
-            remove_tree(&project.home.path().join("outputs")).unwrap();
+        let applied = applied.err().map(|error| error.to_string());
+        assert_eq!((applied, dump(&cached.real())), (error, after), "{before:#?}");
+        if has_refused {
+            // The user deletes the outputs, so that most runs succeed.
+            remove_tree(&cached.real().join("out")).unwrap();
         }
+        commits.push(before);
     }
-    println!("{hits} of {edits} runs used a cached result");
+    println!("{hits} of {edits} runs used a cached result, and {refusals} were refused");
+    assert!(refusals > 0 && refusals * 2 <= edits, "most runs must succeed, but not all");
     assert!(hits * 5 >= edits && hits * 5 <= edits * 4, "both hits and misses must be common");
 }

@@ -1,0 +1,138 @@
+//! Decides which files a task may replace although it could not see them.
+//!
+//! A step that appends to a file which is not an input creates a new file in its view. Writing that
+//! file to the workspace would give a wrong result. A task may therefore only replace an unseen file
+//! whose content it has created itself. The agent recognises these outputs by a list of their hashes.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use rustix::fs::{Mode, OFlags};
+use tenon_blobs::ChunkId;
+
+use super::listing::{Change, Entry, Kind, append_field};
+use super::workspace::Workspace;
+use crate::directories::{entries, make_dir, remove_tree};
+
+/// The name of the directory of the agent that contains a list for each task and workspace.
+const LISTS_DIR: &str = "task-outputs";
+/// The maximum number of hashes in one list. The oldest ones are removed first.
+const MAX_OUTPUTS: usize = 1_000_000;
+/// The maximum number of lists. The least recently used ones are removed first.
+const MAX_LISTS: usize = 2_000;
+/// The maximum total size of the lists in bytes.
+const MAX_TOTAL_BYTES: u64 = 256 << 20;
+
+/// A hash of the path and content of a file or link.
+pub type OutputHash = [u8; 16];
+
+pub fn hash_output(entry: &Entry) -> OutputHash {
+    let mut fields = entry.kind.to_le_bytes().to_vec();
+    append_field(&mut fields, &entry.raw_path);
+    append_field(&mut fields, &entry.content);
+    let hash = ChunkId::of(&fields).0;
+    std::array::from_fn(|index| hash[index])
+}
+
+/// Returns the hashes of the files and links that a task has created.
+pub fn hash_outputs(changes: &[Change]) -> impl Iterator<Item = OutputHash> + '_ {
+    new_entries(changes).filter(|entry| !entry.is_directory()).map(hash_output)
+}
+
+fn new_entries(changes: &[Change]) -> impl Iterator<Item = &Entry> {
+    changes.iter().filter(|it| it.before.is_none()).filter_map(|it| it.after.as_ref())
+}
+
+/// Returns the files and links of a workspace that the task has not seen, and whose content its
+/// changes would replace. An unreadable file has no hash.
+pub fn find_replaced(workspace: &Workspace, changes: &[Change]) -> io::Result<Vec<Entry>> {
+    let (mut tree, mut replaced) = (workspace.open()?, Vec::new());
+    for new in new_entries(changes) {
+        // An inaccessible path is reported when the changes are applied.
+        let Ok(Some(node)) = tree.find(new.path()) else { continue };
+        let mut current = node.describe(new.path())?;
+        if current.is_file() {
+            current.content = node.hash().unwrap_or_default();
+        }
+        if matches!(current.kind(), Kind::File | Kind::Link) && !current.has_content_of(new) {
+            replaced.push(current);
+        }
+    }
+    Ok(replaced)
+}
+
+/// The outputs that the attempts of one task have written to one workspace on this machine.
+pub struct OutputList {
+    dir: PathBuf,
+    name: String,
+}
+
+impl OutputList {
+    pub fn new(data_dir: &Path, task: &str, workspace: &Workspace) -> OutputList {
+        let mut fields = Vec::new();
+        append_field(&mut fields, task.as_bytes());
+        append_field(&mut fields, workspace.directory().as_os_str().as_bytes());
+        OutputList { dir: data_dir.join(LISTS_DIR), name: ChunkId::of(&fields).to_string() }
+    }
+
+    pub fn read(&self) -> io::Result<HashSet<OutputHash>> {
+        Ok(read_hashes(&self.open()?)?.into_iter().collect())
+    }
+
+    /// Adds the outputs among these changes to the list.
+    pub fn add(&self, changes: &[Change]) -> io::Result<()> {
+        let new: Vec<OutputHash> = hash_outputs(changes).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        let file = self.open()?;
+        let mut all = read_hashes(&file)?;
+        let is_new_list = all.is_empty();
+        let repeated: HashSet<&OutputHash> = new.iter().collect();
+        all.retain(|hash| !repeated.contains(hash));
+        all.extend(&new);
+        let bytes = all[all.len().saturating_sub(MAX_OUTPUTS)..].as_flattened();
+        file.write_all_at(bytes, 0)?;
+        file.set_len(bytes.len() as u64)?;
+        if is_new_list { self.evict_lists() } else { Ok(()) }
+    }
+
+    /// Opens and locks the list, because local runs share it.
+    fn open(&self) -> io::Result<File> {
+        make_dir(&self.dir, 0o700)?;
+        let (path, flags) = (self.dir.join(&self.name), OFlags::RDWR | OFlags::CREATE);
+        let opened = rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?;
+        let file = File::from(opened);
+        file.lock()?;
+        Ok(file)
+    }
+
+    fn evict_lists(&self) -> io::Result<()> {
+        let mut lists: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
+        for list in entries(&self.dir)? {
+            // Another attempt can remove lists at the same time.
+            let Ok(metadata) = list.metadata() else { continue };
+            lists.push((metadata.modified()?, metadata.len(), list.path()));
+        }
+        lists.sort_unstable();
+        let mut total_bytes = 0;
+        for (newer_lists, (_, bytes, path)) in lists.iter().rev().enumerate() {
+            total_bytes += bytes;
+            if newer_lists >= MAX_LISTS || total_bytes > MAX_TOTAL_BYTES {
+                remove_tree(path)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_hashes(mut file: &File) -> io::Result<Vec<OutputHash>> {
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(bytes.as_chunks::<16>().0.to_vec())
+}
