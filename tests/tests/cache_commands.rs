@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
-use tenon_tests::{Tenon, finish, http_get, wait_until};
+use tenon_tests::{CommandOutput, Tenon, finish, http_get, wait_until};
 
 /// A task that adds a file of 100 kB to its cached directory, and prints the number of files.
 const COUNT: &str = r"
@@ -90,4 +90,42 @@ fn the_directories_of_a_cluster_are_listed_measured_and_cleared() {
     assert_eq!(fleet.json(&["cache", "clear", "--tasks"]), json!({"removed": 0}));
     assert_eq!(fleet.json(&["cache", "clear"]), json!({"removed": 1}));
     assert_eq!(count(&[]), ["1"]);
+}
+
+/// Returns the `task-end` event of the only task of a run.
+fn task_end(events: &CommandOutput) -> Value {
+    events.events().into_iter().find(|event| event["kind"] == "task-end").unwrap()
+}
+
+#[test]
+fn a_local_rerun_can_ignore_or_replace_the_caches() {
+    let tenon = Tenon::containers();
+    let first = task_end(&tenon.run(COUNT, &["-o", "json"]).expect(0));
+    let rerun = |flags: &[&str]| {
+        let args = [&["runs", "rerun", first["runId"].as_str().unwrap(), "-o", "json"], flags];
+        tenon.tenon(&args.concat()).expect(0).log().concat()
+    };
+    assert_eq!([rerun(&[]), rerun(&["--no-cache"]), rerun(&[])], ["2", "1", "3"]);
+    assert_eq!([rerun(&["--refresh-cache"]), rerun(&[])], ["1", "2"]);
+}
+
+#[test]
+fn a_rerun_on_a_cluster_can_ignore_cached_results() {
+    let fleet = Fleet::start_on(Tenon::containers(), 1, &[]);
+    let cached = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "TaskRun",
+        "metadata": {"generateName": "date-", "annotations": {"tenon.dev/cache": "true"}},
+        "spec": {"taskSpec": {"steps": [{"name": "s", "image": "busybox", "script": "date"}]}},
+    });
+    let first = task_end(&fleet.run(&cached.to_string(), &["-o", "json"]).expect(0));
+    let rerun = |flags: &[&str]| {
+        let args = [&["runs", "rerun", first["runId"].as_str().unwrap()], flags].concat();
+        let id = fleet.ask(&args).expect(0).stdout;
+        fleet.ask(&["runs", "wait", id.trim()]).expect(0);
+        task_end(&fleet.ask(&["events", id.trim()]).expect(0))["cache"].clone()
+    };
+    assert_eq!(rerun(&[])["status"], "hit");
+    assert_eq!(rerun(&["--no-cache"]), Value::Null);
+    assert_eq!(rerun(&["--refresh-cache"])["miss"], "the run refreshes the cache");
 }

@@ -2,6 +2,7 @@
 
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
+use tenon_engine::task_cache::recipe::MODE;
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
@@ -39,6 +40,8 @@ pub struct RerunOptions {
     pub by: String,
     /// Whether the run's pipeline has since started for another commit of the same branch or tag.
     pub has_newer_commit: bool,
+    /// The value of the annotation `tenon.dev/cache-mode`, or `None` for that of the earlier run.
+    pub cache: Option<String>,
 }
 
 impl RerunOptions {
@@ -164,6 +167,9 @@ impl Handle {
                 secrets::check_rebinding(run, &materials)?;
             }
             activity::annotate_rerun(&mut submission, &again.by);
+            if let Some(mode) = &again.cache {
+                submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.clone());
+            }
             let claims = submission.claims().filter(|(name, _)| again.rebinds(name));
             let begun_anew: Vec<String> = claims.map(|(_, claim)| claim).collect();
             tenon_intake::rebind(RequestOrigin::Api, &again.workspaces, &mut submission.run)?;

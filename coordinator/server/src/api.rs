@@ -31,7 +31,7 @@ use super::logs::LogIndexCache;
 use super::results::SearchIndex;
 use super::snapshot_access::parse_snapshots;
 use crate::agents::shells::Shells;
-use crate::runs::submission::{create_idempotency_key, prepare_run};
+use crate::runs::submission::{create_idempotency_key, parse_cache_mode, prepare_run};
 use crate::statistics::recent_runs::RecentRuns;
 
 /// The size, in bytes, at which a page of runs ends, even if the client has requested more runs.
@@ -237,12 +237,18 @@ impl Api {
                 .expect("a vector has room for any message");
             bytes
         })?;
+        let cache = parse_cache_mode(request.cache.as_deref())?;
         self.pass_rerun_snapshots(run, &request.workspaces, &context).await?;
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
         let (by, _) = context.caller.name_and_roles();
         let has_newer_commit = self.has_newer_commit(run, &context).await?;
-        let again =
-            RerunOptions { from_failed: request.from_failed, workspaces, by, has_newer_commit };
+        let again = RerunOptions {
+            from_failed: request.from_failed,
+            workspaces,
+            by,
+            has_newer_commit,
+            cache,
+        };
         let rerun = self.node.rerun_run(run, again, once, context.deadline);
         let started = self.before_deadline(&context, rerun).await?;
         Ok(RerunRunResponse { run: Some(started.run), replayed: started.replayed })

@@ -142,7 +142,7 @@ pub struct RunArgs {
     pub image_map: Option<PathBuf>,
 
     /// How the run uses cached results of tasks.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = EXECUTION)]
     pub cache: CacheModeArgs,
 
     /// The options that control the behaviour after a step has failed.
@@ -209,12 +209,12 @@ pub fn workspace(text: &str) -> Result<String, String> {
 /// The options that control the cache for results of tasks.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct CacheModeArgs {
-    /// Run all tasks, even if their results are cached, and do not add new results to the cache
-    #[arg(long, conflicts_with = "refresh_cache", help_heading = EXECUTION)]
+    /// Ignore cached results and cached directories, and do not add anything to the caches
+    #[arg(long, conflicts_with = "refresh_cache")]
     pub no_cache: bool,
 
-    /// Run all tasks, even if their results are cached, and replace the cached results
-    #[arg(long, help_heading = EXECUTION)]
+    /// Ignore cached results and cached directories, and replace them
+    #[arg(long)]
     pub refresh_cache: bool,
 }
 

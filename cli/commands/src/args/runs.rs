@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::run::CacheModeArgs;
 use super::{Output, RunsRestoreArgs, SecretArgs};
 
 /// List, show, cancel, repeat and remove runs
@@ -277,6 +278,10 @@ pub struct RunsRerunArgs {
     /// claims create`. Tasks that used the deleted volumes run again.
     #[arg(long)]
     pub from_failed: bool,
+
+    /// How the new run uses the caches.
+    #[command(flatten)]
+    pub cache: CacheModeArgs,
 
     /// YAML file or directory with the Secrets of the run, whose values Tenon does not store; only
     /// for runs on this machine; can be repeated [default: the original files]

@@ -295,6 +295,7 @@ impl RunSource for ClusterRuns {
         let request = RerunRunRequest {
             id: run.id.clone(),
             from_failed: args.from_failed,
+            cache: args.cache.mode().map(str::to_owned),
             idempotency_key: args.idempotency_key.clone(),
             workspaces: sources.map(|(name, source)| WorkspaceSource { name, source }).collect(),
         };

@@ -12,6 +12,7 @@ use tenon_agent::policy::Policy;
 use tenon_common::rerun::StoredRunInput;
 use tenon_engine::RunId;
 use tenon_engine::rerun::RerunError;
+use tenon_engine::task_cache::recipe::MODE;
 use tenon_history::{RunFile, RunStatus, Store, Summary};
 use tenon_intake::{self as intake, PreparedRun, copy_directories, rebind};
 use tenon_tekton::flags::FeatureFlags;
@@ -171,6 +172,9 @@ pub fn rerun(
     let StoredRequest { mut original, backend, kube, image_map, policy, protect } = request;
     let asked = parse_changes(args)?;
     rebind(asked.front, &asked.workspaces, &mut original.submission.run)?;
+    if let Some(mode) = args.cache.mode() {
+        original.submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.to_owned());
+    }
     if original.submission.delegated {
         copy_directories(&mut original.submission.run);
     }

@@ -87,14 +87,7 @@ pub fn prepare_run(
             }
             parallel => parallel,
         },
-        cache: match request.cache.as_deref() {
-            None | Some("") => None,
-            Some(mode @ (OFF | REFRESH)) => Some(mode.to_owned()),
-            Some(other) => {
-                let message = format!("unknown value {other:?} for cache; use {OFF} or {REFRESH}");
-                return Err(Fault::new(codes::INVALID_CACHE, message).field("cache"));
-            }
-        },
+        cache: parse_cache_mode(request.cache.as_deref())?,
         for_cluster: match request.backend.as_deref() {
             None | Some("") => None,
             Some(cluster_run::CLUSTER) => Some(true),
@@ -130,6 +123,18 @@ pub fn prepare_run(
             Err(Fault::new(codes::INVALID_SEVERAL_RUNS, message)
                 .hint("select a run with the field \"run\"; 0 is the first one")
                 .field("run"))
+        }
+    }
+}
+
+/// Checks the field `cache` of a request, and returns the value for the annotation of the run.
+pub(crate) fn parse_cache_mode(mode: Option<&str>) -> Result<Option<String>> {
+    match mode {
+        None | Some("") => Ok(None),
+        Some(mode @ (OFF | REFRESH)) => Ok(Some(mode.to_owned())),
+        Some(other) => {
+            let message = format!("unknown value {other:?} for cache; use {OFF} or {REFRESH}");
+            Err(Fault::new(codes::INVALID_CACHE, message).field("cache"))
         }
     }
 }

@@ -43,6 +43,7 @@ const ENUMS: &[(&str, &[&str])] = &[
     ("PipelineSummary.lastResult", &[EMPTY, "succeeded failed"]),
     ("PoolTokenInfo.state", &["active expired revoked"]),
     ("RecordSummary.status", &["UNKNOWN SUCCESS FAILURE TIMEOUT CANCELLED"]),
+    ("RerunRunRequest.cache", &["off refresh"]),
     ("RoleGrant.role", &[ROLES]),
     ("Run.kind", &["PipelineRun TaskRun"]),
     ("Run.status", &[RUN_STATUSES]),
