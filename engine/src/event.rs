@@ -218,6 +218,11 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kinds" = ["task-retry", "task-end", "task-lost"]))]
     pub directory_caches: Vec<DirectoryCacheUse>,
+    /// An estimate of the time that the cached directories have saved, in milliseconds: their
+    /// `coldTaskMs` minus the duration of this attempt without image pulls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-end"]))]
+    pub directory_caches_saved_ms: Option<i64>,
     /// The `displayName` from the Pipeline or Task.
     #[serde(rename = "display_name", default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["run-*", "task-*", "step-*"]))]
@@ -354,6 +359,7 @@ impl Event {
             results: None,
             cache: None,
             directory_caches: Vec::new(),
+            directory_caches_saved_ms: None,
             display_name: None,
             description: None,
             agent: None,

@@ -129,3 +129,20 @@ fn a_rerun_on_a_cluster_can_ignore_cached_results() {
     assert_eq!(rerun(&["--no-cache"]), Value::Null);
     assert_eq!(rerun(&["--refresh-cache"])["miss"], "the run refreshes the cache");
 }
+
+#[test]
+fn explain_and_show_list_the_cached_directories_and_the_saved_time() {
+    let tenon = Tenon::containers();
+    for expected in ["cache /cache: started empty", "cache /cache: 100"] {
+        tenon.run(COUNT, &[]).expect(0);
+        for command in ["explain", "show"] {
+            let text = tenon.tenon(&["runs", command, "latest"]).expect(0).stdout;
+            assert!(text.contains(expected), "{expected} in {text}");
+        }
+    }
+    let json = tenon.tenon(&["runs", "explain", "latest", "-o", "json"]).expect(0).stdout;
+    let task = &serde_json::from_str::<Value>(&json).unwrap()["tasks"][0];
+    assert_eq!(task["directoryCaches"][0]["status"], "hit");
+    assert!(task["directoryCaches"][0]["coldTaskMs"].is_u64(), "{task}");
+    assert!(task["directoryCachesSavedMs"].is_u64(), "{task}");
+}

@@ -47,14 +47,14 @@ async function waitForDirectories(count) {
 }
 
 browserTest('a task shows its cached directories, and the caches page clears them', async () => {
-  const build = () => runBuild({ 'tenon.dev/cache-paths': 'packages, objects' }, 'echo data | tee packages/a objects/b');
+  const build = () => runBuild({ 'tenon.dev/cache-paths': 'packages, objects' }, 'test -e objects/b || sleep 4; echo data | tee packages/a objects/b');
   const first = await world.open(`/runs/${await build()}/build/run`);
   await first.getByText('Cached directories: 2 misses').click();
   await first.getByText('packages started empty').waitFor();
   await waitForDirectories(2);
 
   const second = await world.open(`/runs/${await build()}/build/run`, { width: 390 });
-  await second.getByText('Cached directories: 2 hits').click();
+  await second.getByText(/Cached directories: 2 hits, [\d.]+s faster than with empty caches/).click();
   await second.getByText(/packages \d+ B from .*, ready in/).waitFor();
   assert.ok(await second.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
 

@@ -31,14 +31,15 @@ export function OriginalRunLink({ attempt }) {
  * @param {{ attempt?: Schemas['AttemptView'] }} props
  */
 export function CacheNotes({ attempt }) {
-  const { cache, directoryCaches: directories = [] } = attempt ?? {};
+  const { cache, directoryCaches: directories = [], directoryCachesSavedMs: savedMs = 0 } = attempt ?? {};
   const hits = directories.filter((directory) => directory.status === 'hit').length;
   const misses = directories.length - hits;
   const counts = [hits && pluralize(hits, 'hit'), misses && pluralize(misses, 'miss', 'misses')].filter(Boolean).join(', ');
+  const saved = savedMs >= 1000 ? `, ${formatDuration(savedMs)} faster than with empty caches` : '';
   return html`${cache?.miss && html`<p class="caches muted">Cache miss: ${sanitize(cache.miss)}</p>`}
     ${cache?.message && html`<p class="caches muted">Not cached: ${sanitize(cache.message)}</p>`}
     ${directories.length > 0 && html`<details class="caches muted" open=${directories.some((directory) => directory.message)}>
-      <summary>Cached directories: ${counts}</summary>
+      <summary>Cached directories: ${counts}${saved}</summary>
       <ul>${directories.map((directory) => html`<li key=${directory.path}><code>${sanitize(directory.path)}</code> ${describeDirectory(directory)}</li>`)}</ul></details>`}`;
 }
 

@@ -9,6 +9,8 @@ use super::text::{duration, remove_control_characters};
 
 /// The smallest saved time that is shown, in milliseconds.
 const MIN_SAVED_MS: i64 = 100;
+/// The smallest saved time that is shown for directories. Smaller values are usually noise.
+const MIN_ESTIMATE_MS: i64 = 1_000;
 
 /// Returns a text such as `from the cache, saved 3.0s`, or `None` if the task had no hit.
 pub fn describe_hit(event: &Event) -> Option<String> {
@@ -29,9 +31,20 @@ pub fn status_suffix(event: &Event) -> String {
 
 /// Returns the lines about the miss and the cached directories of an attempt that has ended.
 pub fn detail_lines(event: &Event) -> Vec<String> {
-    let miss = event.cache.iter().filter_map(|cache| cache.miss.as_ref());
-    let lines = miss.map(|why| format!("cache miss: {why}"));
-    let lines = lines.chain(event.directory_caches.iter().map(describe_directory));
+    miss_line(event).into_iter().chain(directory_lines(event)).collect()
+}
+
+/// Returns the reason why an attempt that has ended has used no cached result.
+pub fn miss_line(event: &Event) -> Option<String> {
+    let why = event.cache.as_ref()?.miss.as_ref()?;
+    Some(format!("cache miss: {}", remove_control_characters(why, false)))
+}
+
+/// Returns a line for each cached directory of an attempt that has ended, and one for the saved time.
+pub fn directory_lines(event: &Event) -> Vec<String> {
+    let saved = event.directory_caches_saved_ms.filter(|millis| *millis >= MIN_ESTIMATE_MS);
+    let saved = saved.map(|millis| format!("{} faster than with empty caches", duration(millis)));
+    let lines = event.directory_caches.iter().map(describe_directory).chain(saved);
     lines.map(|line| remove_control_characters(&line, false).into_owned()).collect()
 }
 
@@ -79,11 +92,13 @@ mod tests {
                  "bytes": 2_500_000, "durationMs": 300},
                 {"path": "~/.npm", "status": "miss"},
             ],
+            "directoryCachesSavedMs": 61_000,
         }));
         let expected = [
             "cache miss: a.rs has changed",
             "cache target: 2.5 MB from the main branch in 0.3s",
             "cache ~/.npm: started empty",
+            "1m01s faster than with empty caches",
         ];
         assert_eq!(detail_lines(&event), expected);
         assert_eq!(status_suffix(&event), "");

@@ -21,6 +21,7 @@ use tenon_engine::Time;
 use tenon_engine::event::{Event, Kind};
 use tenon_journal::output;
 
+pub use cache_lines::{directory_lines, miss_line};
 pub use escape::{TerminalText, escape_controls, is_terminal_control};
 pub use progress::Size;
 pub use style::{Paint, Style, status_words, task_paint};

@@ -162,6 +162,7 @@ impl TaskTrace {
             span.add_text("tenon.cache.miss", cache.miss.as_ref());
             span.add_number("tenon.cache.saved_ms", cache.saved_ms);
         }
+        span.add_number("tenon.cache.directories_saved_ms", event.directory_caches_saved_ms);
         add_test_counts(&mut span, event);
         context.add_details(&mut span);
 

@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
+use tenon_engine::directory_cache::DirectoryCacheUse;
 use tenon_engine::event::{MatrixCell, Status};
 use tenon_engine::plan::QUOTA_REASON_PREFIX;
 use tenon_engine::{Event, Kind};
 use tenon_proto::control::v1::{LogLine, LogMarksRequest, Run, TaskExplanation};
 use tenon_reporter::critical_path::{CriticalPath, PathSegment};
 use tenon_reporter::filter::Filter;
-use tenon_reporter::pretty::{label, remove_control_characters, slow_pulls, status_words};
+use tenon_reporter::pretty::{
+    directory_lines, label, miss_line, remove_control_characters, slow_pulls, status_words,
+};
 use tenon_tekton::graph::Graph;
 use tenon_tekton::v1::PipelineSpec;
 
@@ -71,6 +74,34 @@ pub struct TaskState {
     /// The lines of the failed step's log that most likely show why it has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub excerpt: Vec<LogLine>,
+    #[serde(flatten)]
+    pub caches: TaskCaches,
+}
+
+/// How the last attempt of a finished task has used the caches.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TaskCaches {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    directory_caches: Vec<DirectoryCacheUse>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    directory_caches_saved_ms: Option<i64>,
+    #[serde(skip)]
+    miss_line: Option<String>,
+    #[serde(skip)]
+    directory_lines: Vec<String>,
+}
+
+impl TaskCaches {
+    /// Reads the event `task-end`.
+    fn from_event(event: &Event) -> TaskCaches {
+        TaskCaches {
+            directory_caches: event.directory_caches.clone(),
+            directory_caches_saved_ms: event.directory_caches_saved_ms,
+            miss_line: miss_line(event),
+            directory_lines: directory_lines(event),
+        }
+    }
 }
 
 impl fmt::Display for RunExplanation {
@@ -90,6 +121,9 @@ impl fmt::Display for RunExplanation {
         writeln!(f, "{}", lines.next().unwrap_or_default())?;
         for (line, task) in lines.zip(&self.tasks) {
             write!(f, "{line}\n{}", terminal::indent_text(&task.explanation.why, 4))?;
+            for line in &task.caches.directory_lines {
+                f.write_str(&terminal::indent_text(line, 4))?;
+            }
             if !task.excerpt.is_empty() {
                 writeln!(
                     f,
@@ -191,6 +225,7 @@ impl TaskHistory {
                 task.step_message.clone_from(&event.message);
             }
             Kind::TaskStart => (task.failed_step, task.step_message) = (None, None),
+            Kind::TaskEnd => task.caches = TaskCaches::from_event(event),
             _ => {}
         }
         let explained = &mut task.explanation;
@@ -263,6 +298,18 @@ impl TaskHistory {
             let why = "waits until all other tasks are done".to_owned();
             self.tasks.push(waiting(task.name.clone(), why));
         }
+    }
+
+    /// Lists the cache misses and the cached directories of the finished tasks.
+    pub fn format_caches(&self) -> String {
+        let mut text = String::new();
+        for TaskState { explanation, matrix, caches, .. } in &self.tasks {
+            let name = label(&explanation.task, matrix.as_ref(), terminal::size().columns);
+            for line in caches.miss_line.iter().chain(&caches.directory_lines) {
+                text.push_str(&terminal::indent_text(&format!("[{name}] {line}"), 0));
+            }
+        }
+        text
     }
 
     pub fn tasks(self) -> Vec<TaskState> {

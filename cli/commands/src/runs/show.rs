@@ -6,6 +6,7 @@ use tenon_reporter::follow::Screen;
 use tenon_reporter::pretty::{Options, format_size};
 
 use super::activity::format_activity;
+use super::explain::TaskHistory;
 use super::{EventQuery, EventRecipient, RunOutput, RunSource, is_in_progress};
 use crate::args::{Output, RunsShowArgs};
 use crate::exit::{Exit, Failure};
@@ -51,7 +52,7 @@ fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
     runs.events(&query)?.show(&mut Screen::new(options, StaticTerminal), &mut summary)?;
     terminal::print(&head)?;
     terminal::print_events(&summary)?;
-    terminal::print(&usage)?;
+    terminal::print(&(TaskHistory::load(runs, run)?.format_caches() + &usage))?;
     runs.report_changes(run)
 }
 

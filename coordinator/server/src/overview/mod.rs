@@ -145,6 +145,9 @@ pub struct AttemptView {
     /// The cached directories of the finished attempt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub directory_caches: Vec<DirectoryCacheView>,
+    /// How much faster the attempt was than the task's last one with empty directories, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub directory_caches_saved_ms: Option<i64>,
 }
 
 /// A step or sidecar.

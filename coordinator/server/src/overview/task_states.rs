@@ -82,6 +82,7 @@ impl TaskStates {
                     (status, event.time.to_string(), text(&event.message));
                 attempt.cache = CacheView::from_event(event);
                 attempt.directory_caches = DirectoryCacheView::from_event(event);
+                attempt.directory_caches_saved_ms = event.directory_caches_saved_ms;
             }
             _ => update_step(find_attempt(run, event), event),
         }
