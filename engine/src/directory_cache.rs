@@ -9,9 +9,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::declared_paths::{MAX_CACHE_PATHS, MAX_PATH_BYTES};
+use crate::event::{Event, Status};
 use crate::preparation::MAX_DURATION_MS;
 use crate::report::{MAX_ID_BYTES, MAX_MESSAGE_BYTES, truncate};
-use crate::task_cache::CacheMode;
+use crate::task_cache::{CacheMode, CacheStatus};
 use crate::{AttemptId, Engine, VerifiedOrigin};
 
 /// The cached directories of an attempt, and everything that selects their caches.
@@ -60,6 +61,35 @@ pub struct DirectoryCacheUse {
     /// The problem that has prevented the use of a cache, or its previous save.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// The duration of the task when it last started with empty directories, in milliseconds and
+    /// without image pulls. Only known for a hit on a cache of the same task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cold_task_ms: Option<i64>,
+}
+
+impl Event {
+    /// Returns the duration of a successful attempt in milliseconds, if all of its cached directories
+    /// started empty.
+    pub fn cold_task_ms(&self) -> Option<i64> {
+        let is_empty = |used: &DirectoryCacheUse| used.status == DirectoryCacheStatus::Miss;
+        self.duration_after_pulls_ms().filter(|_| self.directory_caches.iter().all(is_empty))
+    }
+
+    /// Returns the value for [`Event::directory_caches_saved_ms`].
+    pub(crate) fn estimate_saved_ms(&self) -> Option<i64> {
+        let cold_ms = self.directory_caches.iter().filter_map(|used| used.cold_task_ms).min()?;
+        Some((cold_ms - self.duration_after_pulls_ms()?).max(0))
+    }
+
+    /// Returns `None` unless the steps have run and succeeded. Pulls do not count, because an agent
+    /// without caches often has no images either.
+    fn duration_after_pulls_ms(&self) -> Option<i64> {
+        let is_skipped = self.cache.as_ref().is_some_and(|it| it.status == CacheStatus::Hit);
+        let has_run = self.status == Some(Status::Succeeded) && !is_skipped;
+        let pulls = self.prepared.iter().flat_map(|prepared| &prepared.pulls);
+        let pulled_ms = pulls.map(|pull| pull.after_ms + pull.duration_ms).max().unwrap_or(0);
+        self.duration_ms.filter(|_| has_run).map(|duration_ms| (duration_ms - pulled_ms).max(0))
+    }
 }
 
 /// Whether a cached directory started with files.
@@ -144,5 +174,33 @@ impl Engine {
             working_directories: steps.iter().map(|step| step.working_dir.as_str()).collect(),
             mode: task_run.cache_mode(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns the end of an attempt that has taken 10 seconds, of which it pulled images for 6.
+    fn task_end(status: &str, directories: &Value) -> Event {
+        let pulls = json!([{"durationMs": 2_000}, {"afterMs": 1_000, "durationMs": 5_000}]);
+        let event = json!({
+            "kind": "task-end", "time": "2026-01-02T03:04:05.678Z", "seq": 1, "status": status,
+            "durationMs": 10_000, "prepared": {"pulls": pulls}, "directoryCaches": directories,
+        });
+        serde_json::from_value(event).unwrap()
+    }
+
+    #[test]
+    fn the_saved_time_compares_successful_attempts_without_their_pulls() {
+        let cold = task_end("succeeded", &json!([{"status": "miss"}]));
+        assert_eq!((cold.cold_task_ms(), cold.estimate_saved_ms()), (Some(4_000), None));
+        let after = |cold_ms: i64| json!([{"status": "hit", "coldTaskMs": cold_ms}, {}]);
+        let warm = task_end("succeeded", &after(9_000));
+        assert_eq!((warm.cold_task_ms(), warm.estimate_saved_ms()), (None, Some(5_000)));
+        assert_eq!(task_end("succeeded", &after(3_000)).estimate_saved_ms(), Some(0));
+        assert_eq!(task_end("failed", &after(9_000)).estimate_saved_ms(), None);
     }
 }

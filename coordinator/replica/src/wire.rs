@@ -160,6 +160,7 @@ fn directory_use_from_wire(used: proto::DirectoryCacheUse) -> DirectoryCacheUse 
         new_bytes: used.new_bytes,
         duration_ms: i64::try_from(used.duration_ms).unwrap_or(i64::MAX),
         message: non_empty(used.problem),
+        cold_task_ms: None,
     }
 }
 

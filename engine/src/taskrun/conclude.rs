@@ -319,6 +319,7 @@ impl TaskRunState {
         }
         let shows_cache = status == Status::Succeeded || (self.compares_inputs() && !retry);
         event.cache = self.cached().filter(|_| shows_cache).cloned();
+        event.directory_caches_saved_ms = event.estimate_saved_ms();
         ctx.log.push(ctx.header, event);
         let attempt = &mut self.attempt;
         attempt.phase = AttemptPhase::Over;

@@ -53,6 +53,9 @@ pub struct CacheRecord {
     pub hits: u64,
     /// The agents that probably have a copy, the most recent one first.
     pub agents: Vec<String>,
+    /// The duration in milliseconds of the task's attempt that began this cache with empty directories.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cold_task_ms: Option<i64>,
 }
 
 /// The permission of an agent to read and save the cached directories of one attempt.
@@ -81,6 +84,9 @@ pub struct GrantedDirectory {
     /// Tells users why a cache was withheld, or why it is outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
+    /// The [`CacheRecord::cold_task_ms`] that the saved cache gets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cold_task_ms: Option<i64>,
     /// The successful TaskRuns whose saves of this cache were still expected at the placement, as
     /// `RUN/TASK_RUN`. The agent may start from their files instead of `source`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -193,7 +193,10 @@ impl CacheTable {
         let saving = self.expected_saves(|it| task.may_restore && it.key == identity.key);
         let name = |it: &CacheGrant| format!("{}/{}", it.attempt.run, it.attempt.task_run);
         let pending_saves = saving.into_iter().map(name).collect();
-        GrantedDirectory { identity, source, may_save: task.may_save, notice, pending_saves }
+        let is_own_task = source.as_ref().is_some_and(|source| !source.is_other_task);
+        let cold_task_ms = record.filter(|_| is_own_task).and_then(|record| record.cold_task_ms);
+        let may_save = task.may_save;
+        GrantedDirectory { identity, source, may_save, notice, cold_task_ms, pending_saves }
     }
 
     /// Chooses the content of the directories for an attempt that was placed on an agent.
@@ -226,6 +229,13 @@ impl CacheTable {
         self.changes.grants.insert(attempt.clone());
         let grant = CacheGrant { attempt, agent, started: time, succeeded: None, directories };
         self.grants.insert(grant.attempt.clone(), grant);
+    }
+
+    /// Records the duration of an attempt whose directories have all started empty.
+    pub(crate) fn record_cold_start(&mut self, attempt: &AttemptId, duration_ms: i64) {
+        let Some(grant) = self.grants.get_mut(attempt) else { return };
+        grant.directories.iter_mut().for_each(|it| it.cold_task_ms = Some(duration_ms));
+        self.changes.grants.insert(attempt.clone());
     }
 
     /// Records the end of an attempt. Returns whether its agent may now save directories.
@@ -291,6 +301,7 @@ impl CacheTable {
                 used: time,
                 hits: previous.as_ref().map_or(0, |it| it.hits),
                 agents: previous.as_ref().map(|it| it.agents.clone()).unwrap_or_default(),
+                cold_task_ms: directory.cold_task_ms,
             };
             // Only the reason is recorded if the first save of a cache fails.
             let (started, agents) = (Time::default(), Vec::new());

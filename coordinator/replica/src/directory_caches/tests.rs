@@ -105,6 +105,20 @@ fn saved(task: &CachingTask, snapshot: &str, bytes: u64) -> SavedDirectoryCache 
 }
 
 #[test]
+fn the_duration_of_a_cold_start_is_passed_on_to_the_same_task_only() {
+    let mut story = Story::default();
+    let cold = story.succeed(&task("main"));
+    story.table.record_cold_start(&cold, 9_000);
+    story.save(&cold, &task("main"), "cold", 1);
+    story.run(&task("main"), "warm", 1);
+    for (task, expected) in [(task("topic"), Some(9_000)), (named("lint", "main"), None)] {
+        let attempt = story.begin(&task);
+        let directory = &story.table.grant(&attempt).unwrap().directories[0];
+        assert_eq!((directory.source.is_some(), directory.cold_task_ms), (true, expected));
+    }
+}
+
+#[test]
 fn an_attempt_starts_from_the_closest_cache_that_it_may_trust() {
     let mut story = Story::default();
     story.run(&task("fork"), "f", 1);

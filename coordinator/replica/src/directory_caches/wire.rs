@@ -68,7 +68,7 @@ pub(crate) fn note_suspects(replica: &Replica, report: &proto::Report) {
     }
 }
 
-/// Adds the notices of an attempt's grant to the report of its end, so that its event shows them.
+/// Adds the notices and durations of an attempt's grant to the report of its end, for its event.
 ///
 /// Also removes the snapshots of caches that come from tasks with Secrets. Submitters of all
 /// namespaces can download any snapshot whose ID they know.
@@ -78,6 +78,7 @@ pub(crate) fn add_notices(replica: &Replica, attempt: &AttemptId, report: &mut R
     for used in directory_caches {
         let directory = grant.directories.iter().find(|it| it.identity.path == used.path);
         used.message = used.message.take().or_else(|| directory?.notice.clone());
+        used.cold_task_ms = used.snapshot.as_ref().and_then(|_| directory?.cold_task_ms);
         if directory.is_none_or(|directory| !directory.identity.secrets.is_none()) {
             used.snapshot = None;
         }

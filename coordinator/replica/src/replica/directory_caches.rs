@@ -158,11 +158,15 @@ impl Replica {
                 && event.run_id == Some(attempt.run)
                 && event.task_run.as_ref() == Some(&attempt.task_run)
         };
+        let success = events.iter().find(|event| is_success(event));
         let has_succeeded =
-            has_run && (events.iter().any(is_success) || bugs::is_on(bugs::Bug::CacheFailedTask));
+            has_run && (success.is_some() || bugs::is_on(bugs::Bug::CacheFailedTask));
         let (time, mut expects_save) = (self.meta.last_time, false);
         self.change_directory_caches(|table| {
             expects_save = table.end(time, &attempt, has_succeeded);
+            if let Some(duration_ms) = success.and_then(Event::cold_task_ms) {
+                table.record_cold_start(&attempt, duration_ms);
+            }
         })?;
         if let Some(local) = self.local_caches.as_ref().filter(|_| expects_save && has_directories)
         {
