@@ -86,6 +86,11 @@ impl EventHeader {
         self.description.as_ref().and_then(|it| it.pipeline_name.as_deref()).unwrap_or_default()
     }
 
+    /// See [`crate::run_context::RunContext::project`].
+    pub(crate) fn project(&self) -> Option<&str> {
+        self.description.as_ref()?.project()
+    }
+
     pub(crate) fn trace_state(&self) -> Option<&str> {
         self.description.as_ref()?.trace_state.as_deref()
     }

@@ -53,6 +53,9 @@ pub struct RunContext {
     /// annotations for them have no effect, as in older releases.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_warm_caches: bool,
+    /// The directory of the project, for local runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
 }
 
 /// The details of a commit, as Git reports them.
@@ -213,6 +216,10 @@ impl RunDescription {
 
     pub(crate) fn has_warm_caches(&self) -> bool {
         self.context.has_warm_caches
+    }
+
+    pub(crate) fn project(&self) -> Option<&str> {
+        self.context.project.as_deref()
     }
 
     /// Adds the description to `run-queued`, `run-start` or `run-end`.

@@ -116,6 +116,24 @@ fn a_local_task_is_skipped_until_one_of_its_inputs_changes() {
 }
 
 #[test]
+fn projects_share_results_but_a_miss_only_cites_its_own_project() {
+    let tenon = Tenon::containers();
+    let run = |project: &str, source: &str, script: &str| {
+        let yaml = pipeline(&[task("build", Some("src"), script)]);
+        tenon.file(&format!("{project}/.tekton/ci.yaml"), &yaml);
+        tenon.file(&format!("{project}/src/{source}"), "");
+        let mut command = tenon.command(&["run", "-w", "source=.", "-o", "json"]);
+        let output = finish(command.current_dir(tenon.dir().join(project)).spawn().unwrap());
+        end_of(&output.expect(0), "build")["cache"].clone()
+    };
+    run("one", "a", "true");
+    assert_eq!(run("copy", "a", "true")["status"], "hit");
+    assert_eq!(run("other-files", "x", "true")["miss"], "there is no earlier result");
+    assert_eq!(run("other-script", "a", "ls")["miss"], "there is no earlier result");
+    assert_eq!(run("one", "b", "true")["miss"], "src/b was added");
+}
+
+#[test]
 fn a_forgotten_input_fails_the_task_and_its_changes_are_still_applied() {
     let tenon = Tenon::containers();
     tenon.file("app/src/a", "one");

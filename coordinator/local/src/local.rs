@@ -115,6 +115,8 @@ pub(crate) struct RunSubmitter {
     users: mpsc::Sender<ApplyInput>,
     /// The key that encrypts the Secrets of runs.
     key: SealKey,
+    /// The directory of the project to which all runs belong.
+    project: Option<String>,
     outcome_senders: OutcomeSenders,
 }
 
@@ -164,7 +166,7 @@ impl LocalCoordinator {
         dir.save_cached_tasks(&cached_tasks)?;
         replica.remember(cached_tasks);
         let caches = LocalCaches::new(&options.state_dir);
-        let saves = replica.use_local_caches(caches, project.unwrap_or_default());
+        let saves = replica.use_local_caches(caches, project.clone().unwrap_or_default());
         let member = Member { name: NODE_NAME.to_owned(), url: String::new() };
         replica.bootstrap(NODE_NAME, NODE_ID, member)?;
         let mut raft = tenon_consensus::Options::new(NODE_ID);
@@ -239,7 +241,7 @@ impl LocalCoordinator {
         )?;
         let mut sessions = JoinSet::new();
         sessions.spawn(agent_session(users.clone(), link));
-        let runner = RunSubmitter { users, key, outcome_senders };
+        let runner = RunSubmitter { users, key, project, outcome_senders };
         let child_runs = ChildRuns::default();
         let sessions = Mutex::new(sessions);
         Ok(LocalCoordinator {
@@ -376,7 +378,9 @@ impl RunSubmitter {
         let namespace = &prepared.submission.run.metadata().namespace;
         let origin = VerifiedOrigin::manual(namespace, Starter::new(StarterKind::Anonymous, ""));
         prepared.submission.origin = Some(Box::new(origin));
-        prepared.submission.context.get_or_insert_default().has_warm_caches = true;
+        let context = prepared.submission.context.get_or_insert_default();
+        context.has_warm_caches = true;
+        context.project.clone_from(&self.project);
         let (done, finished) = oneshot::channel();
         let run_id = prepared.submission.run_id;
         lock(&self.outcome_senders).insert(run_id, done);

@@ -132,7 +132,8 @@ impl Run {
             let message = "the agent reported a cached result that was not offered".to_owned();
             *outcome = Outcome::Infra { reason: codes::INFRA_CACHE.to_owned(), message };
         }
-        if !ticket.candidates.is_empty() {
+        // The agent explains a miss by comparing the inputs with those of the first candidate.
+        if ticket.candidates.first().is_some_and(|first| ticket.has_project_of(first)) {
             ticket.miss = inputs.as_ref().and_then(|inputs| inputs.miss.clone());
         }
         ticket.candidates.clear();

@@ -179,6 +179,7 @@ impl TaskCache {
         let main_key = fingerprint.main_key.as_ref().filter(|key| **key != fingerprint.key);
         let main = main_key.map_or_else(Vec::new, |key| self.find_by_base_key(key, now));
         let mut own = self.find_by_base_key(&fingerprint.key, now);
+        own.sort_by_key(|known| !state.has_project_of(known));
         own.truncate(MAX_CANDIDATES - main.len().min(MIN_MAIN_CANDIDATES));
         let mut bytes = 0;
         let fitting = own.into_iter().chain(main).take(MAX_CANDIDATES).take_while(|known| {

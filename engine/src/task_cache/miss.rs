@@ -7,8 +7,8 @@ use serde_json::json;
 use tenon_tekton::pod::Pod;
 use tenon_tekton::v1::Param;
 
-use super::TaskCache;
 use super::attempt_state::AttemptCacheState;
+use super::{CachedResult, TaskCache};
 use crate::Time;
 use crate::ids::hash;
 
@@ -23,6 +23,10 @@ const MAX_PARAM_NAME_BYTES: usize = 100;
 pub struct TaskTraits {
     /// The hash of the namespace, the pipeline, and the task with its matrix combination.
     pub(crate) task: String,
+    /// The directory of the project, for local runs. Projects share results, but a miss is only
+    /// explained with those of its own project.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) project: Option<String>,
     /// The cache scope of the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) scope: Option<String>,
@@ -40,7 +44,7 @@ pub struct TaskTraits {
 
 impl TaskTraits {
     /// Summarizes a Pod in which snapshots have replaced the names of the claims. The result has no
-    /// scopes.
+    /// project and no scopes.
     pub(super) fn new(task: &[&str], params: &[Param], pod: &Pod) -> TaskTraits {
         let short_hash = |value: serde_json::Value| hash(&[&value.to_string()], 8);
         let params = params.iter().filter(|param| param.name.len() <= MAX_PARAM_NAME_BYTES);
@@ -51,6 +55,7 @@ impl TaskTraits {
         let snapshots = claims.map(|claim| &claim.claim_name).filter(|id| !id.is_empty());
         TaskTraits {
             task: hash(task, 16),
+            project: None,
             scope: None,
             main_scope: None,
             params: params.take(MAX_PARAMS).collect(),
@@ -79,6 +84,15 @@ impl TaskTraits {
     }
 }
 
+impl AttemptCacheState {
+    /// Returns whether a result comes from the same local project, or from the same cluster.
+    pub(crate) fn has_project_of(&self, known: &CachedResult) -> bool {
+        let [own, other] = [&self.fingerprint.traits, &known.traits]
+            .map(|traits| traits.as_ref().and_then(|it| it.project.as_deref()));
+        own == other
+    }
+}
+
 impl TaskCache {
     /// Returns the reason to show if an attempt does not use a cached result. For an attempt with
     /// candidates, the agent knows a better one.
@@ -88,11 +102,12 @@ impl TaskCache {
         if state.refreshes {
             return Some("the run refreshes the cache".to_owned());
         }
-        if let Some(known) = &state.known {
+        if let Some(known) = state.known.as_ref().filter(|known| state.has_project_of(known)) {
             return Some(format!("an image has changed since run {}", known.run));
         }
         let latest_in = |scope: &Option<String>| {
-            let results = self.known.values().filter_map(|it| Some((it, it.traits.as_ref()?)));
+            let results = self.known.values().filter(|known| state.has_project_of(known));
+            let results = results.filter_map(|it| Some((it, it.traits.as_ref()?)));
             let results = results.filter(|(_, it)| it.task == traits.task && it.scope == *scope);
             // Runs of a pipeline often alternate between params.
             let closest =

@@ -191,7 +191,9 @@ impl Run {
         let reader = origin.filter(|origin| !origin.from_fork || ignored.is_empty());
         let main_scope = reader.and_then(VerifiedOrigin::main_cache_scope);
         fingerprint.main_key = main_scope.clone().map(key_in_scope);
-        fingerprint.traits = traits.map(|it| Box::new(TaskTraits { scope, main_scope, ..it }));
+        let project = self.header.project().map(str::to_owned);
+        fingerprint.traits =
+            traits.map(|it| Box::new(TaskTraits { project, scope, main_scope, ..it }));
         Ok(fingerprint)
     }
 
