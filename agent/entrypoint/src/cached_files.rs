@@ -5,10 +5,12 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CStr, CString};
-use std::fs::{self, Metadata, Permissions};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::unix::fs::{
+    FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, lchown,
+};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -51,7 +53,8 @@ fn run_job(data_dir: &Path, job: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A cached directory that no step is using.
+/// A cached directory that no step mounts. Another task can still hold it open and change it, so no
+/// call may follow a link in the last part of a path.
 struct Cache<'a> {
     directory: ConfinedDir,
     job: &'a CacheJob,
@@ -114,7 +117,7 @@ impl Cache<'_> {
             return Ok(());
         }
         let needed = if found.is_dir() { 0o700 } else { 0o600 };
-        fs::set_permissions(handle, Permissions::from_mode(found.mode() & 0o1777 | needed))
+        set_mode(handle, found.mode() & 0o1777 | needed)
     }
 
     fn apply(&self, adaptation: &Adaptation) -> io::Result<()> {
@@ -173,7 +176,7 @@ impl Cache<'_> {
         let Some(file) = listed.filter(|_| !found.is_symlink()) else { return Ok(()) };
         // A change of the owner removes set-ID bits and capabilities.
         if is_changed || found.mode() & 0o7777 != file.mode {
-            fs::set_permissions(handle, Permissions::from_mode(file.mode))?;
+            set_mode(handle, file.mode)?;
         }
         if !file.capability.is_empty() && read_capability(handle)? != file.capability {
             write_capability(handle, &file.capability)?;
@@ -215,7 +218,7 @@ fn walk(
     if depth == MAX_DEPTH {
         return Err(io::Error::other("its directories are nested too deeply"));
     }
-    let directory = ConfinedDir::open(handle)?;
+    let directory = open_unless_link(handle)?;
     for entry in fs::read_dir(descriptor_path(&directory))? {
         let entry = entry?;
         walk(&path.join(entry.file_name()), &entry.path(), &entry.metadata()?, depth + 1, visit)?;
@@ -242,6 +245,20 @@ fn with_handle(
 ) -> io::Result<()> {
     let parent = directory.subdirectory(path.parent().unwrap_or(Path::new("")))?;
     change(&descriptor_path(&parent).join(path.file_name().unwrap_or(".".as_ref())))
+}
+
+fn open_unless_link(handle: &Path) -> io::Result<File> {
+    let flags = libc::O_PATH | libc::O_NOFOLLOW;
+    let file = File::options().read(true).custom_flags(flags).open(handle)?;
+    if file.metadata()?.is_symlink() {
+        return Err(io::Error::other("a task has replaced one of its files with a link"));
+    }
+    Ok(file)
+}
+
+fn set_mode(handle: &Path, mode: u32) -> io::Result<()> {
+    let file = open_unless_link(handle)?;
+    fs::set_permissions(descriptor_path(&file), Permissions::from_mode(mode))
 }
 
 fn owner_of(found: &Metadata) -> Ids {
@@ -290,4 +307,33 @@ fn write_capability(handle: &Path, value: &[u8]) -> io::Result<()> {
     check(unsafe {
         libc::lsetxattr(path.as_ptr(), CAPABILITY.as_ptr(), value.as_ptr().cast(), value.len(), 0)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_that_replaces_a_directory_during_the_walk_is_not_followed() {
+        let base = tempfile::tempdir().unwrap();
+        let (cache, outside) = (base.path().join("cache"), base.path().join("outside"));
+        for directory in [&cache, &outside] {
+            fs::create_dir_all(directory.join("inner")).unwrap();
+        }
+        let before = fs::metadata(&outside).unwrap().mode();
+        let mut visited = Vec::new();
+        let top = fs::metadata(&cache).unwrap();
+        let walked = walk(Path::new(""), &cache, &top, 0, &mut |path, handle, _| {
+            visited.push(path.to_owned());
+            if path == Path::new("inner") {
+                fs::remove_dir(handle).unwrap();
+                std::os::unix::fs::symlink(&outside, handle).unwrap();
+                assert!(set_mode(handle, 0o1777).is_err());
+            }
+            Ok(())
+        });
+        assert!(walked.is_err());
+        assert_eq!(visited, [Path::new(""), Path::new("inner")]);
+        assert_eq!(fs::metadata(&outside).unwrap().mode(), before);
+    }
 }
