@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tenon_blobs::ChunkId;
+use tenon_confined::ConfinedDir;
 
 /// Files above this size in bytes are only compared by their size and modification time.
 const MAX_HASHED_BYTES: u64 = 1 << 20;
@@ -41,7 +42,9 @@ impl FileState {
         let content = if metadata.is_symlink() {
             fs::read_link(path).ok().map(|target| target.into_os_string().into_vec())
         } else if state.size <= MAX_HASHED_BYTES {
-            fs::read(path).ok()
+            // A step can have replaced the file with a link or a named pipe.
+            let parent = ConfinedDir::containing(path);
+            parent.and_then(|(parent, name)| parent.read(name, MAX_HASHED_BYTES)).ok()
         } else {
             None
         };
