@@ -1,8 +1,10 @@
 //! Maps paths in the containers of an attempt to directories on this machine, so that the agent can
 //! read files that the steps have written.
 
+use std::path::PathBuf;
+
 use crate::directory_caches::start_time;
-use crate::pod::{Bind, PodPlan};
+use crate::pod::{Bind, PodDir, PodPlan};
 
 /// The directory in which the steps of a task create its results.
 const RESULTS_DIR: &str = "/tekton/results";
@@ -10,23 +12,26 @@ const RESULTS_DIR: &str = "/tekton/results";
 const WORKSPACES_DIR: &str = "/workspace/";
 
 /// The directories in which the steps of an attempt can write files that the agent may read.
+#[derive(Default)]
 pub struct WritableMounts {
     /// The mounts of the directories, starting with the longest path in the containers.
     pub binds: Vec<Bind>,
     /// The directories in which a pattern without a leading slash is searched, in this order.
     pub bases: Vec<String>,
+    /// The directory of the attempt on this machine.
+    pub attempt_dir: PathBuf,
 }
 
 impl WritableMounts {
     /// Returns the writable mounts of all steps, except for `hostPath` volumes.
-    pub fn from_plan(plan: &PodPlan) -> WritableMounts {
+    pub fn from_plan(plan: &PodPlan, dir: &PodDir) -> WritableMounts {
         let all = plan.steps.iter().flat_map(|step| &step.binds);
         let mut binds: Vec<Bind> =
             all.filter(|bind| !bind.read_only && !bind.on_host).cloned().collect();
         binds.sort_by(|a, b| (&a.target, &a.source).cmp(&(&b.target, &b.source)));
         binds.dedup();
         let working = plan.steps.iter().filter_map(|step| step.working_dir.clone());
-        let workspaces = binds.iter().filter(|bind| start_time(bind).is_none());
+        let workspaces = binds.iter().filter(|bind| start_time(bind, dir.root()).is_none());
         let workspaces = workspaces.map(|bind| bind.target.clone());
         let workspaces = workspaces.filter(|target| target.starts_with(WORKSPACES_DIR));
         let mut bases: Vec<String> = Vec::new();
@@ -36,7 +41,12 @@ impl WritableMounts {
             }
         }
         binds.sort_by_key(|bind| std::cmp::Reverse(bind.target.len()));
-        WritableMounts { binds, bases }
+        WritableMounts { binds, bases, attempt_dir: dir.root().to_owned() }
+    }
+
+    /// Returns the [`start_time`] of a cached directory, or `None` for another mount.
+    pub fn start_time(&self, bind: &Bind) -> Option<(i64, i64)> {
+        start_time(bind, &self.attempt_dir)
     }
 
     /// Converts the path of a file in containers to a mount and the path below it. Returns `None`

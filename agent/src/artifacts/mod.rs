@@ -95,7 +95,7 @@ async fn save_artifact(
     if !request.problem.is_empty() {
         return Err(request.problem.clone());
     }
-    let (mounts, wanted) = (WritableMounts::from_plan(plan), request.clone());
+    let (mounts, wanted) = (WritableMounts::from_plan(plan, &attempt.dir), request.clone());
     let select = move || {
         let mut links = SkippedLinks::default();
         select_files(&wanted, &mounts, &mut links).map(|selected| (selected, links))

@@ -276,6 +276,7 @@ mod tests {
         let mounts = WritableMounts {
             binds: vec![Bind::new(source, "/workspace/source", false)],
             bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
+            ..WritableMounts::default()
         };
         let paths = paths.split(' ').map(str::to_owned).collect();
         let request = ArtifactRequest { paths, ..Default::default() };

@@ -18,6 +18,7 @@ use tenon_entrypoint::cache_job::{FILES_DIR, Ids};
 use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest};
 use tokio_util::sync::CancellationToken;
 
+use super::CACHES_DIR;
 use crate::directories::{entries, make_dir, remove_tree};
 use crate::owner::boot_id;
 use crate::pod::Bind;
@@ -59,6 +60,8 @@ pub struct EntryState {
     /// The TaskRun of the last attempt, if it has succeeded and its save has not failed.
     pub author: String,
     pub saved_ms: i64,
+    /// The runs whose tasks may still hold the files open (see [`super::holders`]).
+    pub runs: Vec<String>,
     /// The boot ID of the machine. The files are not synced, so a reboot can damage them.
     pub boot: String,
 }
@@ -146,9 +149,8 @@ pub fn is_cache(bind: &Bind, caches_dir: &Path) -> bool {
 
 /// Returns the time at which a cached directory was ready, as seconds and nanoseconds. Files whose
 /// status has not changed since then come from earlier attempts. Returns `None` for other mounts.
-pub fn start_time(bind: &Bind) -> Option<(i64, i64)> {
-    let is_plain = bind.confinement.is_none() && !bind.on_host;
-    let saved = bind.source.parent().filter(|it| is_plain && it.ends_with(SAVED_DIR))?;
+pub fn start_time(bind: &Bind, attempt_dir: &Path) -> Option<(i64, i64)> {
+    let saved = bind.source.parent().filter(|_| is_cache(bind, &attempt_dir.join(CACHES_DIR)))?;
     let started = ConfinedDir::open(saved.parent()?).ok()?.metadata(STARTED_FILE).ok()?;
     Some((started.ctime(), started.ctime_nsec()))
 }
@@ -163,7 +165,8 @@ pub fn author(attempt: &AttemptId) -> String {
 }
 
 /// Moves the directories of an attempt that are not saved back into their pools, where they only
-/// serve as the starting point of a restore.
+/// serve as the starting point of a restore. `caches_dir` must contain no other directories whose
+/// content steps have chosen.
 pub fn return_unsaved(data_dir: &Path, caches_dir: &Path) {
     for found in entries(caches_dir).unwrap_or_default() {
         let Some(state) = CacheDir(found.path()).state() else { continue };
@@ -197,11 +200,13 @@ pub struct Choice<'a> {
 }
 
 impl Choice<'_> {
-    /// Locks the best free entry. Also returns its state if the entry needs no restore.
+    /// Locks the best free entry that `may_take` accepts. Also returns its state if the entry needs
+    /// no restore.
     pub async fn lock(
         &self,
         pool: &Pool,
         stop: &CancellationToken,
+        may_take: impl Fn(&EntryState) -> bool,
     ) -> Option<(PoolEntry, Option<EntryState>)> {
         let start = Instant::now();
         'search: loop {
@@ -225,7 +230,7 @@ impl Choice<'_> {
                     continue;
                 };
                 // The state may have changed before the entry was locked.
-                match self.examine(&path) {
+                match self.examine(&path).filter(|(_, state)| may_take(state)) {
                     Some((Fit::Successor | Fit::Exact, state)) => {
                         return Some((entry, Some(state)));
                     }

@@ -3,21 +3,18 @@
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tenon_confined::ConfinedDir;
 
-use super::entry::start_time;
 use crate::directories::{make_dir, unique_number};
 use crate::pod::Bind;
 use crate::task_files::WritableMounts;
 
-/// The number of parents between the mounted files of a cache and the directory of all caches.
-const LEVELS_BELOW_CACHES: usize = 3;
-
 /// A directory and the cached directories below it.
 pub struct MergedDir<'a> {
     root: &'a ConfinedDir,
+    attempt_dir: &'a Path,
     /// The mounts by their paths relative to `root`, starting with the longest path.
     caches: Vec<(&'a Path, &'a Bind)>,
 }
@@ -28,9 +25,11 @@ impl<'a> MergedDir<'a> {
         let path = Path::new("/").join(path);
         let below = |bind: &'a Bind| {
             let rest = Path::new(&bind.target).strip_prefix(&path).ok()?;
-            (!rest.as_os_str().is_empty() && start_time(bind).is_some()).then_some((rest, bind))
+            (!rest.as_os_str().is_empty() && mounts.start_time(bind).is_some())
+                .then_some((rest, bind))
         };
-        MergedDir { root, caches: mounts.binds.iter().filter_map(below).collect() }
+        let caches = mounts.binds.iter().filter_map(below).collect();
+        MergedDir { root, attempt_dir: &mounts.attempt_dir, caches }
     }
 
     fn find_cache<'p>(&self, path: &'p Path) -> Option<(&'a Bind, &'p Path)> {
@@ -47,11 +46,11 @@ impl<'a> MergedDir<'a> {
     /// Copies files into one new directory of the attempt. Returns `None` without copying anything
     /// if none of them is in a cache.
     pub fn gather(&self, files: &[&Path]) -> io::Result<Option<ConfinedDir>> {
-        let cache = files.iter().find_map(|path| self.find_cache(path));
-        let caches_dir =
-            cache.and_then(|(bind, _)| bind.source.ancestors().nth(LEVELS_BELOW_CACHES));
-        let Some(caches_dir) = caches_dir else { return Ok(None) };
-        let destination: PathBuf = caches_dir.join(format!("gathered-{}", unique_number()));
+        if files.iter().all(|path| self.find_cache(path).is_none()) {
+            return Ok(None);
+        }
+        // Next to the caches, files of the steps could pose as a cache and its state.
+        let destination = self.attempt_dir.join(format!("gathered-{}", unique_number()));
         make_dir(&destination, 0o755)?;
         let destination = ConfinedDir::open(&destination)?;
         for (parent, name) in files.iter().filter_map(|path| path.parent().zip(path.file_name())) {

@@ -10,6 +10,7 @@
 mod entry;
 mod eviction;
 mod file_times;
+mod holders;
 mod merged;
 mod mounts;
 mod restore;
@@ -81,6 +82,8 @@ struct Cache {
     dir: Option<CacheDir>,
     /// The reason why the directory cannot be saved. Empty if there is none.
     save_problem: String,
+    /// The value of [`entry::EntryState::runs`].
+    runs: Vec<String>,
 }
 
 impl AttemptCaches {
@@ -90,6 +93,7 @@ impl AttemptCaches {
             request: request.clone(),
             dir: None,
             save_problem: String::new(),
+            runs: Vec::new(),
         };
         let state = State { caches: requests.iter().map(cache).collect(), ..State::default() };
         AttemptCaches { backend, received_ms: now_ms(), state: Mutex::new(state) }
@@ -116,8 +120,11 @@ impl AttemptCaches {
         plan: &mut PodPlan,
     ) -> Result<(), Failure> {
         let state = &mut *self.state.lock().await;
-        let support = self.backend.cache_support().filter(|_| !state.caches.is_empty());
-        let Some(support) = support else { return Ok(()) };
+        let Some(support) = self.backend.cache_support() else { return Ok(()) };
+        holders::note_connections(attempt, plan)?;
+        if state.caches.is_empty() {
+            return Ok(());
+        }
         let paths: Vec<String> = state.caches.iter().map(|it| it.request.path.clone()).collect();
         let users = support.step_users(attempt, &without_forced_pulls(plan), &paths).await?;
         mounts::add_missing_parents(&attempt.dir, plan, &users)?;
@@ -214,6 +221,7 @@ impl AttemptCaches {
         // After an infrastructure failure, a step may still be running.
         if let Some(data_dir) = self.backend.data_dir().filter(|_| has_started)
             && let Ok(dir) = PodDir::of(data_dir, &attempt_key(attempt))
+            && !mounts::is_open_to_shells(&dir)
         {
             entry::return_unsaved(data_dir, &caches_dir(&dir));
         }

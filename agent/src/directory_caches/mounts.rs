@@ -238,6 +238,11 @@ pub fn store_for_shells(dir: &PodDir, plan: &PodPlan) -> io::Result<()> {
     ConfinedDir::open(&caches)?.write(SHELL_MOUNTS_FILE, &serde_json::to_vec(&mounts)?, 0o600)
 }
 
+/// Returns whether shells can mount the caches of an attempt. A shell can outlive the attempt.
+pub fn is_open_to_shells(dir: &PodDir) -> bool {
+    ConfinedDir::open(&caches_dir(dir)).and_then(|it| it.metadata(SHELL_MOUNTS_FILE)).is_ok()
+}
+
 /// Gives a shell the cached directories of a step that a breakpoint holds. `dir` is the directory
 /// of the step's attempt.
 pub fn add_to_shell(dir: &PodDir, step: &mut ContainerPlan) {

@@ -9,6 +9,7 @@ use tenon_entrypoint::cache_job::{Adaptation, CacheAction, TimeShift};
 
 use super::entry::{self, CacheDir, Choice, EntryState, Origin};
 use super::file_times::{self, Baseline};
+use super::holders::Holders;
 use super::store::Store;
 use super::support::{IdMapping, run_job};
 use super::{AttemptCaches, Cache, State, blocking, caches_dir, remove, sources};
@@ -103,9 +104,16 @@ impl AttemptCaches {
         let author = entry::author(&attempt.id);
         let choice = Choice { request: &cache.request, author, received_ms: self.received_ms };
         let (mut ready, mut is_reused) = (None, false);
-        if let Some((entry, state)) = choice.lock(&pool, &attempt.cancel.stop).await {
+        let key = &cache.request.key;
+        let may_take =
+            |state: &EntryState| Holders::find(attempt).is_ok_and(|it| it.allow(state, key));
+        cache.runs = vec![attempt.id.run_id.to_lowercase()];
+        if let Some((entry, state)) = choice.lock(&pool, &attempt.cancel.stop, may_take).await {
             let taken = CacheDir(entry.path().to_owned());
-            if taken.state().is_none_or(|state| state.boot != boot_id()) {
+            let previous = taken.state().unwrap_or_default();
+            cache.runs.extend(Holders::find(attempt).map_err(describe)?.running(&previous));
+            // Through a memory map, a task of another cache can have changed a file but not its times.
+            if previous.boot != boot_id() || state.is_none() && previous.key != *key {
                 remove_tree(&taken.index()).map_err(describe)?;
             }
             taken.unlist();
@@ -232,11 +240,12 @@ async fn download(attempt: &Attempt<'_>, cache: &mut Cache, dir: &CacheDir) -> R
 
 /// Returns the state of a directory whose files steps may change.
 pub(super) fn in_use(cache: &Cache) -> EntryState {
-    let Cache { request, report, .. } = cache;
+    let Cache { request, report, runs, .. } = cache;
     EntryState {
         pool: request.pool.clone(),
         key: request.key.clone(),
         bases: vec![request.snapshot.clone(), report.snapshot.clone()],
+        runs: runs.clone(),
         boot: boot_id(),
         ..EntryState::default()
     }

@@ -6,7 +6,6 @@ use std::os::unix::fs::MetadataExt as _;
 use tenon_blobs::Globs;
 
 use super::encoding::decode;
-use crate::directory_caches::start_time;
 use crate::pod::Bind;
 use crate::task_files::WritableMounts;
 
@@ -143,12 +142,12 @@ impl DirectorySearch<'_> {
             self.visit(below, next, depth, left, found);
         }
         let cache = self.places.find(&format!("{}/{below}", self.directory));
-        let cache = cache.filter(|(mount, _)| start_time(mount).is_some());
+        let cache = cache.filter(|(mount, _)| self.places.start_time(mount).is_some());
         let (mount, rest) = cache.unwrap_or((self.mount, format!("{}/{below}", self.rest)));
         let Ok(directory) = mount.open_directory().and_then(|it| it.subdirectory(&rest)) else {
             return;
         };
-        let started = start_time(mount);
+        let started = self.places.start_time(mount);
         let mut names: Vec<(String, bool)> = Vec::new();
         for (name, metadata) in directory.entries().into_iter().flatten() {
             if *left == 0 {
@@ -197,6 +196,7 @@ mod tests {
         let places = WritableMounts {
             binds: vec![Bind::new(root, "/workspace/source", false)],
             bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
+            ..WritableMounts::default()
         };
         let names = |patterns: &str| {
             let mut warnings = Vec::new();
@@ -220,7 +220,7 @@ mod tests {
             std::fs::write(dir.path().join(file), "").unwrap();
         }
         let binds = vec![Bind::new(dir.path().to_owned(), "/w", false)];
-        let places = WritableMounts { binds, bases: vec!["/w".to_owned()] };
+        let places = WritableMounts { binds, bases: vec!["/w".to_owned()], ..Default::default() };
         for (pattern, expected) in [
             ("[id]/*.xml", "/w/[id]/a.xml"),
             ("[h-j]/[0-9].xml", "/w/i/7.xml"),

@@ -55,7 +55,8 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     if plan.test_reports.is_empty() {
         return None;
     }
-    let (patterns, places) = (plan.test_reports.clone(), WritableMounts::from_plan(plan));
+    let (patterns, places) =
+        (plan.test_reports.clone(), WritableMounts::from_plan(plan, &attempt.dir));
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places)).await;
     let (tested, mut warnings) = read.unwrap_or_default();
     for warning in &warnings {

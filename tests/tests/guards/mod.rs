@@ -1,6 +1,7 @@
 //! Tests that steps, cloned repositories and other teams only affect what they are allowed to.
 
 mod budgets;
+mod cached_files;
 mod isolation;
 mod projects;
 mod step_files;
