@@ -4,9 +4,10 @@
 //! [`RunContext::has_warm_caches`](crate::run_context::RunContext::has_warm_caches), so that the
 //! commands of older releases replay unchanged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_tekton::budget::Budget;
+use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::params::task_replacements;
 use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::v1::{Param, ParamSpec};
@@ -27,13 +28,23 @@ const MAX_INPUT_PATTERNS: usize = 256;
 pub(crate) const MAX_PATH_BYTES: usize = 512;
 /// The maximum length of an annotation in bytes, before and after the substitution of variables.
 const MAX_ANNOTATION_BYTES: usize = 16 << 10;
-/// The memory in bytes that the substitution can use, including its copy of the params.
-const MAX_SUBSTITUTION_BYTES: usize = 4 << 20;
+/// The maximum size of the inserted values, in bytes. Each item of an array also has a fixed size.
+const MAX_SUBSTITUTION_BYTES: usize = 4 * MAX_ANNOTATION_BYTES;
+/// The number of operations to split and check one byte of an annotation.
+const OPERATIONS_PER_BYTE: usize = 32;
 /// The directories of a container that belong to the kernel or to Tekton.
 const RESERVED_DIRECTORIES: [&str; 4] = ["/dev", "/proc", "/sys", "/tekton"];
 /// The directory below `/tekton` that tasks use as their home.
 const TEKTON_HOME: &str = "/tekton/home";
 pub(crate) const GIT_CLONE: &str = "git-clone";
+
+/// The entries of both annotations of a TaskRun, without variables. They are computed once, when the
+/// TaskRun first leaves the queue of its run. An error explains an invalid annotation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PathLists {
+    cache_paths: Result<Vec<String>, String>,
+    inputs: Result<Vec<String>, String>,
+}
 
 /// Splits the value of an annotation into its entries. Lines that start with `#` are comments.
 pub(crate) fn split(text: &str) -> Result<Vec<String>, String> {
@@ -43,6 +54,10 @@ pub(crate) fn split(text: &str) -> Result<Vec<String>, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     let entries = lines.flat_map(|line| line.split(',')).map(str::trim);
     Ok(entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect())
+}
+
+fn charge_text(text: &str, budget: &Budget) -> Result<(), Exceeded> {
+    budget.charge_operations(text.len().min(MAX_ANNOTATION_BYTES) * OPERATIONS_PER_BYTE)
 }
 
 fn too_long() -> String {
@@ -155,21 +170,36 @@ fn unknown_variable(entry: &str) -> String {
     )
 }
 
-/// Returns the entries of an annotation of a TaskRun, with all variables substituted.
-fn resolve_entries(task_run: &TaskRunState, text: &str) -> Result<Vec<String>, String> {
+/// Removes the entries that refer to an optional workspace without a binding.
+fn remove_unbound(task_run: &TaskRunState, entries: &mut Vec<String>) {
+    let optional = task_run.resolved.spec.workspaces.iter().filter(|it| it.optional);
+    let mut unbound: BTreeSet<&str> = optional.map(|it| it.name.as_str()).collect();
+    for binding in &task_run.object.spec.workspaces {
+        unbound.remove(binding.name.as_str());
+    }
+    let is_unbound =
+        |rest: &str| rest.split_once(".path)").is_some_and(|(name, _)| unbound.contains(name));
+    entries.retain(|entry| !entry.split("$(workspaces.").skip(1).any(is_unbound));
+}
+
+/// Returns the entries of an annotation of a TaskRun, with all variables substituted. `budget`
+/// cannot be used for anything else afterwards.
+fn resolve_entries(
+    task_run: &TaskRunState,
+    text: &str,
+    budget: &Budget,
+) -> Result<Vec<String>, String> {
+    charge_text(text, budget).map_err(|exceeded| exceeded.to_string())?;
     let mut entries = split(text)?;
     if text.contains("$(") {
-        let bound = &task_run.object.spec.workspaces;
-        for declared in task_run.resolved.spec.workspaces.iter().filter(|it| it.optional) {
-            if !bound.iter().any(|binding| binding.name == declared.name) {
-                let variable = format!("$(workspaces.{}.path)", declared.name);
-                entries.retain(|entry| !entry.contains(&variable));
-            }
-        }
-        let budget = Budget::with_ceiling(Some(MAX_SUBSTITUTION_BYTES));
-        crate::artifacts::variables(task_run, &budget).apply_to_list(&mut entries);
-        budget.check().map_err(|_| too_long())?;
-        entries = split(&entries.join("\n"))?;
+        remove_unbound(task_run, &mut entries);
+        let variables = crate::artifacts::variables(task_run, budget);
+        budget.check().map_err(|exceeded| exceeded.to_string())?;
+        budget.limit_room(MAX_SUBSTITUTION_BYTES);
+        variables.apply_to_list(&mut entries);
+        let text = entries.join("\n");
+        charge_text(&text, budget).map_err(|_| too_long())?;
+        entries = split(&text)?;
     }
     if entries.iter().any(|entry| entry.contains(HIDDEN_SECRET_MARK)) {
         return Err("an entry contains a part of a Secret".to_owned());
@@ -181,6 +211,17 @@ fn resolve_entries(task_run: &TaskRunState, text: &str) -> Result<Vec<String>, S
 }
 
 impl TaskRunState {
+    /// Returns the cached directories. The error explains an invalid annotation.
+    pub(crate) fn cache_paths(&self) -> Result<&[String], &String> {
+        self.path_lists.as_ref().map_or(Ok(&[][..]), |lists| lists.cache_paths.as_deref())
+    }
+
+    /// Returns the patterns for the inputs, if the task declares any. The error explains an invalid
+    /// annotation.
+    pub(crate) fn input_patterns(&self) -> Result<&[String], &String> {
+        self.path_lists.as_ref().map_or(Ok(&[][..]), |lists| lists.inputs.as_deref())
+    }
+
     /// Lets the Task's own lists of paths replace those that the TaskRun has inherited.
     pub(crate) fn prefer_own_paths(&mut self, embedded: Option<&BTreeMap<String, String>>) {
         let own = embedded.unwrap_or(&self.resolved.annotations);
@@ -209,13 +250,19 @@ impl TaskRunState {
             if !text.contains("$(params") || self.resolved.annotations.contains_key(key) {
                 continue;
             }
-            let Ok(mut entries) = split(text) else { continue };
-            let pairs = (declared.len() + given.len()) * (own_declared.len() + own_given.len());
-            if budget.charge_operations(pairs).is_err() {
+            let pairs = (declared.len() + given.len()) * (1 + own_declared.len() + own_given.len());
+            if budget.charge_operations(pairs).and_then(|()| charge_text(text, budget)).is_err() {
                 return;
             }
-            let declared: Vec<_> =
-                declared.iter().filter(|param| !is_own(&param.name)).cloned().collect();
+            let Ok(mut entries) = split(text) else { continue };
+            // Only the defaults are charged, so the other fields must not be copied.
+            let inherited = declared.iter().filter(|it| it.default.is_some() && !is_own(&it.name));
+            let only_default = |param: &ParamSpec| ParamSpec {
+                name: param.name.clone(),
+                default: param.default.clone(),
+                ..ParamSpec::default()
+            };
+            let declared: Vec<_> = inherited.map(only_default).collect();
             let given: Vec<_> =
                 given.iter().filter(|param| !is_own(&param.name)).cloned().collect();
             task_replacements(&declared, &given, budget).apply_to_list(&mut entries);
@@ -225,41 +272,48 @@ impl TaskRunState {
 }
 
 impl Run {
-    /// Returns the cached directories of a TaskRun. The error explains an invalid annotation.
-    pub(crate) fn cache_paths(&self, task_run: &TaskRunState) -> Result<Vec<String>, String> {
-        let Some(text) = self.path_annotation(task_run, CACHE_PATHS) else { return Ok(Vec::new()) };
-        // Native steps have no use for the directories that a whole Pipeline lists.
-        if self.native_steps(task_run).len() == task_run.resolved.spec.steps.len() {
-            return Ok(Vec::new());
-        }
-        let paths = resolve_entries(task_run, text).and_then(|entries| parse_cache_paths(&entries));
-        paths.map_err(|why| format!("invalid annotation {CACHE_PATHS}: {why}"))
-    }
-
-    /// Returns the patterns for the inputs of a TaskRun. The list is empty if it declares none. The
-    /// error explains an invalid annotation.
-    pub(crate) fn input_patterns(&self, task_run: &TaskRunState) -> Result<Vec<String>, String> {
-        let Some(text) = self.path_annotation(task_run, INPUTS) else { return Ok(Vec::new()) };
-        // The result of a clone depends on the Git server.
-        if self.native_steps(task_run).iter().any(|name| name == GIT_CLONE) {
-            return Ok(Vec::new());
-        }
-        let patterns = resolve_entries(task_run, text);
-        let patterns = patterns.and_then(|patterns| check_inputs(&patterns).map(|()| patterns));
-        patterns.map_err(|why| format!("invalid annotation {INPUTS}: {why}"))
-    }
-
-    fn path_annotation<'a>(&self, task_run: &'a TaskRunState, key: &str) -> Option<&'a str> {
+    /// Computes the lists of paths of a TaskRun, unless it already has them. If this exceeds the
+    /// budget of the run, the TaskRun fails when its Pod is created.
+    pub(crate) fn resolve_path_lists(&mut self, index: usize) {
+        let task_run = &self.task_runs[index];
+        let annotations = &task_run.object.metadata.annotations;
         let is_supported = self.header.has_warm_caches() && !self.materials.delegated;
-        task_run.object.metadata.annotations.get(key).filter(|_| is_supported).map(String::as_str)
+        let has_lists = annotations.contains_key(CACHE_PATHS) || annotations.contains_key(INPUTS);
+        if is_supported && has_lists && task_run.path_lists.is_none() {
+            let lists = self.create_path_lists(task_run);
+            self.task_runs[index].path_lists = lists.ok().map(Box::new);
+        }
+    }
+
+    fn create_path_lists(&self, task_run: &TaskRunState) -> Result<PathLists, Exceeded> {
+        let budget = &self.materials.budget;
+        let native = budget.with_temporary(|budget| self.native_steps(task_run, budget))?;
+        let resolve = |key: &str, is_ignored: bool| {
+            let text = task_run.object.metadata.annotations.get(key).filter(|_| !is_ignored);
+            budget.with_temporary(|budget| {
+                text.map_or(Ok(Vec::new()), |text| resolve_entries(task_run, text, budget))
+            })
+        };
+        // Native steps have no use for the directories that a whole Pipeline lists.
+        let paths = resolve(CACHE_PATHS, native.len() == task_run.resolved.spec.steps.len())?;
+        let paths = paths.and_then(|entries| parse_cache_paths(&entries));
+        // The result of a clone depends on the Git server.
+        let patterns = resolve(INPUTS, native.iter().any(|name| name == GIT_CLONE))?;
+        let patterns = patterns.and_then(|patterns| check_inputs(&patterns).map(|()| patterns));
+        let lists = PathLists {
+            cache_paths: paths.map_err(|why| format!("invalid annotation {CACHE_PATHS}: {why}")),
+            inputs: patterns.map_err(|why| format!("invalid annotation {INPUTS}: {why}")),
+        };
+        budget.charge(&(lists.cache_paths.as_ref().ok(), lists.inputs.as_ref().ok()))?;
+        Ok(lists)
     }
 
     /// Returns the kind of each native step of a TaskRun, such as `git-clone`.
-    fn native_steps(&self, task_run: &TaskRunState) -> Vec<String> {
+    fn native_steps(&self, task_run: &TaskRunState, budget: &Budget) -> Vec<String> {
         let known = (&self.materials.step_actions, &self.materials.resolved);
         let (spec, params) = (&task_run.resolved.spec, &task_run.object.spec.params);
         // A TaskRun whose StepActions are missing fails before it starts.
-        let actions = find_step_actions(spec, params, known, &Budget::new()).into_iter().flatten();
+        let actions = find_step_actions(spec, params, known, budget).into_iter().flatten();
         let native = actions.map(|(_, action)| action).filter(|it| it.image == NATIVE_IMAGE);
         native.filter_map(|mut action| action.command.pop()).collect()
     }

@@ -158,11 +158,11 @@ impl Engine {
     pub fn directory_cache_plan(&self, attempt: &AttemptId) -> Option<DirectoryCachePlan<'_>> {
         let run = self.runs.get(&attempt.run)?;
         let task_run = run.task_run(&attempt.task_run)?;
-        let paths = run.cache_paths(task_run).ok().filter(|paths| !paths.is_empty())?;
+        let paths = task_run.cache_paths().ok().filter(|paths| !paths.is_empty())?;
         let origin = run.materials.origin.as_deref()?;
         let steps = &self.pod(attempt)?.steps;
         Some(DirectoryCachePlan {
-            paths,
+            paths: paths.to_vec(),
             namespace: &run.header.namespace,
             origin,
             scope: origin.cache_scope(),

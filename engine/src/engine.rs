@@ -169,8 +169,9 @@ impl Engine {
             }
         }
         self.admit_waiting(now, &mut log);
+        let mut searched = BTreeSet::new();
         while self.memo.has_pending_lookups() {
-            self.run_lookups(now, &mut log);
+            self.run_lookups(now, &mut log, &mut searched);
             self.admit_waiting(now, &mut log);
         }
         let (next_seq, events) = log.finish();

@@ -6,7 +6,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
 use tenon_engine::event::Status;
 use tenon_engine::report::{ArtifactFiles, Outcome, StepEnd};
-use tenon_engine::{RunId, Submission};
+use tenon_engine::{RunId, RunObject, Submission, Work};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
 use super::sim::*;
@@ -379,4 +379,76 @@ fn many_settings_for_one_task() {
     "pipelineSpec": {"tasks": [{"name": "t", "taskSpec": script("true")}]},
     }));
     fails_alone(Sim::new(submission), "million operations");
+}
+
+/// Creates a run with warm caches and a matrix of 256 tasks, which have these annotations and params.
+fn cached_matrix(annotations: &[(&str, &str)], params: Vec<Value>) -> Submission {
+    let mut spec = script("true");
+    spec["params"] = [vec![json!({"name": "n", "type": "string"})], params].concat().into();
+    let matrix = json!({"params": [param("n", numbers(256))]});
+    let mut run = pipeline(json!({"tasks": [{"name": "t", "matrix": matrix, "taskSpec": spec}]}));
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let annotations = annotations.iter().map(|(key, text)| (key.to_string(), text.to_string()));
+    run.run.metadata_mut().annotations.extend(annotations);
+    run
+}
+
+#[test]
+fn the_cache_lookups_of_a_command_share_the_limit_for_operations() {
+    let optional = |name: &String| json!({"name": format!("w{name}"), "optional": true});
+    let mut spec = script("echo $(params.n)");
+    spec["workspaces"] = numbers(800).iter().map(optional).collect();
+    spec["params"] = json!([{"name": "n", "type": "string"}]);
+    let matrix = json!({"params": [param("n", numbers(8))]});
+    let mut run = pipeline(json!({"tasks": [{"name": "t", "matrix": matrix, "taskSpec": spec}]}));
+    run.run.metadata_mut().annotations.insert("tenon.dev/cache".into(), "true".into());
+    // The run of an older release replays as before.
+    assert_eq!(Sim::new(run.clone()).engine.pending_work_of(RUN).len(), 8);
+    run.context.get_or_insert_default().has_warm_caches = true;
+    fails_alone(Sim::new(run), "million operations");
+}
+
+#[test]
+fn the_artifacts_in_cache_keys_are_charged() {
+    let artifacts = "$(params.a)".repeat(300);
+    let default = json!({"name": "a", "type": "string", "default": text(10)});
+    let annotations = [("tenon.dev/inputs", "src"), ("tenon.dev/artifacts", artifacts.as_str())];
+    let run = cached_matrix(&annotations, vec![default]);
+    fails_alone(Sim::new(run), "million operations");
+}
+
+#[test]
+fn params_cannot_make_the_artifacts_of_a_task_huge() {
+    let spec = json!({"params": [param("a", text(20))], "taskSpec": script("true")});
+    let mut run = task_run(spec);
+    let annotations = &mut run.run.metadata_mut().annotations;
+    annotations.insert("tenon.dev/artifacts".into(), "$(params.a)".repeat(2_500));
+    let sim = Sim::new(run);
+    let work = sim.engine.pending_work_of(RUN);
+    let [Work::Place { attempt, .. }] = &work[..] else { panic!("no attempt waits") };
+    assert!(sim.engine.declared_artifacts(attempt).unwrap_err().contains("limit of 4 MiB"));
+}
+
+#[test]
+fn lists_of_paths_are_charged_even_if_they_are_invalid() {
+    let list = "a,".repeat(8_000);
+    let annotations = [("tenon.dev/inputs", &*list), ("tenon.dev/cache-paths", &*list)];
+    let mut run = cached_matrix(&annotations, Vec::new());
+    let RunObject::PipelineRun(object) = &mut run.run else { panic!("not a PipelineRun") };
+    let tasks = &mut object.spec.pipeline_spec.as_mut().unwrap().tasks;
+    tasks.push(tasks[0].clone());
+    tasks[1].name = "second".to_owned();
+    fails_alone(Sim::new(run), "million operations");
+}
+
+#[test]
+fn a_large_param_does_not_invalidate_the_inputs_of_its_task() {
+    let params = [param("notes", text(1_500)), param("dir", "src")];
+    let mut run = task_run(json!({"params": params, "taskSpec": script("true")}));
+    run.context.get_or_insert_default().has_warm_caches = true;
+    run.run.metadata_mut().annotations.insert("tenon.dev/inputs".into(), "$(params.dir)".into());
+    let sim = Sim::new(run);
+    let work = sim.engine.pending_work_of(RUN);
+    let [Work::Place { attempt, .. }] = &work[..] else { panic!("no attempt waits") };
+    assert_eq!(sim.engine.inputs_request(attempt).unwrap().patterns, ["src"]);
 }

@@ -131,6 +131,26 @@ impl Budget {
         self.size.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of operations that were charged since the count was restarted.
+    pub fn operations(&self) -> usize {
+        self.operations.load(Ordering::Relaxed)
+    }
+
+    /// Calls `work` with a separate budget, for data that the run does not keep. Only the operations
+    /// are charged to this budget.
+    pub fn with_temporary<T>(&self, work: impl FnOnce(&Budget) -> T) -> Result<T, Exceeded> {
+        self.check()?;
+        let temporary = Budget::new();
+        let result = work(&temporary);
+        self.charge_operations(temporary.operations())?;
+        Ok(result)
+    }
+
+    /// Limits the total size of all further copies to `bytes`.
+    pub fn limit_room(&self, bytes: usize) {
+        self.size.fetch_max(MAX_SIZE.saturating_sub(bytes), Ordering::Relaxed);
+    }
+
     /// Restarts the count of operations for the next change of the run.
     pub fn reset_operations(&mut self) {
         *self.operations.get_mut() = 0;

@@ -6,6 +6,8 @@
 
 mod declaration;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::{Budget, ELEMENT_SIZE};
 use tenon_tekton::params::task_replacements;
@@ -23,6 +25,10 @@ pub const ANNOTATION: &str = "tenon.dev/artifacts";
 pub const PARAM: &str = "tenon-artifacts";
 /// The maximum length of an artifact's name, in bytes.
 pub const MAX_NAME_LENGTH: usize = 200;
+/// The maximum size in bytes that variables and separate paths add to the artifacts of a task.
+const MAX_EXPANSION_BYTES: usize = 4 << 20;
+/// The number of operations to parse one byte of a declaration.
+const OPERATIONS_PER_DECLARED_BYTE: usize = 64;
 
 /// An artifact that an agent has saved, or tried to save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +59,8 @@ impl Engine {
     /// Returns the artifacts that an attempt declares, with unique names and without variables. If
     /// the declaration is invalid, returns an error message for the user.
     pub fn declared_artifacts(&self, attempt: &AttemptId) -> Result<Vec<ArtifactSpec>, String> {
-        self.task_run_of(attempt).map_or_else(|| Ok(Vec::new()), resolve_declarations)
+        let Some(task_run) = self.task_run_of(attempt) else { return Ok(Vec::new()) };
+        resolve_declarations(task_run, &Budget::new())
     }
 
     /// Returns the name that the task of an attempt has in events.
@@ -66,20 +73,27 @@ impl Engine {
     }
 }
 
-/// See [`Engine::declared_artifacts`].
-pub(crate) fn resolve_declarations(task_run: &TaskRunState) -> Result<Vec<ArtifactSpec>, String> {
-    let mut specs = parse_declarations(task_run)?;
+/// See [`Engine::declared_artifacts`]. `budget` cannot be used for anything else afterwards.
+pub(crate) fn resolve_declarations(
+    task_run: &TaskRunState,
+    budget: &Budget,
+) -> Result<Vec<ArtifactSpec>, String> {
+    let mut specs = parse_declarations(task_run, budget)?;
     if specs.is_empty() {
         return Ok(specs);
     }
-    let budget = Budget::new();
-    let variables = variables(task_run, &budget);
+    let variables = variables(task_run, budget);
+    budget.check().map_err(|exceeded| exceeded.to_string())?;
+    budget.limit_room(MAX_EXPANSION_BYTES);
     for spec in &mut specs {
         spec.name = resolve_name(&spec.name, task_run, &variables);
         variables.apply_to_list(&mut spec.paths);
         let lines = spec.paths.iter().map(|paths| paths.lines().count());
         let charged = budget.charge_size(ELEMENT_SIZE.saturating_mul(lines.sum()));
-        charged.map_err(|exceeded| exceeded.to_string())?;
+        charged.map_err(|_| {
+            let limit = MAX_EXPANSION_BYTES >> 20;
+            format!("the names and paths of the artifacts exceed the limit of {limit} MiB")
+        })?;
         spec.paths = spec.paths.iter().flat_map(|paths| declaration::lines(paths)).collect();
     }
     // A param with an empty default value turns an artifact off.
@@ -89,7 +103,15 @@ pub(crate) fn resolve_declarations(task_run: &TaskRunState) -> Result<Vec<Artifa
 }
 
 /// Parses the annotation and the param of a TaskRun that declare artifacts.
-fn parse_declarations(task_run: &TaskRunState) -> Result<Vec<ArtifactSpec>, String> {
+fn parse_declarations(
+    task_run: &TaskRunState,
+    budget: &Budget,
+) -> Result<Vec<ArtifactSpec>, String> {
+    let parse = |text: &str| {
+        let charged = budget.charge_operations(text.len() * OPERATIONS_PER_DECLARED_BYTE);
+        charged.map_err(|exceeded| exceeded.to_string())?;
+        declaration::parse(text)
+    };
     let mut specs = Vec::new();
     if let Some(text) = task_run.object.metadata.annotations.get(ANNOTATION) {
         specs = parse(text).map_err(|why| format!("invalid annotation {ANNOTATION}: {why}"))?;
@@ -110,9 +132,11 @@ fn parse_declarations(task_run: &TaskRunState) -> Result<Vec<ArtifactSpec>, Stri
 pub(crate) fn variables<'b>(task_run: &TaskRunState, budget: &'b Budget) -> Replacements<'b> {
     let spec = &task_run.resolved.spec;
     let mut variables = task_replacements(&spec.params, &task_run.object.spec.params, budget);
+    let declared = spec.workspaces.iter().rev();
+    let mount_paths: BTreeMap<&str, &str> =
+        declared.map(|it| (it.name.as_str(), it.mount_path.as_str())).collect();
     for binding in &task_run.object.spec.workspaces {
-        let declared = spec.workspaces.iter().find(|it| it.name == binding.name);
-        let path = match declared.map(|it| it.mount_path.as_str()) {
+        let path = match mount_paths.get(binding.name.as_str()).copied() {
             None | Some("") => format!("/workspace/{}", binding.name),
             Some(path) => path.to_owned(),
         };
@@ -132,9 +156,10 @@ fn resolve_name(declared: &str, task_run: &TaskRunState, variables: &Replacement
         name.clone_from(default);
     }
     if let Some(cell) = task_run.matrix.as_ref().filter(|_| !declared.contains("$(")) {
-        for value in cell.params.values() {
+        for value in cell.params.values().take(MAX_NAME_LENGTH) {
             if let ParamValue::String(value) = value {
-                name = format!("{name}-{value}");
+                name.push('-');
+                name.extend(value.chars().take(MAX_NAME_LENGTH));
             }
         }
     }

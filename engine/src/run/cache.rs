@@ -24,7 +24,8 @@ impl Run {
 
     /// Returns whether an attempt needs a cache lookup before it is queued for an agent.
     pub(super) fn needs_cache_lookup(&mut self, now: Time, index: usize) -> bool {
-        let has_inputs = self.input_patterns(&self.task_runs[index]) != Ok(Vec::new());
+        self.resolve_path_lists(index);
+        let has_inputs = !self.task_runs[index].input_patterns().is_ok_and(<[String]>::is_empty);
         let asks = self.task_runs[index].start_cache_lookup(now, has_inputs);
         self.memo_acts.extend(asks.then_some(CacheChange::Asks(index)));
         asks
@@ -87,9 +88,9 @@ impl Run {
         let Report::Ended { outcome, workspaces, directory_caches, inputs, .. } = report else {
             return;
         };
-        if let Err(why) = self.cache_paths(&self.task_runs[index]) {
+        if let Err(why) = self.task_runs[index].cache_paths() {
             *directory_caches =
-                vec![DirectoryCacheUse { message: Some(why), ..Default::default() }];
+                vec![DirectoryCacheUse { message: Some(why.clone()), ..Default::default() }];
         }
         if self.task_runs[index].compares_inputs() {
             self.record_inputs_use(index, outcome, inputs.take());

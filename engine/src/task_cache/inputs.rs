@@ -196,11 +196,11 @@ impl Engine {
     pub fn inputs_request(&self, attempt: &AttemptId) -> Option<InputsRequest<'_>> {
         let run = self.runs.get(&attempt.run)?;
         let task_run = run.task_run(&attempt.task_run)?;
-        let patterns = run.input_patterns(task_run).ok().filter(|patterns| !patterns.is_empty())?;
+        let patterns = task_run.input_patterns().ok().filter(|patterns| !patterns.is_empty())?;
         let pod = self.pod(attempt)?;
         let is_shared = |name: &&str| self.shared.contains(&claim_key(&run.header.namespace, name));
         Some(InputsRequest {
-            patterns,
+            patterns: patterns.to_vec(),
             volumes: filtered_volumes(task_run, pod),
             candidates: self.input_candidates(attempt),
             saves: task_run.compares_inputs(),

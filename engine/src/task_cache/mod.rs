@@ -262,7 +262,15 @@ impl TaskCache {
 impl Engine {
     /// Performs the pending cache lookups. Each task then starts, waits for an identical task, or
     /// ends with a cached result.
-    pub(crate) fn run_lookups(&mut self, now: Time, log: &mut EventBuffer) {
+    ///
+    /// `searched` collects the runs that had a lookup during the current command. All lookups of a run
+    /// share one limit for their operations.
+    pub(crate) fn run_lookups(
+        &mut self,
+        now: Time,
+        log: &mut EventBuffer,
+        searched: &mut BTreeSet<RunId>,
+    ) {
         while let Some((id, index)) = self.memo.asking.pop_front() {
             let Some(run) = self.runs.get(&id) else { continue };
             let task_run = &run.task_runs[index];
@@ -273,7 +281,14 @@ impl Engine {
             let before = ticket.fingerprint.key.clone();
             let asker = ((id, index), task_run.name());
             let advice = self.memo.decide_lookup(asker, ticket, found, now.max(run.latest()));
-            self.change(id, now, |run, now| run.apply_lookup_result(now, log, index, advice));
+            // Runs of older releases must replay with a separate limit for each lookup.
+            let continues = run.header.has_warm_caches() && !searched.insert(id);
+            let spent = if continues { run.materials.budget.operations() } else { 0 };
+            self.change(id, now, |run, now| {
+                // This only fails if the budget was exceeded before.
+                let _ = run.materials.budget.charge_operations(spent);
+                run.apply_lookup_result(now, log, index, advice);
+            });
             // The cache key of this task may have changed while it waited. The next task that waits
             // for the old key can then continue.
             self.memo.schedule_next_lookup(&before);

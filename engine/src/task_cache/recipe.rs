@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::{
     EmptyDirVolumeSource, EnvFromSource, EnvVar, PersistentVolumeClaimVolumeSource, Volume,
 };
@@ -56,6 +57,9 @@ const TEST_REPORTS: &str = "tenon.dev/test-reports";
 /// The version of the data from which cache keys are computed. Changing it makes all cached results
 /// invalid.
 const KEY_VERSION: u32 = 1;
+
+/// The number of operations to convert one byte to JSON and to hash it.
+const OPERATIONS_PER_HASHED_BYTE: usize = 8;
 
 /// The cache key of a task, and the files in its workspaces when the key was computed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -119,7 +123,7 @@ impl Run {
             return Err("the task runs on a Kubernetes cluster".to_owned());
         }
         let task_run = &self.task_runs[index];
-        let inputs = self.input_patterns(task_run)?;
+        let inputs = task_run.input_patterns().map_err(String::clone)?;
         let has_inputs = !inputs.is_empty();
         let annotations = &task_run.object.metadata.annotations;
         let ignored = ignored_names(annotations);
@@ -173,12 +177,12 @@ impl Run {
             counts["ignored"] = json!(ignored);
         }
         // Cached directories hide parts of the workspaces. An invalid annotation has no effect.
-        if let Some(paths) = self.cache_paths(task_run).ok().filter(|paths| !paths.is_empty()) {
+        if let Some(paths) = task_run.cache_paths().ok().filter(|paths| !paths.is_empty()) {
             counts["cachePaths"] = json!(paths);
         }
         if has_inputs {
             counts["inputs"] = json!(inputs);
-            counts["outputs"] = declared_outputs(task_run)?;
+            counts["outputs"] = declared_outputs(task_run, &self.materials.budget)?;
         }
         let counts = counts.to_string();
         if counts.contains(HIDDEN_SECRET_MARK) {
@@ -267,8 +271,12 @@ fn remove_source(volume: &mut Volume) {
 }
 
 /// Returns the artifacts and test reports of a task, which a hit with declared inputs restores.
-fn declared_outputs(task_run: &TaskRunState) -> Result<serde_json::Value, String> {
-    let artifacts = crate::artifacts::resolve_declarations(task_run)?;
+fn declared_outputs(task_run: &TaskRunState, budget: &Budget) -> Result<serde_json::Value, String> {
+    let resolved = budget.with_temporary(|it| crate::artifacts::resolve_declarations(task_run, it));
+    let artifacts = resolved.map_err(|exceeded| exceeded.to_string())??;
+    let size = budget.charge_reading(&artifacts);
+    let charged = size.and_then(|size| budget.charge_operations(size * OPERATIONS_PER_HASHED_BYTE));
+    charged.map_err(|exceeded| exceeded.to_string())?;
     Ok(json!([artifacts, task_run.object.metadata.annotations.get(TEST_REPORTS)]))
 }
 

@@ -31,6 +31,7 @@ use tenon_tekton::rejection::Rejection;
 use tenon_tekton::results::Artifacts;
 use tenon_tekton::v1::{TaskRun, TaskRunStatus};
 
+use crate::declared_paths::PathLists;
 use crate::event::{Event, Kind, MatrixCell, Status};
 use crate::event_buffer::{EventBuffer, EventHeader};
 use crate::pipeline::TaskPosition;
@@ -157,6 +158,9 @@ pub(crate) struct TaskRunState {
     /// the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) memo: Option<Box<AttemptCacheState>>,
+    /// The cached directories and the declared inputs. `None` if the task lists neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) path_lists: Option<Box<PathLists>>,
 }
 
 impl TaskRunState {
@@ -194,6 +198,7 @@ impl TaskRunState {
             counted_on: None,
             counted: Usage::default(),
             memo: None,
+            path_lists: None,
         }
     }
 
