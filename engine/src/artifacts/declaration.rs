@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use tenon_tekton::load::parse_tree;
+use tenon_tekton::load::parse_embedded_tree;
 
 /// The maximum number of artifacts of one task.
 pub const MAX_ARTIFACTS: usize = 50;
@@ -57,7 +57,7 @@ pub fn parse(text: &str) -> Result<Vec<ArtifactSpec>, String> {
         let spec = (!paths.is_empty()).then(|| ArtifactSpec { paths, ..ArtifactSpec::default() });
         return Ok(spec.into_iter().collect());
     }
-    let specs = match parse_tree(text)? {
+    let specs = match parse_embedded_tree(text)? {
         Value::Array(entries) => entries.iter().map(parse_entry).collect::<Result<_, _>>()?,
         entry => vec![parse_entry(&entry)?],
     };
@@ -174,6 +174,17 @@ mod tests {
         let specs = parse(text).unwrap();
         assert_eq!((&specs[0], specs[1].paths.len()), (&site, 2));
         assert_eq!(parse("name: 12\npath: dist").unwrap()[0].name, "12");
+    }
+
+    #[test]
+    fn aliases_can_repeat_paths_but_not_multiply_them() {
+        let specs = parse("- {name: a, path: &p [x, y]}\n- {name: b, path: *p}").unwrap();
+        assert_eq!(specs[1].paths, ["x", "y"]);
+        let (items, aliases) = ("x,".repeat(100), "*a,".repeat(100));
+        let nested = format!("- path: {}{items}{}", "&a [".repeat(50), "]".repeat(50));
+        for text in [format!("- path: [&a [{items}], {aliases}]"), nested] {
+            assert!(parse(&text).unwrap_err().contains("16 times its size"), "{text}");
+        }
     }
 
     #[test]

@@ -32,11 +32,13 @@ mod syntax_hints;
 mod tests;
 mod v1beta1;
 mod yaml;
+mod yaml_budget;
 
 use std::sync::Arc;
 
 use foreign_objects::IgnoredObjects;
 use placeholders::is_in_tekton_directory;
+use yaml_budget::YamlBudget;
 
 pub use bundle::Bundle;
 pub(crate) use defaults::pipeline_run as pipeline_run_defaults;
@@ -133,6 +135,7 @@ pub fn load_filled(
         ignored: IgnoredObjects::default(),
         external_secrets: Vec::new(),
         budget: Budget::new(),
+        yaml_budget: YamlBudget::for_files(),
     };
     for source in sources {
         loader.load_source(&Arc::new(source.clone()));
@@ -157,11 +160,12 @@ struct Loader<'a> {
     external_secrets: Vec<Document>,
     /// Limits the size of all decoded objects.
     budget: Budget,
+    yaml_budget: YamlBudget,
 }
 
 impl Loader<'_> {
     fn load_source(&mut self, source: &Arc<Source>) {
-        let parsed = yaml::parse(&source.text);
+        let parsed = yaml::parse_within(&source.text, &mut self.yaml_budget);
         let mut findings = parsed.findings.into_iter().peekable();
         for (index, root) in parsed.documents {
             while let Some((_, finding)) = findings.next_if(|(at, _)| *at <= index) {
@@ -310,7 +314,15 @@ pub fn parse_values(text: &str) -> Option<Vec<Node>> {
 
 /// Converts the first YAML document of a text to JSON, without validation or default values.
 pub fn parse_tree(text: &str) -> Result<serde_json::Value, String> {
-    let mut parsed = yaml::parse(text);
+    first_tree(yaml::parse(text), text)
+}
+
+/// Like [`parse_tree`], for YAML in an annotation or a param. Aliases can only add little to it.
+pub fn parse_embedded_tree(text: &str) -> Result<serde_json::Value, String> {
+    first_tree(yaml::parse_within(text, &mut YamlBudget::for_embedded(text)), text)
+}
+
+fn first_tree(mut parsed: yaml::ParsedYaml, text: &str) -> Result<serde_json::Value, String> {
     if let Some((_, finding)) = parsed.findings.pop() {
         return Err(finding.message);
     }

@@ -11,6 +11,7 @@ use granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, St
 use super::node::{Entry, Node, Span, Value};
 use super::placeholders::MaskedText;
 use super::scalar;
+use super::yaml_budget::YamlBudget;
 use crate::codes;
 
 /// Maximum size of a YAML file in bytes. Larger files are rejected without parsing them.
@@ -59,9 +60,18 @@ impl ParsedYaml {
 
 /// Parses all documents of a YAML file.
 pub fn parse(text: &str) -> ParsedYaml {
+    parse_within(text, &mut YamlBudget::for_files())
+}
+
+/// Like [`parse`], with a budget that several texts can share.
+pub fn parse_within(text: &str, budget: &mut YamlBudget) -> ParsedYaml {
     let mut parsed = ParsedYaml::default();
+    let start = Span { line: 1, column: 1, ..Span::default() };
+    if let Err(message) = budget.charge(0, 0) {
+        parsed.findings.push((0, limit_error(message, start)));
+        return parsed;
+    }
     if text.len() > MAX_BYTES {
-        let start = Span { line: 1, column: 1, ..Span::default() };
         let message = format!("the text has {} bytes, but the limit is {MAX_BYTES}", text.len());
         parsed.findings.push((0, limit_error(message, start)));
         return parsed;
@@ -87,10 +97,13 @@ pub fn parse(text: &str) -> ParsedYaml {
         aliased_nodes: 0,
         aliased_bytes: 0,
         anchored_bytes: 0,
+        budget,
         skipped: u32::try_from(skipped).unwrap_or(0),
         index: 0,
     };
     builder.run(&mut parsed);
+    // If this exhausts the budget, the next text is refused.
+    let _ = builder.budget.charge(builder.nodes, 0);
     parsed
 }
 
@@ -119,6 +132,7 @@ struct Builder<'a> {
     aliased_nodes: usize,
     aliased_bytes: usize,
     anchored_bytes: usize,
+    budget: &'a mut YamlBudget,
     skipped: u32,
     /// The index of the current document in the file.
     index: usize,
@@ -329,6 +343,7 @@ impl<'a> Builder<'a> {
                 node.span,
             ));
         }
+        self.budget.charge(size.nodes, size.bytes).map_err(|why| limit_error(why, node.span))?;
         self.anchors.insert(anchor, Some(node.clone()));
         Ok(())
     }
@@ -356,6 +371,7 @@ impl<'a> Builder<'a> {
             ));
             return Err(finding);
         }
+        self.budget.charge(size.nodes, size.bytes).map_err(|why| limit_error(why, span))?;
         // The copy keeps the original positions, because errors must be fixed there.
         Ok(node.clone())
     }

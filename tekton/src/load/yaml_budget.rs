@@ -1,0 +1,69 @@
+//! A common limit for YAML texts that are parsed together.
+//!
+//! The limits of the parser apply to each text. They are not enough if one request has thousands of
+//! files or annotations, each with a few aliases that expand to the maximum.
+
+use crate::budget::ELEMENT_SIZE;
+
+/// The size in bytes of the values and copies in all files that are loaded together.
+const FILES_BYTES: usize = 32 << 20;
+/// The size in bytes that anchors and aliases can copy in any embedded text.
+const MIN_EMBEDDED_BYTES: usize = 4 << 10;
+/// The additional size in bytes that they can copy for each byte of an embedded text.
+const EMBEDDED_FACTOR: usize = 16;
+
+/// The size that further YAML values can have. Each one counts as [`ELEMENT_SIZE`], and a copy also
+/// counts with its text.
+#[derive(Debug)]
+pub struct YamlBudget {
+    bytes_left: usize,
+    is_embedded: bool,
+}
+
+impl YamlBudget {
+    /// Creates the budget for a set of files.
+    pub fn for_files() -> YamlBudget {
+        YamlBudget { bytes_left: FILES_BYTES, is_embedded: false }
+    }
+
+    /// Creates the budget for YAML in an annotation or a param, in proportion to its length.
+    pub fn for_embedded(text: &str) -> YamlBudget {
+        let bytes_left = MIN_EMBEDDED_BYTES + text.len() * EMBEDDED_FACTOR;
+        YamlBudget { bytes_left, is_embedded: true }
+    }
+
+    /// Charges a number of values, and the bytes of their text. Fails with a message about the limit
+    /// if nothing is left.
+    pub fn charge(&mut self, values: usize, bytes: usize) -> Result<(), String> {
+        self.bytes_left = self.bytes_left.saturating_sub(values * ELEMENT_SIZE + bytes);
+        match (self.bytes_left, self.is_embedded) {
+            (1.., _) => Ok(()),
+            (0, true) => Err(format!(
+                "anchors and aliases can expand this text to at most {EMBEDDED_FACTOR} times its size"
+            )),
+            (0, false) => Err(format!(
+                "the values of all files, with the copies of anchors and aliases, exceed the limit \
+                 of {} MiB",
+                FILES_BYTES >> 20
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::load::{Source, load};
+
+    #[test]
+    fn the_aliases_of_many_files_share_a_limit() {
+        let (long, aliases) = ("x".repeat(10_000), "*a,".repeat(300));
+        let text = format!("apiVersion: v1\nkind: Service\nspec: [&a {long}, {aliases}]");
+        let is_refused = |count| {
+            let files =
+                vec![Source { name: "a.yaml".to_owned(), text: text.clone().into() }; count];
+            let found = load(&files, &Default::default()).diagnostics;
+            found.iter().any(|it| it.message.contains("all files"))
+        };
+        assert!(!is_refused(10) && is_refused(100));
+    }
+}
