@@ -132,15 +132,17 @@ pub(crate) fn is_stand_in(secret: &Secret) -> bool {
 impl RunMaterials {
     /// Returns the Secrets that a task may get after these approvals, by name.
     pub fn available_secrets(&self, approvals: &[&Decision]) -> BTreeMap<&str, &Secret> {
-        let available = self.secrets.iter().filter_map(|(name, secret)| {
-            if !is_stand_in(secret) {
-                return Some((name.as_str(), secret));
-            }
-            let limited =
-                self.limited.get(name).filter(|limited| limited.limits.is_approved(approvals))?;
-            Some((name.as_str(), limited.secret.as_ref()?))
-        });
-        available.collect()
+        let names = self.secrets.keys().map(String::as_str);
+        names.filter_map(|name| Some((name, self.available_secret(name, approvals)?))).collect()
+    }
+
+    /// Returns one of the [`RunMaterials::available_secrets`].
+    pub(crate) fn available_secret(&self, name: &str, approvals: &[&Decision]) -> Option<&Secret> {
+        let secret = self.secrets.get(name)?;
+        if !is_stand_in(secret) {
+            return Some(secret);
+        }
+        self.limited.get(name).filter(|it| it.limits.is_approved(approvals))?.secret.as_ref()
     }
 
     /// Returns the Secrets of the run that tasks only get after an approval.

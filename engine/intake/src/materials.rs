@@ -63,22 +63,22 @@ impl RunMaterials {
     /// Selects the ConfigMaps and Secrets to which a Pod refers in its volumes, environment
     /// variables, credentials and image pull secrets. `approvals` precede the Pod's task.
     pub fn select(&self, pod: &Pod, approvals: &[&Decision]) -> PodMaterials {
-        let mut names = ReferencedNames::default();
-        for step in &pod.steps {
-            names.add_environment(&step.env, &step.env_from);
-        }
-        for sidecar in &pod.sidecars {
-            names.add_environment(&sidecar.env, &sidecar.env_from);
-        }
-        for volume in &pod.volumes {
-            names.add_volume(volume);
-        }
-        names.secrets.extend(pod.credential_secrets.iter().map(String::as_str));
-        names.secrets.extend(pod.image_pull_secrets.iter().map(|secret| secret.name.as_str()));
+        let names = ReferencedNames::of(pod);
         PodMaterials {
             config_maps_json: to_json(&self.config_maps, &names.config_maps),
             secrets_json: to_json(&self.available_secrets(approvals), &names.secrets),
         }
+    }
+
+    /// Returns the names of the Secrets that [`RunMaterials::select`] selects, without reading them.
+    pub fn select_secret_names<'a>(
+        &self,
+        pod: &'a Pod,
+        approvals: &[&Decision],
+    ) -> BTreeSet<&'a str> {
+        let mut names = ReferencedNames::of(pod).secrets;
+        names.retain(|name| self.available_secret(name, approvals).is_some());
+        names
     }
 
     /// Returns all ConfigMaps and Secrets of the run, for a Kubernetes cluster. The placeholders of
@@ -163,6 +163,22 @@ struct ReferencedNames<'a> {
 }
 
 impl<'a> ReferencedNames<'a> {
+    fn of(pod: &'a Pod) -> ReferencedNames<'a> {
+        let mut names = ReferencedNames::default();
+        for step in &pod.steps {
+            names.add_environment(&step.env, &step.env_from);
+        }
+        for sidecar in &pod.sidecars {
+            names.add_environment(&sidecar.env, &sidecar.env_from);
+        }
+        for volume in &pod.volumes {
+            names.add_volume(volume);
+        }
+        names.secrets.extend(pod.credential_secrets.iter().map(String::as_str));
+        names.secrets.extend(pod.image_pull_secrets.iter().map(|secret| secret.name.as_str()));
+        names
+    }
+
     fn add_environment(&mut self, env: &'a [EnvVar], env_from: &'a [EnvFromSource]) {
         for source in env.iter().filter_map(|variable| variable.value_from.as_ref()) {
             self.config_maps.extend(source.config_map_key_ref.iter().map(|key| key.name.as_str()));

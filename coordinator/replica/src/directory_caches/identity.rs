@@ -54,6 +54,11 @@ pub struct CacheIdentity {
 }
 
 impl CacheIdentity {
+    /// Identifies the caches of one scope from which other tasks with this directory can start.
+    pub(super) fn similarity(&self, scope: &str) -> String {
+        hash(&[&self.family, scope, &self.images, &self.path])
+    }
+
     /// Returns why Secrets prevent this directory from starting with the files of `source`.
     pub(super) fn find_obstacle(&self, source: &CacheIdentity) -> Option<&'static str> {
         match source.secrets {
@@ -77,11 +82,13 @@ pub(crate) struct CachingTask {
     pub main_scope: Option<String>,
     pub project: String,
     pub pipeline: String,
-    /// The name of the task, with its matrix combination.
+    /// The name of the task with its matrix combination, as returned by [`abridge`].
     pub task: String,
     pub has_matrix: bool,
-    pub images: Vec<String>,
-    pub working_directories: Vec<String>,
+    /// The hash of the names of the images.
+    pub images: String,
+    /// The hash of the working directories of the steps.
+    pub working_directories: String,
     pub paths: Vec<String>,
     pub secrets: SecretUse,
     pub may_restore: bool,
@@ -112,8 +119,8 @@ impl CachingTask {
         CacheIdentity {
             pool: hash(&[&family, pool_owner, path]),
             images: hash(&[
-                &hash_list(&self.images),
-                &hash_list(&self.working_directories),
+                &self.images,
+                &self.working_directories,
                 if self.has_matrix { &self.task } else { "" },
             ]),
             key,
@@ -139,8 +146,7 @@ impl CachingTask {
 
     /// Returns the key that this task has for a path in the scope with this hash.
     pub(super) fn key(&self, scope: &str, path: &str) -> String {
-        let directories = hash_list(&self.working_directories);
-        hash(&[&self.family(), scope, &self.pipeline, &self.task, &directories, path])
+        hash(&[&self.family(), scope, &self.pipeline, &self.task, &self.working_directories, path])
     }
 
     fn describe_branch(&self) -> String {
@@ -175,8 +181,17 @@ fn shorten(name: &str) -> String {
     name[..name.floor_char_boundary(MAX_NAME_BYTES)].to_owned()
 }
 
-fn hash_list(texts: &[String]) -> String {
-    hash(&texts.iter().map(String::as_str).collect::<Vec<_>>())
+/// Replaces the end of a long name with a hash. Params can make a name as large as a run, and it is
+/// hashed several times for each path.
+pub(crate) fn abridge(name: String) -> String {
+    if name.len() <= 4 * MAX_NAME_BYTES {
+        return name;
+    }
+    format!("{} {}", shorten(&name), hash(&[&name]))
+}
+
+pub(crate) fn hash_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+    hash(&texts.into_iter().collect::<Vec<_>>())
 }
 
 fn hash_scope(scope: Option<&str>) -> String {
@@ -190,5 +205,7 @@ fn hash(parts: &[&str]) -> String {
         hasher.update((part.len() as u64).to_le_bytes());
         hasher.update(part);
     }
-    hasher.finalize().iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+    let digest = hasher.finalize();
+    let number = digest.iter().take(16).fold(0_u128, |sum, byte| (sum << 8) | u128::from(*byte));
+    format!("{number:032x}")
 }

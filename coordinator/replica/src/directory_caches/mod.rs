@@ -23,7 +23,7 @@ use tenon_proto::control::v1::{CachedDirectory, ClearCachedDirectoriesResponse};
 
 pub use filter::CacheFilter;
 pub use identity::{CacheIdentity, Rank};
-pub(crate) use identity::{CachingTask, family_of};
+pub(crate) use identity::{CachingTask, abridge, family_of, hash_list};
 pub use limits::{CacheLimitChanges, CacheLimits};
 pub use local::{LocalCaches, LocalSaves, LocalState};
 pub use secret_use::SecretUse;

@@ -2,7 +2,6 @@
 //! such as a token or a private package.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tenon_engine::custom::Decision;
 use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
 use tenon_intake::RunMaterials;
@@ -24,11 +23,8 @@ pub enum SecretUse {
 impl SecretUse {
     /// Classifies the Pod of an attempt. `approvals` precede its task.
     pub(crate) fn of(pod: &Pod, materials: &RunMaterials, approvals: &[&Decision]) -> SecretUse {
-        let secrets = materials.select(pod, approvals).secrets_json;
-        let is_limited = |json: &String| {
-            let secret: Value = serde_json::from_str(json).unwrap_or_default();
-            secret["metadata"]["name"].as_str().is_none_or(|it| materials.limited.contains_key(it))
-        };
+        let secrets = materials.select_secret_names(pod, approvals);
+        let is_limited = |name: &&str| materials.limited.contains_key(*name);
         // The result of an earlier task can pass on any Secret of the run.
         let has_value = serde_json::to_string(pod).is_ok_and(|it| it.contains(HIDDEN_SECRET_MARK));
         let projected = pod.volumes.iter().flat_map(|volume| &volume.projected);
@@ -51,7 +47,7 @@ impl SecretUse {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::{Value, from_value, json};
     use tenon_intake::LimitedSecret;
 
     use super::*;

@@ -1,5 +1,6 @@
 //! The table of cached directories: chooses the snapshot for an attempt, and accepts or refuses saves.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_engine::directory_cache::SavedDirectoryCache;
@@ -15,10 +16,14 @@ use super::{
 const DAY_MS: i64 = 24 * 3_600_000;
 /// The time in milliseconds for which an agent can save directories after their attempt succeeded.
 pub(super) const SAVE_TIMEOUT_MS: i64 = 3_600_000;
-/// The maximum number of attempts whose saves are expected. The oldest ones are dropped first.
-const MAX_EXPECTED_SAVES: usize = 10_000;
+/// The maximum number of directories whose saves are expected. The oldest ones are dropped first.
+pub(super) const MAX_EXPECTED_SAVES: usize = 10_000;
+/// The number of the newest caches of other tasks that are considered in each scope.
+const MAX_SIMILAR_CACHES: usize = 16;
 /// The maximum number of agents that are recorded for one cache.
 const MAX_AGENTS: usize = 8;
+/// The maximum number of agents that an attempt prefers because of their caches.
+const MAX_WARM_AGENTS: usize = 64;
 
 /// All cached directories, and the attempts that use them.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +32,8 @@ pub struct CacheTable {
     records: BTreeMap<String, CacheRecord>,
     /// The family and the key of each record.
     families: BTreeSet<(String, String)>,
+    /// The [`similar_entry`] of each record that has a snapshot.
+    similar: BTreeSet<(String, Reverse<Time>, String)>,
     bytes: u128,
     grants: BTreeMap<AttemptId, CacheGrant>,
     changes: CacheChanges,
@@ -66,7 +73,7 @@ impl CacheTable {
     /// Returns the caches that match a filter. The most recently used one comes first.
     pub fn list(&self, filter: &CacheFilter) -> Vec<CacheRecord> {
         let mut records: Vec<_> = self.records().filter(|it| filter.matches(it)).cloned().collect();
-        records.sort_by_key(|record| std::cmp::Reverse(record.used));
+        records.sort_by_key(|record| Reverse(record.used));
         records
     }
 
@@ -137,7 +144,7 @@ impl CacheTable {
                 && grant.directories.iter().any(|it| it.may_save && is_selected(&it.identity))
         };
         let mut grants: Vec<_> = self.grants().filter(is_saving).collect();
-        grants.sort_by_key(|grant| std::cmp::Reverse(grant.started));
+        grants.sort_by_key(|grant| Reverse(grant.started));
         grants.truncate(MAX_AGENTS);
         grants
     }
@@ -154,17 +161,14 @@ impl CacheTable {
     fn find_candidates(&self, task: &CachingTask, own: &CacheIdentity) -> Vec<&CacheRecord> {
         let scopes = if task.may_restore { task.readable_scopes() } else { Vec::new() };
         let keys: Vec<String> = scopes.iter().map(|scope| task.key(scope, &own.path)).collect();
-        let ranked = self.records_of_family(&own.family).filter_map(|record| {
-            let other = &record.identity;
-            let distance = scopes.iter().position(|scope| *scope == other.scope)?;
-            let is_other_task = !keys.contains(&other.key);
-            let is_similar = other.path == own.path && other.images == own.images;
-            let order = (is_other_task, distance, std::cmp::Reverse(record.saved));
-            (record.snapshot.is_some() && (is_similar || !is_other_task)).then_some((order, record))
+        let similar = scopes.iter().flat_map(|scope| {
+            let first = (own.similarity(scope), Reverse(Time(i64::MAX)), String::new());
+            let entries = self.similar.range(first.clone()..);
+            entries.take_while(move |entry| entry.0 == first.0).take(MAX_SIMILAR_CACHES)
         });
-        let mut ranked: Vec<_> = ranked.collect();
-        ranked.sort_by_key(|(order, _)| *order);
-        ranked.into_iter().map(|(_, record)| record).collect()
+        let of_other_tasks = similar.map(|(_, _, key)| key).filter(|key| !keys.contains(key));
+        let records = keys.iter().chain(of_other_tasks).filter_map(|key| self.records.get(key));
+        records.filter(|record| record.snapshot.is_some()).collect()
     }
 
     /// Chooses the content of one directory.
@@ -248,11 +252,20 @@ impl CacheTable {
             return false;
         }
         grant.succeeded = Some(time);
-        let expected = || self.grants().filter_map(|it| Some((it.succeeded?, &it.attempt)));
-        if expected().count() > MAX_EXPECTED_SAVES {
-            let oldest = expected().min().map(|(_, attempt)| attempt.clone());
-            self.remove_grants(|grant| Some(&grant.attempt) == oldest.as_ref());
+        let expected = self.grants().filter(|grant| grant.succeeded.is_some());
+        let mut expected: Vec<&CacheGrant> = expected.collect();
+        let mut count: usize = expected.iter().map(|grant| grant.directories.len()).sum();
+        if count > MAX_EXPECTED_SAVES {
+            expected.sort_by_key(|grant| Reverse(grant.succeeded));
         }
+        let mut dropped = BTreeSet::new();
+        while count > MAX_EXPECTED_SAVES
+            && let Some(oldest) = expected.pop()
+        {
+            count -= oldest.directories.len();
+            dropped.insert(oldest.attempt.clone());
+        }
+        self.remove_grants(|grant| dropped.contains(&grant.attempt));
         true
     }
 
@@ -417,6 +430,7 @@ impl CacheTable {
         self.remove(&key);
         self.bytes += u128::from(record.bytes);
         self.families.insert((record.identity.family.clone(), key.clone()));
+        self.similar.extend(record.snapshot.is_some().then(|| similar_entry(&record)));
         self.changes.records.insert(key.clone());
         self.records.insert(key, record);
     }
@@ -425,9 +439,16 @@ impl CacheTable {
         let record = self.records.remove(key)?;
         self.bytes -= u128::from(record.bytes);
         self.families.remove(&(record.identity.family.clone(), key.to_owned()));
+        self.similar.remove(&similar_entry(&record));
         self.changes.records.insert(key.to_owned());
         Some(record)
     }
+}
+
+/// Returns the entry of a record in the index of similar caches, in which the newest comes first.
+fn similar_entry(record: &CacheRecord) -> (String, Reverse<Time>, String) {
+    let identity = &record.identity;
+    (identity.similarity(&identity.scope), Reverse(record.saved), identity.key.clone())
 }
 
 fn is_overdue(grant: &CacheGrant, now: Time) -> bool {
@@ -436,11 +457,11 @@ fn is_overdue(grant: &CacheGrant, now: Time) -> bool {
 
 /// Lists the agents that are saving a cache, followed by those of the most recently used records.
 fn rank_agents(saving: &[&CacheGrant], mut records: Vec<&CacheRecord>) -> Vec<String> {
-    records.sort_by_key(|record| std::cmp::Reverse(record.used));
+    records.sort_by_key(|record| Reverse(record.used));
     let recorded = records.into_iter().flat_map(|record| &record.agents);
     let mut seen = BTreeSet::new();
     let agents = saving.iter().map(|grant| &grant.agent).chain(recorded);
-    agents.filter(|agent| seen.insert(*agent)).cloned().collect()
+    agents.filter(|agent| seen.insert(*agent)).take(MAX_WARM_AGENTS).cloned().collect()
 }
 
 fn add_agent(agents: &mut Vec<String>, agent: &str) {

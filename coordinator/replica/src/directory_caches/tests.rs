@@ -4,7 +4,7 @@ use tenon_engine::directory_cache::SavedDirectoryCache;
 use tenon_engine::{AttemptId, RunId, Time, VerifiedOrigin};
 
 use super::limits::MAX_NAMESPACE_DIRECTORIES;
-use super::table::SAVE_TIMEOUT_MS;
+use super::table::{MAX_EXPECTED_SAVES, SAVE_TIMEOUT_MS};
 use super::*;
 
 const DAY_MS: i64 = 24 * 3_600_000;
@@ -26,9 +26,9 @@ fn task(source: &str) -> CachingTask {
         project: String::new(),
         pipeline: "ci".into(),
         task: "build".into(),
-        images: vec!["rust".into()],
+        images: "rust".into(),
         has_matrix: false,
-        working_directories: Vec::new(),
+        working_directories: String::new(),
         paths: vec!["target".into()],
         secrets: SecretUse::None,
         may_restore: true,
@@ -127,7 +127,7 @@ fn an_attempt_starts_from_the_closest_cache_that_it_may_trust() {
     assert_eq!(story.source(&task("topic")), "ml from task lint of the main branch");
     story.run(&named("lint", "topic"), "tl", 1);
     assert_eq!(story.source(&task("topic")), "tl from task lint of topic");
-    let other_image = CachingTask { images: vec!["maven".into()], ..task("topic") };
+    let other_image = CachingTask { images: "maven".into(), ..task("topic") };
     assert_eq!(story.source(&other_image), "empty");
     story.run(&task("main"), "m", 1);
     assert_eq!(story.source(&task("topic")), "m from the main branch");
@@ -357,7 +357,7 @@ fn the_output_of_another_task_or_working_directory_is_never_taken_for_the_own() 
     };
     assert_eq!(is_other_task(task("topic")), Some(false));
     assert_eq!(is_other_task(named("lint", "main")), Some(true));
-    let working_directories = vec!["/workspace/source/b".into()];
+    let working_directories = "/workspace/source/b".into();
     assert_eq!(is_other_task(CachingTask { working_directories, ..task("main") }), None);
 }
 
@@ -394,4 +394,35 @@ fn the_next_attempt_is_sent_to_a_save_in_progress_and_may_continue_with_its_file
     }
     story.table.clear(&CacheFilter { branch: "main".into(), ..CacheFilter::default() });
     assert!(pending_saves(&mut story, &main).is_empty());
+}
+
+#[test]
+fn a_new_task_starts_from_the_newest_of_many_similar_caches() {
+    let mut story = Story::default();
+    for number in (0..40).chain([7]) {
+        story.run(&named(&format!("t{number}"), "main"), &number.to_string(), 1);
+    }
+    assert_eq!(story.source(&task("main")), "7 from task t7 of the main branch");
+    assert_eq!(story.source(&named("t0", "main")), "0 from the main branch");
+    story.table.remove_records(|record| record.identity.task == "t7");
+    assert_eq!(story.source(&task("main")), "39 from task t39 of the main branch");
+}
+
+#[test]
+fn the_directories_that_agents_never_save_are_limited() {
+    let mut story = Story::default();
+    let first = story.succeed(&task("main"));
+    let mut large = story.table.grant(&first).unwrap().clone();
+    large.directories = vec![large.directories[0].clone(); MAX_EXPECTED_SAVES - 1];
+    story.table = CacheTable::new(CacheLimits::default(), Vec::new(), vec![large]);
+    story.succeed(&named("second", "main"));
+    assert!(story.table.grant(&first).is_some());
+    story.succeed(&named("third", "main"));
+    assert_eq!((story.table.grant(&first), story.table.grants().count()), (None, 2));
+}
+
+#[test]
+fn long_names_of_combinations_stay_different() {
+    let [a, b] = ["a", "b"].map(|end| abridge("x".repeat(100_000) + end));
+    assert!(a != b && a.len() < 1_000);
 }

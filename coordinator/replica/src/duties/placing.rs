@@ -14,6 +14,9 @@ use crate::replica::Replica;
 
 /// Maximum number of attempts that are placed on agents at once.
 const MAX_PLACEMENTS: usize = 1000;
+/// Maximum number of attempts whose cached directories are searched after one change of their run.
+/// The others follow after the next changes, such as the placements of the first ones.
+const MAX_CACHE_SEARCHES: usize = 256;
 
 impl LeaderDuties {
     /// Sets the attempts of a run that are waiting for an agent.
@@ -40,8 +43,13 @@ impl LeaderDuties {
 
     /// Tells the scheduler which agents have the cached directories for a run's waiting attempts.
     pub(crate) fn prefer_warm_agents(&mut self, run: RunId, replica: &Replica) {
+        let mut searches = 0;
         for attempt in self.waiting.get(&run).into_iter().flatten() {
+            if searches == MAX_CACHE_SEARCHES {
+                break;
+            }
             self.board.set_warm_agents(attempt, |requirements| {
+                searches += 1;
                 let secrets = secret_use(self.loaded.get(&run), replica.engine(), attempt);
                 replica.warm_agents(attempt, secrets, !requirements.claims.is_empty())
             });

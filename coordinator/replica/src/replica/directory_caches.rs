@@ -18,7 +18,8 @@ use tokio::sync::watch;
 
 use super::Replica;
 use crate::directory_caches::{
-    CacheChanges, CacheTable, CachingTask, LocalCaches, LocalSaves, SecretUse, family_of,
+    CacheChanges, CacheTable, CachingTask, LocalCaches, LocalSaves, SecretUse, abridge, family_of,
+    hash_list,
 };
 use crate::error::{Error, Result};
 
@@ -110,9 +111,9 @@ impl Replica {
             main_scope: plan.main_scope,
             project: self.local_caches.as_ref().map(|it| it.project.clone()).unwrap_or_default(),
             pipeline: plan.origin.pipeline_in_repository().unwrap_or(plan.pipeline).to_owned(),
-            task: plan.task,
-            images: plan.images.into_iter().map(str::to_owned).collect(),
-            working_directories: plan.working_directories.into_iter().map(str::to_owned).collect(),
+            task: abridge(plan.task),
+            images: hash_list(plan.images),
+            working_directories: hash_list(plan.working_directories),
             has_matrix: plan.has_matrix,
             paths: plan.paths,
             secrets,
