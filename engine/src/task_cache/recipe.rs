@@ -180,6 +180,12 @@ impl Run {
         if let Some(paths) = task_run.cache_paths().ok().filter(|paths| !paths.is_empty()) {
             counts["cachePaths"] = json!(paths);
         }
+        // With files or values that are not in the key, a cloned project could forge the result.
+        if let Some(project) = self.header.project().filter(|_| self.header.has_warm_caches())
+            && (counts.get("cachePaths").is_some() || !ignored.is_empty())
+        {
+            counts["project"] = json!(project);
+        }
         if has_inputs {
             counts["inputs"] = json!(inputs);
             counts["outputs"] = declared_outputs(task_run, &self.materials.budget)?;

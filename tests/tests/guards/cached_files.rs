@@ -121,3 +121,22 @@ fn a_cached_directory_that_a_shell_can_have_mounted_is_not_reused() {
     assert_eq!(run(json!({"breakpoints": {"onFailure": "enabled"}})), ["base"]);
     assert_eq!(pooled(&tenon), Vec::<PathBuf>::new());
 }
+
+#[test]
+fn a_result_that_depends_on_a_cached_directory_stays_in_its_project() {
+    let tenon = Tenon::containers();
+    let annotations = json!({"tenon.dev/cache-paths": "/cache", "tenon.dev/inputs": "src"});
+    let run = |project: &str, script: &str| {
+        let yaml = pipeline("ci", &[task("build", &annotations, "busybox", script)]);
+        tenon.file(&format!("{project}/.tekton/ci.yaml"), &yaml);
+        tenon.file(&format!("{project}/src/a"), "own\n");
+        let directory = tenon.dir().join(project);
+        let mut command = tenon.command(&["run", "-w", "source=."]);
+        finish(command.current_dir(&directory).spawn().unwrap()).expect(0);
+        fs::read_to_string(directory.join("app")).unwrap_or_default()
+    };
+    let build = "[ -e /cache/object ] || cp src/a /cache/object; cp /cache/object app";
+    run("cloned", "echo planted > /cache/object");
+    assert_eq!(run("cloned", build), "planted\n");
+    assert_eq!(run("mine", build), "own\n");
+}
