@@ -53,6 +53,7 @@ pub use schema::{definitions, schema};
 pub use suggest::nearest;
 pub(crate) use v1beta1::removed_field;
 pub use yaml::{MAX_BYTES, MAX_DEPTH, MAX_NODES};
+pub use yaml_budget::MAX_YAML_SIZE;
 
 use crate::budget::{self, Budget};
 use crate::flags::FeatureFlags;
@@ -101,6 +102,9 @@ pub struct LoadResult {
     /// All errors and warnings in the order of the documents. If a document has several errors, the
     /// one that Tekton would report comes first.
     pub diagnostics: Vec<Diagnostic>,
+    /// The size in bytes of all YAML values, with the copies of anchors and aliases. If it has reached
+    /// [`MAX_YAML_SIZE`], further files were not read.
+    pub yaml_size: usize,
 }
 
 impl LoadResult {
@@ -145,6 +149,7 @@ pub fn load_filled(
         let _ = loader.loaded.bundle.insert(placeholder);
     }
     loader.loaded.diagnostics.extend(loader.ignored.into_warning());
+    loader.loaded.yaml_size = MAX_YAML_SIZE - loader.yaml_budget.bytes_left();
     loader.loaded
 }
 

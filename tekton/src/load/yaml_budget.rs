@@ -6,7 +6,7 @@
 use crate::budget::ELEMENT_SIZE;
 
 /// The size in bytes of the values and copies in all files that are loaded together.
-const FILES_BYTES: usize = 32 << 20;
+pub const MAX_YAML_SIZE: usize = 32 << 20;
 /// The size in bytes that anchors and aliases can copy in any embedded text.
 const MIN_EMBEDDED_BYTES: usize = 4 << 10;
 /// The additional size in bytes that they can copy for each byte of an embedded text.
@@ -23,13 +23,17 @@ pub struct YamlBudget {
 impl YamlBudget {
     /// Creates the budget for a set of files.
     pub fn for_files() -> YamlBudget {
-        YamlBudget { bytes_left: FILES_BYTES, is_embedded: false }
+        YamlBudget { bytes_left: MAX_YAML_SIZE, is_embedded: false }
     }
 
     /// Creates the budget for YAML in an annotation or a param, in proportion to its length.
     pub fn for_embedded(text: &str) -> YamlBudget {
         let bytes_left = MIN_EMBEDDED_BYTES + text.len() * EMBEDDED_FACTOR;
         YamlBudget { bytes_left, is_embedded: true }
+    }
+
+    pub fn bytes_left(&self) -> usize {
+        self.bytes_left
     }
 
     /// Charges a number of values, and the bytes of their text. Fails with a message about the limit
@@ -44,7 +48,7 @@ impl YamlBudget {
             (0, false) => Err(format!(
                 "the values of all files, with the copies of anchors and aliases, exceed the limit \
                  of {} MiB",
-                FILES_BYTES >> 20
+                MAX_YAML_SIZE >> 20
             )),
         }
     }

@@ -12,7 +12,8 @@ use tenon_intake::as_code::{
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{
-    Diagnostic, Document, LoadResult, PIPELINES_AS_CODE_PREFIX, Severity, Source, load,
+    Diagnostic, Document, LoadResult, MAX_YAML_SIZE, PIPELINES_AS_CODE_PREFIX, Severity, Source,
+    load,
 };
 
 use super::StepError;
@@ -147,6 +148,13 @@ pub fn select_runs(
 ) -> Result<Selection, StepError> {
     let files = PipelineFiles::load(sources, flags);
     let loaded = &files.loaded;
+    if loaded.yaml_size >= MAX_YAML_SIZE {
+        return Err(StepError::Permanent(format!(
+            "the values in .tekton, with the copies of YAML anchors and aliases, exceed the limit \
+             of {} MiB",
+            MAX_YAML_SIZE >> 20
+        )));
+    }
     let count = loaded.bundle.documents.iter().filter(|document| is_run(document)).count();
     if count > MAX_DEFINED_RUNS {
         return Err(StepError::Permanent(format!(
@@ -263,6 +271,15 @@ fn find_unknown_annotations(documents: &[Document]) -> impl Iterator<Item = Trig
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_whose_aliases_are_too_large_together_start_nothing() {
+        let text = format!("x: [&a {}, {}]", "x".repeat(10_000), "*a,".repeat(300));
+        let files = vec![Source { name: "a.yaml".to_owned(), text: text.into() }; 20];
+        let event = TriggerEvent::new(as_code::TriggerKind::Push, "main");
+        let error = select_runs(&files, &FeatureFlags::default(), &event, None).err().unwrap();
+        assert!(error.to_string().contains("limit of 32 MiB"), "{error}");
+    }
 
     #[test]
     fn long_files_and_aliases_count_as_large() {

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Bundle, Diagnostic, Document, Severity, Source, load, remove_objects};
+use tenon_tekton::load::{
+    Bundle, Diagnostic, Document, MAX_YAML_SIZE, Severity, Source, load, remove_objects,
+};
 use tenon_tekton::object::Object;
 
 use super::annotations::{AnnotationError, key};
@@ -91,6 +93,8 @@ struct FetchState {
     texts: Vec<(ObjectLocation, FetchedSource)>,
     missing: Vec<Diagnostic>,
     notes: Vec<String>,
+    /// The total size of the values in the files that were loaded for the current run.
+    yaml_size: usize,
 }
 
 impl<L: FileProvider> AnnotationResolver<'_, L> {
@@ -180,6 +184,7 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
             state.texts.extend(places.into_iter().zip(self.library.remote(questions)?));
         }
         let each = |references: Vec<LocatedReference<'_>>| {
+            state.yaml_size = 0;
             references
                 .iter()
                 .filter_map(|reference| self.find_object(bundle, reference, state))
@@ -195,7 +200,8 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         state: &mut FetchState,
     ) -> Option<FoundObject> {
         let (_, text) = state.texts.iter().find(|(place, _)| *place == reference.place)?;
-        let object = text.clone().and_then(|source| self.load_object(reference, &source));
+        let text = text.clone();
+        let object = text.and_then(|it| self.load_object(reference, &it, &mut state.yaml_size));
         let (why, help) = match object {
             Ok(found) => return Some(found),
             Err(why) => why,
@@ -219,14 +225,23 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         None
     }
 
-    /// Loads a file with the Task or Pipeline to which an annotation refers.
+    /// Loads a file with the Task or Pipeline to which an annotation refers, and adds the size of its
+    /// values to `yaml_size`.
     fn load_object(
         &self,
         reference: &LocatedReference<'_>,
         source: &Source,
+        yaml_size: &mut usize,
     ) -> Result<FoundObject, (String, Option<String>)> {
+        if *yaml_size >= MAX_YAML_SIZE {
+            let limit = MAX_YAML_SIZE >> 20;
+            let why =
+                format!("the values of the files in annotations exceed the limit of {limit} MiB");
+            return Err((why, None));
+        }
         let source = (self.fill)(source);
         let loaded = load(std::slice::from_ref(&source), self.flags);
+        *yaml_size += loaded.yaml_size;
         let kind = reference.named.kind;
         let object = loaded.bundle.of_kind(kind).next().map(|it| it.name().to_owned());
         match object {
@@ -274,12 +289,15 @@ fn collect_references<'d>(
         missing.push(fault.locate(document, Severity::Error));
         Vec::new()
     });
-    let reference = |named: AnnotationReference| LocatedReference {
-        document,
-        place: place(&named, beside),
-        named,
-    };
-    named.into_iter().map(reference).collect()
+    // Each reference parses its file, so repeated ones are omitted.
+    let mut references: Vec<LocatedReference<'d>> = Vec::new();
+    for named in named {
+        let place = place(&named, beside);
+        if !references.iter().any(|it| it.place == place && it.named.kind == named.kind) {
+            references.push(LocatedReference { document, named, place });
+        }
+    }
+    references
 }
 
 impl AnnotationObjects {

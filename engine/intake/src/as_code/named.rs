@@ -7,6 +7,9 @@ use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::annotations::{AnnotationError, parse_list};
 
+/// The maximum number of Tasks and Pipelines in the annotations of one object.
+const MAX_REFERENCES: usize = 1_000;
+
 /// A reference to a Task or Pipeline in an annotation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AnnotationReference {
@@ -59,6 +62,15 @@ pub fn named(
         }
         let own = |text| AnnotationReference { kind, key: name.to_owned(), text };
         all.extend(items.into_iter().filter(|text| !text.is_empty()).map(own));
+        if all.len() > MAX_REFERENCES {
+            let message =
+                format!("the annotations exceed the limit of {MAX_REFERENCES} references");
+            return Err(AnnotationError::new(
+                name,
+                message,
+                "list only the Tasks that the run uses",
+            ));
+        }
     }
     Ok(all)
 }

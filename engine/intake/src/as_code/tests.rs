@@ -336,3 +336,56 @@ fn placeholders_cannot_make_a_file_huge() {
         assert!(fault.message.contains(limit), "{}", fault.message);
     }
 }
+
+/// A repository in which every file has the same text.
+struct EqualFiles(String);
+
+impl FileProvider for EqualFiles {
+    type Error = ();
+
+    fn file(&self, path: &str) -> FetchedSource {
+        Ok(Source { name: path.to_owned(), text: self.0.as_str().into() })
+    }
+
+    fn remote(&self, _: Vec<ResolverRequest>) -> Result<Vec<FetchedSource>, ()> {
+        Err(())
+    }
+}
+
+#[test]
+fn annotations_cannot_make_tenon_parse_files_without_end() {
+    let library = EqualFiles(format!(
+        "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t}}\n\
+         spec: {{steps: [{{image: busybox, args: [&a {}, {}]}}]}}",
+        "x".repeat(10_000),
+        "*a,".repeat(300)
+    ));
+    // Returns the number of parsed files, and the first error.
+    let resolve = |paths: Vec<String>| {
+        let run = serde_json::json!({
+            "apiVersion": "tekton.dev/v1",
+            "kind": "PipelineRun",
+            "metadata": {
+                "name": "r",
+                "annotations": annotations(&[("task", &format!("[{}]", paths.join(",")))]),
+            },
+            "spec": {"pipelineRef": {"name": "p"}},
+        });
+        let flags = FeatureFlags::default();
+        let source = Source { name: "r.yaml".to_owned(), text: run.to_string().into() };
+        let bundle = tenon_tekton::load::load(&[source], &flags).bundle;
+        let parsed = std::cell::Cell::new(0);
+        let fill = |source: &Source| {
+            parsed.set(parsed.get() + 1);
+            source.clone()
+        };
+        let resolver = AnnotationResolver { flags: &flags, library: &library, fill: &fill };
+        let missing = resolver.find(&bundle).unwrap().missing;
+        (parsed.get(), missing.first().map(|it| it.message.clone()).unwrap_or_default())
+    };
+    assert_eq!(resolve(vec!["ci/t.yaml".to_owned(); 1_000]), (1, String::new()));
+    let (parsed, error) = resolve(vec!["ci/t.yaml".to_owned(); 1_001]);
+    assert!(parsed == 0 && error.contains("limit of 1000 references"), "{error}");
+    let (parsed, error) = resolve((0..100).map(|number| format!("ci/{number}.yaml")).collect());
+    assert!(parsed < 20 && error.contains("limit of 32 MiB"), "{parsed}: {error}");
+}
