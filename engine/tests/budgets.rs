@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
 use tenon_engine::event::Status;
-use tenon_engine::report::{ArtifactFiles, Outcome, StepEnd};
+use tenon_engine::report::{ArtifactFiles, Outcome, Report, StepEnd};
 use tenon_engine::{RunId, RunObject, Submission, Work};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
@@ -451,4 +451,20 @@ fn a_large_param_does_not_invalidate_the_inputs_of_its_task() {
     let work = sim.engine.pending_work_of(RUN);
     let [Work::Place { attempt, .. }] = &work[..] else { panic!("no attempt waits") };
     assert_eq!(sim.engine.inputs_request(attempt).unwrap().patterns, ["src"]);
+}
+
+#[test]
+fn the_output_of_a_step_does_not_repeat_a_long_display_name() {
+    for (is_new, expected) in [(true, 256), (false, 100 << 10)] {
+        let step = json!({"name": "s", "image": "busybox", "displayName": text(100)});
+        let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": {"steps": [step]}}]}));
+        run.context.get_or_insert_default().has_warm_caches = is_new;
+        let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
+        sim.settle();
+        let (time, container, attempt) = (sim.now, "s".to_owned(), sim.attempt("t"));
+        let output = Report::Output { time, container, sidecar: false, lines: 1, chunk: vec![0] };
+        sim.report(&attempt, output);
+        let name = sim.events.last().and_then(|event| event.display_name.as_ref());
+        assert_eq!(name.map(String::len), Some(expected));
+    }
 }

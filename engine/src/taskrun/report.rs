@@ -9,6 +9,9 @@ use crate::report::{Ending, Report, StepEnd};
 use crate::usage::ResourceUsage;
 use crate::{AttemptId, Time};
 
+/// The maximum length of a step's display name in bytes, in the events that repeat it for its output.
+const MAX_OUTPUT_DISPLAY_NAME_BYTES: usize = 256;
+
 /// The message in the `task-start` event of an attempt that ended before any agent received it.
 const NEVER_STARTED: &str = "the task never started";
 
@@ -141,7 +144,11 @@ impl TaskRunState {
         let step = &self.attempt.steps[index];
         let mut event = self.event(ctx.header, kind, time);
         event.step = Some(step.name.clone());
-        event.display_name = step.display_name.clone();
+        // Runs of older releases must replay with the whole name.
+        let is_limited = kind == Kind::StepLog && ctx.header.has_warm_caches();
+        let limit = if is_limited { MAX_OUTPUT_DISPLAY_NAME_BYTES } else { usize::MAX };
+        let name = step.display_name.as_ref();
+        event.display_name = name.map(|name| name[..name.floor_char_boundary(limit)].to_owned());
         event.span_id = Some(step.span_id.clone());
         event
     }
