@@ -9,6 +9,10 @@ CREATE OR REPLACE VIEW runs AS
 SELECT run_id,
     event->>'namespace' AS namespace,
     event->>'$.origin.repository' AS repository,
+    -- Pull requests and side branches choose their own labels, so their label `environment` proves nothing.
+    NOT json_exists(event, '$.origin.fork')
+        AND (repository IS NULL OR json_exists(event, '$.origin.mainBranch') OR json_exists(event, '$.origin.tag'))
+        AS may_deploy,
     event->>'pipelineName' AS pipeline,
     event->>'$.origin.commit' AS commit_id,
     (event->>'$.origin.commitTime')::TIMESTAMP AS committed_at,
@@ -111,12 +115,12 @@ WITH tasks AS (
 )
 SELECT runs.*
 FROM runs LEFT JOIN outcomes USING (run_id)
-WHERE environment IS NOT NULL
+WHERE environment IS NOT NULL AND may_deploy
     AND (status = 'succeeded' AND has_worked
         OR status IN ('failed', 'infrafailed', 'timeout') AND only_lacks_approval IS NOT TRUE);
 
 CREATE OR REPLACE VIEW deployment_frequency AS
-SELECT repository, environment,
+SELECT namespace, repository, environment,
     date_trunc('week', ended_at)::DATE AS week,
     count(*) FILTER (status = 'succeeded') AS deployments,
     count(*) FILTER (status <> 'succeeded') AS failures
@@ -127,12 +131,12 @@ ORDER BY ALL;
 -- The time from a commit to the end of its first deployment. Only the commit of a run counts, not its ancestors.
 CREATE OR REPLACE VIEW lead_time AS
 WITH deployed AS (
-    SELECT repository, environment, commit_id, epoch(min(ended_at) - min(committed_at)) / 3600 AS hours
+    SELECT namespace, repository, environment, commit_id, epoch(min(ended_at) - min(committed_at)) / 3600 AS hours
     FROM deployments
     WHERE status = 'succeeded' AND committed_at IS NOT NULL
     GROUP BY ALL
 )
-SELECT repository, environment, count(*) AS commits, median(hours) AS median_hours, max(hours) AS max_hours
+SELECT namespace, repository, environment, count(*) AS commits, median(hours) AS median_hours, max(hours) AS max_hours
 FROM deployed
 GROUP BY ALL
 ORDER BY ALL;

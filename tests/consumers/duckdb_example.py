@@ -45,8 +45,26 @@ def select_pool(run: dict[str, Any], pool: str) -> dict[str, Any]:
 
 def push(repository: Repository, run: dict[str, Any], age_hours: int) -> str:
     """Pushes a commit, and returns the ID of its run."""
-    body = json.dumps(repository.push(select_pool(run, "general"), age_hours)).encode()
-    response = repository.cluster.request("/v1/hooks/app", body, **webhook_headers("push", body))
+    return deliver(repository, "push", repository.push(select_pool(run, "general"), age_hours))
+
+
+def propose(repository: Repository, run: dict[str, Any]) -> str:
+    """Opens a pull request, and returns the ID of its run."""
+    commit = repository.push(select_pool(run, "general"))["after"]
+    request = {
+        "number": 7,
+        "author_association": "MEMBER",
+        "user": {"login": "ada"},
+        "head": {"sha": commit, "ref": "topic", "repo": repository.description},
+        "base": {"ref": "main", "repo": repository.description},
+    }
+    event = {"action": "opened", "pull_request": request, "repository": repository.description}
+    return deliver(repository, "pull_request", event)
+
+
+def deliver(repository: Repository, kind: str, event: dict[str, Any]) -> str:
+    body = json.dumps(event).encode()
+    response = repository.cluster.request("/v1/hooks/app", body, **webhook_headers(kind, body))
     delivery = repository.wait_for_delivery(json.loads(response)["id"])
     return str(delivery["runs"][0]["run"])
 
@@ -147,7 +165,8 @@ def check_views(first: str, events: dict[int, Any]) -> None:
     ]
 
     [(*names, commits, median, longest)] = query("FROM lead_time")
-    assert (names, commits, round(median), round(longest)) == (["app", "production"], 2, 3, 4)
+    assert names == ["default", "app", "production"]
+    assert (commits, round(median), round(longest)) == (2, 3, 4)
 
     path = query(f"SELECT task FROM critical_path WHERE run_id = '{first}' ORDER BY position")
     assert [name for (name,) in path] == ["lint", "build", "test", "release", "notify"], path
@@ -198,7 +217,11 @@ def run_special_cases(cluster: Cluster, repository: Repository) -> None:
     skipped["spec"]["pipelineSpec"]["finally"] = [task("notify", "true")]
     succeeding.append(push(repository, skipped, age_hours=1))
 
-    assert [cluster.wait_for_end(run) for run in succeeding] == ["succeeded"] * 5
+    # Anybody who opens a pull request can set its labels.
+    proposed = pipeline_run("deploy", [task("ship", "true")], environment="production")
+    succeeding.append(propose(repository, proposed))
+
+    assert [cluster.wait_for_end(run) for run in succeeding] == ["succeeded"] * 6
     assert cluster.wait_for_end(unplaced) == "failed"
     cluster.run(*LOADER)
 
