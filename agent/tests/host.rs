@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use futures_util::FutureExt as _;
 use serde_json::json;
 use tenon_agent::backend::Backend;
 use tenon_agent::cancel::Cancel;
@@ -287,4 +288,30 @@ async fn continued_run_finds_the_claims_of_the_failed_run() {
     assert!(!runs.join(&new).exists(), "it had no claims of its own");
     machine.backend.cleanup(&old, false).await.unwrap();
     assert!(!runs.join(&old).exists());
+}
+
+#[test]
+fn the_agent_stays_responsive_while_it_removes_the_files_of_a_run() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let machine = Machine::new();
+        let task = machine.task(&pod(json!([step("s", "touch /workspace/a")]), json!([]))).await;
+        machine.backend.run_task(&task, &Reports::default(), &Cancel::default()).await;
+        // While the only other thread is busy, a removal takes as long as on a very slow disk.
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let busy = tokio::task::spawn_blocking(move || released.recv());
+        let attempt = machine.attempt();
+        let mut forget = machine.backend.forget(&attempt);
+        let mut cleanup = machine.backend.cleanup(&attempt.run_id, false);
+        assert!((&mut forget).now_or_never().is_none() && (&mut cleanup).now_or_never().is_none());
+        let count = |name| std::fs::read_dir(machine.data.path().join(name)).unwrap().count();
+        assert_eq!((count("pods"), count("runs")), (1, 1));
+
+        release.send(()).unwrap();
+        busy.await.unwrap().unwrap();
+        forget.await;
+        cleanup.await.unwrap();
+        assert_eq!((count("pods"), count("runs")), (0, 0));
+    });
 }

@@ -153,7 +153,7 @@ impl MainLoop {
             self.lease_manager.deferred.retain(|deferred| !deferred.starts_of(&run));
             let (backend, workspaces) = (self.backend.clone(), self.workspaces.clone());
             self.tasks.spawn(async move {
-                workspaces.wait_until_unused(&run).await;
+                let _lock = workspaces.lock_for_removal(&run).await;
                 if let Err(error) = backend.cleanup(&run, keep_claims).await {
                     tracing::warn!(%run, %error, "cannot clean up after a run");
                 }

@@ -9,6 +9,7 @@
 mod chunks;
 mod marker;
 mod notes;
+mod removal;
 mod unsaved;
 
 use std::collections::HashMap;
@@ -198,17 +199,6 @@ impl Workspaces {
         reports
     }
 
-    /// Waits until no task attempt uses a run's workspaces. This can be after the run has ended,
-    /// because other runs can share them.
-    #[expect(clippy::disallowed_methods, reason = "steps cannot replace the root of a claim")]
-    pub async fn wait_until_unused(&self, run: &str) {
-        let Some(store) = &self.store else { return };
-        let claims = claims::of_run(&store.runs.join(run));
-        for claim in std::fs::read_dir(claims).into_iter().flatten().flatten() {
-            drop(store.uses_of(&claim.path()).used.write_owned().await);
-        }
-    }
-
     /// Restores the given workspace snapshots into a new directory that no run uses. Returns the
     /// directory's name, or `None` if this agent cannot restore snapshots.
     pub async fn copy(
@@ -288,11 +278,13 @@ impl ClaimStore {
             _use: Some(lock),
         };
         let lock = place.used.clone().read_owned().await;
+        self.wait_for_removal(&claim_use.owner).await;
         if wanted.matches(&dir, claim_use) {
             return Ok(claim(None, lock));
         }
         drop(lock);
         let lock = place.used.write_owned().await;
+        self.wait_for_removal(&claim_use.owner).await;
         if wanted.matches(&dir, claim_use) {
             return Ok(claim(None, lock.downgrade()));
         }

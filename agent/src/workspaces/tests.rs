@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use futures_util::FutureExt as _;
 use tempfile::TempDir;
 
 use super::*;
@@ -71,30 +72,45 @@ fn notes_are_available_after_a_restart() {
     assert_eq!(fs::read_dir(root.path().join("workspaces")).unwrap().count(), 0);
 }
 
+struct EmptyChunkStore;
+
+impl ChunkStore for EmptyChunkStore {
+    fn missing(
+        &self,
+        ids: &[tenon_blobs::ChunkId],
+    ) -> tenon_blobs::Result<Vec<tenon_blobs::ChunkId>> {
+        Ok(ids.to_vec())
+    }
+    fn put(&self, _: &[tenon_blobs::EncodedChunk]) -> tenon_blobs::Result<()> {
+        Ok(())
+    }
+    fn get(
+        &self,
+        _: &[tenon_blobs::ChunkId],
+    ) -> tenon_blobs::Result<Vec<tenon_blobs::EncodedChunk>> {
+        Ok(Vec::new())
+    }
+}
+
 #[test]
 fn outdated_claim_is_replaced_by_an_empty_directory() {
-    struct EmptyChunkStore;
-    impl ChunkStore for EmptyChunkStore {
-        fn missing(
-            &self,
-            ids: &[tenon_blobs::ChunkId],
-        ) -> tenon_blobs::Result<Vec<tenon_blobs::ChunkId>> {
-            Ok(ids.to_vec())
-        }
-        fn put(&self, _: &[tenon_blobs::EncodedChunk]) -> tenon_blobs::Result<()> {
-            Ok(())
-        }
-        fn get(
-            &self,
-            _: &[tenon_blobs::ChunkId],
-        ) -> tenon_blobs::Result<Vec<tenon_blobs::EncodedChunk>> {
-            Ok(Vec::new())
-        }
-    }
     let root = TempDir::new().unwrap();
     let dir = directory(&root);
     let workspaces = Workspaces::new(root.path(), Arc::new(EmptyChunkStore));
     let store = workspaces.store.unwrap();
     store.replace_by_empty(&dir).unwrap();
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_claim_that_returns_waits_for_the_removal_of_its_old_copy() {
+    let root = TempDir::new().unwrap();
+    directory(&root);
+    let workspaces = Workspaces::new(root.path(), Arc::new(EmptyChunkStore));
+    let store = workspaces.store.clone().unwrap();
+    let removal = workspaces.lock_for_removal("RUN").await;
+    assert!(store.wait_for_removal("RUN").now_or_never().is_none());
+    assert!(store.wait_for_removal("OTHER").now_or_never().is_some());
+    drop(removal);
+    assert!(store.wait_for_removal("RUN").now_or_never().is_some());
 }

@@ -10,7 +10,7 @@ use bollard::Docker;
 
 use super::helper::{self, HelperTask};
 use super::remote::image;
-use crate::directories::{remove_tree, user};
+use crate::directories::{remove_tree_async, user};
 use crate::owner::Owner;
 
 /// Removes directories, even if they contain files that containers have created as other users.
@@ -37,10 +37,10 @@ impl TreeRemover {
 
     /// Removes a directory with its content, if it exists.
     pub async fn remove(&self, path: &Path) -> io::Result<()> {
-        match remove_tree(path) {
+        match remove_tree_async(path).await {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 self.purge(path).await;
-                remove_tree(path)
+                remove_tree_async(path).await
             }
             done => done,
         }

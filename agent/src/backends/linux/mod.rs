@@ -44,7 +44,7 @@ use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
 use crate::backend::{Backend, BackendOptions, Sink};
 use crate::cancel::Cancel;
-use crate::directories::{check_mount_options, make_dir, remove_tree};
+use crate::directories::{check_mount_options, make_dir, remove_tree, remove_tree_async};
 use crate::directory_caches::CacheSupport;
 use crate::error::BackendError;
 use crate::housekeeping::orphans::Orphans;
@@ -104,7 +104,17 @@ impl HostBackend {
     }
 
     /// Removes a directory tree, even if steps have created files in it as other users.
-    fn remove_tree(&self, path: &Path) -> io::Result<()> {
+    async fn remove_tree(&self, path: &Path) -> io::Result<()> {
+        match (remove_tree_async(path).await, self.cache_support()) {
+            (Err(error), Some(support)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                support.remove_tree(path).await
+            }
+            (removed, _) => removed,
+        }
+    }
+
+    /// Like [`HostBackend::remove_tree`], but blocks the thread.
+    fn remove_tree_blocking(&self, path: &Path) -> io::Result<()> {
         match (remove_tree(path), &self.runtime) {
             (Err(error), Some(runtime)) if error.kind() == io::ErrorKind::PermissionDenied => {
                 runtime.purge(path).and_then(|()| remove_tree(path))
@@ -115,8 +125,9 @@ impl HostBackend {
 
     /// Removes the directories of an attempt. The one on the disk is removed last, because it
     /// records that the attempt was started here.
-    fn remove_attempt(&self, dir: &PodDir) -> io::Result<()> {
-        self.remove_tree(dir.private()).and_then(|()| self.remove_tree(dir.root()))
+    async fn remove_attempt(&self, dir: &PodDir) -> io::Result<()> {
+        self.remove_tree(dir.private()).await?;
+        self.remove_tree(dir.root()).await
     }
 
     /// Returns the container runtime, but only if its steps can create files owned by users other
@@ -239,8 +250,11 @@ impl Backend for HostBackend {
             let options = shell_options(&self.options);
             let make = |attempt| HostContainers::new(self, attempt);
             let (again, code) = open_shell(&options, task, order, streams, sink, make).await?;
-            let claims = again.claims.as_deref().map(|claims| self.remove_tree(claims));
-            if let Err(error) = self.remove_attempt(&again.dir).and(claims.unwrap_or(Ok(()))) {
+            let claims = match again.claims.as_deref() {
+                Some(claims) => self.remove_tree(claims).await,
+                None => Ok(()),
+            };
+            if let Err(error) = self.remove_attempt(&again.dir).await.and(claims) {
                 tracing::warn!(%error, "cannot remove the directory of a shell");
             }
             code
@@ -303,7 +317,7 @@ impl Backend for HostBackend {
                 return;
             }
             crate::inputs::remove_views(&dir).await;
-            if let Err(error) = self.remove_attempt(&dir) {
+            if let Err(error) = self.remove_attempt(&dir).await {
                 tracing::warn!(%error, "cannot remove the directory of an attempt");
             }
         })
@@ -321,7 +335,7 @@ impl Backend for HostBackend {
                 disown_directory(&dir);
                 return Ok(());
             }
-            self.remove_tree(&dir).map_err(|error| BackendError {
+            self.remove_tree(&dir).await.map_err(|error| BackendError {
                 code: codes::INFRA_AGENT_FILES,
                 message: format!("cannot remove {}: {error}", dir.display()),
             })
@@ -340,10 +354,10 @@ impl Backend for HostBackend {
                 let dir = PodDir::of(&self.options.data_dir, &key);
                 // If containers are still running, they are killed now, and the directory is
                 // removed in the next pass.
-                let gone = dir.and_then(|dir| match launcher_files::kill(dir.root()) {
-                    true => self.remove_attempt(&dir),
-                    false => Ok(()),
-                });
+                let gone = match dir {
+                    Ok(dir) if launcher_files::kill(dir.root()) => self.remove_attempt(&dir).await,
+                    other => other.map(drop),
+                };
                 match gone {
                     Ok(()) => done.push(format!("removed the files of the unknown attempt {key}")),
                     Err(error) => {
@@ -360,7 +374,7 @@ impl Backend for HostBackend {
             let keep = self.options.house.keep_claims;
             for dir in claims_of::expired_claims(&self.runs_dir(), needed, keep, SystemTime::now())
             {
-                match self.remove_tree(&dir) {
+                match self.remove_tree(&dir).await {
                     Ok(()) => {
                         done.push(format!("removed unused claims: {}", dir.display()));
                     }
@@ -387,7 +401,7 @@ impl Backend for HostBackend {
                 launcher_files::kill_all(&root).await;
             }
             let groups = self.runtime.as_ref().map_or(0, Runtime::remove_abandoned_control_groups);
-            Ok(groups + PodDir::reap_with(data_dir, me, &|path| self.remove_tree(path)))
+            Ok(groups + PodDir::reap_with(data_dir, me, &|path| self.remove_tree_blocking(path)))
         })
     }
 }

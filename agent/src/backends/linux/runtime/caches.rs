@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 
 use super::Runtime;
 use super::images::ContainerImage;
-use crate::directories::{remove_tree, user};
+use crate::directories::{remove_tree_async, user};
 use crate::directory_caches::{CacheSupport, IdMapping, StepUser};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
@@ -62,7 +62,7 @@ impl CacheSupport for Runtime {
         Box::pin(async move {
             let mut purge = tokio::process::Command::from(self.command_as_root());
             purge.arg("purge").arg(path).stdin(std::process::Stdio::null()).output().await?;
-            remove_tree(path)
+            remove_tree_async(path).await
         })
     }
 }
