@@ -10,6 +10,7 @@ mod bad_input;
 mod boxed;
 mod breakpoints;
 mod cache_commands;
+mod cache_faults;
 mod cache_paths;
 mod caching;
 mod ci_containers;

@@ -59,7 +59,6 @@ pub struct EntryState {
     pub bytes: u64,
     /// The TaskRun of the last attempt, if it has succeeded and its save has not failed.
     pub author: String,
-    pub saved_ms: i64,
     /// The runs whose tasks may still hold the files open (see [`super::holders`]).
     pub runs: Vec<String>,
     /// The boot ID of the machine. The files are not synced, so a reboot can damage them.
@@ -78,6 +77,10 @@ pub struct Origin {
     /// needs no correction.
     #[serde(default)]
     pub has_owners: bool,
+    /// The time of the oldest file by which the steps have replaced a source. The cached files must
+    /// become older than this.
+    #[serde(default)]
+    pub replaced_ns: Option<i64>,
 }
 
 impl CacheDir {
@@ -159,7 +162,7 @@ pub fn pool_of(data_dir: &Path, name: &str) -> io::Result<Pool> {
     Pool::new(data_dir, &format!("{POOL_PREFIX}{name}"))
 }
 
-/// Returns a name for the TaskRun of an attempt that is unique among all runs.
+/// Returns the name that the TaskRun of an attempt has in `DirectoryCacheRequest.pending_saves`.
 pub fn author(attempt: &AttemptId) -> String {
     format!("{}/{}", attempt.run_id, attempt.task_run)
 }
@@ -195,8 +198,6 @@ enum Fit {
 /// A request for a directory of a pool.
 pub struct Choice<'a> {
     pub request: &'a DirectoryCacheRequest,
-    pub author: String,
-    pub received_ms: i64,
 }
 
 impl Choice<'_> {
@@ -250,14 +251,13 @@ impl Choice<'_> {
     fn fit(&self, state: &EntryState, is_intact: bool) -> Fit {
         let is_same_cache = state.key == self.request.key;
         let is_same_base = state.bases.contains(&self.request.snapshot);
-        // If a TaskRun is retried, the coordinators have rejected its last attempt.
-        let has_succeeded = !state.author.is_empty() && state.author != self.author;
+        let has_succeeded = self.request.pending_saves.contains(&state.author);
         let is_on = self.request.max_bytes > 0;
         let continues = is_on && is_intact && is_same_cache && is_same_base && has_succeeded;
         let is_saved = is_intact && !state.snapshot.is_empty();
         if is_saved && state.snapshot == self.request.snapshot {
             Fit::Exact
-        } else if continues && is_saved && state.saved_ms >= self.received_ms {
+        } else if continues && is_saved {
             Fit::Successor
         } else if continues && !is_saved {
             Fit::Saving
@@ -276,27 +276,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newer_cached_files_are_only_used_while_the_coordinators_cannot_know_them() {
+    fn newer_cached_files_are_only_used_if_the_coordinators_expect_their_save() {
         let request = DirectoryCacheRequest {
             key: "a".into(),
             snapshot: "1".into(),
             max_bytes: 1,
+            pending_saves: vec!["run/build".into()],
             ..Default::default()
         };
-        let choice = Choice { request: &request, author: "run/test".into(), received_ms: 100 };
+        let choice = Choice { request: &request };
         let saved = EntryState {
             key: "a".into(),
             bases: vec!["1".into()],
             snapshot: "2".into(),
             author: "run/build".into(),
-            saved_ms: 101,
             ..EntryState::default()
         };
         for (state, expected) in [
             (saved.clone(), Fit::Successor),
             (EntryState { snapshot: "1".into(), ..saved.clone() }, Fit::Exact),
             (EntryState { snapshot: String::new(), ..saved.clone() }, Fit::Saving),
-            (EntryState { saved_ms: 99, ..saved.clone() }, Fit::SameCache),
             (EntryState { author: "run/test".into(), ..saved.clone() }, Fit::SameCache),
             (EntryState { author: String::new(), ..saved.clone() }, Fit::SameCache),
             (EntryState { key: "fork".into(), ..saved }, Fit::SameBase),

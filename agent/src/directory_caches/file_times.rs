@@ -31,7 +31,7 @@ const OLDEST_LIMIT_NS: i64 = 86_400_000_000_000;
 /// The sources from which a restored cache was built.
 pub struct Baseline {
     pub records: Records,
-    /// The change of the cached files' times. [`adjust`] computes its field `limit`.
+    /// The change of the cached files' times. [`adjust`] lowers its field `limit`.
     pub shift: TimeShift,
 }
 
@@ -67,7 +67,8 @@ pub fn adjust(
     }
     let now = now_ns();
     for baseline in baselines.iter_mut() {
-        baseline.shift.limit = if is_complete { now } else { OLDEST_LIMIT_NS };
+        let limit = if is_complete { now } else { OLDEST_LIMIT_NS };
+        baseline.shift.limit = baseline.shift.limit.min(limit);
     }
     let mut times = plan_times(workspaces, baselines, now);
     for floor in floors_of_others(dir).into_iter().flat_map(Records::into_values) {
@@ -186,6 +187,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::directory_caches::step_changes::SourceState;
     use crate::owner::Owner;
     use crate::pod::Bind;
 
@@ -212,8 +214,9 @@ mod tests {
         fn save(&self, saved: i64) -> Baseline {
             let mut workspace = self.workspace(true);
             workspace.sources = workspace.scan(&Records::new()).unwrap();
-            let records = sources::decode(&sources::encode_after_steps(&[workspace]));
-            Baseline { records, shift: TimeShift { saved, limit: 0 } }
+            let records =
+                sources::decode(&SourceState::after_steps(&[workspace], now_ns()).records);
+            Baseline { records, shift: TimeShift { saved, limit: i64::MAX } }
         }
 
         /// Starts an attempt. Returns the times of `edited` and `same`, and the shift of the cache.
@@ -268,8 +271,9 @@ mod tests {
         project.write("edited", "the second version", 2000 * SECOND);
         // Both writes can happen within one tick of the file system's clock.
         workspace.sources[0].record.changed_ns -= 1;
-        let records = sources::decode(&sources::encode_after_steps(&[workspace]));
-        let baseline = Baseline { records, shift: TimeShift { saved: 3000 * SECOND, limit: 0 } };
+        let records = sources::decode(&SourceState::after_steps(&[workspace], 0).records);
+        let baseline =
+            Baseline { records, shift: TimeShift { saved: 3000 * SECOND, limit: i64::MAX } };
         let (edited, _, shift) = project.start("a", false, baseline);
         assert!(shift.apply(2500 * SECOND) < edited);
     }

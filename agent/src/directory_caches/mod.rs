@@ -7,6 +7,7 @@
 //!
 //! A problem with a cache never fails a task. The steps then get an empty directory, or no mount.
 
+mod disk_space;
 mod entry;
 mod eviction;
 mod file_times;
@@ -16,6 +17,7 @@ mod mounts;
 mod restore;
 mod save;
 mod sources;
+mod step_changes;
 mod store;
 mod support;
 
@@ -29,9 +31,9 @@ use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
 use tokio::sync::Mutex;
 
 use crate::backend::{Backend, Sink};
-use crate::clock::now_ms;
-use crate::directories::remove_tree;
+use crate::directories::remove_tree_async;
 use crate::failure::Failure;
+use crate::mask::Masker;
 use crate::pod::{PodDir, PodPlan, PullPolicy, attempt_key};
 use crate::running_attempt::Attempt;
 pub(crate) use entry::start_time;
@@ -43,6 +45,7 @@ use mounts::MountPoints;
 pub(crate) use mounts::add_to_shell;
 pub(crate) use save::Saves;
 use sources::Workspace;
+use step_changes::SourceState;
 pub use support::{CacheSupport, IdMapping, StepUser};
 
 /// The name of the directory of an attempt that contains its caches.
@@ -53,8 +56,6 @@ const UNSUPPORTED: &str =
 /// The cached directories of one attempt.
 pub struct AttemptCaches {
     backend: Arc<dyn Backend>,
-    /// The time at which the agent received the attempt.
-    received_ms: i64,
     state: Mutex<State>,
 }
 
@@ -70,6 +71,10 @@ struct State {
     /// For each step, the paths of its workspaces that can contain source files.
     workspace_paths: Vec<Vec<String>>,
     workspaces: Vec<Workspace>,
+    /// The time at which the times of all files were set, in nanoseconds since the Unix epoch.
+    ready_ns: i64,
+    /// The time after which no restored file has changed, or `None` if all caches started empty.
+    built_ns: Option<i64>,
     /// The values that must not appear in the report of the saves.
     secrets: Vec<Vec<u8>>,
     has_succeeded: bool,
@@ -96,7 +101,7 @@ impl AttemptCaches {
             runs: Vec::new(),
         };
         let state = State { caches: requests.iter().map(cache).collect(), ..State::default() };
-        AttemptCaches { backend, received_ms: now_ms(), state: Mutex::new(state) }
+        AttemptCaches { backend, state: Mutex::new(state) }
     }
 
     /// Tells the user if the backend cannot mount the requested caches.
@@ -179,21 +184,40 @@ impl AttemptCaches {
             && !attempt.cancel.stop.is_cancelled()
             && !state.has_breakpoints
             && !attempt.options.keep;
+        if !attempt.options.keep {
+            disk_space::discard_if_nearly_full(&*self.backend, &mut state.caches).await;
+        }
         let is_saved = |cache: &&mut Cache| cache.dir.is_some() && cache.request.max_bytes > 0;
         let mut caches: Vec<_> = state.caches.iter_mut().filter(is_saved).collect();
         if state.has_succeeded && !caches.is_empty() {
+            let saved_ns = file_times::now_ns();
+            let (workspaces, ready_ns) = (std::mem::take(&mut state.workspaces), state.ready_ns);
+            let sources =
+                blocking(move || Ok(SourceState::after_steps(&workspaces, ready_ns))).await;
+            let replaced = sources.as_ref().ok().and_then(|it| it.replaced.as_ref());
+            if let Some((_, path)) = replaced.filter(|(time, _)| Some(*time) <= state.built_ns) {
+                let path = path.display();
+                let problem = format!(
+                    "a step has replaced {path} with a file that is older than this cache, so \
+                     tools may have ignored the change; `touch` it after `mv` or `cp -p`"
+                );
+                let problem = Masker::new(state.secrets.iter().map(Vec::as_slice)).mask(&problem);
+                let restored = caches.iter_mut().filter(|it| !it.report.snapshot.is_empty());
+                restored.for_each(|cache| cache.report.problem.clone_from(&problem));
+            }
             let origin = Origin {
                 users: state.users.clone(),
-                saved_ns: file_times::now_ns(),
+                saved_ns,
+                replaced_ns: replaced.map(|(time, _)| *time),
                 is_privileged: state.ids.is_privileged,
                 has_owners: state.ids.is_direct(),
             };
-            let workspaces = std::mem::take(&mut state.workspaces);
-            let sources = blocking(move || Ok(sources::encode_after_steps(&workspaces))).await;
             for cache in &mut caches {
                 let Some(dir) = &cache.dir else { continue };
                 let described = match &sources {
-                    Ok(sources) => dir.describe(&origin, sources).map_err(|it| it.to_string()),
+                    Ok(sources) => {
+                        dir.describe(&origin, &sources.records).map_err(|it| it.to_string())
+                    }
                     Err(error) => Err(error.to_string()),
                 };
                 cache.save_problem = described.err().unwrap_or_default();
@@ -265,8 +289,7 @@ async fn blocking<T: Send + 'static>(
 
 /// Removes a directory, even if steps have created files in it as other users.
 async fn remove(backend: &dyn Backend, directory: &Path) -> std::io::Result<()> {
-    let path = directory.to_owned();
-    match (blocking(move || remove_tree(&path)).await, backend.cache_support()) {
+    match (remove_tree_async(directory).await, backend.cache_support()) {
         (Err(_), Some(support)) => support.remove_tree(directory).await,
         (removed, _) => removed,
     }

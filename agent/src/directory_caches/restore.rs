@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use tenon_blobs::{Options, SnapshotId, SnapshotIndex};
 use tenon_entrypoint::cache_job::{Adaptation, CacheAction, TimeShift};
 
+use super::disk_space::download_within_reserve;
 use super::entry::{self, CacheDir, Choice, EntryState, Origin};
 use super::file_times::{self, Baseline};
 use super::holders::Holders;
@@ -63,6 +64,7 @@ impl AttemptCaches {
                 self.reset(attempt, cache, has_fs_group, &error.to_string()).await?;
             }
         }
+        state.ready_ns = file_times::now_ns();
         // The files that steps write must get later times than those that were set here.
         tokio::time::sleep(CLOCK_TICK).await;
         attempt.sink.progress("", 0, 0);
@@ -101,8 +103,7 @@ impl AttemptCaches {
         let describe = |error: io::Error| error.to_string();
         let pool =
             entry::pool_of(&attempt.options.data_dir, &cache.request.pool).map_err(describe)?;
-        let author = entry::author(&attempt.id);
-        let choice = Choice { request: &cache.request, author, received_ms: self.received_ms };
+        let choice = Choice { request: &cache.request };
         let (mut ready, mut is_reused) = (None, false);
         let key = &cache.request.key;
         let may_take =
@@ -159,14 +160,18 @@ impl AttemptCaches {
         state: &mut State,
         restored: &[Option<Restored>],
     ) -> Result<(), String> {
-        let saved = restored.iter().flatten().map(|it| (it.sources.clone(), it.origin.saved_ns));
+        let shift = |origin: &Origin| TimeShift {
+            saved: origin.saved_ns,
+            limit: origin.replaced_ns.unwrap_or(i64::MAX),
+        };
+        let saved = restored.iter().flatten().map(|it| (it.sources.clone(), shift(&it.origin)));
         let saved: Vec<_> = saved.collect();
         let (dir, mut workspaces) = (attempt.dir.clone(), std::mem::take(&mut state.workspaces));
         let run_dir = runs_dir(&attempt.options.data_dir).join(&attempt.id.run_id);
         let adjusted = blocking(move || {
-            let baseline = |(bytes, saved): (Vec<u8>, i64)| Baseline {
+            let baseline = |(bytes, shift): (Vec<u8>, TimeShift)| Baseline {
                 records: sources::decode(&bytes),
-                shift: TimeShift { saved, limit: 0 },
+                shift,
             };
             let mut baselines: Vec<_> = saved.into_iter().map(baseline).collect();
             let adjustment = file_times::adjust(&dir, &run_dir, &mut workspaces, &mut baselines)?;
@@ -175,6 +180,7 @@ impl AttemptCaches {
         });
         let describe = |error| format!("cannot compare the source files: {error}");
         let (mut adjustment, workspaces, shifts) = adjusted.await.map_err(describe)?;
+        state.built_ns = shifts.iter().map(|shift| shift.apply(shift.saved)).max();
         let default_owner = state.users.first().copied().unwrap_or_default();
         let (mut actions, mut shifts) = (Vec::new(), shifts.into_iter());
         for (cache, restored) in state.caches.iter().zip(restored) {
@@ -224,16 +230,16 @@ async fn download(attempt: &Attempt<'_>, cache: &mut Cache, dir: &CacheDir) -> R
         cache.request.snapshot.parse().map_err(|_| "its snapshot has an invalid ID".to_owned())?;
     let local_directory = cache.request.local_directory.clone();
     let store = Store { cluster: attempt.sink.chunk_store(), local_directory };
-    let dir = dir.clone();
-    let restored =
-        store.transfer(&attempt.cancel.stop, &attempt.cancel.lease, move |store, options| {
-            let options = Options { sync: false, ..options.clone() };
-            let index = SnapshotIndex::load(&dir.index());
-            let restored = tenon_blobs::restore(id, &dir.saved(), store, index.as_ref(), &options)?;
-            restored.index.store(&dir.index())?;
-            Ok((restored.bytes, restored.fetched_bytes))
-        });
-    (cache.report.bytes, cache.report.new_bytes) = restored.await?;
+    let (target, stop) = (dir.clone(), attempt.cancel.stop.child_token());
+    let restored = store.transfer(&stop, &attempt.cancel.lease, move |store, options| {
+        let options = Options { sync: false, ..options.clone() };
+        let index = SnapshotIndex::load(&target.index());
+        let restored = tenon_blobs::restore(id, &target.saved(), store, index.as_ref(), &options)?;
+        restored.index.store(&target.index())?;
+        Ok((restored.bytes, restored.fetched_bytes))
+    });
+    (cache.report.bytes, cache.report.new_bytes) =
+        download_within_reserve(&dir.0, &stop, restored).await?;
     cache.report.snapshot = id.to_string();
     Ok(())
 }

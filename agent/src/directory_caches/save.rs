@@ -102,7 +102,7 @@ impl Saves {
             });
             if saved.problem.is_empty() && has_owners {
                 state.snapshot.clone_from(&saved.snapshot);
-                (state.bytes, state.saved_ms) = (saved.bytes, now_ms());
+                state.bytes = saved.bytes;
             } else {
                 state.author.clear();
             }
@@ -158,12 +158,12 @@ impl PendingSave {
         attempt: &AttemptId,
         cache: Cache,
     ) -> Result<Option<PendingSave>, String> {
-        let Some((dir, data_dir)) = cache.dir.as_ref().zip(backend.data_dir()) else {
-            return Ok(None);
-        };
         if !cache.save_problem.is_empty() {
             return Err(cache.save_problem);
         }
+        let Some((dir, data_dir)) = cache.dir.as_ref().zip(backend.data_dir()) else {
+            return Ok(None);
+        };
         let state = EntryState { author: entry::author(attempt), ..in_use(&cache) };
         let pool = dir.set_state(&state).and_then(|()| entry::pool_of(data_dir, &state.pool));
         let entry = pool.and_then(|pool| pool.insert(&dir.0)).map_err(|it| it.to_string())?;

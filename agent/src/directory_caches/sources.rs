@@ -49,6 +49,8 @@ pub struct Source {
     pub path: PathBuf,
     pub record: Record,
     pub size: u64,
+    /// The owner, group and mode, and the number of hard links.
+    pub attributes: (u32, u32, u32, u64),
     pub is_directory: bool,
     /// Whether the agent may change its time.
     pub is_movable: bool,
@@ -141,35 +143,16 @@ impl Workspace {
         Scan::new(self, known, max_hashed).run()
     }
 
-    /// Returns the records that a cache stores after the steps have succeeded.
-    fn records_after_steps(&self) -> Vec<Record> {
+    /// Lists the sources again after the steps, which have started after `ready_ns`. Only reads the
+    /// files that may have changed.
+    pub fn scan_again(&self, ready_ns: i64) -> Vec<Source> {
         let known = by_path(self.sources.iter().map(|source| source.record.clone()));
         if !self.is_own {
-            // The user may have edited a file after a step has read it.
-            let is_edited = |record: &Record| {
-                known.get(&record.path).is_some_and(|it| it.fingerprint != record.fingerprint)
-            };
-            let records = self.scan(&known).into_iter().flatten().map(|source| source.record);
-            return records.filter(|record| !is_edited(record)).collect();
+            return self.scan(&known).unwrap_or_default();
         }
-        let scan = Scan { only_known: true, ..Scan::new(self, &known, 0) };
-        let now = scan.run().unwrap_or_default();
-        let now: HashMap<&Path, &Source> = now.iter().map(|it| (it.path.as_path(), it)).collect();
-        // If a step has changed a file, it is unknown from which content the cache was built.
-        let is_unchanged = |before: &&Source| {
-            now.get(before.path.as_path()).is_some_and(|now| {
-                (now.record.inode, now.size) == (before.record.inode, before.size)
-                    && now.record.modified_ns <= before.record.modified_ns
-            })
-        };
-        let without_status = |it: &Source| Record { inode: 0, changed_ns: 0, ..it.record.clone() };
-        self.sources.iter().filter(is_unchanged).map(without_status).collect()
+        let scan = Scan::new(self, &known, MAX_HASHED_BYTES);
+        Scan { only_known: true, known_until_ns: ready_ns, ..scan }.run().unwrap_or_default()
     }
-}
-
-/// Returns the encoded records of all workspaces after the steps have succeeded.
-pub fn encode_after_steps(workspaces: &[Workspace]) -> Vec<u8> {
-    encode(workspaces.iter().flat_map(Workspace::records_after_steps).collect())
 }
 
 struct Scan<'a> {
@@ -177,6 +160,8 @@ struct Scan<'a> {
     known: &'a Records,
     max_hashed: u64,
     only_known: bool,
+    /// A known file is not read if its status has last changed before this time.
+    known_until_ns: i64,
     found: Vec<Source>,
     path_bytes: usize,
     read_bytes: u64,
@@ -190,6 +175,7 @@ impl<'a> Scan<'a> {
             known,
             max_hashed,
             only_known: false,
+            known_until_ns: i64::MIN,
             found,
             path_bytes: 0,
             read_bytes: 0,
@@ -253,9 +239,12 @@ impl<'a> Scan<'a> {
             let leads_to = root.find(&path).ok().map(|entry| entry.path);
             return self.add(path, metadata, fingerprint(metadata, target.as_bytes()), leads_to);
         }
-        let status = (metadata.ino(), changed_ns(metadata));
+        let changed = changed_ns(metadata);
         let known = self.known.get(&self.path_in_steps(&path));
-        let known = known.filter(|known| (known.inode, known.changed_ns) == status);
+        let known = known.filter(|known| {
+            known.inode == metadata.ino()
+                && (known.changed_ns == changed || changed <= self.known_until_ns)
+        });
         let digest = known.map(|known| known.fingerprint.clone()).unwrap_or_else(|| {
             let is_read = metadata.len() < self.max_hashed && self.read_bytes < MAX_READ_BYTES;
             self.read_bytes += if is_read { metadata.len() } else { 0 };
@@ -288,6 +277,7 @@ impl<'a> Scan<'a> {
             path,
             record,
             size: found.len(),
+            attributes: (found.uid(), found.gid(), found.mode(), found.nlink()),
             is_directory,
             is_movable,
             leads_to,
