@@ -81,7 +81,7 @@ fn existing_commands_become_separate_steps() {
     ]);
     assert!(make.script("python", "test").ends_with("make test\n"));
     assert!(make.script("python", "lint").ends_with("make lint\n"));
-    assert!(make.script("python", "install").ends_with("pytest ruff\n"));
+    assert!(make.script("python", "install").contains("pytest ruff\n"));
     for (files, task, expected) in [
         (&[("setup.py", ""), ("tox.ini", "[testenv]")][..], "python", "tox run -e py"),
         (&[("requirements.txt", ""), ("manage.py", "")], "python", "manage.py test"),

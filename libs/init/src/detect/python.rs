@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use toml::Value;
 
 use super::task_runner::TaskRunner;
-use super::{Recipe, capture, lines, script_lines, select_version};
+use super::{Recipe, capture, script_lines, select_version};
 use crate::project::Project;
 use crate::toolchain::Language;
 use crate::{Note, codes, shell};
@@ -13,6 +13,8 @@ use crate::{Note, codes, shell};
 /// The cached directory that `reuse_environment.sh` empties when its files are outdated.
 const ENVIRONMENT_CACHE: &str = "/workspace/cache/python";
 const VIRTUAL_ENV: &str = "/workspace/cache/python/venv";
+/// The line of `reuse_environment.sh` that stands for the commands that install packages.
+const INSTALL_MARKER: &str = "# INSTALL";
 const PYTEST: &str = "python3 -m pytest -p no:cacheprovider";
 /// The usual names of extras, dependency groups and requirements files for development.
 const DEVELOPMENT_NAMES: [&str; 8] =
@@ -54,14 +56,16 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     tools.extend(runner.filter(|it| it.program == "just").map(|_| "rust-just"));
     if !tools.is_empty() {
         // pip keeps the versions that the project's own dependencies have installed.
-        install.push(format!("pip install --quiet {}", tools.join(" ")));
+        install.push(install_tools("pip", &tools.join(" ")));
     }
     if !install.is_empty() {
         recipe.activate.push(format!(". {VIRTUAL_ENV}/bin/activate"));
         recipe.cache_paths.push(ENVIRONMENT_CACHE.to_owned());
-        recipe.install = script_lines(include_str!("reuse_environment.sh"));
-        recipe.install.extend(recipe.activate.clone());
-        recipe.install.extend(install);
+        recipe.env.push(("MYPY_CACHE_DIR", format!("{ENVIRONMENT_CACHE}/mypy")));
+        let install = [recipe.activate.clone(), install].concat().join("\n");
+        let script = script_lines(include_str!("reuse_environment.sh")).into_iter();
+        recipe.install =
+            script.map(|it| if it == INSTALL_MARKER { install.clone() } else { it }).collect();
     }
     if project.has("uv.lock") {
         recipe.env.push(("UV_PROJECT_ENVIRONMENT", VIRTUAL_ENV.to_owned()));
@@ -102,12 +106,17 @@ fn options(option: &str, values: &[&str]) -> String {
     values.iter().flat_map(|value| [" ", option, " ", value]).collect()
 }
 
+/// Returns a command that installs tools, unless the environment of an earlier run has them.
+fn install_tools(pip: &str, packages: &str) -> String {
+    format!("$reused || {pip} install --quiet {packages}")
+}
+
 fn install_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
     let extras = development_keys(settings, "project.optional-dependencies");
     let groups = options("--group", &development_keys(settings, "dependency-groups"));
     if project.has("uv.lock") {
         let sync = format!("uv sync --frozen --inexact{}{groups}", options("--extra", &extras));
-        return lines(&["pip install --quiet uv", &sync]);
+        return vec![install_tools("pip", "uv"), sync];
     }
     if project.has("poetry.lock") || lookup(settings, "tool.poetry").is_some() {
         // Poetry installs into the active environment, and must not change its own dependencies.
@@ -118,13 +127,13 @@ fn install_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
         };
         let poetry = format!("{ENVIRONMENT_CACHE}/poetry");
         return vec![
-            format!("[ -d {poetry} ] || python3 -m venv {poetry}"),
-            format!("{poetry}/bin/pip install --quiet poetry"),
+            format!("$reused || python3 -m venv {poetry}"),
+            install_tools(&format!("{poetry}/bin/pip"), "poetry"),
             format!("{poetry}/bin/poetry install --all-extras{root}"),
         ];
     }
     if project.has("Pipfile") {
-        return lines(&["pip install --quiet pipenv", "pipenv install --dev"]);
+        return vec![install_tools("pip", "pipenv"), "pipenv install --dev".to_owned()];
     }
     let files = project.paths().filter(|path| is_requirements_file(path));
     let mut arguments: String = files.map(|path| format!(" -r {}", shell::quote(path))).collect();
@@ -132,7 +141,7 @@ fn install_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
         .extend(project_arguments(project, settings, extras).iter().map(|it| format!(" {it}")));
     let mut commands = Vec::new();
     if !groups.is_empty() {
-        commands.push("pip install --quiet 'pip>=25.1'".to_owned());
+        commands.push(install_tools("pip", "'pip>=25.1'"));
     }
     if !arguments.is_empty() || !groups.is_empty() {
         commands.push(format!("pip install --quiet{arguments}{groups}"));
@@ -264,7 +273,7 @@ fn lint_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
         linters.iter().filter(|(is_used, _)| *is_used).take(1).map(|it| it.1.to_owned()).collect();
     // Without `files`, the project's own command line decides what mypy checks.
     if lookup(settings, "tool.mypy.files").is_some() {
-        commands.push("mypy --cache-dir /workspace/mypy".to_owned());
+        commands.push("mypy".to_owned());
     }
     commands
 }
