@@ -1,5 +1,6 @@
 //! Detects Ruby projects and their test framework.
 
+use super::task_runner::TaskRunner;
 use super::{Recipe, capture, select_version};
 use crate::pipeline::CACHE;
 use crate::project::Project;
@@ -24,8 +25,8 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
         // The default directory for gems is not shared between steps. Unlike BUNDLE_PATH, this
         // variable keeps the gems of the image visible.
         recipe.env.push(("GEM_HOME", format!("{CACHE}/gems/{}", recipe.image.replace(':', "-"))));
-        recipe.cache_paths.push(format!("{CACHE}/gems"));
-        recipe.install.push("bundle check || bundle install".to_owned());
+        // Without a lock file, `bundle check` would accept the cached versions forever.
+        recipe.install.push("[ -e Gemfile.lock ] && bundle check || bundle install".to_owned());
         prefix = "bundle exec ";
     }
     let rakefile = project.text("Rakefile");
@@ -45,6 +46,11 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     } else {
         None
     });
+    // Without Bundler, tests could load a cached gem that the Gemfile no longer lists.
+    let uses_bundler = recipe.test.iter().all(|command| command.starts_with("bundle exec "));
+    if file == "Gemfile" && uses_bundler && TaskRunner::find(project).is_none() {
+        recipe.cache_paths.push(format!("{CACHE}/gems"));
+    }
     let check = "find . -name '*.rb' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 ruby -c";
     recipe.check.push(check.to_owned());
     if has_gem("rubocop") && project.has(".rubocop.yml") {
