@@ -49,6 +49,12 @@ pub fn comment(text: &str) -> String {
     lines.join("\n")
 }
 
+/// Returns the definition of a shell function, without the directives for ShellCheck.
+pub fn function_text(code: &str) -> String {
+    let lines = code.lines().filter(|line| !line.trim_start().starts_with("# shellcheck "));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 pub fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }

@@ -180,6 +180,8 @@ impl Language {
                     set("pnpm_config_store_dir", &format!("{CACHE}/pnpm"));
                 }
             }
+            // Go would skip tests even if a program or server that they use has changed.
+            Self::Go => set("GOFLAGS", "-count=1"),
             Self::Php => set("COMPOSER_ALLOW_SUPERUSER", "1"),
             Self::Ruby => set("BUNDLE_GLOBAL_GEM_CACHE", "true"),
             _ => {}
@@ -218,6 +220,24 @@ pub const USE_NPM_TOOLS: &str = "export PATH=\"/workspace/tools/node_modules/.bi
 pub fn install_npm_tool(package: &str) -> String {
     let package = shell::quote(package);
     format!("(mkdir -p /workspace/tools && cd /workspace/tools && npm install {package})")
+}
+
+/// Returns shell functions that make `npm ci` and `npm install` start from the packages of an earlier
+/// run.
+///
+/// `node_modules` itself is not cached, because scripts can leave files there that later commits
+/// lack.
+pub fn reuse_npm_packages() -> String {
+    shell::function_text(include_str!("reuse_packages.sh"))
+}
+
+/// Returns a shell command that deletes the packages that `mvn install` has added to a cached
+/// directory. They could replace a module that the current commit no longer builds.
+pub fn remove_installed_maven_packages() -> String {
+    format!(
+        "find {CACHE} -name maven-metadata-local.xml 2>/dev/null | \
+         while IFS= read -r _path; do rm -rf \"${{_path%/*}}\"; done || true"
+    )
 }
 
 /// Returns the npm package spec for the `yarn` or `pnpm` version that the project needs.

@@ -47,12 +47,51 @@ fn an_imported_job_keeps_the_output_of_cargo_unless_it_uses_these_files() {
         let steps = format!("{{uses: actions/checkout@v4}}, {{run: cargo test}}, {step}");
         let created = import_jobs(&format!("  job: {{steps: [{steps}]}}"));
         let is_linked = created.script("job", "run").contains("for _path in target;");
-        assert_eq!(created.cache_paths("job").contains(&"/workspace/cache/project"), is_linked);
+        assert_eq!(created.cache_paths("job").iter().any(|it| it.ends_with("project")), is_linked);
         is_linked
     };
     assert!(keeps_output("{uses: Swatinem/rust-cache@v2}"));
     assert!(!keeps_output("{run: target/debug/app}"));
     assert!(!keeps_output("{uses: actions/upload-artifact@v4, with: {path: target}}"));
+}
+
+#[test]
+fn only_a_job_that_cannot_edit_sources_lets_cargo_trust_their_times() {
+    for (command, expected) in [
+        ("cargo +nightly clippy --all-targets 2>&1", true),
+        ("cargo fmt --all -- --check", true),
+        ("echo A=b >> $GITHUB_ENV", true),
+        ("cargo fmt", false),
+        ("cargo clippy --fix", false),
+        ("cargo run --bin generate", false),
+        ("mv other.rs src/lib.rs", false),
+        ("echo x > src/lib.rs", false),
+        ("echo x > $GITHUB_WORKSPACE/src/lib.rs", false),
+        ("./prepare.sh", false),
+    ] {
+        let steps =
+            format!("{{uses: actions/checkout@v4}}, {{run: '{command}'}}, {{run: cargo test}}");
+        let created = import_jobs(&format!("  job: {{steps: [{steps}]}}"));
+        assert_eq!(created.script("job", "checkout").contains("$times"), expected, "{command}");
+        let paths = created.cache_paths("job");
+        assert_eq!(paths.contains(&"/workspace/cache/unchanged-project"), expected, "{command}");
+        assert_eq!(paths.contains(&"/workspace/cache/project"), !expected, "{command}");
+    }
+}
+
+#[test]
+fn gems_are_only_kept_if_bundler_hides_those_that_are_no_longer_listed() {
+    let keeps_gems = |files: &[(&str, &str)]| {
+        create(files).cache_paths("ruby").contains(&"/workspace/cache/gems")
+    };
+    assert!(keeps_gems(&[("Gemfile", "gem 'rake'"), ("Rakefile", "task :test")]));
+    assert!(!keeps_gems(&[("Gemfile", ""), ("Rakefile", "task :test")]));
+    assert!(!keeps_gems(&[("Gemfile", ""), ("Makefile", "test:\n\truby all.rb\n")]));
+}
+
+#[test]
+fn go_does_not_reuse_the_results_of_tests() {
+    assert!(create(&[("go.mod", "")]).plan.pipeline.contains(r#"GOFLAGS, value: "-count=1""#));
 }
 
 #[test]

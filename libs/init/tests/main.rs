@@ -9,6 +9,7 @@ mod gaps;
 mod github;
 mod gitlab;
 mod limits;
+mod reuse;
 mod runner_tools;
 mod triggers;
 

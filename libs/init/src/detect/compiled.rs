@@ -1,10 +1,10 @@
 //! Detects projects in Rust, Go, Java, C and C++.
 
-use super::task_runner::MAKEFILES;
+use super::task_runner::{MAKEFILES, TaskRunner};
 use super::{Recipe, capture, lines};
 use crate::pipeline::CACHE;
 use crate::project::Project;
-use crate::toolchain::{Language, gradle_image};
+use crate::toolchain::{Language, gradle_image, remove_installed_maven_packages};
 use crate::{Note, versions};
 
 /// The files that `cargo fmt` reads. It fails if a module in another kind of file is missing.
@@ -94,6 +94,8 @@ pub(super) fn detect_java(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
         let linters = [("spotless", "spotlessCheck"), ("checkstyle", "checkstyleMain")];
         (format!("{gradle} --no-daemon"), "assemble", linters)
     };
+    // Unlike the commands below, a Makefile may run `mvn install`.
+    recipe.install.extend(TaskRunner::find(project).map(|_| remove_installed_maven_packages()));
     recipe.build.push(format!("{tool} {build}"));
     recipe.test.push(format!("{tool} test"));
     let linters = linters.iter().filter(|(plugin, _)| text.contains(plugin));

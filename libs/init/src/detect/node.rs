@@ -3,7 +3,9 @@
 use super::{Recipe, read_json, select_version};
 use crate::Note;
 use crate::project::Project;
-use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
+use crate::toolchain::{
+    Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package, reuse_npm_packages,
+};
 
 pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
     let file = project.first(&["package.json"])?;
@@ -65,9 +67,10 @@ fn add_installation(
     }
     let has_entries = |key: &&str| package[*key].as_object().is_some_and(|it| !it.is_empty());
     let has_dependencies = ["dependencies", "devDependencies"].iter().any(has_entries);
-    // `node_modules` is not cached, because builds can leave files there that later commits lack.
-    if has_dependencies || manager != "npm" || !package["workspaces"].is_null() {
+    if manager != "npm" || !package["workspaces"].is_null() {
         recipe.install.push(install.to_owned());
+    } else if has_dependencies {
+        recipe.install.extend([reuse_npm_packages(), install.to_owned()]);
     }
     manager
 }

@@ -38,6 +38,12 @@ const TOOL_DIRECTORIES: [&str; 17] = [
 const MAVEN_REPOSITORY: &str = ".m2/repository";
 /// Cargo's build output.
 const CARGO_TARGET: &str = "target";
+/// The commands of Cargo that never change source files.
+const READING_CARGO_COMMANDS: &str = "--version -V b bench build c check clippy doc fetch \
+    generate-lockfile metadata miri nextest t test tree update version";
+/// Other programs and shell words that never change source files. `end_step` is a generated function.
+const READING_PROGRAMS: &str =
+    "[ } : cd command echo end_step exit export false fi rustc rustup set true unset";
 /// Directories that tasks move with environment variables, each with its name below [`CACHE`].
 const MOVED_DIRECTORIES: [(&str, &str); 4] =
     [("~/.cache", ""), ("~/.cargo", "/cargo"), ("~/.m2/repository", "/maven"), ("~/.m2", "/maven")];
@@ -97,11 +103,57 @@ pub fn keep_known_directories(paths: &[&str], script: &mut JobScript) -> Option<
     })
 }
 
+/// Returns whether a script runs `npm ci` or `npm install` without naming a package.
+pub fn installs_npm_packages(script: &str) -> bool {
+    shell::commands(script).iter().any(|words| match &words[..] {
+        [program, command, options @ ..] => {
+            program == "npm"
+                && ["ci", "i", "install"].contains(&command.as_str())
+                && options.iter().all(|word| word.starts_with("--"))
+        }
+        _ => false,
+    })
+}
+
+/// Returns whether a script only has commands that are known to leave source files unchanged.
+///
+/// Only the copy of such a job may keep the times of the files. The agent does not see edits of the
+/// copy, so Cargo could otherwise reuse output that was built from other contents.
+pub fn leaves_sources_unchanged(script: &str) -> bool {
+    let is_listed = |list: &str, word: &str| list.split(' ').any(|it| it == word);
+    let is_reading = |words: &Vec<String>| {
+        let command = words.iter().skip(1).find(|word| !word.starts_with('+'));
+        match (words[0].as_str(), command.map_or("", String::as_str)) {
+            ("cargo", "fmt") => words.iter().any(|word| word == "--check" || word == "--version"),
+            ("cargo", command) => {
+                is_listed(READING_CARGO_COMMANDS, command) && !words.iter().any(|it| it == "--fix")
+            }
+            ("rustup", "run") => false,
+            ("command", option) => option == "-v",
+            // `2>&1` is split at the ampersand.
+            (program, _) => is_listed(READING_PROGRAMS, program) || is_listed("1 2", program),
+        }
+    };
+    let is_harmless = |target: &str| {
+        let target = target.trim_start_matches([' ', '"']);
+        ["&", "/dev/null", "$GITHUB_", "${GITHUB_"].iter().any(|start| target.starts_with(start))
+            && !target.trim_start_matches(['$', '{']).starts_with("GITHUB_WORKSPACE")
+    };
+    shell::commands(script).iter().all(is_reading)
+        && script.replace(">>", ">").split('>').skip(1).all(is_harmless)
+}
+
 /// Returns the commands that replace directories of the project with links into a cached directory.
 /// Unlike a mount point, a link can be deleted or renamed by the job.
 ///
 /// `text` is the job's script. `builds_crate` is true if it runs Cargo, and the project is a crate.
-pub fn link_directories(script: &mut JobScript, text: &str, builds_crate: bool) -> Vec<String> {
+/// `keeps_times` is true if its copy of the project has the times of the original files.
+pub fn link_directories(
+    script: &mut JobScript,
+    text: &str,
+    builds_crate: bool,
+    keeps_times: bool,
+) -> Vec<String> {
     let Some(checkout) = &script.checkout else { return Vec::new() };
     let mut directories: Vec<String> =
         script.linked_directories.iter().map(|name| (*name).to_owned()).collect();
@@ -118,13 +170,15 @@ pub fn link_directories(script: &mut JobScript, text: &str, builds_crate: bool) 
     if directories.is_empty() {
         return Vec::new();
     }
-    script.task.add_cache_path(format!("{CACHE}/project"));
+    // A task can start from the cache of another task with the same path, which may edit sources.
+    let cache = format!("{CACHE}/{}", if keeps_times { "unchanged-project" } else { "project" });
+    script.task.add_cache_path(cache.clone());
     let words: Vec<String> = directories.iter().map(|directory| shell::quote(directory)).collect();
     vec![
         format!("for _path in {}; do", words.join(" ")),
         "  [ ! -e \"$_path\" ] && [ ! -L \"$_path\" ] || continue".to_owned(),
-        format!("  mkdir -p \"{CACHE}/project/$_path\" \"$(dirname \"$_path\")\""),
-        format!("  ln -s \"{CACHE}/project/$_path\" \"$_path\""),
+        format!("  mkdir -p \"{cache}/$_path\" \"$(dirname \"$_path\")\""),
+        format!("  ln -s \"{cache}/$_path\" \"$_path\""),
         "  [ ! -d .git/info ] || echo \"/$_path\" >> .git/info/exclude".to_owned(),
         "done".to_owned(),
     ]

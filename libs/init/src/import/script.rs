@@ -11,10 +11,10 @@ use super::{caches, exchange, runner_tools, unknown_variables};
 use crate::pipeline::{EnvValue, Params, RUN_ID, SOURCE, Sidecar, Step, Task, param_reference};
 use crate::project::Project;
 use crate::render::{has_placeholder, has_tekton_variable};
-use crate::shell;
+use crate::shell::{self, function_text};
 use crate::toolchain::{
     COMPOSER_DIRECTORY, GENERAL_IMAGE, Language, composer_step, gradle_image, install_if_missing,
-    install_missing_programs,
+    install_missing_programs, remove_installed_maven_packages, reuse_npm_packages,
 };
 use crate::triggers::EVENT_PARAMS;
 use crate::{Note, codes};
@@ -134,8 +134,10 @@ impl JobScript {
             let instance = to_param("job-index", &self.instance.to_string(), &mut self.params);
             head.extend(exchange::create_directory(id, &instance));
         }
+        let builds_crate = languages.contains(&Language::Rust) && project.has("Cargo.toml");
+        let keeps_times = builds_crate && caches::leaves_sources_unchanged(&resolved);
         if let Some(directory) = &self.checkout {
-            self.task.steps.push(checkout_step(directory));
+            self.task.steps.push(checkout_step(directory, keeps_times));
         }
         if self.own_image.is_none() {
             head.extend(calls_any(&["sudo"]).then(|| function_text(SUDO)));
@@ -160,8 +162,11 @@ impl JobScript {
             lacking.extend(shell::runs(&resolved, &["docker"]).then(|| "docker".to_owned()));
             head.extend(runner_tools::fail_if_not_found(&lacking, location));
         }
-        let builds_crate = languages.contains(&Language::Rust) && project.has("Cargo.toml");
-        head.extend(caches::link_directories(&mut self, &resolved, builds_crate));
+        head.extend(caches::link_directories(&mut self, &resolved, builds_crate, keeps_times));
+        if image.starts_with("node:") && caches::installs_npm_packages(&resolved) {
+            head.push(reuse_npm_packages());
+        }
+        head.extend(languages.contains(&Language::Java).then(remove_installed_maven_packages));
         // rustup cannot update itself if CARGO_HOME differs from its installation directory.
         let updates_rustup = resolved.lines().any(|line| {
             line.contains("rustup")
@@ -289,19 +294,22 @@ fn shebang(image: &str) -> Vec<String> {
     lines.iter().map(|line| (*line).to_owned()).collect()
 }
 
-/// Returns the definition of a shell function, without the directives for ShellCheck.
-pub fn function_text(code: &str) -> String {
-    let lines = code.lines().filter(|line| !line.trim_start().starts_with("# shellcheck "));
-    lines.collect::<Vec<_>>().join("\n")
-}
-
 /// Returns a step that copies the project, so that tasks do not change each other's files.
-fn checkout_step(directory: &str) -> Step {
+fn checkout_step(directory: &str, keeps_times: bool) -> Step {
     let mut lines = vec![function_text(COPY_PROJECT)];
     if directory != "." {
         lines.push(format!("mkdir -p {0}; cd {0}", shell::quote(directory)));
     }
-    lines.push(format!("copy_project \"{SOURCE}\""));
+    if keeps_times {
+        lines.extend([
+            "# Cargo trusts these times. Remove $times if you add a command that edits sources."
+                .to_owned(),
+            "times=$(cp --help 2>&1 | grep -o -m 1 -e --preserve= | sed 's/$/timestamps/')"
+                .to_owned(),
+        ]);
+    }
+    let option = if keeps_times { " $times" } else { "" };
+    lines.push(format!("copy_project \"{SOURCE}\"{option}"));
     Step::new("checkout", &lines)
 }
 

@@ -3,9 +3,10 @@
 use super::context::{JobContext, Target};
 use super::expression::split_template;
 use super::steps::Omission;
-use crate::import::script::{SUDO, function_text};
+use crate::import::script::SUDO;
 use crate::import::yaml::Node;
 use crate::render::has_placeholder;
+use crate::shell::function_text;
 use crate::{codes, shell};
 
 const SECONDS_PER_MINUTE: f64 = 60.0;
