@@ -3,7 +3,7 @@
 # The archive is made from the four files below alone, and lacks all packages with install scripts.
 unpack_packages() (
   [ ! -e node_modules ] && [ ! -L node_modules ] && [ "$(command npm prefix)" = "$(pwd -P)" ] || exit
-  [ -f package.json ] && ! grep -q '"workspaces"' package.json || exit
+  [ -f package.json ] && ! grep -qE '"(workspaces|patchedDependencies)"' package.json || exit
   files=$(for file in package.json package-lock.json npm-shrinkwrap.json .npmrc; do [ ! -e $file ] || echo $file; done)
   key=$({
     # Unless the lock file fixes all versions, they are selected again each day.
