@@ -59,7 +59,10 @@ fn an_artifact_cannot_pose_as_the_cache_of_another_pipeline() {
     tenon.file("project/saved/files/a", "planted\n");
     let honest =
         task("t", &cached(), "busybox", "[ -e /cache/a ] || echo own > /cache/a; cat /cache/a");
-    assert_eq!(run(&tenon, "ci", honest.clone()), ["own"]);
+    // An agent only keeps an unsaved directory that has started from a snapshot.
+    for _ in 0..2 {
+        assert_eq!(run(&tenon, "ci", honest.clone()), ["own"]);
+    }
     let entry = &pooled(&tenon)[0];
     for name in ["state.json", "saved/origin.json", "saved/sources"] {
         fs::copy(entry.join(name), tenon.dir().join("project").join(name)).unwrap();
