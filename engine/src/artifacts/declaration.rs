@@ -178,8 +178,8 @@ mod tests {
 
     #[test]
     fn aliases_can_repeat_paths_but_not_multiply_them() {
-        let specs = parse("- {name: a, path: &p [x, y]}\n- {name: b, path: *p}").unwrap();
-        assert_eq!(specs[1].paths, ["x", "y"]);
+        let specs = parse("- {name: a, path: &p [x, z]}\n- {name: b, path: *p}").unwrap();
+        assert_eq!(specs[1].paths, ["x", "z"]);
         let (items, aliases) = ("x,".repeat(100), "*a,".repeat(100));
         let nested = format!("- path: {}{items}{}", "&a [".repeat(50), "]".repeat(50));
         for text in [format!("- path: [&a [{items}], {aliases}]"), nested] {
