@@ -119,8 +119,13 @@ fn plan_times(
             let recorded = recorded_times(workspace, baseline);
             for (source, recorded) in workspace.sources.iter().zip(recorded) {
                 let time = source.record.modified_ns;
-                let is_fixed = !source.is_movable && !source.is_directory;
-                if is_fixed && recorded.is_none_or(|it| time < it) && time <= baseline.shift.saved {
+                let has_changed = if source.is_directory {
+                    // Only its directory shows that a file was deleted.
+                    recorded.is_none() && baseline.records.contains_key(&source.record.path)
+                } else {
+                    recorded.is_none_or(|it| time < it)
+                };
+                if !source.is_movable && has_changed && time <= baseline.shift.saved {
                     baseline.shift.limit = baseline.shift.limit.min(time);
                 }
             }
@@ -260,6 +265,17 @@ mod tests {
         let (edited, same, shift) = project.start("a", false, baseline);
         assert_eq!((edited, same), (2000 * SECOND, 1000 * SECOND));
         assert!((same..edited).contains(&shift.apply(2500 * SECOND)));
+    }
+
+    #[test]
+    fn the_cache_becomes_older_than_an_old_directory_from_which_the_user_has_deleted_a_file() {
+        let project = project(1000 * SECOND);
+        project.write("third", "deleted", 1000 * SECOND);
+        let (baseline, claim) = (project.save(3000 * SECOND), project.0.path().join("claim"));
+        fs::remove_file(claim.join("third")).unwrap();
+        File::open(claim).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(2000)).unwrap();
+        let (_, _, shift) = project.start("a", false, baseline);
+        assert!(shift.apply(2500 * SECOND) < 2000 * SECOND);
     }
 
     #[test]
