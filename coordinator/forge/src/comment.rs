@@ -49,6 +49,18 @@ impl CommentCommand {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
+    /// Returns whether a comment contains more than a command, the name of a PipelineRun to start,
+    /// and a branch or tag.
+    pub fn has_free_text(comment: &str) -> bool {
+        let command_words = match CommentCommand::parse(comment) {
+            Some(CommentCommand::Test(Some(_)) | CommentCommand::Retest(Some(_))) => 2,
+            Some(_) => 1,
+            None => 0,
+        };
+        let branch_words = usize::from(CommentCommand::parse_branch(comment).is_some());
+        comment.split_whitespace().count() > command_words + branch_words
+    }
+
     /// Parses the branch or tag from a command such as `/test branch:next` or `/test tag:v1`. Tags
     /// are returned as `refs/tags/…`. Returns `None` if the command names neither.
     pub fn parse_branch(comment: &str) -> Option<String> {

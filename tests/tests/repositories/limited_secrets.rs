@@ -133,6 +133,32 @@ fn only_runs_for_the_named_branches_and_tags_get_a_secret() {
 }
 
 #[test]
+fn the_text_of_a_comment_does_not_get_the_secrets_of_the_main_branch() {
+    let world = World::start();
+    let app = world.repository("app", &["--forge", "github"], &[("README", "app")]);
+    set_secret(&world, "deploy:token", &["--branch", "main"]);
+    for (value, text, has_secret) in [
+        ("{{ trigger_comment }}", "/test deploy branch:main", true),
+        ("{{ revision }}", "/test deploy\nThe network was down.", true),
+        ("{{ trigger_comment }}", "/test deploy\nproduction", false),
+        ("{{ body.comment.body }}", "/test deploy branch:main branch:other", false),
+        ("{{ cel: pac.trigger_comment }}", "/ok-to-test production", false),
+    ] {
+        let mut task = probe("t", &[]);
+        task["params"] = json!([{"name": "text", "value": value}]);
+        let file = pipeline_run(&json!({"tasks": [task]}));
+        let commit = app.commit("main", &[(".tekton/run.yaml", &file)], "Change it");
+        let comment = json!({
+            "body": text, "commit_id": commit, "user": {"login": "hubot"}, "author_association": "MEMBER",
+        });
+        let body = json!({"action": "created", "comment": comment, "repository": app.described()});
+        let delivery = app.tells("commit_comment", &body);
+        let [(_, run)] = runs(&delivery)[..] else { panic!("{delivery:#}") };
+        assert_got(&world, run, &[("t", has_secret)]);
+    }
+}
+
+#[test]
 fn only_tasks_after_an_approval_by_the_named_people_get_a_secret() {
     let world = World::start();
     let (mut skipped, mut ignored) = (approval("skipped"), approval("ignored"));

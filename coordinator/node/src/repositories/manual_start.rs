@@ -27,7 +27,7 @@ use super::outcome::shorten;
 use super::pipeline_params::{create_sample_params, describe_pipelines};
 use super::run_metadata::commit_details;
 use super::selection::{SelectedRun, format_diagnostic, select_runs};
-use super::submit::RunTrigger;
+use super::submit::{RunFiles, RunTrigger};
 use crate::{Handle, StartedRun};
 
 /// The maximum length of the name of a branch or tag, in bytes.
@@ -334,7 +334,7 @@ impl Handle {
         &self,
         revision: &RepositoryRevision,
         request: &StartRequest,
-    ) -> Result<(SelectedRun, TriggerEvent, Vec<Source>)> {
+    ) -> Result<(SelectedRun, TriggerEvent, RunFiles)> {
         let name = revision.check_request(request)?;
         let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);

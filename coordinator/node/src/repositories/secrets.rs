@@ -20,7 +20,6 @@ use tenon_tekton::load::{Node, Source, Value, load};
 
 use super::keys::{REPOSITORY_SECRET, repository_scope};
 use super::limited_secrets::read_limits;
-use super::submit::has_params_of_comment;
 use crate::{Handle, stored};
 
 /// The annotation that marks a run's copy of a Secret as the Secret of a repository. The annotation
@@ -57,13 +56,13 @@ impl Handle {
         &self,
         repository: &Repository,
         event: &Event,
+        has_params_of_comment: bool,
     ) -> Result<RunSecrets> {
         let of_namespace = find_secret_access(repository, event);
         let mut secrets = RunSecrets { of_namespace, ..RunSecrets::default() };
         if !event.is_own_code() {
             return Ok(secrets);
         }
-        let has_params_of_comment = has_params_of_comment(repository, event);
         let scope = Some(repository_scope(&repository.name));
         for mut document in stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await? {
             let name = document["metadata"]["name"].as_str().unwrap_or_default().to_owned();

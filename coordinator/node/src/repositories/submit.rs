@@ -41,6 +41,9 @@ use crate::{Handle, StartedRun};
 /// repository. It must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a repository";
 
+/// The template variable with the comment that has started the run.
+const COMMENT_PLACEHOLDER: &str = "trigger_comment";
+
 /// The label with the ID of the delivery that started the run.
 pub const DELIVERY_LABEL: &str = "tenon.dev/delivery";
 
@@ -59,6 +62,14 @@ pub struct RunTrigger<'a> {
     pub request: Option<&'a StartRequest>,
 }
 
+/// The files of one run, in which the template variables are replaced.
+pub(super) struct RunFiles {
+    sources: Vec<Source>,
+    /// Whether a comment has chosen values in the files. Its author may have no right to push to the
+    /// branch or tag.
+    has_params_of_comment: bool,
+}
+
 impl Handle {
     /// Submits a run. If a run with the same idempotency key exists, returns that run. The inner
     /// error lists the errors in the repository's files.
@@ -70,11 +81,11 @@ impl Handle {
         let written = tokio::task::block_in_place(|| {
             self.expand_files(trigger, selected_run, FETCH_TIMEOUT)
         })?;
-        let sources = match written {
-            Ok(sources) => sources,
+        let files = match written {
+            Ok(files) => files,
             Err(findings) => return Ok(Err(findings)),
         };
-        let submit = |details| self.submit_files(trigger, selected_run, &sources, details);
+        let submit = |details| self.submit_files(trigger, selected_run, &files, details);
         let started = match submit(commit_details(trigger)).await {
             // During an upgrade, the run starts without the details that older coordinators cannot
             // store.
@@ -92,16 +103,16 @@ impl Handle {
         }
     }
 
-    /// Submits the run in `sources`, whose template variables must already be replaced.
+    /// Submits the run in `files`.
     pub(super) async fn submit_files(
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
-        sources: &[Source],
+        files: &RunFiles,
         details: CommitDetails,
     ) -> Result<StartedRun, Fault> {
         let RunTrigger { repository, delivery, event, .. } = *trigger;
-        let (mut prepared, origin) = self.prepare_files(trigger, selected_run, sources).await?;
+        let (mut prepared, origin) = self.prepare_files(trigger, selected_run, files).await?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         check_no_placeholders(&prepared.submission)?;
         prepared.submission.context = Some(Box::new(run_context(trigger)));
@@ -111,24 +122,25 @@ impl Handle {
         self.submit_run(Box::new(prepared), origin, key, false, super::change_deadline()).await
     }
 
-    /// Validates the run in `sources`, and adds its Secrets and metadata. Stores nothing.
+    /// Validates the run in `files`, and adds its Secrets and metadata. Stores nothing.
     /// Also fails if the starter may not set the params.
     pub(super) async fn prepare_files(
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
-        sources: &[Source],
+        files: &RunFiles,
     ) -> Result<(PreparedRun, VerifiedOrigin), Fault> {
         let repository = trigger.repository;
         // The files only contain this run. Errors in objects that it does not use are ignored.
         let request =
-            RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
+            RunRequest { sources: files.sources.clone(), run: Some(0), ..RunRequest::default() };
         // A repository cannot set flags. This one only lets a file restrict the values of a param.
         let flags = FeatureFlags { enable_param_enum: true, ..FeatureFlags::default() };
         let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
         let request =
             RunRequest { repository: Some(run_repository(trigger)), params, flags, ..request };
-        let secrets = self.secrets_for_event(repository, trigger.event).await?;
+        let secrets =
+            self.secrets_for_event(repository, trigger.event, files.has_params_of_comment).await?;
         let has_secrets = !secrets.of_repository.is_empty();
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
         // Remote Tasks are fetched later, and can refer to any Secret of the repository.
@@ -139,7 +151,7 @@ impl Handle {
         {
             request.check_may_reach_credentials()?;
         }
-        let origin = verified_origin(trigger, &selected_run.name);
+        let origin = verified_origin(trigger, &selected_run.name, files.has_params_of_comment);
         if origin.has_params_of_submitter {
             // Older coordinators would give the run all rights of its branch.
             self.check_repository_rules_support().await?;
@@ -155,7 +167,7 @@ impl Handle {
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
         fetch_timeout: Duration,
-    ) -> Result<Result<Vec<Source>, Vec<TriggerResult>>, StepError> {
+    ) -> Result<Result<RunFiles, Vec<TriggerResult>>, StepError> {
         let flags = FeatureFlags::default();
         let RunTrigger { repository, .. } = *trigger;
         let filler = PlaceholderFiller::new(
@@ -203,7 +215,8 @@ impl Handle {
             let login = login.as_ref().map(|(user, password)| (&**user, &**password));
             sources.push(access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login));
         }
-        Ok(Ok(sources))
+        let has_params_of_comment = has_params_of_comment(repository, trigger.event, &filler);
+        Ok(Ok(RunFiles { sources, has_params_of_comment }))
     }
 
     /// Returns an error for each object that the run refers to, but that exists neither in the
@@ -342,7 +355,7 @@ fn template_values(trigger: &RunTrigger<'_>) -> PlaceholderValues {
         ("target_namespace", repository.namespace.clone()),
         ("git_auth_secret", GIT_SECRET_NAME.to_owned()),
         ("pull_request_number", event.number.map(|it| it.to_string()).unwrap_or_default()),
-        ("trigger_comment", event.comment.trim().lines().collect::<Vec<_>>().join("\\n")),
+        (COMMENT_PLACEHOLDER, event.comment.trim().lines().collect::<Vec<_>>().join("\\n")),
     ] {
         values.insert(name.to_owned(), value);
     }
@@ -358,10 +371,19 @@ pub fn event_params(repository: &Repository, event: &Event) -> BTreeMap<String, 
     repository.params.clone().into_iter().chain(given).collect()
 }
 
-/// Returns whether a comment overrides a template variable of the repository. Its author may have no
-/// right to push to the branch or tag.
-pub fn has_params_of_comment(repository: &Repository, event: &Event) -> bool {
+/// Returns whether a comment overrides a template variable of the repository, or has a text of its own
+/// that `filler` may have inserted. An expression can read this text from the webhook's body.
+fn has_params_of_comment(
+    repository: &Repository,
+    event: &Event,
+    filler: &PlaceholderFiller,
+) -> bool {
+    let can_read_comment = |name: &String| {
+        name == COMMENT_PLACEHOLDER || name.starts_with("cel:") || name.starts_with("body")
+    };
     event_params(repository, event) != repository.params
+        || (CommentCommand::has_free_text(&event.comment)
+            && filler.used.borrow().iter().any(can_read_comment))
 }
 
 /// Returns the URLs of an event's target repository and source repository, in that order.

@@ -7,7 +7,7 @@ use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web
 
 use super::forge_requests::{read_outcome, send, with_token};
 use super::manual_start::StartRequest;
-use super::submit::{RunTrigger, has_params_of_comment};
+use super::submit::RunTrigger;
 use crate::object_keys::repository_key;
 use crate::{Handle, stored};
 
@@ -19,7 +19,11 @@ const ID_IN_API: [&str; 2] = ["/uuid", "/id"];
 
 /// Returns the origin of a run that an event starts. `pipeline` is the name of the PipelineRun in
 /// the repository's files.
-pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrigin {
+pub fn verified_origin(
+    trigger: &RunTrigger<'_>,
+    pipeline: &str,
+    has_params_of_comment: bool,
+) -> VerifiedOrigin {
     let RunTrigger { repository, delivery, event, checkout, .. } = *trigger;
     let is_push = event.kind == EventKind::Push;
     let body = delivery.payload.as_deref().and_then(|payload| payload.split_once("\n\n"));
@@ -40,7 +44,7 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         pull_request: event.number.filter(|_| !is_push),
         from_fork: !event.is_own_code(),
         has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter)
-            || (is_push && has_params_of_comment(repository, event)),
+            || (is_push && has_params_of_comment),
         is_outdated: false,
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
