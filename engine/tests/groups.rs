@@ -143,6 +143,23 @@ fn a_group_respects_its_limit_and_priorities() {
 }
 
 #[test]
+fn a_fork_can_only_lower_its_priority() {
+    let priority = |origin, requested, is_of_older_release: bool| {
+        let mut run = pipeline_run(json!({"pipelineSpec": {"tasks": [task("t", &[], json!({}))]}}));
+        run.context.get_or_insert_default().has_warm_caches = !is_of_older_release;
+        let mut story = GroupTest::new();
+        story.submit_as(1, &[("priority", requested)], origins::with(origin, run));
+        let works = story.engine.pending_work_of(id(1));
+        let [Work::Place { requirements, .. }] = &works[..] else { panic!("{works:?}") };
+        requirements.priority
+    };
+    assert_eq!(priority(origins::fork(7), "100", false), 50);
+    assert_eq!(priority(origins::fork(7), "10", false), 10);
+    assert_eq!(priority(origins::pull_request(7), "100", false), 100);
+    assert_eq!(priority(origins::fork(7), "100", true), 100);
+}
+
+#[test]
 fn a_run_can_replace_the_others_of_its_group() {
     let mut story = GroupTest::new();
     let cancel = ("concurrency-policy", "cancel-running");
