@@ -17,6 +17,7 @@ const MAX_NAME_BYTES: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rank {
+    /// Forks, and runs with the params of a submitter, whose authors may have no right to push.
     Fork,
     /// Other branches, tags, pull requests within the repository, and manual runs.
     Ordinary,
@@ -65,9 +66,10 @@ impl CacheIdentity {
             SecretUse::Limited if source.key != self.key || self.secrets != SecretUse::Limited => {
                 Some("the existing cache comes from a task with a limited Secret")
             }
-            SecretUse::Ordinary if self.rank == Rank::Fork && source.scope != self.scope => {
-                Some("a fork cannot use a cache that comes from a task with Secrets")
-            }
+            SecretUse::Ordinary if self.rank == Rank::Fork && source.scope != self.scope => Some(
+                "forks and runs with a submitter's params cannot use a cache that comes from a \
+                 task with Secrets",
+            ),
             _ => None,
         }
     }
@@ -103,7 +105,7 @@ impl CachingTask {
     /// Returns the cache that the task updates for one of its paths.
     pub(super) fn identity(&self, path: &str) -> CacheIdentity {
         let (family, scope) = (self.family(), hash_scope(self.scope.as_deref()));
-        let rank = if self.origin.from_fork {
+        let rank = if self.origin.from_fork || self.origin.has_params_of_submitter {
             Rank::Fork
         } else if self.main_scope.is_some() && self.scope == self.main_scope {
             Rank::MainBranch

@@ -259,15 +259,20 @@ fn caches_respect_the_quota_the_total_size_and_the_number_of_directories() {
 }
 
 #[test]
-fn files_that_a_secret_has_touched_never_reach_a_fork() {
+fn files_that_a_secret_has_touched_never_reach_a_fork_or_the_params_of_a_submitter() {
     let mut story = Story::default();
     let with_secret = CachingTask { secrets: SecretUse::Ordinary, ..task("main") };
     story.run(&with_secret, "private", 1);
     assert_eq!(story.source(&task("pr")), "private from the main branch");
     story.run(&task("main"), "inherited", 1);
     story.run(&named("lint", "main"), "seeded", 1);
-    let withheld = "empty: a fork cannot use a cache that comes from a task with Secrets";
+    let withheld = "empty: forks and runs with a submitter's params cannot use a cache that comes \
+                    from a task with Secrets";
     assert_eq!(story.source(&task("fork")), withheld);
+    let mut with_params = task("topic with params");
+    with_params.origin.has_params_of_submitter = true;
+    assert_eq!(story.source(&with_params), withheld);
+    assert_ne!(with_params.identity("target").pool, with_secret.identity("target").pool);
     let refresh = CachingTask { may_restore: false, ..task("main") };
     story.run(&refresh, "clean", 1);
     assert_eq!(story.source(&task("fork")), "clean from the main branch");
