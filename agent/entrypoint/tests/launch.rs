@@ -248,3 +248,47 @@ fn errors_are_described() {
     assert_eq!(code, Some(125));
     assert!(said.contains("cannot execute /no/such/program"), "{said}");
 }
+
+/// Runs a script in the container of a launcher, as a hook does. The caller has `place` open as
+/// descriptor 9. Returns the exit code and the error output.
+fn enter(launcher: &Child, place: &TestDirectory, script: &str) -> (Option<i32>, String) {
+    let stat = fs::read_to_string(format!("/proc/{}/stat", launcher.id())).unwrap();
+    let started = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(19).unwrap();
+    let mut child = Command::new("sh")
+        .args(["-c", r#"exec "$@" 9<"$0""#, &place.text("")])
+        .args([env!("CARGO_BIN_EXE_tenon-entrypoint"), "enter"])
+        .arg(format!("{}:{started}", launcher.id()))
+        .args(["/bin/sh", "-c", script])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    child.stdin.as_mut().unwrap().write_all(&place.launch("").encode()).unwrap();
+    finish(child)
+}
+
+#[test]
+fn a_hook_does_not_enter_a_container_that_is_still_being_created() {
+    let place = TestDirectory::new();
+    // Like a launcher, the shell has one child that has not executed a program.
+    let mut launcher = Command::new("sh")
+        .args(["-c", r#"(echo up > "$0"; read line); true"#, &place.text("out/log")])
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    wait_until("it runs", || place.out("log") == "up\n");
+    let (code, said) = enter(&launcher, &place, &format!("echo x > {}", place.text("out/log")));
+    launcher.wait().unwrap();
+    assert_eq!((code, place.out("log").as_str()), (Some(126), "up\n"));
+    assert!(said.contains("has not started yet"), "{said}");
+}
+
+#[test]
+fn a_hook_inherits_no_open_files_of_the_agent() {
+    let place = TestDirectory::new();
+    let mut launcher = start(&place.launch("echo up > /out/log; sleep 60"));
+    wait_until("it runs", || place.out("log") == "up\n");
+    let (code, said) = enter(&launcher, &place, "test ! -e /proc/self/fd/9 && hostname > /out/log");
+    launcher.wait().unwrap();
+    assert_eq!((code, place.out("log").as_str()), (Some(0), "inside\n"), "{said}");
+}

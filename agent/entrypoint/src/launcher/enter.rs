@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 
 use tenon_entrypoint::Launch;
 
-use super::{identity, namespaces, read_request, sealed, subgroups};
+use super::{close_inherited_files, identity, namespaces, read_request, sealed, subgroups};
 
 /// Runs a command in an existing container with the current environment, and returns its exit code.
 ///
@@ -39,6 +39,7 @@ fn run_in_container(launcher: &str, command: &mut Command) -> io::Result<u8> {
     // The input is read without a buffer, so that the command receives all following bytes.
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let launch = read_request(&mut input, Launch::decode).map_err(io::Error::other)?;
+    close_inherited_files();
     if let Some(image) = &launch.image {
         subgroups::join_running(image)?;
         let defaults = launch.env.iter().filter(|(name, _)| std::env::var_os(name).is_none());

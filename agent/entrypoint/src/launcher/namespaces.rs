@@ -18,6 +18,10 @@ const NAMESPACES: [(&str, libc::c_int); 7] = [
     ("uts", libc::CLONE_NEWUTS),
     ("cgroup", libc::CLONE_NEWCGROUP),
 ];
+const FLAGS_FIELD: usize = 9;
+const START_TIME_FIELD: usize = 22;
+/// The kernel's flag for a process that was forked, but has not called `execve` yet.
+const PF_FORKNOEXEC: u32 = 0x40;
 
 /// Moves this process to new namespaces, and returns the error of the kernel unchanged.
 pub fn unshare(flags: libc::c_int) -> io::Result<()> {
@@ -154,12 +158,16 @@ pub fn join_sandbox(sandbox: &str) -> io::Result<libc::c_int> {
 }
 
 /// Joins the namespaces of a container. `launcher` identifies the container's launcher process, in
-/// the form `PID:START_TIME`.
+/// the form `PID:START_TIME`. Fails if the launcher is still creating the container, because its
+/// root can then still be that of the machine.
 pub fn join_container(launcher: &str) -> io::Result<()> {
     let (pid, started) = launcher.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     // The only child of the launcher is process 1 of the container.
     let read_child = || fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
     let child = read_child()?;
+    if !has_executed_program(child.trim()) {
+        return Err(io::Error::other("it has not started yet"));
+    }
     join(child.trim(), || has_start_time(pid, started) && read_child().is_ok_and(|it| it == child))
         .map(drop)
 }
@@ -200,12 +208,21 @@ fn join(pid: &str, is_same_process: impl Fn() -> bool) -> io::Result<libc::c_int
 }
 
 /// Returns whether the process `pid` exists and has the given start time.
-///
-/// The start time is field 22 of `/proc/<pid>/stat`. Parsing must allow for parentheses in the
-/// process name, which comes earlier in the line.
 fn has_start_time(pid: &str, started: &str) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(19)) == Some(started)
+    read_status_field(pid, START_TIME_FIELD).is_some_and(|time| time == started)
+}
+
+/// Returns whether the process `pid` exists and has called `execve` since it was forked.
+fn has_executed_program(pid: &str) -> bool {
+    let flags = read_status_field(pid, FLAGS_FIELD).and_then(|flags| flags.parse::<u32>().ok());
+    flags.is_some_and(|flags| flags & PF_FORKNOEXEC == 0)
+}
+
+/// Returns a field of `/proc/<pid>/stat` by its number in proc(5). Field 2 is the process name,
+/// which can contain spaces and parentheses.
+fn read_status_field(pid: &str, number: usize) -> Option<String> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3).map(str::to_owned)
 }
 
 /// Sets the host name of the container.
