@@ -176,8 +176,12 @@ impl Node {
         Ok(fs::chmod(descriptor_path(self), Mode::from_raw_mode(mode & 0o7777))?)
     }
 
-    /// Sets the owner as far as the agent may, and the permissions.
+    /// Sets the owner as far as the agent may, and the permissions. Fails if a file has replaced the
+    /// directory `entry`, because directories keep their set-ID bits.
     pub fn set_access(&self, entry: &Entry, sharing: Sharing) -> io::Result<()> {
+        if entry.is_directory() && !self.metadata.is_dir() {
+            return Err(Errno::NOTDIR.into());
+        }
         let mut has_owner = self.metadata.uid() == entry.uid;
         if (self.metadata.uid(), self.metadata.gid()) != entry.owner() {
             let uid = (entry.uid != u32::MAX).then(|| Uid::from_raw(entry.uid));
@@ -291,4 +295,19 @@ impl Tree {
 /// Adds a path to an error, for use in `map_err`.
 pub fn at(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_replaces_a_directory_does_not_get_its_permissions() {
+        let home = tempfile::tempdir().unwrap();
+        let root = Tree::open(home.path()).unwrap().root;
+        let directory = Entry { mode: 0o6777, ..root.describe(Path::new("out")).unwrap() };
+        let file = Node::new(root.create_file("out".as_ref()).unwrap()).unwrap();
+        assert!(file.set_access(&directory, Sharing::Nobody).is_err());
+        assert_eq!(file.handle.metadata().unwrap().mode() & 0o7777, 0o600);
+    }
 }
