@@ -8,7 +8,7 @@ use crate::common::{ObservedStore, assert_same, list_tree, noise, write};
 use rustix::time::{ClockId, clock_gettime};
 use tenon_blobs::{
     ChunkId, ChunkStore, Error, LocalStore, ObjectStore, Options, SnapshotId, SnapshotIndex,
-    chunks_of, is_unfinished, restore, save,
+    chunks_of, is_marked_unfinished, is_unfinished, restore, save,
 };
 
 fn options() -> Options {
@@ -141,7 +141,7 @@ fn interrupted_restore_is_detected_and_can_continue() {
         }
         gets += ObservedStore::<ObjectStore>::taken(&store.gets).len();
         rounds += 1;
-        assert!(is_unfinished(&copy));
+        assert!(is_unfinished(&copy) && is_marked_unfinished(&copy));
         let error = save(&copy, &store, None, &options()).unwrap_err();
         assert_eq!(error.code(), "blobs/unfinished-restore");
         allowed += 60;

@@ -209,6 +209,23 @@ fn downloads_do_not_follow_a_link_out_of_the_project() {
 }
 
 #[test]
+fn a_directory_of_the_project_cannot_pose_as_an_interrupted_download() {
+    let task = TASK.replace("{name: show}", "{name: show, annotations: {tenon.dev/artifacts: '[{name: docs, path: /workspace/source/marker}]'}}");
+    let marker = ("docs/.tenon-restore-unfinished", "");
+    let checkout = Checkout::new(&[(".tekton/task.yaml", &task), marker, ("docs/draft", "mine")]);
+    checkout.tenon(&["run", "-w", "source=src"]).expect(0);
+    for command in [
+        &["artifacts", "download", "latest"][..],
+        &["runs", "files", "latest", "--to", "docs"],
+        &["runs", "restore", "latest", "--to", "docs"],
+    ] {
+        let error = checkout.tenon(command).expect(2).stderr;
+        assert!(error.contains("not empty"), "{command:?}: {error}");
+    }
+    assert_eq!(fs::read_to_string(checkout.0.dir().join("clone/docs/draft")).unwrap(), "mine");
+}
+
+#[test]
 fn git_starts_no_program_that_the_project_configures() {
     let run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: r}\nspec:\n  \
         taskSpec: {steps: [{name: s, image: busybox, script: 'echo {{ revision }} {{ repo_url }}'}]}\n";

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, UTIME_OMIT, mkfifoat, seek, utimensat};
 use rustix::io::Errno;
-use tenon_blobs::{Entry, MARKER, is_unfinished};
+use tenon_blobs::{Entry, MARKER, is_marked_unfinished, mark_unfinished};
 use tenon_engine::RunId;
 
 use super::store::{ProtectionStore, io_failure};
@@ -172,11 +172,11 @@ struct DirectoryCopy<'a> {
 
 impl<'a> DirectoryCopy<'a> {
     fn start(from: &'a Path, to: &'a Path) -> Result<DirectoryCopy<'a>, Failure> {
-        if is_unfinished(to) {
+        if is_marked_unfinished(to) {
             fs::remove_dir_all(to).map_err(io_failure_at("replace", to))?;
         }
         fs::create_dir_all(to).map_err(io_failure_at("create", to))?;
-        File::create(to.join(MARKER)).map_err(io_failure_at("write to", to))?;
+        mark_unfinished(to).map_err(io::Error::other).map_err(io_failure_at("write to", to))?;
         Ok(DirectoryCopy {
             from,
             workspace: ProjectDirectory::open(from).map_err(io_failure_at("read", from))?,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::json;
-use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, is_unfinished, list, restore};
+use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, is_marked_unfinished, list, restore};
 use tenon_engine::Time;
 use tenon_engine::cluster_run::{BACKEND, CLUSTER};
 use tenon_proto::control::v1::{Run, RunWorkspace};
@@ -207,7 +207,7 @@ pub fn check_empty_directory(to: &Path) -> Result<(), Failure> {
     match std::fs::read_dir(to).map(|mut entries| entries.next().is_none()) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(wrong(&error.to_string())),
-        Ok(is_empty) if is_empty || is_unfinished(to) => Ok(()),
+        Ok(is_empty) if is_empty || is_marked_unfinished(to) => Ok(()),
         Ok(_) => {
             Err(wrong("the directory is not empty")
                 .hint("select a directory that does not exist yet"))

@@ -21,10 +21,14 @@ mod selection;
 mod shared;
 mod target;
 
+use std::fs::Metadata;
+use std::io::Write as _;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::SystemTime;
 
 use rustix::fs::AtFlags;
 
@@ -148,9 +152,43 @@ pub fn is_unfinished(dir: &Path) -> bool {
     dir.join(MARKER).symlink_metadata().is_ok()
 }
 
+/// Like [`is_unfinished`], but only accepts a marker that [`mark_unfinished`] or a restore has
+/// created in this directory. A repository or an archive can contain a file with the same name.
+pub fn is_marked_unfinished(dir: &Path) -> bool {
+    let path = dir.join(MARKER);
+    path.symlink_metadata().is_ok_and(|found| {
+        let expected = marker_content(&found);
+        found.is_file()
+            && found.len() == expected.len() as u64
+            && std::fs::read(&path).is_ok_and(|content| content == expected.as_bytes())
+    })
+}
+
+/// Creates the file [`MARKER`] in a directory, unless it exists.
+///
+/// # Errors
+///
+/// Returns an error if the directory cannot be opened or changed.
+pub fn mark_unfinished(dir: &Path) -> Result<()> {
+    create_marker(&std::fs::File::open(dir).map_err(Error::io("open", dir))?.into(), dir)
+}
+
+/// Returns the text that identifies one marker file. It is wrong for every copy of the file.
+fn marker_content(marker: &Metadata) -> String {
+    format!("{} {:?}\n", marker.ino(), marker.created().ok().map(nanoseconds))
+}
+
+fn nanoseconds(time: SystemTime) -> u128 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos()
+}
+
 fn create_marker(top: &OwnedFd, dir: &Path) -> Result<()> {
     match sys::create(top, MARKER.as_bytes()) {
-        Ok(_) | Err(rustix::io::Errno::EXIST) => {}
+        // On a full disk, a restore can still succeed by removing files.
+        Ok(mut file) => drop(
+            file.metadata().and_then(|found| file.write_all(marker_content(&found).as_bytes())),
+        ),
+        Err(rustix::io::Errno::EXIST) => {}
         Err(error) => return Err(Error::io("create the marker file", dir)(error)),
     }
     rustix::fs::fsync(top).map_err(Error::io("sync", dir))
