@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tenon_confined::ConfinedDir;
+
 use super::entry::EntryState;
 use crate::directories::{entries, make_dir};
 use crate::entrypoint_binary;
@@ -36,6 +38,16 @@ pub fn note_connections(attempt: &Attempt<'_>, plan: &PodPlan) -> io::Result<()>
     let mut connected: BTreeSet<PathBuf> = owners.map(|owner| runs.join(owner)).collect();
     connected.insert(own);
     connected.iter().try_for_each(|run| make_dir(&run.join(CONNECTED_MARKER), 0o700))
+}
+
+/// Records that a task or shell of a run uses the network of the machine, because it cannot have its
+/// own. It can then pass open files to other runs through abstract sockets.
+pub fn note_shared_network(data_dir: &Path, run_id: &str) -> io::Result<()> {
+    match ConfinedDir::open(&runs_dir(data_dir).join(run_id)) {
+        // A run without a directory already counts as connected.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        run => run?.find_or_create(CONNECTED_MARKER).map(drop),
+    }
 }
 
 /// The runs that have attempts or shells on this agent, as seen by one of these runs. All IDs are in
@@ -111,7 +123,7 @@ mod tests {
         remove_tree(&attempts.join("branch-test-0-0")).unwrap();
         assert!(seen_by("MAIN").allow(&state, "main"));
         assert!(seen_by("MAIN").running(&state).is_empty());
-        make_dir(&runs.join("OTHER").join(CONNECTED_MARKER), 0o700).unwrap();
-        assert!(!seen_by("MAIN").allow(&state, "main"), "a shared claim can pass it on");
+        note_shared_network(data.path(), "OTHER").unwrap();
+        assert!(!seen_by("MAIN").allow(&state, "main"), "a socket can pass it on");
     }
 }

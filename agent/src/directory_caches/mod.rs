@@ -40,6 +40,7 @@ pub(crate) use entry::start_time;
 use entry::{CacheDir, Origin};
 pub use eviction::clear;
 pub(crate) use eviction::{evict, evict_if_due};
+pub(crate) use holders::note_shared_network;
 pub(crate) use merged::MergedDir;
 use mounts::MountPoints;
 pub(crate) use mounts::add_to_shell;

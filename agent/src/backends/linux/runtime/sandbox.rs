@@ -21,6 +21,7 @@ use crate::backends::linux::launcher::{Launcher, LauncherResult, RecoveredLaunch
 use crate::backends::linux::launcher_files::SANDBOX_INDEX;
 use crate::codes;
 use crate::directories::make_dir;
+use crate::directory_caches::note_shared_network;
 use crate::failure::Failure;
 use crate::pod::{PodDir, PodPlan};
 use crate::running_attempt::Attempt;
@@ -182,6 +183,7 @@ impl Runtime {
             }
             Err(missing) => limitation = Some(missing.clone()),
         }
+        note_shared_network(&attempt.options.data_dir, &attempt.id.run_id)?;
         let sandbox = self.try_sandbox(attempt, &request).await?.map_err(|why| Failure::Infra {
             reason: codes::INFRA_HOST_LAUNCH,
             message: format!("cannot start the containers of the task: {why}"),
