@@ -16,6 +16,7 @@ use rustix::fs::{Mode, OFlags};
 use tenon_blobs::ChunkId;
 
 use super::listing::{Change, Entry, Kind, append_field};
+use super::scan::VIEW_LIMITS;
 use super::workspace::Workspace;
 use crate::directories::{entries, make_dir, remove_tree};
 
@@ -52,11 +53,14 @@ fn new_entries(changes: &[Change]) -> impl Iterator<Item = &Entry> {
 /// changes would replace. An unreadable file has no hash.
 pub fn find_replaced(workspace: &Workspace, changes: &[Change]) -> io::Result<Vec<Entry>> {
     let (mut tree, mut replaced) = (workspace.open()?, Vec::new());
+    let mut unread_bytes = VIEW_LIMITS.bytes;
     for new in new_entries(changes) {
         // An inaccessible path is reported when the changes are applied.
         let Ok(Some(node)) = tree.find(new.path()) else { continue };
         let mut current = node.describe(new.path())?;
-        if current.is_file() {
+        // Sparse files can have any size, but no task has outputs above this limit.
+        if current.is_file() && current.size <= unread_bytes {
+            unread_bytes -= current.size;
             current.content = node.hash().unwrap_or_default();
         }
         if matches!(current.kind(), Kind::File | Kind::Link) && !current.has_content_of(new) {

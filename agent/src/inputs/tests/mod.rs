@@ -272,6 +272,14 @@ fn replacing_an_unseen_file_fails_and_changes_nothing_with_and_without_a_hit() {
 }
 
 #[test]
+fn a_huge_unseen_file_is_not_read() {
+    let project = Project::new("src", &["src/a"]);
+    File::create(project.real().join("log")).unwrap().set_len(1 << 40).unwrap();
+    let error = project.write_log("new").unwrap_err().to_string();
+    assert!(error.starts_with("it would replace log"), "{error}");
+}
+
+#[test]
 fn a_task_only_replaces_the_outputs_that_it_has_written_itself() {
     let mut project = Project::new("src", &["src/a"]);
     project.write_log("first").unwrap();
