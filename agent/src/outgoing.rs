@@ -8,6 +8,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use tenon_journal::output::Dropped;
+use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
     AgentMessage, AttemptId, Goodbye, Hello, Progress, Report, Reports,
     agent_message::Message as AgentMessageKind, report,
@@ -26,6 +27,20 @@ const MAX_DROPPED_BATCH_REPORTS: usize = 1024;
 /// The maximum number of notes for the user that are kept while the agent is not connected. After
 /// that, each new note replaces the oldest one.
 const MAX_NOTES: usize = 256;
+/// The maximum length in bytes of the message about a failed attempt, which can quote its files. The
+/// coordinator shortens it further after it has masked the Secrets.
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
+
+/// Keeps the last report of an attempt small enough that the coordinator can receive it.
+fn shorten_message(what: &mut report::What) {
+    let report::What::Ended(ended) = what else { return };
+    let message = match &mut ended.outcome {
+        Some(Outcome::Refused(refused)) => &mut refused.message,
+        Some(Outcome::Infra(infra)) => &mut infra.message,
+        _ => return,
+    };
+    message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+}
 
 /// The messages that the agent still has to send to the coordinators.
 #[derive(Default)]
@@ -112,9 +127,10 @@ impl Outgoing {
         &mut self,
         attempt: AttemptId,
         time_ms: i64,
-        what: report::What,
+        mut what: report::What,
         marked: Option<PendingMark>,
     ) -> u64 {
+        shorten_message(&mut what);
         if let report::What::Output(output) = &what
             && let Some(reason) = self.output_orders.reason(&attempt.run_id)
         {
@@ -348,5 +364,19 @@ mod tests {
         };
         assert_eq!(first.what, "1");
         assert_eq!(sent_numbers(&mut queue), [1]);
+    }
+
+    #[test]
+    fn the_message_about_a_failed_attempt_is_shortened() {
+        use tenon_proto::agent::v1::{Ended, Refused};
+
+        let refused = |length| {
+            let refused = Refused { message: "x".repeat(length), ..Refused::default() };
+            let outcome = Some(Outcome::Refused(refused));
+            report::What::Ended(Ended { outcome, ..Ended::default() })
+        };
+        let mut what = refused(MAX_MESSAGE_BYTES + 1);
+        shorten_message(&mut what);
+        assert!(what == refused(MAX_MESSAGE_BYTES));
     }
 }

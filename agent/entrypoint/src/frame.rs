@@ -18,6 +18,10 @@ pub const HEADER_SIZE: usize = 16;
 /// frame can be larger because it holds the step's results.
 pub const MAX_PAYLOAD: usize = 16 << 20;
 
+/// Maximum size of the final frame's payload that a reader accepts. Results have at most 4 MiB, but a
+/// step can write this frame itself, and it must fit into the agent's message to the coordinator.
+const MAX_ENDED_PAYLOAD: usize = 5 << 20;
+
 const STARTED: u8 = 1;
 const STDOUT: u8 = 2;
 const STDERR: u8 = 3;
@@ -223,7 +227,7 @@ impl<'a> Reader<'a> {
         let mut d = Decoder::new(header);
         let length = d.u32()? as usize;
         let kind = d.u8()?;
-        if length > MAX_PAYLOAD {
+        if length > MAX_PAYLOAD || kind == ENDED && length > MAX_ENDED_PAYLOAD {
             return Err(DecodeError("a frame is too long"));
         }
         if d.take(3)? != [0; 3] {
@@ -372,5 +376,15 @@ mod tests {
         let mut bytes = Vec::new();
         Frame::Output { time_ms: 9, stream: Stream::Stderr, bytes: b"abc" }.encode(&mut bytes);
         assert_eq!(bytes[..HEADER_SIZE], output_header(9, Stream::Stderr, 3));
+    }
+
+    #[test]
+    fn a_final_frame_that_is_larger_than_all_results_is_rejected() {
+        for (length, is_valid) in [(4 << 20, true), (MAX_ENDED_PAYLOAD, false)] {
+            let ended = Ended { message: "x".repeat(length), ..Ended::default() };
+            let mut bytes = Vec::new();
+            Frame::Ended { time_ms: 1, ended }.encode(&mut bytes);
+            assert_eq!(Reader::new(&bytes).next().is_ok(), is_valid);
+        }
     }
 }

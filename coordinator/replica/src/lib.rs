@@ -25,6 +25,7 @@ pub mod metrics;
 mod pack;
 pub mod recorder;
 pub mod replica;
+mod report_size;
 pub mod retention;
 pub mod run_metrics;
 pub mod seal;

@@ -19,6 +19,7 @@ use crate::directory_caches::wire as caches;
 use crate::duties::SessionId;
 use crate::error::Result;
 use crate::replica::{AgentRecord, Offer};
+use crate::report_size::limit_report;
 use crate::wire;
 
 impl Coordinator {
@@ -307,6 +308,7 @@ impl Coordinator {
             caches::add_notices(&self.replica, &attempt, &mut report);
             self.load_materials(attempt.run);
             self.duties.hide_secrets(&attempt, &mut report, self.replica.engine());
+            limit_report(&mut report, self.options.max_proposal_bytes);
             if bugs::is_on(bugs::Bug::AcknowledgeEarly) {
                 let acknowledge = Acknowledge { number };
                 self.send_to_agent(session, coordinator_message::Message::Acknowledge(acknowledge));
