@@ -133,7 +133,7 @@ impl Engine {
                 });
             }
             Command::Decide { run, task, decision, .. } => {
-                self.change(run, now, |run, _| run.decide(&task, &decision));
+                self.change(run, now, |run, now| run.decide(now, &mut log, &task, &decision));
             }
             Command::Cancel { run, mode, message, .. } => {
                 self.change(run, now, |run, now| run.cancel(now, &mut log, mode, &message));

@@ -4,9 +4,10 @@
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
+use tenon_engine::custom::Decision;
 use tenon_engine::event::Status;
 use tenon_engine::report::{ArtifactFiles, Outcome, Report, StepEnd};
-use tenon_engine::{RunId, RunObject, Submission, Work};
+use tenon_engine::{Command, RunId, RunObject, Submission, Work};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
 use super::sim::*;
@@ -467,4 +468,50 @@ fn the_output_of_a_step_does_not_repeat_a_long_display_name() {
         let name = sim.events.last().and_then(|event| event.display_name.as_ref());
         assert_eq!(name.map(String::len), Some(expected));
     }
+}
+
+#[test]
+fn decisions_about_a_matrix_count_towards_the_size_of_the_run() {
+    for is_new in [true, false] {
+        let mut run = pipeline(json!({"tasks": [{
+            "name": "a",
+            "taskRef": {"apiVersion": "tenon.dev/v1", "kind": "Approval"},
+            "matrix": {"params": [param("message", numbers(200))]},
+        }]}));
+        run.context.get_or_insert_default().has_warm_caches = is_new;
+        let mut sim = Sim::new(run);
+        for by in numbers(50) {
+            let (time, run, task) = (sim.now, sim.run, "a".to_owned());
+            let decision = Decision { by, roles: vec![], time, approved: true, message: text(4) };
+            sim.apply(Command::Decide { time, run, task, decision });
+        }
+        let reason = sim.engine.outcome(sim.run).map(|outcome| outcome.reason);
+        assert_eq!(reason.as_deref(), is_new.then_some("LimitExceeded"));
+    }
+}
+
+#[test]
+fn the_name_of_a_sidecar_has_a_limit() {
+    for is_new in [true, false] {
+        let mut spec = script("true");
+        spec["sidecars"] = json!([{"name": text(1), "image": "busybox"}]);
+        let mut run = task_run(json!({"taskSpec": spec}));
+        run.context.get_or_insert_default().has_warm_caches = is_new;
+        let sim = Sim::new(run);
+        let outcome = sim.engine.outcome(sim.run);
+        assert_eq!(outcome.is_some_and(|it| it.message.contains("limit of 253 bytes")), is_new);
+    }
+}
+
+#[test]
+fn the_messages_of_steps_count_towards_the_size_of_the_run() {
+    let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
+    sim.settle();
+    let attempt = sim.attempt("t");
+    let end = StepEnd { step: "s".to_owned(), message: text(64 << 10), ..StepEnd::default() };
+    sim.step_ended(&attempt, end);
+    sim.end(&attempt, Outcome::Ran);
+    assert_eq!(sim.finish().reason, "LimitExceeded");
 }

@@ -310,14 +310,27 @@ impl Run {
 
     /// Records a user's approval or rejection of a custom task. If the task has a matrix, the
     /// decision applies to all of its CustomRuns.
-    pub(crate) fn decide(&mut self, task: &str, decision: &Decision) {
+    pub(crate) fn decide(
+        &mut self,
+        now: Time,
+        log: &mut EventBuffer,
+        task: &str,
+        decision: &Decision,
+    ) {
         if self.decision_status(task) != DecisionStatus::Open {
             return;
         }
-        for index in self.custom_runs_of(task) {
-            if !self.accepts_decisions(index) {
-                continue;
-            }
+        let mut open = self.custom_runs_of(task);
+        open.retain(|index| self.accepts_decisions(*index));
+        // Each CustomRun keeps the decision, and its executor gets a copy. Runs of older releases must
+        // replay without this limit.
+        if self.header.has_warm_caches()
+            && self.materials.budget.charge_copies(decision, 2 * open.len()).is_err()
+        {
+            self.advance(now, log);
+            return;
+        }
+        for index in open {
             let decisions = &mut self.custom_runs[index].attempt.decisions;
             if decisions.len() < MAX_DECISIONS && !decisions.contains(decision) {
                 decisions.push(decision.clone());

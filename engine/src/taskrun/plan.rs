@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_tekton::budget::Budget;
+use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED};
 use tenon_tekton::pipelinerun::ResolvedTask;
 use tenon_tekton::pod::{Plan, PlanInput, plan};
 use tenon_tekton::rejection::Rejection;
@@ -12,9 +12,21 @@ use super::{Context, TaskRunState};
 use crate::resolved::{self, ResolvedReference, step_action_reference};
 use crate::run::RunInputs;
 
+/// The maximum length of a sidecar's name in bytes. Each piece of its output repeats the name.
+const MAX_SIDECAR_NAME_BYTES: usize = 253;
+
 /// Creates the Pod specification for the next attempt of a TaskRun.
 pub(super) fn plan_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<Plan, Rejection> {
-    plan_of(&task_run.object, &task_run.resolved, task_run.retries_status.len(), ctx.materials)
+    let retry_count = task_run.retries_status.len();
+    let plan = plan_of(&task_run.object, &task_run.resolved, retry_count, ctx.materials)?;
+    let mut names = plan.pod.sidecars.iter().map(|sidecar| &sidecar.name);
+    // Runs of older releases must replay with any name.
+    if ctx.header.has_warm_caches() && names.any(|name| name.len() > MAX_SIDECAR_NAME_BYTES) {
+        let message =
+            format!("the name of a sidecar exceeds the limit of {MAX_SIDECAR_NAME_BYTES} bytes");
+        return Err(Rejection::new(LIMIT_EXCEEDED, message));
+    }
+    Ok(plan)
 }
 
 /// Checks that the Pod of the next attempt can be created. The Pod is discarded, so the budget of

@@ -188,6 +188,12 @@ impl TaskRunState {
             end.task_results.clear();
             end.step_results.clear();
         }
+        if ctx.header.has_warm_caches()
+            && !end.message.is_empty()
+            && ctx.materials.budget.charge_size(end.message.len()).is_err()
+        {
+            end.message.clear();
+        }
         let failed = matches!(
             end.ending,
             Ending::Error | Ending::OomKilled | Ending::TimeoutExceeded | Ending::Cancelled
