@@ -7,11 +7,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::event::{Event, Kind, Status, pipeline_name};
-use tenon_engine::test_summary::TestSummary;
+use tenon_engine::test_summary::{TestFailure, TestSummary};
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{RunId, Time};
 
 use crate::CommitDetails;
+
+/// The maximum size in bytes of the failed tests that a summary lists for all tasks together.
+const MAX_FAILURES_BYTES: usize = 256 << 10;
+/// The size in bytes that a failed test has besides its texts.
+const FAILURE_BYTES: usize = 128;
 
 /// The status of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -283,6 +288,29 @@ impl Summary {
             tests = TestSummary { failures: tests.failures, ..TestSummary::default() };
         }
         self.tests.entry(task.to_owned()).or_default().add(&tests);
+        // Runs of earlier releases must have the same summary on old and new coordinators.
+        if self.agent_ms.is_some() {
+            self.limit_failures(task);
+        }
+    }
+
+    /// Removes the last failed tests of a task while those of the run are too large. They are still
+    /// counted, and the events list them.
+    fn limit_failures(&mut self, task: &str) {
+        let size = |it: &TestFailure| {
+            FAILURE_BYTES
+                + it.name.len()
+                + it.message.len()
+                + it.file.as_ref().map_or(0, String::len)
+        };
+        let mut bytes: usize = self.tests.values().flat_map(|it| &it.failures).map(size).sum();
+        let Some(tests) = self.tests.get_mut(task) else { return };
+        while bytes > MAX_FAILURES_BYTES
+            && let Some(removed) = tests.failures.pop()
+        {
+            bytes -= size(&removed);
+        }
+        tests.failures.shrink_to_fit();
     }
 
     /// Records that a task ended without a test report. Tests that failed in earlier attempts are

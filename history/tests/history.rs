@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use tenon_engine::event::{Event, Kind, Status};
+use tenon_engine::test_summary::{TestFailure, TestSummary};
 use tenon_engine::{RunId, Time};
 use tenon_history::{
     Error, PrunePolicy, ReadResult, RunReader, RunStatus, Store, Summary, TaskCounts,
@@ -202,4 +203,24 @@ fn only_attempts_on_agents_count_as_agent_time() {
     };
     assert_eq!(measure(true), Some(321));
     assert_eq!(measure(false), None);
+}
+
+#[test]
+fn a_summary_counts_all_failed_tests_but_lists_only_some() {
+    let failure = |number: u32| TestFailure {
+        name: number.to_string(),
+        message: "x".repeat(500),
+        ..TestFailure::default()
+    };
+    let failures = (0..50).map(failure).collect();
+    let tests = Box::new(TestSummary { failed: 50, failures, ..TestSummary::default() });
+    let mut summary = Summary { agent_ms: Some(0), ..summary(1, "ci") };
+    for task in 0..100 {
+        let (task, tests) = (Some(task.to_string()), Some(tests.clone()));
+        summary.observe(&Event { task, tests, ..event(id(1), 1, "task-end") });
+    }
+    assert_eq!(summary.tests.values().map(|tests| tests.failed).sum::<u32>(), 5000);
+    assert_eq!(summary.tests["0"].failures.len(), 50);
+    let listed: usize = summary.tests.values().map(|tests| tests.failures.len()).sum();
+    assert!((400..500).contains(&listed), "{listed}");
 }

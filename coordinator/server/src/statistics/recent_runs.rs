@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 
+use prost::Message;
 use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_node::{Handle, blocking};
@@ -18,6 +19,11 @@ use crate::api::{Api, RequestContext};
 
 /// Maximum number of runs in the cache.
 const MAX_RUNS: usize = 10_000;
+/// Maximum size in bytes of the cached test reports of a namespace, separately for main branches and
+/// other runs. Older runs lose their reports.
+const MAX_TEST_BYTES: usize = 16 << 20;
+/// The memory in bytes that a task or a failed test needs in a report, besides its encoded size.
+const TEST_ENTRY_BYTES: usize = 128;
 
 /// The cache of the newest runs, shared by all requests.
 #[derive(Default)]
@@ -29,6 +35,8 @@ struct RunCache {
     /// The Raft log index up to which the cache is current, or `None` if the cache is not fully
     /// loaded.
     version: Option<u64>,
+    /// The size in bytes of the test reports that were added since the limit was last applied.
+    added_test_bytes: usize,
 }
 
 /// Removes the fields that can be large, and that statistics do not use.
@@ -36,7 +44,29 @@ fn without_large_fields(run: Run) -> Run {
     Run { labels: BTreeMap::new(), message: String::new(), ..run }
 }
 
+fn test_bytes(run: &Run) -> usize {
+    let tasks = run.tests.iter().flat_map(|tests| &tests.tasks);
+    tasks.map(|task| task.encoded_len() + (task.failures.len() + 1) * TEST_ENTRY_BYTES).sum()
+}
+
 impl RunCache {
+    fn insert(&mut self, id: RunId, run: Run) {
+        self.added_test_bytes += test_bytes(&run);
+        self.runs.insert(id, without_large_fields(run));
+        if self.added_test_bytes <= MAX_TEST_BYTES {
+            return;
+        }
+        self.added_test_bytes = 0;
+        let mut totals: BTreeMap<(String, bool), usize> = BTreeMap::new();
+        for run in self.runs.values_mut().rev().filter(|run| run.tests.is_some()) {
+            let total = totals.entry((run.namespace.clone(), run.main_branch)).or_default();
+            *total += test_bytes(run);
+            if *total > MAX_TEST_BYTES {
+                run.tests = None;
+            }
+        }
+    }
+
     /// Updates the cache with the runs that have changed. The first call loads the newest runs, and
     /// stops early at the deadline `until`.
     fn catch_up(&mut self, node: &Handle, until: Instant) -> Result<()> {
@@ -50,16 +80,16 @@ impl RunCache {
                     continue;
                 };
                 match node.get_run(run)? {
-                    Some(found) => self.runs.insert(run, without_large_fields(found)),
-                    None => self.runs.remove(&run),
-                };
+                    Some(found) => self.insert(run, found),
+                    None => _ = self.runs.remove(&run),
+                }
             }
         } else {
             *self = RunCache::default();
             let mut is_late = false;
             node.visit_runs(None, &mut |run| {
                 if let Ok(id) = run.id.parse() {
-                    self.runs.insert(id, without_large_fields(run));
+                    self.insert(id, run);
                 }
                 is_late = Instant::now() >= until;
                 match is_late || self.runs.len() == MAX_RUNS {
@@ -137,5 +167,25 @@ impl Api {
             ControlFlow::Continue(())
         };
         Ok(self.visit_recent_runs(namespace, &context, TestHistory::default(), add).await?.told())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_proto::control::v1::{RunTests, TaskTests};
+
+    use super::*;
+
+    #[test]
+    fn large_test_reports_displace_only_older_ones_of_the_same_kind_of_run() {
+        let mut cache = RunCache::default();
+        for number in 0..64 {
+            let task = TaskTests { task: "x".repeat(1 << 20), ..TaskTests::default() };
+            let tests = Some(RunTests { tasks: vec![task] });
+            let run = Run { tests, main_branch: number == 0, ..Run::default() };
+            cache.insert(format!("{number:026}").parse().unwrap(), run);
+        }
+        let has_tests: Vec<bool> = cache.runs.values().map(|run| run.tests.is_some()).collect();
+        assert!(has_tests[0] && has_tests[63] && !has_tests[1..32].contains(&true));
     }
 }
