@@ -77,6 +77,11 @@ impl ArtifactIndex {
         self.tables().by_namespace.get(namespace).map_or(0, |entry| entry.bytes)
     }
 
+    /// Returns the number of artifacts in a namespace.
+    pub(crate) fn namespace_count(&self, namespace: &str) -> usize {
+        self.tables().by_namespace.get(namespace).map_or(0, |entry| entry.ids.len())
+    }
+
     /// Returns the number of all artifacts, and their total size in bytes.
     pub fn totals(&self) -> (u64, u64) {
         let tables = self.tables();

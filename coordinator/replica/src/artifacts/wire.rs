@@ -39,12 +39,14 @@ fn create_requests(replica: &Replica, attempt: &AttemptId) -> Vec<ArtifactReques
     };
     let namespace = engine.pod(attempt).map_or("", |pod| &pod.namespace);
     let (max_bytes, limit_message) = replica.available_artifact_bytes(namespace);
+    let problem = replica.check_artifact_count(attempt.run, namespace).err().unwrap_or_default();
     let to_limited_request = |spec: ArtifactSpec| {
         let store = replica.local_store();
         let directory =
             store.map(|it| local_directory(it, attempt.run, &attempt.task_run, &spec.name));
         ArtifactRequest {
             max_bytes,
+            problem: problem.clone(),
             limit_message: limit_message.clone(),
             local_directory: directory.unwrap_or_default().to_string_lossy().into_owned(),
             ..to_request(spec)

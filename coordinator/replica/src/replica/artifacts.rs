@@ -1,6 +1,6 @@
 //! Adds artifacts to the replicated state, removes them, and loads their index from the store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use tenon_engine::artifacts::SavedArtifact;
@@ -16,6 +16,9 @@ use crate::error::{Error, Result};
 /// Prefix of the store keys for artifacts. Each value is an [`ArtifactRecord`] as JSON.
 const KEY_PREFIX: &str = "artifact/";
 const DAY_MS: i64 = 24 * 3600 * 1000;
+/// The number of artifacts at which a namespace gets no further ones. All records are in memory. A
+/// change of this value needs a new generation of commands.
+const MAX_NAMESPACE_ARTIFACTS: usize = 100_000;
 
 fn store_key(id: u64) -> Vec<u8> {
     format!("{KEY_PREFIX}{id:016x}").into_bytes()
@@ -39,6 +42,23 @@ impl Replica {
         }
         let (_, in_cluster) = self.artifacts.totals();
         self.meta.artifacts.limits.available(self.artifacts.namespace_bytes(namespace), in_cluster)
+    }
+
+    /// Fails with a message if a run cannot save artifacts because its namespace has too many. Runs of
+    /// older releases must replay without this limit.
+    pub(crate) fn check_artifact_count(
+        &self,
+        run: RunId,
+        namespace: &str,
+    ) -> std::result::Result<(), String> {
+        let is_full = self.artifacts.namespace_count(namespace) >= MAX_NAMESPACE_ARTIFACTS;
+        if !is_full || !self.engine.has_warm_caches(run) {
+            return Ok(());
+        }
+        Err(format!(
+            "the namespace has reached the limit of {MAX_NAMESPACE_ARTIFACTS} artifacts; remove old \
+             artifacts, or shorten their retention"
+        ))
     }
 
     /// Returns the directories of the runs in `tenon run`, or `None` in a cluster.
@@ -77,8 +97,16 @@ impl Replica {
             created: time,
             ..ArtifactRecord::default()
         };
-        for saved in artifacts {
-            self.add_artifact(ArtifactRecord { saved: saved.clone(), ..origin.clone() })?;
+        // An attempt that started below the limit can still add its files.
+        let is_full = self.check_artifact_count(origin.run, &origin.namespace).is_err();
+        let of_run = ArtifactFilter { run: Some(attempt.run), ..ArtifactFilter::default() };
+        let earlier =
+            self.artifacts.list(of_run, usize::MAX, &|it| it.task_run == attempt.task_run);
+        let mut of_task: BTreeMap<String, u64> =
+            earlier.iter().map(|it| (it.saved.name.clone(), it.id)).collect();
+        for saved in artifacts.iter().filter(|saved| !is_full || saved.snapshot.is_some()) {
+            let record = ArtifactRecord { saved: saved.clone(), ..origin.clone() };
+            self.add_artifact(record, &mut of_task)?;
         }
         if let Some(store) = self.local_store() {
             let records = to_json(&self.artifacts.list_run(attempt.run))?;
@@ -88,8 +116,13 @@ impl Replica {
     }
 
     /// Adds an artifact, which replaces one with the same name from an earlier attempt of the task.
-    /// An artifact without files never replaces one with files.
-    fn add_artifact(&mut self, mut record: ArtifactRecord) -> Result<()> {
+    /// An artifact without files never replaces one with files. `of_task` has the IDs of the task's
+    /// artifacts by name.
+    fn add_artifact(
+        &mut self,
+        mut record: ArtifactRecord,
+        of_task: &mut BTreeMap<String, u64>,
+    ) -> Result<()> {
         // Parallel tasks may have used up the storage since the attempt started.
         let (available, limit) = self.available_artifact_bytes(&record.namespace);
         let SavedArtifact { name, bytes, retention_days, .. } = record.saved.clone();
@@ -97,10 +130,9 @@ impl Replica {
             let problem = Some(format!("its files have {}, but {limit}", format_size(bytes)));
             record.saved = SavedArtifact { name, retention_days, problem, ..Default::default() };
         }
-        let earlier = self.artifacts.list_run(record.run).into_iter().find(|other| {
-            other.task_run == record.task_run && other.saved.name == record.saved.name
-        });
-        if let Some(earlier) = earlier {
+        if let Some(earlier) =
+            of_task.get(&record.saved.name).and_then(|id| self.artifacts.get(*id))
+        {
             if earlier.saved.snapshot.is_some() && record.saved.snapshot.is_none() {
                 return Ok(());
             }
@@ -112,6 +144,7 @@ impl Replica {
         let days = i64::from(settings.limits.retention_days(retention_days));
         record.expires = record.created.plus_millis(days * DAY_MS).clamp_to_valid();
         self.values.put(store_key(record.id), to_json(&record)?);
+        of_task.insert(record.saved.name.clone(), record.id);
         self.artifacts.insert(record);
         Ok(())
     }
@@ -141,5 +174,30 @@ impl Replica {
 
     pub(super) fn remove_artifacts_of_run(&self, run: RunId) {
         self.artifacts.list_run(run).iter().for_each(|record| self.remove_artifact(record.id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Command;
+    use crate::replica::forget_tests::{TestMember, id, submit};
+
+    #[test]
+    fn the_number_of_artifacts_in_a_namespace_is_limited_for_new_runs() {
+        let mut member = TestMember::new();
+        let (old, new) = (id(1), id(2));
+        member.apply(&submit(old, 10, None));
+        let Command::Submit(mut command) = submit(new, 10, None) else { panic!("no submission") };
+        command.submission.context.get_or_insert_default().has_warm_caches = true;
+        member.apply(&Command::Submit(command));
+        let replica = &member.replica;
+        for id in 0..MAX_NAMESPACE_ARTIFACTS as u64 {
+            assert!(replica.check_artifact_count(new, "").is_ok());
+            replica.artifacts.insert(ArtifactRecord { id, ..ArtifactRecord::default() });
+        }
+        assert!(replica.check_artifact_count(new, "").unwrap_err().contains("limit of 100000"));
+        assert!(replica.check_artifact_count(new, "other").is_ok());
+        assert!(replica.check_artifact_count(old, "").is_ok());
     }
 }
