@@ -12,8 +12,16 @@ use tenon_replica::replica::RunRecord;
 
 use super::{Handle, MemberNode};
 
+/// The maximum length of a run's namespace in bytes. Each event of the run repeats it.
+const MAX_NAMESPACE_BYTES: usize = 253;
+
 /// Fails if the files of a run request another namespace than the one that its starter may use.
 pub fn check_namespace(requested: &str, allowed: &str) -> Result<()> {
+    if requested.len() > MAX_NAMESPACE_BYTES {
+        let message =
+            format!("metadata.namespace exceeds the limit of {MAX_NAMESPACE_BYTES} bytes");
+        return Err(Fault::new(codes::INVALID_NAMESPACE, message).hint("use a shorter name"));
+    }
     if requested == allowed {
         return Ok(());
     }
@@ -114,5 +122,17 @@ impl Handle {
             reserved.collect::<Vec<_>>()
         };
         self.query(find).await.unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_namespace_of_a_run_has_a_limited_length() {
+        let check = |length| check_namespace(&"x".repeat(length), &"x".repeat(length));
+        assert!(check(MAX_NAMESPACE_BYTES).is_ok());
+        assert_eq!(check(MAX_NAMESPACE_BYTES + 1).unwrap_err().code(), codes::INVALID_NAMESPACE);
     }
 }

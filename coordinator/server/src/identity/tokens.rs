@@ -10,6 +10,8 @@ use crate::access::{Caller, now};
 
 /// Maximum number of grants in a request for a token.
 const MAX_GRANTS: usize = 100;
+/// Maximum number of namespaces in all grants of such a request.
+const MAX_NAMESPACES: usize = 1000;
 
 /// Builds the stored record of a new token from a request. The record has no expiry time yet.
 pub fn new_token_record(
@@ -29,6 +31,7 @@ pub fn new_token_record(
         let message = format!("a token can have at most {MAX_GRANTS} grants");
         return Err(Fault::new(codes::INVALID_GRANTS, message).field("additionalGrants"));
     }
+    check_namespace_count(request)?;
     let first = parse_grant(&request.role, &request.namespaces);
     let others = request.additional_grants.iter().map(|it| parse_grant(&it.role, &it.namespaces));
     let grants: Grants = std::iter::once(first).chain(others).collect::<Result<_>>()?;
@@ -38,6 +41,15 @@ pub fn new_token_record(
     let record =
         ApiToken::new(request.name.clone(), hash, strongest.clone(), now(), creator.display_name());
     Ok(ApiToken { additional_grants: others.to_vec(), ..record })
+}
+
+fn check_namespace_count(request: &CreateTokenRequest) -> Result<()> {
+    let additional = request.additional_grants.iter().map(|grant| grant.namespaces.len());
+    if request.namespaces.len() + additional.sum::<usize>() <= MAX_NAMESPACES {
+        return Ok(());
+    }
+    let message = format!("the grants of a token can name at most {MAX_NAMESPACES} namespaces");
+    Err(Fault::new(codes::INVALID_NAMESPACES, message).field("namespaces"))
 }
 
 fn parse_grant(role: &str, namespaces: &[String]) -> Result<Grant> {
@@ -85,5 +97,20 @@ pub fn describe_token(trust: &Trust, id: &str, token: &ApiToken) -> TokenInfo {
         expires_at: token.expires.map(|at| Time(at).to_string()),
         created_by: token.created_by.clone(),
         ..TokenInfo::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_grants_of_a_token_share_the_limit_for_namespaces() {
+        let namespaces = vec!["a".to_owned(); MAX_NAMESPACES];
+        let mut request = CreateTokenRequest { namespaces, ..CreateTokenRequest::default() };
+        assert!(check_namespace_count(&request).is_ok());
+        let grant = RoleGrant { role: "viewer".to_owned(), namespaces: vec!["b".to_owned()] };
+        request.additional_grants.push(grant);
+        assert_eq!(check_namespace_count(&request).unwrap_err().code(), codes::INVALID_NAMESPACES);
     }
 }
