@@ -9,6 +9,7 @@ use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{Run, TaskExplanation};
 use tenon_replica::Coordinator;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pipelinerun::TENON_API_VERSION;
 use tenon_tekton::v1::CustomRun;
 
@@ -17,6 +18,8 @@ use crate::membership::stopping_error;
 
 /// Maximum number of Approval tasks that a search in all runs returns.
 const MAX_APPROVALS: usize = 2000;
+/// The size in bytes of one namespace's Approval tasks at which this search omits its further ones.
+const MAX_NAMESPACE_BYTES: usize = 16 << 20;
 /// Tekton's label with the name of the PipelineTask to which a CustomRun belongs.
 const PIPELINE_TASK_LABEL: &str = "tekton.dev/pipelineTask";
 
@@ -127,10 +130,12 @@ impl Handle {
             let tasks = engine.runs().flat_map(|run| {
                 engine.undecided_tasks(run, "").into_iter().map(move |task| (run, task))
             });
+            let mut sizes = BTreeMap::new();
             tasks
                 .filter(|(_, task)| {
                     is_selected(&task.object.metadata.namespace) && is_approval(task.object)
                 })
+                .filter(|(_, task)| count_size(task.object, &mut sizes))
                 .take(MAX_APPROVALS)
                 .map(|(run, task)| (run, task.object.clone(), task.started, task.timeout))
                 .collect::<Vec<_>>()
@@ -193,7 +198,33 @@ impl Handle {
     }
 }
 
+/// Adds the size of a CustomRun to that of its namespace. Returns false if the namespace was full.
+fn count_size<'a>(object: &'a CustomRun, sizes: &mut BTreeMap<&'a str, usize>) -> bool {
+    let size = sizes.entry(&object.metadata.namespace).or_default();
+    let has_room = *size < MAX_NAMESPACE_BYTES;
+    if has_room {
+        *size += Budget::new().charge_reading(object).unwrap_or(MAX_NAMESPACE_BYTES);
+    }
+    has_room
+}
+
 fn is_approval(object: &CustomRun) -> bool {
     let kind = CustomKind::of(object);
     kind.api_version == TENON_API_VERSION && kind.kind == "Approval"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_approval_tasks_hide_only_those_of_their_own_namespace() {
+        let mut large = CustomRun::default();
+        large.metadata.annotations.insert("a".to_owned(), "x".repeat(1 << 20));
+        let mut other = CustomRun::default();
+        other.metadata.namespace = "other".to_owned();
+        let mut sizes = BTreeMap::new();
+        assert_eq!((0..100).filter(|_| count_size(&large, &mut sizes)).count(), 16);
+        assert!(count_size(&other, &mut sizes));
+    }
 }

@@ -74,15 +74,34 @@ impl Handle {
         is_wanted: impl Fn(&str) -> bool + Send + 'static,
         deadline: Instant,
     ) -> Result<bool> {
+        Ok(self.find_snapshots_not_of([snapshot].into(), is_wanted, deadline).await?.is_empty())
+    }
+
+    /// Returns those of the `snapshots` that belong to no namespace for which `is_wanted` is true. One
+    /// search reads the records of all runs, however many snapshots it has.
+    pub async fn find_snapshots_not_of(
+        &self,
+        mut snapshots: BTreeSet<SnapshotId>,
+        is_wanted: impl Fn(&str) -> bool + Send + 'static,
+        deadline: Instant,
+    ) -> Result<BTreeSet<SnapshotId>> {
+        if snapshots.is_empty() {
+            return Ok(snapshots);
+        }
         self.read_barrier(deadline).await?;
         let handle = self.clone();
         blocking(move || {
-            let mut is_found = false;
             handle.visit_snapshots(&mut |namespace, id| {
-                is_found = id == snapshot && is_wanted(namespace);
-                if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                if snapshots.contains(&id) && is_wanted(namespace) {
+                    snapshots.remove(&id);
+                }
+                if snapshots.is_empty() {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
             })?;
-            Ok(is_found)
+            Ok(snapshots)
         })
         .await
     }
@@ -120,10 +139,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<()> {
         if origin.may_bind_snapshots_of_namespace() {
-            for snapshot in snapshots {
-                self.check_snapshot_owner(&origin.namespace, *snapshot, deadline).await?;
-            }
-            return Ok(());
+            return self.check_namespace_owns(&origin.namespace, snapshots, deadline).await;
         }
         let (handle, parent) = (self.clone(), origin.parent());
         let own = blocking(move || handle.snapshots_of_ancestors(parent)).await?;
@@ -157,22 +173,27 @@ impl Handle {
         Ok(snapshots)
     }
 
-    /// Fails unless a new run in `namespace` may start with a snapshot. The snapshot must belong to
+    /// Fails unless a new run in `namespace` may start with these snapshots. Each must belong to
     /// the namespace, or a user with access to its files must have passed it to the namespace.
-    async fn check_snapshot_owner(
+    async fn check_namespace_owns(
         &self,
         namespace: &str,
-        snapshot: SnapshotId,
+        snapshots: &BTreeSet<SnapshotId>,
         deadline: Instant,
     ) -> Result<()> {
         let is_open_cluster = self.trust().borrow().authority.is_none();
-        let own = namespace.to_owned();
-        if is_open_cluster
-            || self.has_receipt(&Holder::Namespace(own.clone()), snapshot).await?
-            || self.is_snapshot_of(snapshot, move |owner| owner == own, deadline).await?
-        {
+        if is_open_cluster {
             return Ok(());
         }
+        let own = namespace.to_owned();
+        let mut unproven = BTreeSet::new();
+        for snapshot in snapshots {
+            if !self.has_receipt(&Holder::Namespace(own.clone()), *snapshot).await? {
+                unproven.insert(*snapshot);
+            }
+        }
+        let foreign = self.find_snapshots_not_of(unproven, move |it| it == own, deadline).await?;
+        let Some(snapshot) = foreign.first() else { return Ok(()) };
         let message = format!(
             "snapshot {snapshot} does not belong to namespace {namespace}, and was not uploaded for this run"
         );
