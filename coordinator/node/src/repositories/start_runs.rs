@@ -334,7 +334,7 @@ impl RepositoryWorker {
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let RunTrigger { repository, delivery, event, checkout, .. } = *trigger;
-        let started = match self.handle.start_selected_run(trigger, run).await? {
+        let started = match self.handle.start_selected_run(trigger, run, outcome).await? {
             Ok(started) => started.run,
             Err(findings) => {
                 if let Some(first) = findings.first() {

@@ -30,6 +30,7 @@ use super::StepError;
 use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT};
 use super::checkout::Checkout;
 use super::manual_start::StartRequest;
+use super::outcome::DeliveryOutcome;
 use super::run_metadata::{commit_details, label_main_branch, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
@@ -77,6 +78,7 @@ impl Handle {
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
+        outcome: &mut DeliveryOutcome,
     ) -> Result<Result<StartedRun, Vec<TriggerResult>>, StepError> {
         let written = tokio::task::block_in_place(|| {
             self.expand_files(trigger, selected_run, FETCH_TIMEOUT)
@@ -85,6 +87,9 @@ impl Handle {
             Ok(files) => files,
             Err(findings) => return Ok(Err(findings)),
         };
+        // Annotations and placeholders add to the files that were counted before.
+        let bytes: usize = files.sources.iter().map(|source| source.text.len()).sum();
+        outcome.count_parsed_bytes(bytes.saturating_sub(selected_run.parsed_bytes()))?;
         let submit = |details| self.submit_files(trigger, selected_run, &files, details);
         let started = match submit(commit_details(trigger)).await {
             // During an upgrade, the run starts without the details that older coordinators cannot
