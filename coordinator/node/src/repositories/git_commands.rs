@@ -41,6 +41,8 @@ pub fn create_git_config(repository: &Repository) -> GitConfig {
         (Some(Forge::BitbucketServer), Some(token)) if is_web => {
             let header = format!("http.{}.extraHeader", server_url(url));
             settings.push((header, format!("Authorization: Bearer {token}")));
+            // After a redirect, Git would send the header to the new server.
+            settings.push(("http.followRedirects".to_owned(), "false".to_owned()));
             None
         }
         _ => repository.git_credentials().filter(|_| is_web),
@@ -145,5 +147,49 @@ pub async fn run_required(git: &GitConfig, dir: &Path, args: &[&str]) -> Result<
     match output.status.success() && !output.too_much {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => Err(git_error(git, &output)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_token_in_a_header_does_not_follow_a_redirect() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let path = "scm/team/app.git";
+        let repository = Repository {
+            url: format!("http://{}/{path}", server.local_addr().unwrap()),
+            forge: Some(Forge::BitbucketServer),
+            token: Some("marker".to_owned()),
+            ..Repository::default()
+        };
+        let redirect = format!(
+            "HTTP/1.1 302 Found\r\nLocation: http://{}/{path}/info/refs?service=git-upload-pack\r\n\
+             Content-Length: 0\r\n\r\n",
+            other.local_addr().unwrap()
+        );
+        let mut responder = tokio::task::JoinSet::new();
+        responder.spawn(async move {
+            let mut stream = BufReader::new(server.accept().await.unwrap().0);
+            let mut head = String::new();
+            while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+            stream.write_all(redirect.as_bytes()).await.unwrap();
+            head
+        });
+
+        let (mut git, dir) = (create_git_config(&repository), std::env::temp_dir());
+        let list = ["ls-remote", "origin"];
+        let output = tokio::select! {
+            output = run_with_credentials(&mut git, &repository, &dir, &list) => output,
+            _ = other.accept() => panic!("Git has followed the redirect"),
+        };
+        let Ok(output) = output else { panic!("Git did not run") };
+        assert!(output.stderr.contains("returned error: 302"), "{}", output.stderr);
+        assert!(responder.join_next().await.unwrap().unwrap().contains("Bearer marker"));
     }
 }
