@@ -1,9 +1,10 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
+use serde_json::Value;
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
-use tenon_engine::task_cache::recipe::MODE;
-use tenon_engine::{RunId, VerifiedOrigin};
+use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
+use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_proto::control::v1::{ExplainRunResponse, Run};
@@ -168,6 +169,9 @@ impl Handle {
             }
             activity::annotate_rerun(&mut submission, &again.by);
             if let Some(mode) = &again.cache {
+                if mode == REFRESH && origin.has_repository() {
+                    check_may_refresh(run, &submission)?;
+                }
                 submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.clone());
             }
             let claims = submission.claims().filter(|(name, _)| again.rebinds(name));
@@ -301,6 +305,31 @@ pub(crate) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
     );
     Err(Fault::new(codes::TOO_LARGE_SECRETS, message)
         .hint("move data that is not confidential to a ConfigMap"))
+}
+
+/// Fails if a repository's run disables the caches anywhere. Refreshing would override this, and make
+/// the files of its tasks available to pull requests.
+fn check_may_refresh(run: RunId, submission: &Submission) -> Result<()> {
+    fn disables_caches(value: &Value) -> bool {
+        match value {
+            Value::Object(fields) => {
+                fields.get(MODE).and_then(Value::as_str).is_some_and(|mode| mode.trim() == OFF)
+                    || fields.values().any(disables_caches)
+            }
+            Value::Array(items) => items.iter().any(disables_caches),
+            _ => false,
+        }
+    }
+    if !disables_caches(&serde_json::to_value(submission).map_err(Fault::internal)?) {
+        return Ok(());
+    }
+    let message = format!(
+        "run {run} belongs to a repository and has the annotation {MODE}: {OFF}, so its rerun cannot \
+         write to the caches"
+    );
+    Err(Fault::new(codes::INVALID_CACHE, message)
+        .hint("rerun it without --refresh-cache, or choose a run that uses the caches")
+        .field("cache"))
 }
 
 fn rerun_conflict(error: RerunError) -> Fault {

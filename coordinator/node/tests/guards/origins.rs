@@ -426,3 +426,21 @@ async fn the_result_of_a_task_with_a_limited_secret_is_not_cached_for_other_bran
     assert_eq!((start.secrets_json.len(), start.remembering), (1, None));
     team.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rerun_cannot_fill_the_caches_that_the_main_branch_has_disabled() {
+    let mut team = Team::start().await;
+    team.start_agent().await;
+    let off = "annotations: {tenon.dev/cache-mode: 'off'}";
+    let in_task = build("", "").replace("{steps:", &format!("{{metadata: {{{off}}}, steps:"));
+    let in_run = build("", "tenon.dev/cache-mode: 'off'");
+    for (file, is_refused) in [(build("", ""), false), (in_run, true), (in_task, true)] {
+        let run = team.push("main", &file).await;
+        team.node().wait_for_run_status(&run, "succeeded").await;
+        let path = format!("/v1/runs/{run}/rerun");
+        let rerun = team.node().post(&path, json!({"cache": "refresh"})).await.json();
+        assert_eq!(rerun["code"] == "invalid/cache", is_refused, "{rerun}");
+        assert_eq!(rerun["run"].is_null(), is_refused, "{rerun}");
+    }
+    team.stop().await;
+}
