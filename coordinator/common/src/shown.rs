@@ -73,6 +73,7 @@ pub fn summary_with_origin(
             git_ref: origin.git_ref.clone(),
             from_fork: origin.from_fork,
             outdated: origin.is_outdated,
+            submitter_params: origin.has_params_of_submitter,
             pipeline: origin.pipeline_in_repository().unwrap_or_default().to_owned(),
         }),
         exit_code: summary.exit_code,

@@ -36,5 +36,5 @@ pub use index::{
 };
 pub use run_documents::{ResultsRecord, RunDocuments};
 pub use run_facts::{LOG_TYPE, RecordRole, RunFacts, created, is_name, type_of};
-pub use run_pipeline::pipeline_key;
+pub use run_pipeline::{is_unrepresentative, pipeline_key};
 pub use summary::{RecordStatistics, StatisticsSample};

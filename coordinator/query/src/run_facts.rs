@@ -88,8 +88,8 @@ pub struct RunFacts {
     pub is_from_repository: bool,
     /// Whether the run repeats another run.
     pub is_rerun: bool,
-    /// Whether the run is a rerun of an older commit of its branch.
-    pub is_outdated: bool,
+    /// See [`crate::is_unrepresentative`].
+    pub is_unrepresentative: bool,
     /// The status as a number; see [`status_number`].
     pub status: i32,
     /// The reason of the condition `Succeeded`.
@@ -151,7 +151,7 @@ impl RunFacts {
                 .as_ref()
                 .is_some_and(|origin| origin.kind != "unknown" && !origin.pipeline.is_empty()),
             is_rerun: run.origin.as_ref().is_some_and(|origin| origin.kind == "rerun"),
-            is_outdated: run.origin.as_ref().is_some_and(|origin| origin.outdated),
+            is_unrepresentative: crate::is_unrepresentative(run),
             status: status_number(&run.status),
             reason: reason.to_owned(),
             started: time(&run.started_at).unwrap_or(created(id)),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tenon_engine::PipelineKey;
 use tenon_proto::control::v1::{Run, TaskTests, TestCase};
 
-use crate::pipeline_key;
+use crate::{is_unrepresentative, pipeline_key};
 
 /// Maximum number of runs of each task that are evaluated.
 const MAX_REPORTS: usize = 100;
@@ -113,9 +113,9 @@ struct Report {
 pub struct TestHistory(BTreeMap<(PipelineKey, String), Vec<Report>>);
 
 impl TestHistory {
-    /// Adds the test reports of a run, unless it is a rerun of an older commit.
+    /// Adds the test reports of a run, unless it does not represent its branch.
     pub fn add(&mut self, run: &Run) {
-        if run.origin.as_ref().is_some_and(|origin| origin.outdated) {
+        if is_unrepresentative(run) {
             return;
         }
         for tests in run.tests.iter().flat_map(|tests| &tests.tasks) {

@@ -233,7 +233,8 @@ impl Delivery {
     }
 
     /// Returns the pipeline of an event's run. Returns `None` if the chat gets no messages about
-    /// the run's branch, if the run repeats an older commit, or if the run was deleted.
+    /// the run's branch, if the run repeats an older commit or has the params of a submitter, or if
+    /// the run was deleted.
     fn find_reported_pipeline(
         &self,
         event: &Event,
@@ -241,7 +242,8 @@ impl Delivery {
     ) -> Option<PipelineKey> {
         let origin = runs.origin(event.run_id?)?;
         let pipeline = PipelineKey::new(&origin, event.pipeline_name().unwrap_or_default());
-        (!origin.is_outdated && self.sink.reports_origin(&origin)).then_some(pipeline)
+        let is_representative = !origin.is_outdated && !origin.has_params_of_submitter;
+        (is_representative && self.sink.reports_origin(&origin)).then_some(pipeline)
     }
 
     /// Returns the next request to send, or `None` if no message is queued.

@@ -21,9 +21,12 @@ impl RunLookup for StoredRuns<'_> {
 
     fn origin(&mut self, run: RunId) -> Option<VerifiedOrigin> {
         let (repository, branch, pull_request, _) = self.0[usize::try_from(run.0.0).unwrap()];
+        let has_params_of_submitter = branch.ends_with(" with params");
+        let branch = branch.trim_end_matches(" with params");
         let labels = [("repository", repository), ("pull-request", pull_request)]
             .map(|(key, value)| (format!("pipelinesascode.tekton.dev/{key}"), value.to_owned()));
-        Some(VerifiedOrigin::estimate_from_labels("web", &labels.into(), Some(branch)))
+        let origin = VerifiedOrigin::estimate_from_labels("web", &labels.into(), Some(branch));
+        Some(VerifiedOrigin { has_params_of_submitter, ..origin })
     }
 
     fn object(&mut self, _: RunId, _: &str) -> Option<Value> {
@@ -64,6 +67,7 @@ fn only_a_success_of_the_same_repository_and_branch_fixes_a_pipeline() {
         ("blog", "main", "", Succeeded),
         ("shop", "topic", "", Succeeded),
         ("shop", "main", "7", Succeeded),
+        ("shop", "main with params", "", Succeeded),
         ("", "", "", Succeeded),
         ("shop", "main", "", Failed),
         ("shop", "main", "", Succeeded),

@@ -123,8 +123,10 @@ impl RepositoryWorker {
     ) -> Result<BTreeSet<String>, StepError> {
         let all = self.handle.find_related_runs(related_runs.clone()).await?;
         let good = all.into_iter().filter(|run| run.status == "succeeded" && run.commit == commit);
-        // A run that a person or a schedule has started sets no commit status.
+        // A run that a person or a schedule has started sets no commit status. Neither does one with
+        // the params of a submitter.
         let good = good.filter(|run| run.labels.contains_key(DELIVERY_LABEL));
+        let good = good.filter(|run| !run.origin.as_ref().is_some_and(|it| it.submitter_params));
         Ok(good.filter_map(|run| Some(run_name_label(&run.origin?.pipeline))).collect())
     }
 

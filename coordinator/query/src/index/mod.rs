@@ -66,7 +66,7 @@ struct Row {
     is_main_branch: bool,
     is_from_repository: bool,
     is_rerun: bool,
-    is_outdated: bool,
+    is_unrepresentative: bool,
     is_removed: bool,
 }
 
@@ -144,7 +144,7 @@ impl Index {
             is_main_branch: facts.is_main_branch,
             is_from_repository: facts.is_from_repository,
             is_rerun: facts.is_rerun,
-            is_outdated: facts.is_outdated,
+            is_unrepresentative: facts.is_unrepresentative,
             is_removed: false,
         }
     }

@@ -105,14 +105,14 @@ impl Index {
             .collect()
     }
 
-    /// Returns the ended runs of a pipeline, without reruns of older commits. The run that was
+    /// Returns the ended runs of a pipeline, without unrepresentative ones. The run that was
     /// submitted last comes first.
     pub fn ended_runs(&self, key: &PipelineKey) -> impl Iterator<Item = EndedRun> {
         let namespace = text_number(&self.texts, &key.namespace);
         let columns = PipelineColumns::new(key, |text| text_number(&self.texts, text));
         self.newest_rows()
             .filter(move |row| row.key == columns && row.namespace == namespace)
-            .filter(|row| row.ended != i64::MAX && !row.is_outdated)
+            .filter(|row| row.ended != i64::MAX && !row.is_unrepresentative)
             .map(to_ended_run)
     }
 

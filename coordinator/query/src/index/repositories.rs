@@ -121,7 +121,7 @@ impl Index {
         let mut seen = HashSet::new();
         let newest = self
             .newest_in_scope(&runs.all, scope)
-            .filter(|row| !row.is_outdated && seen.insert(row.key));
+            .filter(|row| !row.is_unrepresentative && seen.insert(row.key));
         let describe = |row: &Row| {
             let key = row.key.to_key(row.namespace, &self.texts);
             (IndexedPipeline { key, is_main_branch: row.is_main_branch }, row.run)
@@ -176,7 +176,7 @@ impl Index {
         if row.ended == i64::MAX {
             runs.active.insert(row.run);
         }
-        if row.is_from_repository && row.is_main_branch && !row.is_outdated {
+        if row.is_from_repository && row.is_main_branch && !row.is_unrepresentative {
             runs.main_branch.entry((row.namespace, row.key.name)).or_default().insert(row.run);
         }
     }
@@ -262,6 +262,7 @@ mod tests {
     #[test]
     fn only_verified_runs_of_the_repository_and_its_namespace_count() {
         let mut index = Index::default();
+        let with_params = RunOrigin { submitter_params: true, ..push(7, "failed").origin.unwrap() };
         let labelled =
             RunOrigin { kind: "unknown".into(), pipeline: "ci".into(), ..RunOrigin::default() };
         let nested = RunOrigin { kind: "parent-run".into(), ..RunOrigin::default() };
@@ -272,13 +273,14 @@ mod tests {
             Run { origin: Some(nested), ..push(4, "failed") },
             Run { namespace: "other".into(), ..push(5, "running") },
             Run { repository: "blog".into(), ..push(6, "running") },
+            Run { origin: Some(with_params), ..push(7, "failed") },
         ] {
             put(&mut index, &run);
         }
         assert_eq!(state(&index), (0, id(1), Some(RunResult::Succeeded)));
         let recent = index.recent_pipelines(SHOP).pipelines;
         assert_eq!(recent.iter().map(|(_, run)| *run).collect::<Vec<_>>(), [id(2), id(1)]);
-        let added_later = RepositoryScope { since: Time(3), ..SHOP };
+        let added_later = RepositoryScope { since: Time(8), ..SHOP };
         assert_eq!(index.repository_activity(added_later, 10), RepositoryActivity::default());
     }
 }

@@ -28,7 +28,7 @@ fn facts(number: u64) -> RunFacts {
         is_main_branch: true,
         is_from_repository: false,
         is_rerun: false,
-        is_outdated: false,
+        is_unrepresentative: false,
         agent_ms: None,
         run,
         result: if number < 40 { uid.clone() } else { event },

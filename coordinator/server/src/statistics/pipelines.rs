@@ -10,7 +10,7 @@ use tenon_fault::Result;
 use tenon_node::Handle;
 use tenon_proto::control::v1::Run;
 use tenon_query::comparison::differ_only_in_branch;
-use tenon_query::{fields, pipeline_key};
+use tenon_query::{fields, is_unrepresentative, pipeline_key};
 
 use crate::api::{Api, RequestContext};
 
@@ -137,7 +137,7 @@ struct CollectedPipeline {
 
 impl PipelineCollector {
     fn add(&mut self, run: &Run) -> ControlFlow<()> {
-        if run.origin.as_ref().is_some_and(|origin| origin.outdated) {
+        if is_unrepresentative(run) {
             return ControlFlow::Continue(());
         }
         let key = pipeline_key(run);
