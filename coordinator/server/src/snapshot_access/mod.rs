@@ -133,10 +133,10 @@ impl Api {
         let reader = context.caller.for_method(DOWNLOAD_METHOD)?;
         let namespace = Holder::Namespace(namespace.to_owned());
         let pass = async {
-            for id in ids {
-                if self.can_user_read(&reader, id, context.deadline).await? {
-                    self.node.issue_receipt(&namespace, id).await?;
-                }
+            let ids = BTreeSet::from_iter(ids);
+            let denied = self.find_unreadable(&reader, &ids, context.deadline).await?;
+            for id in ids.difference(&denied) {
+                self.node.issue_receipt(&namespace, *id).await?;
             }
             Ok(())
         };
@@ -187,10 +187,25 @@ impl Api {
         id: SnapshotId,
         deadline: Instant,
     ) -> Result<bool> {
-        let Some(token) = restricted_token(user) else { return Ok(true) };
+        Ok(self.find_unreadable(user, &[id].into(), deadline).await?.is_empty())
+    }
+
+    /// Returns those of the snapshots that a user cannot read.
+    async fn find_unreadable(
+        &self,
+        user: &Caller,
+        ids: &BTreeSet<SnapshotId>,
+        deadline: Instant,
+    ) -> Result<BTreeSet<SnapshotId>> {
+        let mut unproven = BTreeSet::new();
+        let Some(token) = restricted_token(user) else { return Ok(unproven) };
+        for id in ids {
+            if !self.node.has_receipt(&token, *id).await? {
+                unproven.insert(*id);
+            }
+        }
         let user = user.clone();
-        Ok(self.node.has_receipt(&token, id).await?
-            || self.node.is_snapshot_of(id, move |owner| user.can_access(owner), deadline).await?)
+        self.node.find_snapshots_not_of(unproven, move |it| user.can_access(it), deadline).await
     }
 
     /// Searches the snapshots that the caller can read for a chunk. Returns whether one of them
