@@ -11,6 +11,7 @@ use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
 use tenon_engine::run_context::{ParentTask, RunContext};
 use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
+use tenon_engine::task_cache::recipe::MODE;
 use tenon_engine::{AttemptId, CLAIM_SCOPE, Submission, Time, TraceContext, trace_state};
 use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft,
@@ -70,7 +71,7 @@ pub fn prepare(
         namespace: parent.run.metadata().namespace.clone(),
         timeout: None,
         parallel: parent.parallel,
-        cache: None,
+        cache: parent.run.metadata().annotations.get(MODE).cloned(),
         for_cluster: None,
         traceparent: Some(trace.traceparent(&attempt.span_id())),
         tracestate: trace_state::read(&parent.run),

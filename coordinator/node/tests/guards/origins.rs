@@ -8,6 +8,7 @@ use tenon_id_tokens::AttemptIdentity;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{DirectoryCacheUse, Ended, Ran, StepEnded, TaskInvocation, ended};
+use tenon_webclient::AllowedHosts;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -441,6 +442,22 @@ async fn a_rerun_cannot_fill_the_caches_that_the_main_branch_has_disabled() {
         let rerun = team.node().post(&path, json!({"cache": "refresh"})).await.json();
         assert_eq!(rerun["code"] == "invalid/cache", is_refused, "{rerun}");
         assert_eq!(rerun["run"].is_null(), is_refused, "{rerun}");
+    }
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nested_run_uses_no_cache_if_its_parent_disables_them() {
+    let team = Team::start().await;
+    team.node().handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
+    let mut agent = TestAgent::dial(&team.node().url, hello("a1", "x")).await.unwrap();
+    let metadata = json!({"annotations": {"tenon.dev/cache": "true"}});
+    let task = json!({"metadata": metadata, "steps": [{"name": "say", "image": "a"}]});
+    let spec = |task: Value| json!({"pipelineSpec": {"tasks": [{"name": "t", "taskSpec": task}]}});
+    let outer = spec(json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": spec(task)}));
+    for (annotation, is_cached) in [("tenon.dev/cache-mode: 'off'", false), ("", true)] {
+        team.push("main", &build("", annotation).replace(SPEC, &format!("spec: {outer}"))).await;
+        assert_eq!(next_start(&mut agent).await.remembering.is_some(), is_cached);
     }
     team.stop().await;
 }
