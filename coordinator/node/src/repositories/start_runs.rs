@@ -353,6 +353,10 @@ impl RepositoryWorker {
             return Ok(());
         }
         outcome.findings.push(finding);
+        // The params could make a check of the branch pass, so this run replaces no other.
+        if started.origin.as_ref().is_some_and(|origin| origin.submitter_params) {
+            return Ok(());
+        }
         self.cancel_superseded_runs(trigger, run, &started).await?;
         let name = repository.commit_status_name(Some(&run.name));
         outcome.reports.push(StatusReport {

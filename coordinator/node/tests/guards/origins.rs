@@ -374,6 +374,14 @@ async fn the_params_of_a_comment_get_neither_the_id_tokens_nor_the_caches_of_the
     let (subject, cache) = inspect_next_task().await;
     assert_eq!(subject, "ns:default:manual");
     assert_ne!(cache, of_main.1);
+
+    comment("again", "/test build").await;
+    let has_status = async |delivery: &str| {
+        let run = started(&outcome(team.node(), "app", delivery).await).remove("build");
+        team.has_status_for(&json!({"run": {"id": run.unwrap()}}))
+    };
+    wait_until("the commit status", async || has_status("again").await.then_some(())).await;
+    assert!(!has_status("with-params").await);
     team.stop().await;
 }
 
