@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -239,4 +240,31 @@ fn the_name_of_a_sidecar_cannot_select_a_directory() {
         let output = tenon.run(&task_run(&spec), &["-o", "json"]).expect(5);
         assert!(output.stdout.contains("is not a valid name of a step or sidecar"), "{output:?}");
     }
+}
+
+#[test]
+fn a_task_cannot_use_the_files_that_a_shell_has_saved_as_its_image() {
+    let tenon = Tenon::docker();
+    let steps = [step("echo secret-marker > /netrc; exit 1", &[])];
+    tenon.run(&task_run(&json!({"taskSpec": {"steps": steps}})), &["--keep"]).expect(5);
+    let runs: Value =
+        serde_json::from_str(&tenon.tenon(&["runs", "list", "-o", "json"]).stdout).unwrap();
+    let of_run = format!("label=tenon.run={}", runs[0]["id"].as_str().unwrap());
+    let docker = |arguments: &[&str]| {
+        let output = Command::new("docker").args(arguments).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    };
+    let saved = || docker(&["images", "-q", "--filter", &of_run]);
+    let mut shell = tenon.command(&["shell", "latest", "--", "cat"]);
+    let mut shell = shell.stdin(Stdio::piped()).spawn().unwrap();
+    wait_until("the saved file system", || !saved().is_empty());
+
+    let reader = json!({"image": saved(), "imagePullPolicy": "Never", "script": "cat /netrc"});
+    let output = tenon.run(&task_run(&json!({"taskSpec": {"steps": [reader]}})), &["-o", "json"]);
+    drop(shell.stdin.take());
+    finish(shell);
+    for kept in docker(&["ps", "-aq", "--filter", &of_run]).lines() {
+        docker(&["rm", "-f", kept]);
+    }
+    assert!(output.log().is_empty() && output.stdout.contains("is not present"), "{output:?}");
 }

@@ -14,7 +14,7 @@ use tenon_images::PullRecords;
 use tenon_images::credentials::Credentials;
 use tenon_tekton::pod::NATIVE_IMAGE;
 
-use super::{error, native, registry};
+use super::{error, labels, native, registry};
 use crate::backend::Sink;
 use crate::clock::now_ms;
 use crate::failure::Failure;
@@ -168,6 +168,7 @@ impl Images {
             return Ok(Some(image));
         }
         match self.docker.inspect_image(reference).await {
+            Ok(found) if is_saved_step(&found) => Ok(None),
             Ok(found) => Ok(Some(self.remember(reference, name, &found))),
             Err(error) if error::http_status(&error) == Some(404) => Ok(None),
             Err(error) => Err(PullError::daemon(reference, &error)),
@@ -403,6 +404,14 @@ impl Drop for PullTimer<'_> {
     fn drop(&mut self) {
         self.sink.pulled(self.reference, self.since, self.failed);
     }
+}
+
+/// Returns whether an image is the file system of a step that was saved for a shell. It can contain
+/// Secrets, and the daemon finds it by a few digits of its ID.
+fn is_saved_step(image: &ImageInspect) -> bool {
+    let labels = image.config.as_ref().and_then(|config| config.labels.as_ref());
+    labels.is_some_and(|labels| labels.contains_key(labels::OWNER))
+        && image.repo_tags.as_ref().is_none_or(Vec::is_empty)
 }
 
 fn describe(reference: &str, found: &ImageInspect) -> Image {
