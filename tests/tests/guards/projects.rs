@@ -333,6 +333,18 @@ fn a_rerun_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
 }
 
 #[test]
+fn an_undo_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
+    let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "echo changed > /w/marker"))]);
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src"]).expect(0);
+    checkout.tenon(&["runs", "restore", "latest"]).expect(0);
+    fs::remove_dir_all(checkout.0.dir().join("clone/src")).unwrap();
+    checkout.link("src", "../outside");
+    let error = checkout.tenon(&["runs", "restore", "latest", "--undo"]).expect(2).stderr;
+    assert!(error.contains("[workspace/link]"), "{error}");
+    checkout.assert_outside_unchanged();
+}
+
+#[test]
 fn a_wait_task_reads_no_file_outside_of_its_workspace() {
     let run = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {name: wait}\nspec:\n  pipelineSpec:\n    \
         workspaces: [{name: w}]\n    tasks:\n    - name: read\n      taskRef: {apiVersion: tenon.dev/v1, kind: Wait}\n      \

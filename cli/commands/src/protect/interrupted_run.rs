@@ -74,6 +74,7 @@ fn estimate_ends(
     let directories = record.directories.iter().zip(earlier);
     let estimate = |(directory, earlier): (&SavedDirectory, EntryStates)| {
         let path = &directory.path;
+        super::check_bound_directory(path)?;
         let snapshot = parse_snapshot(&directory.snapshot)?;
         let wanted = Arc::new(Inventory::of_snapshot(snapshot, &context.packs)?);
         let index = context.index(path);

@@ -82,6 +82,7 @@ fn undo_directory(
     let Some(last) = record.directories[at].restores.last().cloned() else {
         return Ok(RestoreOutcome::unchanged(&path));
     };
+    super::check_bound_directory(&path)?;
     let snapshot = parse_snapshot(&last.before)?;
     let wanted = Arc::new(Inventory::of_snapshot(snapshot, packs)?);
     let all = match &last.end {
