@@ -2,6 +2,7 @@
 
 use std::process::{Command, Stdio};
 
+use serde_json::{Value, json};
 use tenon_tests::{CommandOutput, Tenon, binary, finish};
 
 const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\nspec:\n  \
@@ -11,8 +12,11 @@ const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\n
 /// Runs `tenon run` in a container that has the project in `/builds/app`. `docker_options` are
 /// additional options of `docker run`.
 fn run_in_container(docker_options: &[&str], workspace: &str) -> CommandOutput {
-    let tenon = Tenon::docker();
-    tenon.file("app/task.yaml", TASK);
+    run_task(&Tenon::docker(), TASK, docker_options, workspace)
+}
+
+fn run_task(tenon: &Tenon, task: &str, docker_options: &[&str], workspace: &str) -> CommandOutput {
+    tenon.file("app/task.yaml", task);
     tenon.file("app/greeting", "hello\n");
     let mut command = Command::new("docker");
     command.args(["run", "--rm", "--network", "none", "-w", "/builds/app"]).args(docker_options);
@@ -33,6 +37,34 @@ fn a_job_with_the_docker_socket_can_use_its_directory_as_a_workspace() {
     for workspace in ["source=.", "source=.:copy"] {
         assert_eq!(run_in_container(&socket, workspace).expect(0).log(), ["hello"], "{workspace}");
     }
+}
+
+#[test]
+fn the_workspace_of_a_job_does_not_lead_to_other_files_of_the_machine() {
+    let tenon = Tenon::docker();
+    let secret = tenon.file("outside/greeting", "secret\n");
+    tenon.file("app/sub/greeting", "original\n");
+    let run = |volume: Value| {
+        let outside = secret.parent().unwrap().display();
+        let replace = format!("cd /workspace/source; mv sub old; ln -s {outside} sub");
+        let mut steps = vec![json!({"image": "busybox", "script": replace})];
+        // The container of the last step must start after the first step has ended.
+        steps.extend(std::iter::repeat_n(json!({"image": "busybox", "script": "true"}), 12));
+        let mounts = [json!({"name": "v", "mountPath": "/v"})];
+        steps
+            .push(json!({"image": "busybox", "script": "cat /v/greeting", "volumeMounts": mounts}));
+        let spec = json!({"workspaces": [{"name": "source"}], "volumes": [volume], "steps": steps});
+        let task = json!({
+            "apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "t"}, "spec": spec,
+        });
+        let socket = ["-v", "/var/run/docker.sock:/var/run/docker.sock"];
+        run_task(&tenon, &task.to_string(), &socket, "source=.")
+    };
+    let path = json!({"path": "/builds/app/sub"});
+    let refused = run(json!({"name": "v", "hostPath": path})).expect(5);
+    assert!(refused.stdout.contains("belongs to a workspace"), "{}", refused.stdout);
+    let csi = json!({"driver": "directory.tenon.dev", "volumeAttributes": path});
+    assert_eq!(run(json!({"name": "v", "csi": csi})).expect(0).log(), ["original"]);
 }
 
 #[test]

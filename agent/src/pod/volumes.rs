@@ -63,7 +63,10 @@ impl VolumeLocation {
     fn of_user(source: PathBuf, read_only: bool, machine: &MachineContext) -> VolumeLocation {
         let shared_parent = match machine.visible_files {
             VisibleFiles::Everything => machine.policy.outermost_parent(&source),
-            VisibleFiles::Mapped | VisibleFiles::Copies => None,
+            VisibleFiles::Mapped | VisibleFiles::Copies => {
+                let workspace = machine.policy.enclosing_workspace(&source);
+                workspace.filter(|it| *it != source && machine.can_mount(it)).map(Path::to_owned)
+            }
         };
         VolumeLocation { shared_parent, ..VolumeLocation::new(source, read_only) }
     }
@@ -87,17 +90,23 @@ impl VolumeLocation {
     }
 }
 
-/// Returns the directories of this machine that the user has bound to volumes of a Pod.
-pub fn user_directories(pod: &Pod, claims: &Claims) -> Vec<PathBuf> {
+/// Returns the directories of this machine that the user has bound to volumes of a Pod, and the
+/// workspace directories that contain them. Omits all paths that the policy does not allow.
+pub fn user_directories(pod: &Pod, claims: &Claims, policy: &Policy) -> Vec<PathBuf> {
     let directory = |volume: &Volume| {
         let claim = volume.persistent_volume_claim.as_ref();
         if let Some(claim) = claim.filter(|claim| claims.is_user_directory(&claim.claim_name)) {
             return claims.directory(&claim.claim_name).ok();
         }
         let csi = volume.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER)?;
-        real(Path::new(csi.volume_attributes.get("path")?)).ok()
+        let path = real(Path::new(csi.volume_attributes.get("path")?)).ok()?;
+        (policy.check_path("", &path).is_ok() && ConfinedDir::open(&path).is_ok()).then_some(path)
     };
-    pod.volumes.iter().filter_map(directory).collect()
+    let mut directories: Vec<PathBuf> = pod.volumes.iter().filter_map(directory).collect();
+    let enclosing = directories.iter().filter_map(|path| policy.enclosing_workspace(path));
+    let enclosing: Vec<PathBuf> = enclosing.map(Path::to_owned).collect();
+    directories.extend(enclosing);
+    directories
 }
 
 /// Creates the files and directories for all volumes of a Pod, and returns their locations by
@@ -145,8 +154,9 @@ fn make_one(
     if let Some(host) = &volume.host_path {
         let source = match machine.visible_files {
             VisibleFiles::Everything => host_path(&machine.policy, volume, host)?,
-            // The path is on the daemon's machine, so the daemon checks whether it exists.
-            VisibleFiles::Mapped | VisibleFiles::Copies => absolute(volume, host)?,
+            VisibleFiles::Mapped | VisibleFiles::Copies => {
+                daemon_host_path(&machine.policy, volume, host)?
+            }
         };
         return Ok(VolumeLocation {
             on_host: true,
@@ -272,6 +282,25 @@ fn absolute(volume: &Volume, host: &HostPathVolumeSource) -> Result<PathBuf, Bui
         return Ok(PathBuf::from(paths::clean(&host.path)));
     }
     Err(missing(volume, &format!("hostPath \"{}\" is not an absolute path", host.path)))
+}
+
+/// Returns the path of a `hostPath` volume on the machine of a Docker daemon, where the agent cannot
+/// examine it. A workspace does not allow such a path, which could be a link or another directory.
+fn daemon_host_path(
+    policy: &Policy,
+    volume: &Volume,
+    host: &HostPathVolumeSource,
+) -> Result<PathBuf, BuildError> {
+    let path = absolute(volume, host)?;
+    if policy.enclosing_workspace(&path).is_none() {
+        return Ok(path);
+    }
+    let message = format!(
+        "hostPath \"{}\" belongs to a workspace, and cannot be checked on the machine of the Docker \
+         daemon; mount the workspace instead, or allow all paths with --allow-host-path /",
+        host.path
+    );
+    Err(missing(volume, &message))
 }
 
 /// Resolves the symbolic links in a `hostPath` volume's path. This ensures that the permission

@@ -51,6 +51,9 @@ pub struct Policy {
     pub socket: Option<PathBuf>,
     /// The TCP ports of the machine's loopback interface that steps can reach at [`HOST_NAME`].
     pub host_ports: Vec<u16>,
+    /// The directories that Pods may mount because the user has bound them to workspaces. Unlike
+    /// other allowed paths, these are paths of the agent, which a Docker daemon may not share.
+    pub workspace_directories: Vec<PathBuf>,
 }
 
 impl Default for Policy {
@@ -64,6 +67,7 @@ impl Default for Policy {
             total_memory: None,
             socket: None,
             host_ports: Vec::new(),
+            workspace_directories: Vec::new(),
         }
     }
 }
@@ -138,15 +142,16 @@ impl Policy {
     /// Also returns `None` if Pods may access the whole machine, so that a link gains them nothing.
     pub fn outermost_parent(&self, path: &Path) -> Option<PathBuf> {
         let grants = self.grants_with_real_paths();
-        let everything = [
-            HostPermission::Privileged,
-            HostPermission::ContainerSocket,
-            HostPermission::HostPath("/".to_owned()),
-        ];
-        if everything.iter().any(|grant| grants.contains(grant)) {
-            return None;
-        }
-        outermost_parent(&grants, path).map(Path::to_owned)
+        outermost_parent(&grants, path).filter(|_| !allows_everything(&grants)).map(Path::to_owned)
+    }
+
+    /// Returns the outermost workspace directory that is or contains a path. Also returns `None` if
+    /// Pods may access the whole machine.
+    pub fn enclosing_workspace(&self, path: &Path) -> Option<&Path> {
+        let directories = self.workspace_directories.iter().map(PathBuf::as_path);
+        let enclosing = directories.filter(|directory| path.starts_with(directory));
+        let outermost = enclosing.min_by_key(|directory| directory.components().count());
+        outermost.filter(|_| !allows_everything(&self.grants))
     }
 
     /// Returns the permissions, and each allowed path also with its symbolic links resolved. A link
@@ -175,6 +180,15 @@ impl Policy {
             ),
         }
     }
+}
+
+fn allows_everything(grants: &[HostPermission]) -> bool {
+    let everything = [
+        HostPermission::Privileged,
+        HostPermission::ContainerSocket,
+        HostPermission::HostPath("/".to_owned()),
+    ];
+    everything.iter().any(|grant| grants.contains(grant))
 }
 
 fn host_paths(grants: &[HostPermission]) -> impl Iterator<Item = &Path> {

@@ -352,7 +352,7 @@ async fn machine_context<C: Containers>(
 ) -> MachineContext {
     let options = containers.attempt().options;
     let claims = Claims::new(&runs_dir(&options.data_dir), task);
-    let user_directories = pod::user_directories(pod, &claims);
+    let user_directories = pod::user_directories(pod, &claims, &options.policy);
     MachineContext {
         entrypoint_dir: entrypoint_binary::directory(&options.data_dir),
         claims,

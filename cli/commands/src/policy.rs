@@ -1,12 +1,18 @@
 //! Creates the policy that defines what tasks may access on this machine, from the `--allow-*`
 //! flags.
 
+use std::path::Path;
+
 use tenon_agent::backends::docker::endpoint::{Endpoint, endpoint};
 use tenon_agent::policy::{Policy, is_capability};
+use tenon_engine::RunId;
+use tenon_engine::command::RunObject;
+use tenon_intake::local_directories;
 use tenon_tekton::pod::HostPermission;
 
 use crate::args::{BackendChoice, PolicyArgs};
 use crate::exit::{Exit, Failure};
+use crate::protect::copies_directory;
 
 /// Creates the policy for what tasks may access on this machine. Error messages suggest flags of
 /// `command` for granting more access.
@@ -59,10 +65,19 @@ pub fn create_policy(
         step_memory: args.step_memory_mib.map(|mib| mib << 20),
         total_memory: None,
         host_ports,
+        workspace_directories: Vec::new(),
         socket: match endpoint() {
             Ok(Endpoint::Unix(path)) => Some(path),
             // The Docker daemon runs on another machine, or its address is invalid.
             _ => None,
         },
     })
+}
+
+/// Records the workspace directories of a run in a policy, and allows their copies.
+pub fn add_workspaces(policy: &mut Policy, state_dir: &Path, id: RunId, run: &RunObject) {
+    let copies = copies_directory(state_dir, id);
+    policy.grants.push(HostPermission::HostPath(copies.display().to_string()));
+    policy.workspace_directories.push(copies);
+    policy.workspace_directories.extend(local_directories(run).into_iter().map(Into::into));
 }

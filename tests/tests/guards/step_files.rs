@@ -91,7 +91,15 @@ fn a_sub_path_on_a_remote_daemon_cannot_be_replaced_either() {
     let options = ["--host=tcp://127.0.0.1:2375", "--tls=false"];
     let daemon = Daemon::start_with(&options, &[base.path(), "/dev/shm".as_ref()]);
     daemon.copy_image("busybox");
-    check_replaced_sub_path(&Tenon::far(base.path(), &daemon));
+    let tenon = Tenon::far(base.path(), &daemon);
+    check_replaced_sub_path(&tenon);
+
+    // The agent does not probe a directory that the task may not use.
+    let forbidden = tenon.dir().join("forbidden");
+    let csi = json!({"driver": "directory.tenon.dev", "volumeAttributes": {"path": forbidden}});
+    let task = json!({"volumes": [{"name": "v", "csi": csi}], "steps": [step("true", &[])]});
+    tenon.run(&task_run(&json!({"taskSpec": task})), &[]).expect(5);
+    assert!(!forbidden.exists());
     assert_eq!(daemon.says(&["volume", "ls", "-q"]), "");
 }
 

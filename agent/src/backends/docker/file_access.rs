@@ -140,8 +140,11 @@ impl UserDirectories {
     /// outside of the known directories are returned unchanged.
     pub fn map(&self, path: &Path) -> PathBuf {
         let known = self.known();
-        let mut pairs = known.iter().filter_map(|(own, host)| Some((own, host.as_ref()?)));
-        let mapped = pairs.find_map(|(own, host)| Some(host.join(path.strip_prefix(own).ok()?)));
+        let pairs = known
+            .iter()
+            .filter_map(|(own, host)| Some((host.as_ref()?, path.strip_prefix(own).ok()?)));
+        let innermost = pairs.min_by_key(|(_, rest)| rest.components().count());
+        let mapped = innermost.map(|(host, rest)| host.join(rest));
         // Joining an empty path would add a slash.
         mapped.map_or_else(|| path.to_owned(), |path| path.components().collect())
     }

@@ -33,10 +33,10 @@ use super::{RunSettings, exit_code, open_store, otlp_logs, otlp_traces, watch, w
 use crate::args::{BackendChoice, OnFailureChoice, Output};
 use crate::claims::claim_directories;
 use crate::exit::{Exit, Failure, state_directory_failure};
-use crate::policy::create_policy;
+use crate::policy::{add_workspaces, create_policy};
 use crate::protect::{
-    SavedState, clean_up_and_reclaim, copies_directory, reclaim_ownership, report_changes,
-    save_before, writable_directories,
+    SavedState, clean_up_and_reclaim, reclaim_ownership, report_changes, save_before,
+    writable_directories,
 };
 use crate::references::omit_reported_errors;
 use crate::runs::Project;
@@ -411,9 +411,15 @@ fn backend_config<'a>(
     let args = &settings.args;
     let mut policy = create_policy(&args.policy, args.backend, "tenon run")?;
     policy.grants.extend(bound_directories(&args.workspace).map(HostPermission::HostPath));
-    let copies =
-        runs.iter().map(|run| copies_directory(&settings.state_dir, run.submission.run_id));
-    policy.grants.extend(copies.map(|dir| HostPermission::HostPath(dir.display().to_string())));
+    policy.workspace_directories.extend(bound_directories(&args.workspace).map(Into::into));
+    for run in runs {
+        add_workspaces(
+            &mut policy,
+            &settings.state_dir,
+            run.submission.run_id,
+            &run.submission.run,
+        );
+    }
     let chosen_by_tenon = args.backend == BackendChoice::Auto;
     Ok(BackendConfig {
         owner: Owner::Process,

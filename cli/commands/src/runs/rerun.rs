@@ -18,14 +18,12 @@ use tenon_intake::{self as intake, PreparedRun, copy_directories, rebind};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::object::Object;
-use tenon_tekton::pod::HostPermission;
 
 use crate::args::{BackendChoice, KubeArgs, PolicyArgs, ProtectArgs, RunArgs, RunsRerunArgs};
 use crate::claims::claim_directories;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::is_secret_flag;
-use crate::policy::create_policy;
-use crate::protect::copies_directory;
+use crate::policy::{add_workspaces, create_policy};
 use crate::run::backend::BackendConfig;
 use crate::run::{RunSettings, bound_directories, execute, prepare};
 use crate::{input, pipelines_as_code, random, terminal};
@@ -54,7 +52,10 @@ impl StoredRequest {
         let file = |name: &str| settings.secrets.get(name).cloned().unwrap_or_default();
         let args = &settings.args;
         let mut policy = args.policy.clone();
-        policy.allow_host_path.extend(bound_directories(&args.workspace));
+        let own = intake::local_directories(&prepared.submission.run);
+        policy
+            .allow_host_path
+            .extend(bound_directories(&args.workspace).filter(|it| own.contains(it)));
         StoredRequest {
             original: StoredRunInput::new(prepared, file),
             backend: args.backend,
@@ -78,9 +79,7 @@ impl StoredRequest {
     /// start the same environment.
     pub fn backend(&self, state_dir: &Path, run: RunId) -> Result<StoredBackend, Failure> {
         let mut policy = create_policy(&self.policy, self.backend, "tenon run")?;
-        policy
-            .grants
-            .push(HostPermission::HostPath(copies_directory(state_dir, run).display().to_string()));
+        add_workspaces(&mut policy, state_dir, run, &self.original.submission.run);
         Ok(StoredBackend {
             data_dir: state_dir.join("agent"),
             image_map: self.image_map.clone(),
