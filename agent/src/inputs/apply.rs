@@ -29,6 +29,8 @@ pub struct Conflicts {
     pub kept: Vec<PathBuf>,
     /// The paths that somebody else has changed since the task started, and that were replaced.
     pub overwritten: Vec<PathBuf>,
+    /// The outputs of earlier runs of the task that remain beside its new ones.
+    pub outdated: Vec<PathBuf>,
 }
 
 /// Applies the changes of one task to one workspace.

@@ -291,11 +291,13 @@ impl InputFiles {
         newest_input_ns: Option<i64>,
     ) -> io::Result<Conflicts> {
         let workspace = &self.state.workspaces[index];
+        let list = OutputList::new(&self.data_dir, &self.state.task, workspace);
+        let outdated = list.find_outdated(workspace, &changes.changes)?;
         // The list comes first, so that it is complete if the agent is killed.
-        OutputList::new(&self.data_dir, &self.state.task, workspace).add(&changes.changes)?;
+        list.add(&changes.changes)?;
         let id = ChunkId::of(format!("{}-{index}", self.key).as_bytes()).to_string();
-        Applier::new(workspace, open, earlier_outputs, &id[..16], newest_input_ns)
-            .apply(&changes.changes)
+        let applier = Applier::new(workspace, open, earlier_outputs, &id[..16], newest_input_ns);
+        Ok(Conflicts { outdated, ..applier.apply(&changes.changes)? })
     }
 
     /// Returns the path that precedes the files of a workspace in messages.

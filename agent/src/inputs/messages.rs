@@ -52,7 +52,13 @@ pub fn describe_conflicts(conflicts: &Conflicts) -> Vec<String> {
     let overwritten = name_paths(&conflicts.overwritten).map(|paths| {
         format!("warning: the task has overwritten the changes of another task to {paths}")
     });
-    [kept, overwritten].into_iter().flatten().collect()
+    let outdated = name_paths(&conflicts.outdated).map(|paths| {
+        format!(
+            "warning: the workspace still has outputs that this task no longer creates: {paths}; the \
+             task cannot see them, so delete them in an earlier task or by hand"
+        )
+    });
+    [kept, overwritten, outdated].into_iter().flatten().collect()
 }
 
 /// Returns the error message for files that a task would replace without having seen them, or `None`

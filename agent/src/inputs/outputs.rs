@@ -28,6 +28,9 @@ const MAX_OUTPUTS: usize = 1_000_000;
 const MAX_LISTS: usize = 2_000;
 /// The maximum total size of the lists in bytes.
 const MAX_TOTAL_BYTES: u64 = 256 << 20;
+/// The maximum number of entries, and of bytes, that the search for leftovers reads.
+const MAX_SEARCHED_ENTRIES: usize = 10_000;
+const MAX_SEARCHED_BYTES: u64 = 64 << 20;
 
 /// A hash of the path and content of a file or link.
 pub type OutputHash = [u8; 16];
@@ -70,6 +73,39 @@ pub fn find_replaced(workspace: &Workspace, changes: &[Change]) -> io::Result<Ve
     Ok(replaced)
 }
 
+/// Returns the files and links that are in the directories which the task has created in its view,
+/// but that it has not written. The search is limited, so it may miss some.
+fn find_leftovers(workspace: &Workspace, changes: &[Change]) -> io::Result<Vec<Entry>> {
+    let written: HashSet<&Path> = changes.iter().map(Change::path).collect();
+    let created = new_entries(changes).filter(|entry| entry.is_directory());
+    let mut pending: Vec<PathBuf> = created.map(|entry| entry.path().to_owned()).collect();
+    let (mut tree, mut leftovers) = (workspace.open()?, Vec::new());
+    let (mut unread_entries, mut unread_bytes) = (MAX_SEARCHED_ENTRIES, MAX_SEARCHED_BYTES);
+    while let Some(parent) = pending.pop() {
+        let Ok(Some(directory)) = tree.find(&parent) else { continue };
+        for name in directory.names(VIEW_LIMITS.entries).unwrap_or_default() {
+            let path = parent.join(&name);
+            if written.contains(path.as_path()) {
+                continue;
+            }
+            let Some(rest) = unread_entries.checked_sub(1) else { return Ok(leftovers) };
+            unread_entries = rest;
+            let Ok(Some(node)) = directory.child(&name) else { continue };
+            let mut entry = node.describe(&path)?;
+            if entry.is_directory() {
+                pending.push(path);
+                continue;
+            }
+            if entry.is_file() && entry.size <= unread_bytes {
+                unread_bytes -= entry.size;
+                entry.content = node.hash().unwrap_or_default();
+            }
+            leftovers.push(entry);
+        }
+    }
+    Ok(leftovers)
+}
+
 /// The outputs that the attempts of one task have written to one workspace on this machine.
 pub struct OutputList {
     dir: PathBuf,
@@ -86,6 +122,28 @@ impl OutputList {
 
     pub fn read(&self) -> io::Result<HashSet<OutputHash>> {
         Ok(read_hashes(&self.open()?)?.into_iter().collect())
+    }
+
+    /// Returns earlier outputs that would remain beside these changes. They are not removed, because
+    /// a task that starts with `rm -rf dist` makes the same changes as one that collects reports.
+    pub fn find_outdated(
+        &self,
+        workspace: &Workspace,
+        changes: &[Change],
+    ) -> io::Result<Vec<PathBuf>> {
+        let creates_directory = new_entries(changes).any(Entry::is_directory);
+        let mut known = if creates_directory { self.read()? } else { HashSet::new() };
+        for hash in hash_outputs(changes) {
+            known.remove(&hash);
+        }
+        if known.is_empty() {
+            return Ok(Vec::new());
+        }
+        let leftovers = find_leftovers(workspace, changes)?;
+        let own = leftovers.iter().filter(|entry| known.contains(&hash_output(entry)));
+        let mut paths: Vec<PathBuf> = own.map(|entry| entry.path().to_owned()).collect();
+        paths.sort();
+        Ok(paths)
     }
 
     /// Adds the outputs among these changes to the list.

@@ -299,6 +299,19 @@ fn a_task_only_replaces_the_outputs_that_it_has_written_itself() {
 }
 
 #[test]
+fn outputs_that_a_task_no_longer_creates_are_reported() {
+    let project = Project::new("src", &["src/a", "dist/notes"]);
+    let build = |names: &[&str]| {
+        let steps = |view: &Path| names.iter().for_each(|it| write(&view.join(it), it));
+        project.run(steps).1.outdated
+    };
+    assert!(build(&["dist/a", "dist/b", "dist/old/c"]).is_empty());
+    assert_eq!(build(&["dist/a"]), [Path::new("dist/b"), Path::new("dist/old/c")]);
+    assert_eq!(project.read("dist/b"), "dist/b");
+    assert!(build(&["dist/a", "dist/b", "dist/old/c"]).is_empty());
+}
+
+#[test]
 fn another_agent_recognises_the_outputs_in_a_shared_claim_by_the_cached_results() {
     let mut project = Project::new("src", &["src/a"]);
     let (result, _) = project.run(|view| write(&view.join("log"), "first"));
