@@ -119,7 +119,10 @@ impl Team {
     fn has_status_for(&self, rerun: &Value) -> bool {
         let id = text(&rerun["run"]["id"]);
         let heard = self.forge.heard.lock().unwrap();
-        heard.iter().any(|(_, _, body)| text(&body["target_url"]).ends_with(&id))
+        heard
+            .iter()
+            .filter_map(|(_, _, body)| body["target_url"].as_str())
+            .any(|url| url.ends_with(&id))
     }
 
     async fn submit(&self, manifest: &str) -> Value {
