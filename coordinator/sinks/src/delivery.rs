@@ -12,7 +12,7 @@ use tenon_excerpt::FailureCause;
 use crate::chat::ChatNotice;
 use crate::message::{Message, Request, id_number};
 use crate::outbox::{Outbox, Step};
-use crate::progress::{Health, Progress};
+use crate::progress::{Health, PipelineChange, Progress};
 use crate::sink::{Format, Sink};
 use crate::{cloud_event, webhook};
 
@@ -70,9 +70,8 @@ struct Outgoing {
     message: Message,
     /// The number of events in the message.
     events: usize,
-    /// The pipeline state change that this message reports: the pipeline's name, and `true` if it
-    /// broke or `false` if it was fixed.
-    turn: Option<(String, bool)>,
+    /// The pipeline state change that this message reports.
+    turn: Option<PipelineChange>,
     /// The number of records that this message reports as lost, because they were deleted from the
     /// event log before they were read.
     lost: u64,
@@ -216,34 +215,36 @@ impl Delivery {
                 // A cancelled run does not show whether the pipeline works.
                 _ => continue,
             };
-            let Some(pipeline) = self.find_reported_pipeline(event, runs) else { continue };
-            let pipeline = pipeline.to_string();
+            let Some(origin) = self.find_reported_origin(event, runs) else { continue };
+            let name = event.pipeline_name().unwrap_or_default();
+            let pipeline = PipelineKey::new(&origin, name).to_string();
             if known.broken.contains(&pipeline) == is_broken {
                 continue;
             }
-            known.set_broken(pipeline.clone(), is_broken);
             let cause = event.run_id.filter(|_| is_broken).and_then(|run| runs.failure_cause(run));
             let notice = ChatNotice::from_run_end(event, &pipeline, is_broken, cause, &self.base);
             let id = format!("msg_{}_{}", self.uid, id_number(event, *index));
             let message = notice.message(chat, id);
-            let turn = Some((pipeline, is_broken));
+            let change =
+                PipelineChange { pipeline, is_main_branch: origin.is_main_branch, is_broken };
+            known.record(change.clone());
+            let turn = Some(change);
             messages.push((Outgoing { turn, ..Outgoing::new(message) }, index + 1));
         }
         messages
     }
 
-    /// Returns the pipeline of an event's run. Returns `None` if the chat gets no messages about
+    /// Returns the origin of an event's run. Returns `None` if the chat gets no messages about
     /// the run's branch, if the run repeats an older commit or has the params of a submitter, or if
     /// the run was deleted.
-    fn find_reported_pipeline(
+    fn find_reported_origin(
         &self,
         event: &Event,
         runs: &mut dyn RunLookup,
-    ) -> Option<PipelineKey> {
+    ) -> Option<VerifiedOrigin> {
         let origin = runs.origin(event.run_id?)?;
-        let pipeline = PipelineKey::new(&origin, event.pipeline_name().unwrap_or_default());
         let is_representative = !origin.is_outdated && !origin.has_params_of_submitter;
-        (is_representative && self.sink.reports_origin(&origin)).then_some(pipeline)
+        (is_representative && self.sink.reports_origin(&origin)).then_some(origin)
     }
 
     /// Returns the next request to send, or `None` if no message is queued.
@@ -257,8 +258,8 @@ impl Delivery {
             SinkResponse::Status { status: 200..=299, .. } => {
                 if let Some(taken) = self.outbox.remove_sent() {
                     self.progress.lost += taken.lost;
-                    if let Some((pipeline, is_broken)) = taken.turn {
-                        self.progress.set_broken(pipeline, is_broken);
+                    if let Some(change) = taken.turn {
+                        self.progress.record(change);
                     }
                 }
                 self.rejections = 0;

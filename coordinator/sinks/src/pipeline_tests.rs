@@ -9,10 +9,10 @@ use tenon_engine::{Event, Kind, RunId, Time, VerifiedOrigin};
 use crate::{Delivery, Format, Progress, RunLookup, Sink, SinkResponse};
 
 /// The repository, branch, pull request and final status of a run of the pipeline `web/build`.
-type TestRun = (&'static str, &'static str, &'static str, Status);
+type TestRun<'a> = (&'a str, &'a str, &'a str, Status);
 
 /// Stored runs. The ID of each run is its position.
-struct StoredRuns<'a>(&'a [TestRun]);
+struct StoredRuns<'a>(&'a [TestRun<'a>]);
 
 impl RunLookup for StoredRuns<'_> {
     fn labels(&mut self, _: RunId) -> BTreeMap<String, String> {
@@ -40,8 +40,8 @@ fn chat(branches: &[&str]) -> Sink {
 }
 
 /// Returns the headlines of the messages that a chat gets for these runs.
-fn headlines(sink: Sink, runs: &[TestRun]) -> Vec<String> {
-    let run_end = |(index, run): (u64, &TestRun)| {
+fn headlines(sink: Sink, runs: &[TestRun<'_>]) -> Vec<String> {
+    let run_end = |(index, run): (u64, &TestRun<'_>)| {
         let mut event = Event::new(Kind::RunEnd, Time(0));
         event.run_id = Some(RunId(ulid::Ulid(index.into())));
         event.namespace = Some("web".to_owned());
@@ -50,7 +50,8 @@ fn headlines(sink: Sink, runs: &[TestRun]) -> Vec<String> {
         (index, event)
     };
     let mut delivery = Delivery::new("uid", sink, Progress::from(0), "http://c1:7070");
-    delivery.fill(100, (0..).zip(runs).map(run_end).collect(), &mut StoredRuns(runs));
+    let events = (0..).zip(runs).map(run_end).collect();
+    delivery.fill(runs.len() as u64, events, &mut StoredRuns(runs));
     let mut headlines = Vec::new();
     while let Some(request) = delivery.request(Time(0)) {
         let body: Value = serde_json::from_str(&request.body).unwrap();
@@ -75,6 +76,17 @@ fn only_a_success_of_the_same_repository_and_branch_fixes_a_pipeline() {
     let expected = ["web/build (shop, main) is broken", "web/build (shop, main) works again"];
     assert_eq!(headlines(chat(&[]), &runs), expected);
     assert_eq!(headlines(chat(&["*"]), &runs), expected);
+}
+
+#[test]
+fn many_other_broken_pipelines_do_not_hide_the_recovery_of_a_main_branch() {
+    let branches: Vec<String> = (0..1_001).map(|number| format!("topic-{number}")).collect();
+    let mut runs = vec![("shop", "main", "", Failed)];
+    runs.extend(branches.iter().map(|branch| ("shop", branch.as_str(), "", Failed)));
+    runs.extend([("shop", "main", "", Succeeded), ("shop", "topic-1000", "", Succeeded)]);
+    let expected =
+        ["web/build (shop, main) works again", "web/build (shop, topic-1000) works again"];
+    assert_eq!(headlines(chat(&["*"]), &runs)[1_002..], expected);
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! The progress of the delivery to a sink. It is replicated, so that a new leader can continue
 //! there.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 
-/// The maximum number of broken pipelines tracked for each chat. Beyond this limit, the oldest are
-/// forgotten and their recovery is not announced.
+/// The maximum number of broken pipelines tracked for each chat. Beyond this limit, one is
+/// forgotten and its recovery is not announced.
 const MAX_BROKEN_PIPELINES: usize = 1000;
 
 /// Whether a sink accepts messages.
@@ -49,15 +51,27 @@ pub struct Progress {
     /// The number of events that were skipped, because the sink always rejected them.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub rejected: u64,
-    /// The pipelines that were reported to a chat as broken, the oldest first. Empty for other
-    /// sinks.
+    /// The pipelines that were reported to a chat as broken: those of main branches, followed by the
+    /// others. Each part begins with the oldest. Empty for other sinks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken: Vec<String>,
+    /// The number of entries at the start of `broken` that belong to main branches. Older releases
+    /// drop this field, and count all entries as others.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub broken_on_main: usize,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
+}
+
+/// A message's news that a pipeline is broken or works again.
+#[derive(Clone, Debug)]
+pub(crate) struct PipelineChange {
+    /// The text of the pipeline's key, which begins with `NAMESPACE/`.
+    pub pipeline: String,
+    pub is_main_branch: bool,
+    pub is_broken: bool,
 }
 
 /// A sink's delivery progress, tagged with the version of the sink configuration that it belongs
@@ -77,14 +91,53 @@ impl Progress {
         Progress { next, ..Progress::default() }
     }
 
-    /// Records a pipeline as broken or fixed.
-    pub(crate) fn set_broken(&mut self, pipeline: String, is_broken: bool) {
-        self.broken.retain(|known| *known != pipeline);
-        if is_broken {
-            if self.broken.len() >= MAX_BROKEN_PIPELINES {
-                self.broken.remove(0);
+    /// Records a pipeline as broken or fixed. Other pipelines never displace those of main branches.
+    pub(crate) fn record(&mut self, change: PipelineChange) {
+        let mut others = self.broken.split_off(self.broken_on_main.min(self.broken.len()));
+        let main = &mut self.broken;
+        main.retain(|known| *known != change.pipeline);
+        others.retain(|known| *known != change.pipeline);
+        match (change.is_broken, change.is_main_branch) {
+            (true, true) => main.push(change.pipeline),
+            (true, false) => others.push(change.pipeline),
+            (false, _) => {}
+        }
+        if main.len() + others.len() > MAX_BROKEN_PIPELINES {
+            forget_one(if others.is_empty() { &mut *main } else { &mut others });
+        }
+        self.broken_on_main = main.len();
+        main.append(&mut others);
+    }
+}
+
+/// Removes the oldest pipeline of the namespace that has the most.
+fn forget_one(pipelines: &mut Vec<String>) {
+    let namespaces = || pipelines.iter().map(|pipeline| pipeline.split('/').next());
+    let mut counts = BTreeMap::new();
+    for namespace in namespaces() {
+        *counts.entry(namespace).or_insert(0_usize) += 1;
+    }
+    let most = counts.values().max();
+    let oldest = namespaces().position(|namespace| counts.get(&namespace) == most);
+    if let Some(oldest) = oldest {
+        pipelines.remove(oldest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_with_many_broken_pipelines_displaces_its_own() {
+        for is_main_branch in [false, true] {
+            let mut progress = Progress::default();
+            let many = (0..MAX_BROKEN_PIPELINES).map(|number| format!("noisy/{number}"));
+            for pipeline in std::iter::once("web/build".to_owned()).chain(many) {
+                progress.record(PipelineChange { pipeline, is_main_branch, is_broken: true });
             }
-            self.broken.push(pipeline);
+            assert_eq!(progress.broken.len(), MAX_BROKEN_PIPELINES);
+            assert_eq!(progress.broken[..2], ["web/build", "noisy/1"]);
         }
     }
 }
