@@ -32,6 +32,17 @@ pub fn check_namespace(requested: &str, allowed: &str) -> Result<()> {
     Err(Fault::new(codes::INVALID_NAMESPACE, message).hint(hint))
 }
 
+/// Fails if a Kubernetes cluster would execute the code of a fork. There, a run can mount the Secrets
+/// of all concurrent runs, including the token of its repository.
+pub(crate) fn check_backend(submission: &Submission, origin: &VerifiedOrigin) -> Result<()> {
+    if !(submission.delegated && origin.from_fork) {
+        return Ok(());
+    }
+    let message = "a fork cannot run on Kubernetes, where it could read the tokens of other runs";
+    Err(Fault::new(codes::INVALID_FOR_CLUSTER, message)
+        .hint("use another backend, or push the reviewed commit to a branch of the repository"))
+}
+
 /// Returns the origin of a stored run, for decisions that grant access.
 ///
 /// Older releases stored only the Git event, or nothing. Labels then only add details to a verified

@@ -20,7 +20,7 @@ use super::Handle;
 use super::agents::explain_agents;
 use super::documents::document;
 use super::membership::{stopping_error, to_wall_clock};
-use super::origins::{check_namespace, copy_claims, trusted_origin};
+use super::origins::{check_backend, check_namespace, copy_claims, trusted_origin};
 use super::repositories::{activity, limited_secrets, secrets};
 use crate::{api_types, blocking};
 
@@ -88,6 +88,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<StartedRun> {
         check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
+        check_backend(&prepared.submission, &origin)?;
         let values = prepared.materials.values_to_mask();
         self.apply_secret_limits(&mut prepared, &origin).await?;
         secrets::check_placeholders_are_valid(&prepared, &values)?;

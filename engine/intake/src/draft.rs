@@ -23,12 +23,11 @@ use tenon_engine::Time;
 use tenon_engine::resolved::{Reference, ResolvedReference};
 use tenon_tekton::load::Source;
 
-use super::error::{Error, Result};
+use super::error::Result;
 use super::{
     FetchedReference, FetchedReferencesByKey, PreparedRun, RequestNotice, RunRequest, RunSeed,
     SecretAccess, StoredObjects, prepare_with,
 };
-use crate::codes;
 
 /// A request to start runs, together with the remote Tasks and Pipelines that were fetched for it
 /// so far.
@@ -115,15 +114,6 @@ impl RequestDraft {
             .map(|recording_shelf| recording_shelf as &mut dyn StoredObjects);
         let mut runs = prepare_with(&self.request, &self.answers, shelf, &mut chance, remark)?;
         for run in &mut runs {
-            if run.submission.delegated && !secret_access.is_all() {
-                let message = "the run of a fork could read all Secrets of a Kubernetes cluster";
-                return Err(Error::request(
-                    "backend",
-                    codes::INVALID_FOR_CLUSTER,
-                    message.to_owned(),
-                )
-                .hint("allow this with tenon repos add URL --allow-fork-secret '*'"));
-            }
             run.materials.secret_access.clone_from(secret_access);
         }
         Ok(runs)

@@ -188,6 +188,25 @@ async fn a_fork_gets_only_the_credentials_that_an_operator_allows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fork_cannot_run_on_kubernetes_even_with_all_secrets_of_the_namespace() {
+    let labels = "  labels: {tenon.dev/backend: cluster}\n  annotations:\n";
+    let check = run("check", &ON_REQUEST).replace("  annotations:\n", labels);
+    let mut project = Project::add(&[(".tekton/check.yaml", &*check)]).await.process();
+    let shown = project.configure(json!({"allowForkSecrets": ["*"]})).await;
+    assert_eq!(shown["repository"]["forkSecrets"], json!(["*"]), "{shown:#}");
+
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    let approved = project.deliver("approve", maintainer_comment(&commit, "/ok-to-test")).await;
+    assert!(started(&approved).is_empty(), "{approved:#}");
+    project.wait_for_description("a fork cannot run on Kubernetes").await;
+
+    let own = project.deliver("own", request(&commit, 8, "open", false)).await;
+    assert_eq!(started(&own).len(), 1, "{own:#}");
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_fork_cannot_choose_the_trace_of_its_run() {
     let chosen = format!("00-{}-{}-01", "1".repeat(32), "2".repeat(16));
     let annotation = format!("  annotations:\n    tekton.dev/pipelinerunSpanContext: {chosen}\n");
