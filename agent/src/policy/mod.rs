@@ -52,7 +52,8 @@ pub struct Policy {
     /// The TCP ports of the machine's loopback interface that steps can reach at [`HOST_NAME`].
     pub host_ports: Vec<u16>,
     /// The directories that Pods may mount because the user has bound them to workspaces. Unlike
-    /// other allowed paths, these are paths of the agent, which a Docker daemon may not share.
+    /// other allowed paths, these are paths of the agent, which a Docker daemon may not share. They
+    /// had no symbolic links when they were bound.
     pub workspace_directories: Vec<PathBuf>,
 }
 
@@ -155,11 +156,15 @@ impl Policy {
     }
 
     /// Returns the permissions, and each allowed path also with its symbolic links resolved. A link
-    /// inside of another allowed path is not resolved, because a Pod may have created it.
+    /// inside of another allowed path, or in the path of a workspace, is not resolved, because a Pod
+    /// may have created it.
     #[expect(clippy::disallowed_methods, reason = "paths that only the machine's owner controls")]
     fn grants_with_real_paths(&self) -> Vec<HostPermission> {
         let outermost = host_paths(&self.grants).map(|path| {
             let parent = outermost_parent(&self.grants, path).unwrap_or(path);
+            if self.workspace_directories.iter().any(|workspace| workspace == parent) {
+                return None;
+            }
             Some(parent.canonicalize().ok()?.join(path.strip_prefix(parent).ok()?))
         });
         let real = outermost.flatten().map(|path| path.components().collect::<PathBuf>());
@@ -285,6 +290,8 @@ mod tests {
         let policy = Policy { grants: grant(&link), ..Policy::default() };
         assert_eq!(policy.check_path("it", &real.join("below")), Ok(()));
         assert!(policy.check_path("it", &dir).is_err());
+        let replaced = Policy { workspace_directories: vec![link], ..policy.clone() };
+        assert!(replaced.check_path("it", &real).is_err(), "a link has replaced the workspace");
         let socket = real.join("engine.sock");
         std::fs::write(&socket, "").unwrap();
         let policy = Policy { socket: Some(socket.clone()), ..policy };

@@ -333,6 +333,16 @@ fn a_rerun_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
 }
 
 #[test]
+fn a_shell_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
+    let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "false"))]);
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src"]).expect(5);
+    fs::remove_dir_all(checkout.0.dir().join("clone/src")).unwrap();
+    checkout.link("src", "../outside");
+    let error = checkout.tenon(&["shell", "latest", "--", "cat", "/w/marker"]).expect(2).stderr;
+    assert!(error.contains("[workspace/link]"), "{error}");
+}
+
+#[test]
 fn an_undo_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
     let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "echo changed > /w/marker"))]);
     checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src"]).expect(0);

@@ -102,6 +102,7 @@ fn open_for_ended_run(
 ) -> Result<i32, Failure> {
     let stored = store.get(run.id, RunFile::Objects)?;
     let shown = store.objects(run.id)?.unwrap_or_default();
+    crate::protect::check_bound_directories(&request.original.submission)?;
     let stored_backend = request.backend(state_dir, run.id)?;
     let past = EndedRun::new(request.original, stored.as_deref(), &shown);
     let past = past.map_err(|error| Failure::new(Exit::Internal, error))?;
