@@ -68,6 +68,30 @@ fn the_workspace_of_a_job_does_not_lead_to_other_files_of_the_machine() {
 }
 
 #[test]
+fn a_directory_in_the_workspace_of_a_job_can_be_a_separate_mount() {
+    let tenon = Tenon::docker();
+    let greeting = tenon.file("cache/sub/greeting", "cached\n");
+    let cache = format!("{}:/builds/app/out", greeting.ancestors().nth(2).unwrap().display());
+    let volume = |name: &str, path: &str| {
+        let csi = json!({"driver": "directory.tenon.dev", "volumeAttributes": {"path": path}});
+        json!({"name": name, "csi": csi})
+    };
+    let mounts = [json!({"name": "a", "mountPath": "/a"}), json!({"name": "b", "mountPath": "/b"})];
+    let script = "cat /a/sub/greeting /b/greeting";
+    let spec = json!({
+        "workspaces": [{"name": "source"}],
+        "volumes": [volume("a", "/builds/app/out"), volume("b", "/builds/app/out/sub")],
+        "steps": [{"image": "busybox", "script": script, "volumeMounts": mounts}],
+    });
+    let task = json!({
+        "apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "t"}, "spec": spec,
+    });
+    let options = ["-v", "/var/run/docker.sock:/var/run/docker.sock", "-v", &cache];
+    let output = run_task(&tenon, &task.to_string(), &options, "source=.").expect(0);
+    assert_eq!(output.log(), ["cached", "cached"]);
+}
+
+#[test]
 fn a_job_without_docker_is_told_which_capabilities_it_lacks() {
     let output = run_in_container(&[], "source=.");
     let text = output.stdout + &output.stderr;

@@ -90,8 +90,8 @@ impl VolumeLocation {
     }
 }
 
-/// Returns the directories of this machine that the user has bound to volumes of a Pod, and the
-/// workspace directories that contain them. Omits all paths that the policy does not allow.
+/// Returns the directories of this machine that the user has bound to volumes of a Pod, and their
+/// parents within workspaces. Omits all paths that the policy does not allow.
 pub fn user_directories(pod: &Pod, claims: &Claims, policy: &Policy) -> Vec<PathBuf> {
     let directory = |volume: &Volume| {
         let claim = volume.persistent_volume_claim.as_ref();
@@ -103,7 +103,8 @@ pub fn user_directories(pod: &Pod, claims: &Claims, policy: &Policy) -> Vec<Path
         (policy.check_path("", &path).is_ok() && ConfinedDir::open(&path).is_ok()).then_some(path)
     };
     let mut directories: Vec<PathBuf> = pod.volumes.iter().filter_map(directory).collect();
-    let enclosing = directories.iter().filter_map(|path| policy.enclosing_workspace(path));
+    let enclosing = directories.iter().flat_map(|path| path.ancestors().skip(1));
+    let enclosing = enclosing.filter(|parent| policy.enclosing_workspace(parent).is_some());
     let enclosing: Vec<PathBuf> = enclosing.map(Path::to_owned).collect();
     directories.extend(enclosing);
     directories

@@ -114,12 +114,20 @@ impl PinnedMounts {
         let failed = |error| Failure::from_docker(&format!("cannot start {}", self.name), &error);
         let (mut mounts, mut arguments) = (Vec::new(), vec!["pin".to_owned()]);
         for (number, bind) in self.directories.iter().enumerate() {
-            let (root, rest) = bind.split_source();
+            let source = daemon_path(bind, &bind.source);
+            // If the agent runs in a container, the source can be in another mount than its parents.
+            let parents = bind.source.ancestors();
+            let parents = parents.take_while(|parent| parent.starts_with(bind.split_source().0));
+            let parents = parents.map(|parent| daemon_path(bind, parent));
+            let (root, rest) = parents
+                .filter_map(|parent| Some((source.strip_prefix(&parent).ok()?, parent)))
+                .max_by_key(|(rest, _)| rest.components().count())
+                .map_or_else(|| (source.clone(), Path::new("")), |(rest, parent)| (parent, rest));
             let volume = self.volume_name(number);
-            let request = volume_request(&volume, &daemon_path(bind, &bind.source), &labels);
+            let request = volume_request(&volume, &source, &labels);
             docker.create_volume(request).await.map_err(failed)?;
             mounts.push(create::volume_mount(&volume, &pinned::pinned_path(number), true));
-            mounts.push(helper::bind(&daemon_path(bind, root), &pinned::root_path(number), true));
+            mounts.push(helper::bind(&root, &pinned::root_path(number), true));
             arguments.push(rest.to_string_lossy().into_owned());
         }
         let image = image::ensure(docker).await;
