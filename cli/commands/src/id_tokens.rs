@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use tenon_confined::ConfinedDir;
 use tenon_proto::control::v1::{
     GetIssuerRequest, IdTokenIssuer, IdTokenKey, RotateIssuerKeyRequest, SetIssuerRequest,
 };
@@ -63,12 +64,15 @@ fn export(issuer: &IdTokenIssuer, directory: &Path) -> Result<(), Failure> {
         let message = "there is nothing to export, because this cluster does not issue ID tokens";
         return Err(Failure::new(Exit::Usage, message).hint(ENABLE_HINT));
     }
-    let directory = directory.join(".well-known");
     let files =
         [("openid-configuration", &issuer.discovery_json), ("jwks.json", &issuer.key_set_json)];
     for (name, json) in files {
-        let path = directory.join(name);
-        let written = fs::create_dir_all(&directory).and_then(|()| fs::write(&path, json));
+        let path = directory.join(".well-known").join(name);
+        // The directory can be the cloned repository of a website, with links.
+        let written = fs::create_dir_all(directory).and_then(|()| {
+            let found = ConfinedDir::open(directory)?.find_or_create(".well-known")?;
+            found.into_directory()?.write(name, json.as_bytes(), 0o644)
+        });
         written.map_err(|error| {
             Failure::new(Exit::Environment, format!("cannot write {}: {error}", path.display()))
         })?;

@@ -101,7 +101,11 @@ fn an_admin_rotates_and_exports_the_keys() {
     assert!(fleet.ask(&["id-tokens", "rotate"]).expect(2).stderr.contains("--key-file"));
 
     let public = fleet.tenon.dir().join("public");
+    let outside = fleet.tenon.file("outside", "private");
+    fs::create_dir_all(public.join(".well-known")).unwrap();
+    std::os::unix::fs::symlink(&outside, public.join(".well-known/jwks.json")).unwrap();
     fleet.ask(&["id-tokens", "export", public.to_str().unwrap()]).expect(0);
+    assert_eq!(fs::read_to_string(outside).unwrap(), "private");
     for path in [".well-known/openid-configuration", ".well-known/jwks.json"] {
         let served = http_get(issuer.strip_prefix("http://").unwrap(), &format!("/{path}"));
         assert!(served.unwrap().contains(&fs::read_to_string(public.join(path)).unwrap()));
