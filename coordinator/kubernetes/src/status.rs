@@ -5,6 +5,9 @@ use serde_json::{Map, Value, json};
 
 use crate::kinds::ResourceKind;
 
+/// Maximum number of invalid fields that a response lists.
+pub(crate) const MAX_CAUSES: usize = 100;
+
 /// A Kubernetes `Status` response, returned when a request fails or has no object to return. Error
 /// messages match Kubernetes' wording, because clients parse them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,7 +215,8 @@ impl Status {
         status
     }
 
-    fn unprocessable(subject: &str, causes: Vec<StatusCause>) -> Self {
+    fn unprocessable(subject: &str, mut causes: Vec<StatusCause>) -> Self {
+        causes.truncate(MAX_CAUSES);
         let mut messages: Vec<String> = Vec::new();
         for cause in &causes {
             let message = format!("{}: {}", cause.field, cause.message);
@@ -407,5 +411,14 @@ mod tests {
         assert_eq!(invalid["details"]["kind"], "PipelineRun");
         assert_eq!(invalid["details"]["causes"][0]["field"], "metadata.name");
         assert_eq!(Status::unavailable("later", 3).to_json()["details"]["retryAfterSeconds"], 3);
+    }
+
+    #[test]
+    fn only_the_first_invalid_fields_are_listed() {
+        let maps = kinds::find("", "v1", "configmaps").unwrap();
+        let causes = (0..1000).map(|number| StatusCause::required(&format!("f{number}"), ""));
+        let status = Status::invalid(maps, "x", causes.collect());
+        assert_eq!(status.details.causes.len(), MAX_CAUSES);
+        assert!(status.message.ends_with("f99: Required value]"), "{}", status.message);
     }
 }

@@ -6,7 +6,7 @@ use tenon_tekton::validate::label_faults;
 
 use crate::derived::text;
 use crate::kinds::ResourceKind;
-use crate::status::{Status, StatusCause};
+use crate::status::{MAX_CAUSES, Status, StatusCause};
 
 /// Maximum total size of all annotations of an object in bytes.
 const MAX_ANNOTATIONS_SIZE: usize = 256 << 10;
@@ -79,7 +79,7 @@ fn check_keys(object: &Value, causes: &mut Vec<StatusCause>) {
     };
     for field in ["data", "binaryData"] {
         let keys = object[field].as_object().into_iter().flatten().map(|(key, _)| key);
-        let invalid_keys = keys.filter(|key| !is_valid(key));
+        let invalid_keys = keys.filter(|key| !is_valid(key)).take(MAX_CAUSES);
         causes
             .extend(invalid_keys.map(|key| {
                 StatusCause::invalid(&format!("{field}[{key}]"), &json!(key), KEY_RULE)
