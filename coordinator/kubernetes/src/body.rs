@@ -1,13 +1,17 @@
 //! Parses request bodies in JSON, YAML or protobuf into JSON values.
 
 use serde_json::Value;
-use tenon_tekton::load::parse_tree;
+use tenon_tekton::codes::YAML_LIMIT;
+use tenon_tekton::load::{MAX_DEPTH, parse_limited_tree};
 
 use crate::protobuf;
 use crate::status::Status;
 
 /// The media types that [`read`] accepts, as listed in error messages.
 const MEDIA_TYPES: [&str; 3] = ["application/json", "application/yaml", protobuf::CONTENT_TYPE];
+/// Maximum number of values in a YAML body. Its mappings need no braces, so the estimate of a
+/// request's memory misses them.
+const MAX_YAML_VALUES: usize = 200_000;
 
 /// Parses the object or the options in a request body. `content_type` is the value of the header
 /// `Content-Type`. Returns `None` for an empty body.
@@ -45,7 +49,13 @@ pub fn yaml(body: &[u8]) -> Result<Value, Status> {
     let text = std::str::from_utf8(body)
         .map_err(|_| Status::bad_request("the request body is not valid UTF-8"))?;
     // The parser's message could contain text from the body, and the body can be a Secret.
-    parse_tree(text).map_err(|_| Status::bad_request("the request body is not valid YAML"))
+    parse_limited_tree(text, MAX_YAML_VALUES).map_err(|code| match code {
+        YAML_LIMIT => Status::bad_request(format!(
+            "the YAML in the request body exceeds the limit of {MAX_YAML_VALUES} values or \
+             {MAX_DEPTH} levels, or its aliases copy too much"
+        )),
+        _ => Status::bad_request("the request body is not valid YAML"),
+    })
 }
 
 #[cfg(test)]
@@ -76,5 +86,12 @@ mod tests {
         let deep = "[".repeat(100_000);
         assert_eq!(read("application/json", deep.as_bytes()).unwrap_err().code, 400);
         assert_eq!(read("application/yaml", deep.as_bytes()).unwrap_err().code, 400);
+    }
+
+    #[test]
+    fn a_yaml_body_has_a_limited_number_of_values() {
+        let list = |count| yaml("- a:\n".repeat(count).as_bytes());
+        assert!(list(1000).is_ok());
+        assert!(list(MAX_YAML_VALUES / 2).unwrap_err().message.contains("limit of 200000 values"));
     }
 }

@@ -327,6 +327,20 @@ pub fn parse_embedded_tree(text: &str) -> Result<serde_json::Value, String> {
     first_tree(yaml::parse_within(text, &mut YamlBudget::for_embedded(text)), text)
 }
 
+/// Like [`parse_tree`], for a text with at most `max_values` values. The error is only a code, so it
+/// quotes nothing from the text.
+pub fn parse_limited_tree(
+    text: &str,
+    max_values: usize,
+) -> Result<serde_json::Value, &'static str> {
+    let mut budget = YamlBudget::for_files();
+    budget.max_values = max_values;
+    let parsed = yaml::parse_within(text, &mut budget);
+    let code =
+        parsed.findings.last().map_or(crate::codes::YAML_SYNTAX, |(_, finding)| finding.code);
+    first_tree(parsed, text).map_err(|_| code)
+}
+
 fn first_tree(mut parsed: yaml::ParsedYaml, text: &str) -> Result<serde_json::Value, String> {
     if let Some((_, finding)) = parsed.findings.pop() {
         return Err(finding.message);

@@ -291,8 +291,8 @@ impl<'a> Builder<'a> {
     /// becomes the document root.
     fn add(&mut self, node: Node, merge: bool, parsed: &mut ParsedYaml) -> Result<(), YamlFinding> {
         self.nodes += 1;
-        if self.nodes > MAX_NODES {
-            let message = format!("the text contains more than {MAX_NODES} values");
+        if self.nodes > self.budget.max_values {
+            let message = format!("the text contains more than {} values", self.budget.max_values);
             return Err(limit_error(message, node.span));
         }
         let Some(open) = self.stack.last_mut() else {

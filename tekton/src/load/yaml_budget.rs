@@ -3,6 +3,7 @@
 //! The limits of the parser apply to each text. They are not enough if one request has thousands of
 //! files or annotations, each with a few aliases that expand to the maximum.
 
+use super::yaml::MAX_NODES;
 use crate::budget::ELEMENT_SIZE;
 
 /// The size in bytes of the values and copies in all files that are loaded together.
@@ -18,18 +19,20 @@ const EMBEDDED_FACTOR: usize = 16;
 pub struct YamlBudget {
     bytes_left: usize,
     is_embedded: bool,
+    /// The maximum number of values in each text.
+    pub max_values: usize,
 }
 
 impl YamlBudget {
     /// Creates the budget for a set of files.
     pub fn for_files() -> YamlBudget {
-        YamlBudget { bytes_left: MAX_YAML_SIZE, is_embedded: false }
+        YamlBudget { bytes_left: MAX_YAML_SIZE, is_embedded: false, max_values: MAX_NODES }
     }
 
     /// Creates the budget for YAML in an annotation or a param, in proportion to its length.
     pub fn for_embedded(text: &str) -> YamlBudget {
         let bytes_left = MIN_EMBEDDED_BYTES + text.len() * EMBEDDED_FACTOR;
-        YamlBudget { bytes_left, is_embedded: true }
+        YamlBudget { bytes_left, is_embedded: true, max_values: MAX_NODES }
     }
 
     pub fn bytes_left(&self) -> usize {

@@ -20,12 +20,12 @@ const RULES_REVIEW: &str = "SelfSubjectRulesReview";
 const SELF_REVIEW: &str = "SelfSubjectReview";
 
 /// Handles the Kubernetes self-review requests, in which a client asks for its own identity or
-/// permissions. Returns `None` if `kind` is not a self-review kind.
-pub fn answer_review(caller: &Caller, kind: &ResourceKind, review: Value) -> Option<Value> {
+/// permissions. Returns `None` if `kind` is not a self-review kind. Otherwise, takes `review`.
+pub fn answer_review(caller: &Caller, kind: &ResourceKind, review: &mut Value) -> Option<Value> {
     match kind.kind {
-        ACCESS_REVIEW => Some(access_review(caller, review)),
-        RULES_REVIEW => Some(rules_review(caller, review)),
-        SELF_REVIEW => Some(self_review(caller, review)),
+        ACCESS_REVIEW => Some(access_review(caller, review.take())),
+        RULES_REVIEW => Some(rules_review(caller, review.take())),
+        SELF_REVIEW => Some(self_review(caller, review.take())),
         _ => None,
     }
 }

@@ -46,10 +46,10 @@ pub async fn handle_write(
     let options = WriteOptions::read(&call.parameters)?;
     let format = accept::objects(call.header(header::ACCEPT), IncludedObject::default())?;
     if verb == "create" {
-        let body = parse_object(call, body)
+        let mut body = parse_object(call, body)
             .await?
             .ok_or_else(|| Status::bad_request("the body is empty"))?;
-        if let Some(answer) = permissions::answer_review(caller, at.kind, body.clone()) {
+        if let Some(answer) = permissions::answer_review(caller, at.kind, &mut body) {
             return Ok(json(StatusCode::CREATED, answer.to_string()));
         }
         return create(call, at, body, options, format).await;
@@ -83,14 +83,19 @@ async fn create(
 ) -> Result<Response> {
     let is_generated =
         body.pointer("/metadata/name").and_then(Value::as_str).is_none_or(str::is_empty);
+    // Each try needs a copy, and the text can be a hundred times smaller than the parsed object.
+    let text = compute(move || Ok(body.to_string())).await?;
     let flags = settings::feature_flags(call).await?;
     let mut tries = 0;
     loop {
         tries += 1;
         let fresh = NewObjectValues { now: current_time(), random: random() };
-        let (path, body, flags) = (at.clone(), body.clone(), flags.clone());
-        let ValidatedObject { object: mut new, mut warnings } =
-            compute(move || write::create(&path, body, options, &flags, &fresh)).await?;
+        let (path, text, flags) = (at.clone(), text.clone(), flags.clone());
+        let validate = move || {
+            let body = tenon_kubernetes::body::json(text.as_bytes())?;
+            write::create(&path, body, options, &flags, &fresh)
+        };
+        let ValidatedObject { object: mut new, mut warnings } = compute(validate).await?;
         at.name =
             new.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
         settings::check(&at, &new)?;
