@@ -1,5 +1,7 @@
 //! Estimates the memory that JSON or YAML text needs after parsing.
 
+use serde_json::Value;
+
 /// The estimated memory, in bytes, of a parsed value without its text.
 pub const VALUE_BYTES: usize = 128;
 /// The estimated memory, in bytes, of the first node of a map.
@@ -14,4 +16,14 @@ pub fn estimate(text: &[u8]) -> usize {
         _ => 0,
     };
     text.len() + text.iter().map(extra).sum::<usize>()
+}
+
+/// Returns the estimated memory, in bytes, of a parsed value without its texts.
+pub(crate) fn estimate_structure(value: &Value) -> usize {
+    let inner = match value {
+        Value::Array(items) => items.iter().map(estimate_structure).sum(),
+        Value::Object(fields) => MAP_BYTES + fields.values().map(estimate_structure).sum::<usize>(),
+        _ => 0,
+    };
+    VALUE_BYTES + inner
 }

@@ -3,6 +3,7 @@
 
 use std::ops::ControlFlow;
 
+use serde_json::Value;
 use tenon_fault::{Fault, Result, codes};
 
 use crate::object_keys::{DELIVERY, REPOSITORY};
@@ -35,17 +36,15 @@ impl Handle {
             let (mut others, mut before) = (0, 0);
             member.objects.visit(&key.kind, Some(&key.namespace), &mut |other, record| {
                 let total = if other == *key { &mut before } else { &mut others };
-                let size = object_size(&record.content, is_encrypted);
-                let has_owner = |owner: &str| {
-                    let object = handle.open_object(other, record);
-                    object.is_ok_and(|object| object.content["namespace"] == owner)
-                };
-                if owner.is_none_or(has_owner) {
-                    *total += size;
+                let stored = record.content.clone();
+                let opened = is_encrypted.then(|| handle.open_object(other, record).ok()).flatten();
+                let decrypted = opened.as_ref().map(|object| &*object.content);
+                if owner.is_none_or(|owner| decrypted.is_some_and(|it| it["namespace"] == owner)) {
+                    *total += object_size(&stored, decrypted);
                 }
                 ControlFlow::Continue(())
             })?;
-            let after = object_size(&json, is_encrypted);
+            let after = object_size(&json, change.content.as_ref().filter(|_| is_encrypted));
             if after > before && others + after > limit {
                 let message = format!(
                     "{} {} does not fit into namespace {:?}: its objects of this kind would take \
@@ -64,7 +63,11 @@ impl Handle {
     }
 }
 
-/// Estimates the memory of an object from its stored JSON. Encrypted values cannot be counted.
-fn object_size(stored: &[u8], is_encrypted: bool) -> usize {
-    OBJECT_BYTES + if is_encrypted { stored.len() } else { json_size::estimate(stored) }
+/// Estimates the memory of an object from its stored bytes, and from its content if they are encrypted.
+fn object_size(stored: &[u8], decrypted: Option<&Value>) -> usize {
+    OBJECT_BYTES
+        + decrypted.map_or_else(
+            || json_size::estimate(stored),
+            |content| stored.len() + json_size::estimate_structure(content),
+        )
 }

@@ -106,7 +106,7 @@ async fn a_page_of_large_runs_ends_early() {
 
 #[tokio::test]
 async fn each_namespace_has_its_own_room_for_repositories() {
-    let limits = Limits { namespace_object_bytes: 15_000, ..Limits::default() };
+    let limits = Limits { namespace_object_bytes: 22_000, ..Limits::default() };
     let server = Server::start(limits).await;
     for (name, namespace, expected) in [("a", "one", 200), ("b", "one", 413), ("c", "two", 200)] {
         let repository = json!({

@@ -443,19 +443,33 @@ async fn patches_cannot_grow_the_labels_of_a_run_without_a_limit() {
 #[tokio::test]
 async fn a_full_namespace_only_accepts_changes_that_do_not_grow_it() {
     let server =
-        Server::start(Limits { namespace_object_bytes: 25_000, ..Limits::default() }).await;
+        Server::start(Limits { namespace_object_bytes: 38_000, ..Limits::default() }).await;
     let value = "x".repeat(10_000);
     for name in ["a", "b"] {
         assert_eq!(server.post(MAPS, &map(name, &value)).await.status, 201);
     }
     let (code, _, message) = status(&server.post(MAPS, &map("c", &value)).await);
-    assert!(code == 413 && message.contains("the limit is 25000"), "{code} {message}");
+    assert!(code == 413 && message.contains("the limit is 38000"), "{code} {message}");
     let other = "/api/v1/namespaces/other/configmaps";
     assert_eq!(server.post(other, &map("c", &value)).await.status, 201);
 
     let (path, json) = (format!("{MAPS}/a"), "content-type: application/json\r\n");
     assert_eq!(server.ask("PUT", &path, json, &map("a", "short")).await.status, 200);
     assert_eq!(server.post(MAPS, &map("c", &value)).await.status, 201);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn an_encrypted_object_counts_with_the_memory_of_its_fields() {
+    let server =
+        Server::start(Limits { namespace_object_bytes: 150_000, ..Limits::default() }).await;
+    for (name, expected) in [("a", 201), ("b", 413)] {
+        let metadata = json!({"name": name, "ownerReferences": vec![json!({"uid": "u"}); 100]});
+        let object = json!({"metadata": metadata}).to_string();
+        assert_eq!(server.post(MAPS, &object).await.status, expected, "{name}");
+    }
+    // Separators in a value need no memory.
+    assert_eq!(server.post(MAPS, &map("c", &"{},".repeat(5000))).await.status, 201);
     server.stop().await;
 }
 
