@@ -26,6 +26,8 @@ pub const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_ATTEMPTS: u32 = 8;
 /// The maximum number of files that the annotations of one run can refer to.
 const MAX_FILES: usize = 256;
+/// The size in bytes that a request for a file counts as at least, even if the file is missing.
+const REQUEST_BYTES: usize = 16 << 10;
 
 /// Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to.
 pub struct AnnotationFiles<'a> {
@@ -48,7 +50,13 @@ impl FileProvider for AnnotationFiles<'_> {
         match Runtime::current().block_on(self.trigger.checkout.read_file(path)) {
             Ok(Some(text)) => self.count_bytes(Source { name: path.to_owned(), text: text.into() }),
             Ok(None) => Err(("the commit does not contain this file".to_owned(), None)),
-            Err(error) => Err((error.to_string(), None)),
+            Err(error) => {
+                // Git has printed the file, but it was too large.
+                if matches!(error, StepError::Permanent(_)) {
+                    self.bytes.set(self.bytes.get() + MAX_FILE_BYTES);
+                }
+                Err((error.to_string(), None))
+            }
         }
     }
 
@@ -77,6 +85,11 @@ impl<'a> AnnotationFiles<'a> {
         timeout: Duration,
     ) -> AnnotationFiles<'a> {
         AnnotationFiles { handle, trigger, timeout, count: Cell::new(0), bytes: Cell::new(0) }
+    }
+
+    /// Estimates the work for all requests so far, in bytes of files.
+    pub fn read_bytes(&self) -> usize {
+        self.bytes.get().max(self.count.get().min(MAX_FILES) * REQUEST_BYTES)
     }
 
     /// Counts a file before it is read. Fails if the run has exceeded one of its limits.

@@ -350,8 +350,9 @@ impl Handle {
             to_complete_annotation_event(repository, delivery, event, sources, checkout).await;
         let annotation_event = annotation_event.map_err(&unreadable)?;
         let trigger = revision.to_trigger(delivery, &annotation_event, request);
-        let files = block_in_place(|| self.expand_files(&trigger, &selected, FETCH_TIMEOUT))
-            .map_err(&unreadable)?;
+        let files =
+            block_in_place(|| self.expand_files(&trigger, &selected, FETCH_TIMEOUT, &mut 0))
+                .map_err(&unreadable)?;
         let files = files.map_err(|errors| {
             invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
         })?;

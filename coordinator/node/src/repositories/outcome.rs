@@ -55,9 +55,9 @@ impl DeliveryOutcome {
     pub fn count_parsed_bytes(&mut self, bytes: usize) -> Result<(), StepError> {
         self.count_file_bytes(bytes).map_err(|_| {
             StepError::Permanent(format!(
-                "each run reads the Tasks and Pipelines in .tekton, which exceeds the limit of {} \
-                 MiB for one delivery; let fewer PipelineRuns match, or store the Tasks in the \
-                 namespace",
+                "each run reads the Tasks and Pipelines in .tekton and in its annotations, which \
+                 exceeds the limit of {} MiB for one delivery; let fewer PipelineRuns match, or \
+                 store the Tasks in the namespace",
                 MAX_FILE_BYTES >> 20
             ))
         })

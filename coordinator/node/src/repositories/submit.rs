@@ -1,5 +1,6 @@
 //! Submits a selected PipelineRun from a repository's files.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use tenon_replica::wall_clock::now;
 use tenon_tekton::codes::VALIDATE_FEATURE_FLAG;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
-use tenon_tekton::load::{Bundle, Diagnostic, PIPELINES_AS_CODE_PREFIX, Source, load};
+use tenon_tekton::load::{Bundle, Diagnostic, LoadResult, PIPELINES_AS_CODE_PREFIX, Source, load};
 use tenon_tekton::names::{child_name, generated_name};
 use tenon_tekton::object::Object;
 use tenon_tekton::references;
@@ -44,6 +45,9 @@ const IDEMPOTENCY_REQUEST: &str = "started by a repository";
 
 /// The template variable with the comment that has started the run.
 const COMMENT_PLACEHOLDER: &str = "trigger_comment";
+
+/// The size that the YAML values of a file without aliases usually stay below, for each of its bytes.
+const YAML_SIZE_PER_BYTE: usize = 4;
 
 /// The label with the ID of the delivery that started the run.
 pub const DELIVERY_LABEL: &str = "tenon.dev/delivery";
@@ -80,16 +84,16 @@ impl Handle {
         selected_run: &SelectedRun,
         outcome: &mut DeliveryOutcome,
     ) -> Result<Result<StartedRun, Vec<TriggerResult>>, StepError> {
+        let mut bytes = 0;
         let written = tokio::task::block_in_place(|| {
-            self.expand_files(trigger, selected_run, FETCH_TIMEOUT)
-        })?;
-        let files = match written {
+            self.expand_files(trigger, selected_run, FETCH_TIMEOUT, &mut bytes)
+        });
+        // Annotations, placeholders and aliases add to the files that were counted before.
+        outcome.count_parsed_bytes(bytes.saturating_sub(selected_run.parsed_bytes()))?;
+        let files = match written? {
             Ok(files) => files,
             Err(findings) => return Ok(Err(findings)),
         };
-        // Annotations and placeholders add to the files that were counted before.
-        let bytes: usize = files.sources.iter().map(|source| source.text.len()).sum();
-        outcome.count_parsed_bytes(bytes.saturating_sub(selected_run.parsed_bytes()))?;
         let submit = |details| self.submit_files(trigger, selected_run, &files, details);
         let started = match submit(commit_details(trigger)).await {
             // During an upgrade, the run starts without the details that older coordinators cannot
@@ -167,11 +171,13 @@ impl Handle {
 
     /// Replaces the template variables in the files, and adds the Tasks and Pipelines that
     /// annotations refer to. The inner error lists the errors in the repository's files.
+    /// Sets `parsed_bytes` to the work that this takes, in bytes of files, even if it fails.
     pub(super) fn expand_files(
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
         fetch_timeout: Duration,
+        parsed_bytes: &mut usize,
     ) -> Result<Result<RunFiles, Vec<TriggerResult>>, StepError> {
         let flags = FeatureFlags::default();
         let RunTrigger { repository, .. } = *trigger;
@@ -180,12 +186,22 @@ impl Handle {
             trigger.annotation_event.clone(),
             Vec::new(),
         );
-        let fill = |source: &Source| filler.fill(source);
+        let filled_bytes = Cell::new(0_usize);
+        let fill = |source: &Source| {
+            let filled = filler.fill(source);
+            filled_bytes.set(filled_bytes.get() + filled.text.len());
+            filled
+        };
         let sources: Vec<Source> = selected_run.sources().iter().map(fill).collect();
-        let bundle = load(&sources, &flags).bundle;
+        let LoadResult { bundle, yaml_size, .. } = load(&sources, &flags);
         let library = AnnotationFiles::new(self, trigger, fetch_timeout);
         let finder = AnnotationResolver { flags: &flags, library: &library, fill: &fill };
-        let found = finder.find(&bundle).map_err(StepError::Temporary)?;
+        let own_bytes = filled_bytes.get();
+        let found = finder.find(&bundle);
+        let yaml_size = yaml_size + found.as_ref().map_or(0, |found| found.yaml_size);
+        let text_bytes = filled_bytes.get().max(own_bytes + library.read_bytes());
+        *parsed_bytes = text_bytes.max(yaml_size / YAML_SIZE_PER_BYTE);
+        let found = found.map_err(StepError::Temporary)?;
         let mut wrong: Vec<TriggerResult> = found
             .missing
             .iter()

@@ -70,11 +70,12 @@ impl Handle {
         let unknown = |why: &str| {
             unchecked("files", shorten(&format!("{name} may be unable to start: {why}")))
         };
-        let expanded = match block_in_place(|| self.expand_files(trigger, run, fetch_timeout)) {
-            Ok(Ok(expanded)) => expanded,
-            Ok(Err(errors)) => return errors.first().map(|error| failed(&error.why)),
-            Err(error) => return Some(unknown(&error.to_string())),
-        };
+        let expanded =
+            match block_in_place(|| self.expand_files(trigger, run, fetch_timeout, &mut 0)) {
+                Ok(Ok(expanded)) => expanded,
+                Ok(Err(errors)) => return errors.first().map(|error| failed(&error.why)),
+                Err(error) => return Some(unknown(&error.to_string())),
+            };
         let fault = self.prepare_files(trigger, run, &expanded).await.err()?;
         let why = explain_rejection(name, &fault).into_iter().next()?.why;
         let is_certain = is_rejection(&fault) && !depends_on_event(&fault, files);

@@ -10,7 +10,9 @@ use tenon_replica::command::{ChangeClaim, ClaimChange};
 use tenon_replica::wall_clock::now;
 use tokio::time::{Duration, Instant};
 
-use crate::repositories::{ON_REQUEST, add, outcome, process_repositories, run, started, with_key};
+use crate::repositories::{
+    ON_PUSH, ON_REQUEST, add, outcome, process_repositories, run, started, with_key,
+};
 use crate::support::forge::{Repository, TestForge, push, request, tell};
 use crate::support::{cluster_with, prepare_run, stop, wait_until};
 
@@ -68,6 +70,48 @@ async fn an_expensive_condition_prevents_only_its_own_run() {
     let delivery = outcome(&nodes[0], "app", "one").await;
     assert_eq!(started(&delivery).into_keys().collect::<Vec<_>>(), ["check"]);
     assert!(delivery.to_string().contains("size limit of 16 MiB"), "{delivery}");
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn annotations_and_aliases_count_for_a_delivery_even_if_their_runs_fail() {
+    let task = |name: &str, description: &str| {
+        format!(
+            "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: {name}}}\n\
+             spec: {{description: {description}, steps: [{{name: s, image: a}}]}}\n"
+        )
+    };
+    let large = "x".repeat(3 << 20);
+    // With this file, 41 runs are 2 MiB below the limit before their annotations are read.
+    let shared = task("shared", &large);
+    let (long, aliases) = ("x".repeat(10_000), "*a,".repeat(300));
+    let copies = format!("apiVersion: v1\nkind: Service\nspec: [&a {long}, {aliases}]\n");
+    let repository =
+        Repository::new(&[("task.yaml", &task("t", &large)), ("no-task.yaml", &large)]);
+    let forge = TestForge::start().await;
+    let mut nodes = cluster_with(1, with_key).await;
+    let _duties = process_repositories(&nodes);
+    add(&nodes[0], "app", &repository, &forge).await;
+    let names: Vec<String> = (0..5).map(|number| format!(".tekton/{number}.yaml")).collect();
+    for (file, contents) in [
+        ("task.yaml", vec![&shared]),
+        ("no-task.yaml", vec![&shared]),
+        ("none.yaml", vec![&copies; 5]),
+    ] {
+        let annotations = [ON_PUSH[0], ON_PUSH[1], ("task", file)];
+        let runs: Vec<String> = (0..41).map(|it| run(&format!("r{it}"), &annotations)).collect();
+        let runs = runs.join("---\n");
+        let mut files: Vec<(&str, &str)> =
+            names.iter().zip(contents).map(|(name, text)| (name.as_str(), text.as_str())).collect();
+        files.push((".tekton/runs.yaml", &runs));
+        let commit = repository.commit(&files);
+
+        tell(&nodes[0].url, "app", &commit, &push("refs/heads/main", "", &commit)).await;
+
+        let delivery = outcome(&nodes[0], "app", &commit).await;
+        assert!(started(&delivery).is_empty(), "{file}");
+        assert!(delivery.to_string().contains("limit of 128 MiB for one delivery"), "{file}");
+    }
     stop(&mut nodes).await;
 }
 

@@ -59,6 +59,8 @@ pub struct AnnotationObjects {
     /// Notes telling the user that a Task or Pipeline could not be fetched, and that a local
     /// definition with the same name is used instead.
     pub notes: Vec<String>,
+    /// The total size of the YAML values in the files that were loaded.
+    pub yaml_size: usize,
 }
 
 /// An error indicating that two runs use different Tasks or Pipelines with the same name.
@@ -95,6 +97,8 @@ struct FetchState {
     notes: Vec<String>,
     /// The total size of the values in the files that were loaded for the current run.
     yaml_size: usize,
+    /// The same size for all runs.
+    total_yaml_size: usize,
 }
 
 impl<L: FileProvider> AnnotationResolver<'_, L> {
@@ -129,7 +133,12 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
                 (run.name().to_owned(), found)
             },
         );
-        Ok(AnnotationObjects { runs: runs.collect(), missing: state.missing, notes: state.notes })
+        Ok(AnnotationObjects {
+            runs: runs.collect(),
+            missing: state.missing,
+            notes: state.notes,
+            yaml_size: state.total_yaml_size,
+        })
     }
 
     /// Returns the Pipeline that a run uses. If an annotation refers to the Pipeline, its location
@@ -185,10 +194,12 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         }
         let each = |references: Vec<LocatedReference<'_>>| {
             state.yaml_size = 0;
-            references
+            let found: Vec<FoundObject> = references
                 .iter()
                 .filter_map(|reference| self.find_object(bundle, reference, state))
-                .collect::<Vec<_>>()
+                .collect();
+            state.total_yaml_size += state.yaml_size;
+            found
         };
         Ok(references.into_iter().map(each).collect())
     }
