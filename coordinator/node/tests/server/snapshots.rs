@@ -156,6 +156,37 @@ fn bind(snapshot: SnapshotId) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_of_several_snapshots_in_a_request_needs_its_own_access() {
+    let secured = Secured::start(Limits::default()).await;
+    let [of_team, uploaded, foreign] =
+        ["team", "uploaded", "foreign"].map(|content| Directory::with_file(content.as_bytes()));
+    for (namespace, directory) in [("b", &of_team), ("z", &foreign)] {
+        let owner = User::new(&secured, &format!("submitter:{namespace}")).await;
+        owner.upload(directory).await;
+        owner.start_run(namespace, directory.id()).await.unwrap();
+    }
+    let user = User::new(&secured, "submitter:b,c").await;
+    user.upload(&uploaded).await;
+    let start = async |snapshots: [SnapshotId; 2]| {
+        let manifest = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: t}, spec: \
+            {workspaces: [{name: v}, {name: w}], steps: [{name: say, image: x, script: echo}]}}";
+        let [one, other] = snapshots.map(|id| format!("snapshot:{id}"));
+        let workspaces = json!([{"name": "v", "source": one}, {"name": "w", "source": other}]);
+        let request = json!({"manifest": manifest, "namespace": "c", "workspaces": workspaces});
+        user.post("/v1/runs", request).await
+    };
+
+    let started = start([of_team.id(), uploaded.id()]).await;
+    assert!(started["run"]["id"].is_string(), "{started}");
+    for allowed in [&of_team, &uploaded] {
+        let refused = start([allowed.id(), foreign.id()]).await;
+        assert_eq!(refused["code"], "denied/snapshot", "{refused}");
+        assert!(refused.to_string().contains(&foreign.id().to_string()), "{refused}");
+    }
+    secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_team_can_neither_download_a_snapshot_nor_start_a_run_with_it() {
     let secured = Secured::start(Limits::default()).await;
     let (private, own) = (Directory::with_file(b"private"), Directory::with_file(b"own"));
