@@ -162,7 +162,12 @@ fn resolve_path(path: &Path, directories: &[PathBuf]) -> io::Result<(ConfinedDir
     };
     let mut parts = path.components().filter(|part| *part != Component::CurDir);
     let number = parts.next().and_then(|part| part.as_os_str().to_str()?.parse::<usize>().ok());
-    let root = ConfinedDir::open(number.and_then(|it| directories.get(it)).ok_or_else(strange)?)?;
+    let directory = number.and_then(|it| directories.get(it)).ok_or_else(strange)?;
+    // An earlier entry may have replaced a directory that is inside of another one with a link.
+    let outer = directories.iter().filter(|outer| directory.starts_with(outer));
+    let outer = outer.min_by_key(|outer| outer.components().count()).unwrap_or(directory);
+    let inner = directory.strip_prefix(outer).map_err(io::Error::other)?;
+    let root = ConfinedDir::open(outer)?.subdirectory(inner)?;
     let rest: PathBuf = parts.collect();
     let (parent, name) = rest.parent().zip(rest.file_name()).ok_or_else(strange)?;
     Ok((root.find_or_create(parent)?.into_directory()?, name.to_owned()))
@@ -188,6 +193,26 @@ mod tests {
         let (parent, name) = resolve_path(Path::new("./0/a/b"), &directories).unwrap();
         parent.write(name, b"inside", 0o644).unwrap();
         assert_eq!(fs::read(inside.join("a/b")).unwrap(), b"inside");
+    }
+
+    #[test]
+    fn an_archive_cannot_redirect_an_inner_directory() {
+        let home = tempfile::tempdir().unwrap();
+        let directories = ["outer", "outer/inner"].map(|name| home.path().join(name));
+        fs::create_dir_all(&directories[1]).unwrap();
+        resolve_path(Path::new("1/file"), &directories).unwrap();
+        let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        header.set_mode(0o644);
+        header.set_entry_type(EntryType::Symlink);
+        archive.append_link(&mut header.clone(), "0/inner", "..").unwrap();
+        header.set_entry_type(EntryType::Regular);
+        archive.append_data(&mut header, "1/file", io::empty()).unwrap();
+        let packed = archive.into_inner().unwrap().finish().unwrap();
+        let error = unpack(&packed, &directories).unwrap_err().to_string();
+        assert!(error.contains("leads outside"), "{error}");
+        assert!(!home.path().join("file").exists());
     }
 
     #[test]
