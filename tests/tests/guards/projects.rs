@@ -343,6 +343,20 @@ fn a_shell_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
 }
 
 #[test]
+fn the_end_of_a_run_does_not_examine_a_link_that_has_replaced_a_bound_directory() {
+    let script = "touch /w/started; until test -e /w/go; do sleep 0.05; done";
+    let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", script))]);
+    let run = checkout.command(&["run", "-f", "run.yaml", "-w", "w=src"]).spawn().unwrap();
+    let clone = checkout.0.dir().join("clone");
+    tenon_tests::wait_until("the step", || clone.join("src/started").exists());
+    fs::rename(clone.join("src"), clone.join("old")).unwrap();
+    checkout.link("src", "../outside");
+    checkout.0.file("clone/old/go", "");
+    let notes = finish(run).stderr;
+    assert!(notes.contains("is now a link"), "{notes}");
+}
+
+#[test]
 fn an_undo_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
     let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "echo changed > /w/marker"))]);
     checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src"]).expect(0);

@@ -78,6 +78,7 @@ impl SavedState {
             )
         })?;
         for ((path, saved), directory) in self.saved.iter().zip(&mut record.directories) {
+            super::check_bound_directory(path)?;
             let before = Arc::new(Inventory::of_snapshot(saved.id, &saved.description)?);
             let scope = ScanScope::of_snapshot(&before, "");
             let after = scope.scan(path, state_dir, Some(&saved.index), cancel)?;
