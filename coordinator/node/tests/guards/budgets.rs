@@ -87,16 +87,16 @@ async fn annotations_and_aliases_count_for_a_delivery_even_if_their_runs_fail() 
     let (long, aliases) = ("x".repeat(10_000), "*a,".repeat(300));
     let copies = format!("apiVersion: v1\nkind: Service\nspec: [&a {long}, {aliases}]\n");
     let repository =
-        Repository::new(&[("task.yaml", &task("t", &large)), ("no-task.yaml", &large)]);
+        Repository::new(&[("ci/task.yaml", &task("t", &large)), ("ci/no-task.yaml", &large)]);
     let forge = TestForge::start().await;
     let mut nodes = cluster_with(1, with_key).await;
     let _duties = process_repositories(&nodes);
     add(&nodes[0], "app", &repository, &forge).await;
     let names: Vec<String> = (0..5).map(|number| format!(".tekton/{number}.yaml")).collect();
     for (file, contents) in [
-        ("task.yaml", vec![&shared]),
-        ("no-task.yaml", vec![&shared]),
-        ("none.yaml", vec![&copies; 5]),
+        ("ci/task.yaml", vec![&shared]),
+        ("ci/no-task.yaml", vec![&shared]),
+        ("ci/none.yaml", vec![&copies; 5]),
     ] {
         let annotations = [ON_PUSH[0], ON_PUSH[1], ("task", file)];
         let runs: Vec<String> = (0..41).map(|it| run(&format!("r{it}"), &annotations)).collect();
