@@ -31,11 +31,11 @@ export function OriginalRunLink({ attempt }) {
  * @param {{ attempt?: Schemas['AttemptView'] }} props
  */
 export function CacheNotes({ attempt }) {
-  const { cache, directoryCaches: directories = [], directoryCachesSavedMs: savedMs = 0 } = attempt ?? {};
+  const { cache, directoryCaches: directories = [], directoryCachesSavedMs: savedMs } = attempt ?? {};
   const hits = directories.filter((directory) => directory.status === 'hit').length;
   const misses = directories.length - hits;
   const counts = [hits && pluralize(hits, 'hit'), misses && pluralize(misses, 'miss', 'misses')].filter(Boolean).join(', ');
-  const saved = savedMs >= 1000 ? `, ${formatDuration(savedMs)} faster than with empty caches` : '';
+  const saved = savedMs && savedMs >= 1000 ? `, ${formatDuration(savedMs)} faster than with empty caches` : '';
   return html`${cache?.miss && html`<p class="caches muted">Cache miss: ${sanitize(cache.miss)}</p>`}
     ${cache?.message && html`<p class="caches muted">Not cached: ${sanitize(cache.message)}</p>`}
     ${directories.length > 0 && html`<details class="caches muted" open=${directories.some((directory) => directory.message)}>
