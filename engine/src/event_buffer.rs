@@ -76,6 +76,11 @@ impl EventHeader {
         self.description.is_some()
     }
 
+    /// See [`crate::Submission::has_generation_15_limits`].
+    pub(crate) fn has_generation_15_limits(&self) -> bool {
+        self.has_warm_caches()
+    }
+
     /// See [`crate::run_context::RunContext::has_warm_caches`].
     pub(crate) fn has_warm_caches(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.has_warm_caches())

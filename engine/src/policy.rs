@@ -88,9 +88,8 @@ impl RunPolicy {
         if let (Some(group), Some(origin)) = (&mut policy.group, &submission.origin) {
             group.key = origin.concurrency_group(std::mem::take(&mut group.key));
         }
-        // Submissions of older releases must replay with the priority that they had.
         if submission.origin.as_ref().is_some_and(|origin| origin.from_fork)
-            && submission.context.as_ref().is_some_and(|context| context.has_warm_caches)
+            && submission.has_generation_15_limits()
         {
             policy.priority = policy.priority.min(DEFAULT_PRIORITY);
         }

@@ -81,6 +81,12 @@ pub struct ParentTask {
 }
 
 impl Submission {
+    /// Returns whether the limits that generation 15 introduced apply to this run. Older runs must
+    /// replay without them. That generation also introduced warm caches, so one field records both.
+    pub fn has_generation_15_limits(&self) -> bool {
+        self.has_warm_caches()
+    }
+
     /// See [`RunContext::has_warm_caches`].
     pub fn has_warm_caches(&self) -> bool {
         self.context.as_ref().is_some_and(|context| context.has_warm_caches)

@@ -322,9 +322,8 @@ impl Run {
         }
         let mut open = self.custom_runs_of(task);
         open.retain(|index| self.accepts_decisions(*index));
-        // Each CustomRun keeps the decision, and its executor gets a copy. Runs of older releases must
-        // replay without this limit.
-        if self.header.has_warm_caches()
+        // Each CustomRun keeps the decision, and its executor gets a copy.
+        if self.header.has_generation_15_limits()
             && self.materials.budget.charge_copies(decision, 2 * open.len()).is_err()
         {
             self.advance(now, log);

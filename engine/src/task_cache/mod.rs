@@ -282,7 +282,7 @@ impl Engine {
             let asker = ((id, index), task_run.name());
             let advice = self.memo.decide_lookup(asker, ticket, found, now.max(run.latest()));
             // Runs of older releases must replay with a separate limit for each lookup.
-            let continues = run.header.has_warm_caches() && !searched.insert(id);
+            let continues = run.header.has_generation_15_limits() && !searched.insert(id);
             let spent = if continues { run.materials.budget.operations() } else { 0 };
             self.change(id, now, |run, now| {
                 // This only fails if the budget was exceeded before.
@@ -321,6 +321,11 @@ impl Engine {
     pub fn is_from_fork(&self, run: RunId) -> bool {
         let origin = self.runs.get(&run).and_then(|run| run.materials.origin.as_ref());
         origin.is_some_and(|origin| origin.from_fork)
+    }
+
+    /// See [`crate::Submission::has_generation_15_limits`].
+    pub fn has_generation_15_limits(&self, run: RunId) -> bool {
+        self.has_warm_caches(run)
     }
 
     /// Returns whether a run can use cached directories and declare inputs.

@@ -20,8 +20,9 @@ pub(super) fn plan_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<Pla
     let retry_count = task_run.retries_status.len();
     let plan = plan_of(&task_run.object, &task_run.resolved, retry_count, ctx.materials)?;
     let mut names = plan.pod.sidecars.iter().map(|sidecar| &sidecar.name);
-    // Runs of older releases must replay with any name.
-    if ctx.header.has_warm_caches() && names.any(|name| name.len() > MAX_SIDECAR_NAME_BYTES) {
+    if ctx.header.has_generation_15_limits()
+        && names.any(|name| name.len() > MAX_SIDECAR_NAME_BYTES)
+    {
         let message =
             format!("the name of a sidecar exceeds the limit of {MAX_SIDECAR_NAME_BYTES} bytes");
         return Err(Rejection::new(LIMIT_EXCEEDED, message));

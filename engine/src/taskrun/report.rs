@@ -144,8 +144,7 @@ impl TaskRunState {
         let step = &self.attempt.steps[index];
         let mut event = self.event(ctx.header, kind, time);
         event.step = Some(step.name.clone());
-        // Runs of older releases must replay with the whole name.
-        let is_limited = kind == Kind::StepLog && ctx.header.has_warm_caches();
+        let is_limited = kind == Kind::StepLog && ctx.header.has_generation_15_limits();
         let limit = if is_limited { MAX_OUTPUT_DISPLAY_NAME_BYTES } else { usize::MAX };
         let name = step.display_name.as_ref();
         event.display_name = name.map(|name| name[..name.floor_char_boundary(limit)].to_owned());
@@ -188,7 +187,7 @@ impl TaskRunState {
             end.task_results.clear();
             end.step_results.clear();
         }
-        if ctx.header.has_warm_caches()
+        if ctx.header.has_generation_15_limits()
             && !end.message.is_empty()
             && ctx.materials.budget.charge_size(end.message.len()).is_err()
         {

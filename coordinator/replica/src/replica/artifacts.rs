@@ -44,15 +44,14 @@ impl Replica {
         self.meta.artifacts.limits.available(self.artifacts.namespace_bytes(namespace), in_cluster)
     }
 
-    /// Fails with a message if a run cannot save artifacts because its namespace has too many. Runs of
-    /// older releases must replay without this limit.
+    /// Fails with a message if a run cannot save artifacts because its namespace has too many.
     pub(crate) fn check_artifact_count(
         &self,
         run: RunId,
         namespace: &str,
     ) -> std::result::Result<(), String> {
         let is_full = self.artifacts.namespace_count(namespace) >= MAX_NAMESPACE_ARTIFACTS;
-        if !is_full || !self.engine.has_warm_caches(run) {
+        if !is_full || !self.engine.has_generation_15_limits(run) {
             return Ok(());
         }
         Err(format!(
