@@ -16,6 +16,7 @@ use rustix::fs::{Mode, OFlags};
 use tenon_blobs::ChunkId;
 
 use super::listing::{Change, Entry, Kind, append_field};
+use super::node::Node;
 use super::scan::VIEW_LIMITS;
 use super::workspace::Workspace;
 use crate::directories::{entries, make_dir, remove_tree};
@@ -52,6 +53,17 @@ fn new_entries(changes: &[Change]) -> impl Iterator<Item = &Entry> {
     changes.iter().filter(|it| it.before.is_none()).filter_map(|it| it.after.as_ref())
 }
 
+/// Describes an entry of a workspace. A file only gets its hash if it is readable and fits into
+/// `unread_bytes`, because a step can create sparse files of any size.
+fn describe_with_hash(node: &Node, path: &Path, unread_bytes: &mut u64) -> io::Result<Entry> {
+    let mut entry = node.describe(path)?;
+    if entry.is_file() && entry.size <= *unread_bytes {
+        *unread_bytes -= entry.size;
+        entry.content = node.hash().unwrap_or_default();
+    }
+    Ok(entry)
+}
+
 /// Returns the files and links of a workspace that the task has not seen, and whose content its
 /// changes would replace. An unreadable file has no hash.
 pub fn find_replaced(workspace: &Workspace, changes: &[Change]) -> io::Result<Vec<Entry>> {
@@ -60,12 +72,7 @@ pub fn find_replaced(workspace: &Workspace, changes: &[Change]) -> io::Result<Ve
     for new in new_entries(changes) {
         // An inaccessible path is reported when the changes are applied.
         let Ok(Some(node)) = tree.find(new.path()) else { continue };
-        let mut current = node.describe(new.path())?;
-        // Sparse files can have any size, but no task has outputs above this limit.
-        if current.is_file() && current.size <= unread_bytes {
-            unread_bytes -= current.size;
-            current.content = node.hash().unwrap_or_default();
-        }
+        let current = describe_with_hash(&node, new.path(), &mut unread_bytes)?;
         if matches!(current.kind(), Kind::File | Kind::Link) && !current.has_content_of(new) {
             replaced.push(current);
         }
@@ -91,16 +98,12 @@ fn find_leftovers(workspace: &Workspace, changes: &[Change]) -> io::Result<Vec<E
             let Some(rest) = unread_entries.checked_sub(1) else { return Ok(leftovers) };
             unread_entries = rest;
             let Ok(Some(node)) = directory.child(&name) else { continue };
-            let mut entry = node.describe(&path)?;
+            let entry = describe_with_hash(&node, &path, &mut unread_bytes)?;
             if entry.is_directory() {
                 pending.push(path);
-                continue;
+            } else {
+                leftovers.push(entry);
             }
-            if entry.is_file() && entry.size <= unread_bytes {
-                unread_bytes -= entry.size;
-                entry.content = node.hash().unwrap_or_default();
-            }
-            leftovers.push(entry);
         }
     }
     Ok(leftovers)
