@@ -174,8 +174,8 @@ impl Fleet {
 
     /// Removes all containers of this cluster's agents, even if their tasks are still in progress.
     pub fn remove_containers(&self) {
-        for launcher in self.launchers() {
-            crate::signal(launcher, Signal::KILL);
+        for pid in self.launchers().into_iter().chain(self.entrypoints("sandbox")) {
+            crate::signal(pid, Signal::KILL);
         }
         if self.tenon.is_docker() {
             for id in self.containers(None) {
@@ -188,8 +188,13 @@ impl Fleet {
     /// Returns the IDs of the processes that keep the containers of this cluster's agents alive, if
     /// the agents do not use Docker.
     pub fn launchers(&self) -> Vec<u32> {
+        self.entrypoints("launch")
+    }
+
+    /// Returns the IDs of the processes of this cluster's agents that run a command of `entrypoint`.
+    fn entrypoints(&self, command: &str) -> Vec<u32> {
         let program = self.tenon.state_dir().join("agents").display().to_string();
-        let all = crate::processes_with("/entrypoint launch");
+        let all = crate::processes_with(&format!("/entrypoint {command}"));
         let own = crate::processes_with(&program);
         all.into_iter().filter(|pid| own.contains(pid)).collect()
     }
