@@ -34,10 +34,11 @@ pub(crate) type Response = hyper::Response<Full<Bytes>>;
 /// The maximum number of open connections of a server, and what happens to a further one.
 #[derive(Clone, Copy)]
 pub(crate) enum ConnectionLimit {
-    /// It waits. This suits a server with one client, which can only delay itself.
+    /// A new connection waits until another one is closed. This suits a server with one client,
+    /// which can only delay itself.
     Wait(usize),
-    /// It replaces the oldest connection, so that idle clients cannot block others. This suits a
-    /// server that responds immediately.
+    /// A new connection replaces the oldest one, so that idle clients cannot block others. This
+    /// suits a server that responds immediately.
     CloseOldest(usize),
 }
 

@@ -288,7 +288,8 @@ impl Summary {
             tests = TestSummary { failures: tests.failures, ..TestSummary::default() };
         }
         self.tests.entry(task.to_owned()).or_default().add(&tests);
-        // Runs of earlier releases must have the same summary on old and new coordinators.
+        // `agent_ms` is `None` if an earlier release has started the run. Its failed tests are then
+        // not limited, so that old and new coordinators compute the same summary.
         if self.agent_ms.is_some() {
             self.limit_failures(task);
         }

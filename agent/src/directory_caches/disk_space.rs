@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Cache, remove};
 use crate::backend::Backend;
 
-/// Caches leave a twentieth of the disk free, or this many bytes on a large disk.
+/// Caches leave 5 % of the disk free, but never reserve more than this number of bytes.
 const MAX_RESERVE_BYTES: u64 = 256 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const NEARLY_FULL: &str = "the agent's disk is nearly full; free some space, or cache fewer files";

@@ -77,8 +77,8 @@ pub struct Origin {
     /// needs no correction.
     #[serde(default)]
     pub has_owners: bool,
-    /// The time of the oldest file by which the steps have replaced a source. The cached files must
-    /// become older than this.
+    /// If steps have moved old files over sources: the oldest modification time of these files. The
+    /// next attempt makes all cached files older than this, so that tools rebuild them.
     #[serde(default)]
     pub replaced_ns: Option<i64>,
 }

@@ -120,7 +120,7 @@ fn plan_times(
             for (source, recorded) in workspace.sources.iter().zip(recorded) {
                 let time = source.record.modified_ns;
                 let has_changed = if source.is_directory {
-                    // Only its directory shows that a file was deleted.
+                    // A deleted file only changes the record of its parent directory.
                     recorded.is_none() && baseline.records.contains_key(&source.record.path)
                 } else {
                     recorded.is_none_or(|it| time < it)

@@ -18,7 +18,8 @@ use crate::pod::{PodPlan, runs_dir};
 use crate::pool::last_use;
 use crate::running_attempt::Attempt;
 
-/// The entry in the directory of a run that exists if its steps can meet those of other runs.
+/// The name of a marker in a run's directory. It exists if the run's steps can communicate with
+/// those of other runs, for example through a shared claim.
 const CONNECTED_MARKER: &str = "connected";
 
 /// Records which runs an attempt connects through shared claims, the machine's directories or its

@@ -49,7 +49,8 @@ impl<'a> MergedDir<'a> {
         if files.iter().all(|path| self.find_cache(path).is_none()) {
             return Ok(None);
         }
-        // Next to the caches, files of the steps could pose as a cache and its state.
+        // These files must not be in the directory of the caches, where a step could make them look
+        // like a cache with its state file.
         let destination = self.attempt_dir.join(format!("gathered-{}", unique_number()));
         make_dir(&destination, 0o755)?;
         let destination = ConfinedDir::open(&destination)?;

@@ -9,8 +9,8 @@ use super::sources::{self, Record, Source, Workspace};
 pub struct SourceState {
     /// The encoded records of the files that kept their content while the steps ran.
     pub records: Vec<u8>,
-    /// The oldest file by which a step has replaced a source without giving it a new time, as `mv`
-    /// and `cp -p` do. Holds the time of the file, and the path of the source.
+    /// The modification time and path of the oldest source that a step has replaced with an old
+    /// file, as `mv` and `cp -p` do.
     pub replaced: Option<(i64, PathBuf)>,
 }
 
@@ -27,7 +27,7 @@ impl SourceState {
                     continue;
                 };
                 records.extend(record_if_unchanged(workspace, before, source, ready_ns));
-                // Tools follow links.
+                // For a link, build tools compare the modification time of its target.
                 let target = source.leads_to.as_deref().and_then(|path| after.get(path));
                 let time = target.copied().unwrap_or(source).record.modified_ns;
                 if time < ready_ns && has_other_content(before, source) {
@@ -37,7 +37,8 @@ impl SourceState {
         }
         let replaced = replaced.into_iter().min();
         if replaced.is_some() {
-            // The next attempt may move any other file there, so none of them may look old.
+            // The next attempt may move any other file over a source. Without records, all files
+            // count as changed.
             records.clear();
         }
         SourceState { records: sources::encode(records), replaced }

@@ -293,7 +293,8 @@ impl InputFiles {
         let workspace = &self.state.workspaces[index];
         let list = OutputList::new(&self.data_dir, &self.state.task, workspace);
         let outdated = list.find_outdated(workspace, &changes.changes)?;
-        // The list comes first, so that it is complete if the agent is killed.
+        // The outputs are recorded before they are written, so that a killed agent still recognises
+        // them.
         list.add(&changes.changes)?;
         let id = ChunkId::of(format!("{}-{index}", self.key).as_bytes()).to_string();
         let applier = Applier::new(workspace, open, earlier_outputs, &id[..16], newest_input_ns);

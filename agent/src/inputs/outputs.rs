@@ -29,8 +29,9 @@ const MAX_OUTPUTS: usize = 1_000_000;
 const MAX_LISTS: usize = 2_000;
 /// The maximum total size of the lists in bytes.
 const MAX_TOTAL_BYTES: u64 = 256 << 20;
-/// The maximum number of entries, and of bytes, that the search for leftovers reads.
+/// The maximum number of directory entries that [`find_leftovers`] examines.
 const MAX_SEARCHED_ENTRIES: usize = 10_000;
+/// The maximum number of bytes that [`find_leftovers`] hashes.
 const MAX_SEARCHED_BYTES: u64 = 64 << 20;
 
 /// A hash of the path and content of a file or link.
@@ -127,8 +128,9 @@ impl OutputList {
         Ok(read_hashes(&self.open()?)?.into_iter().collect())
     }
 
-    /// Returns earlier outputs that would remain beside these changes. They are not removed, because
-    /// a task that starts with `rm -rf dist` makes the same changes as one that collects reports.
+    /// Returns the task's earlier outputs that these changes would leave in the workspace. The
+    /// caller only warns about them, because the changes do not show whether the task has tried to
+    /// delete them (`rm -rf dist`) or wants to keep them (a directory of reports).
     pub fn find_outdated(
         &self,
         workspace: &Workspace,

@@ -90,8 +90,9 @@ impl VolumeLocation {
     }
 }
 
-/// Returns the directories of this machine that the user has bound to volumes of a Pod, and their
-/// parents within workspaces. Omits all paths that the policy does not allow.
+/// Returns the local directories that the user has bound to a Pod's volumes, if the policy allows
+/// them. For a directory inside a workspace, also returns its parents up to the root of that
+/// workspace.
 pub fn user_directories(pod: &Pod, claims: &Claims, policy: &Policy) -> Vec<PathBuf> {
     let directory = |volume: &Volume| {
         let claim = volume.persistent_volume_claim.as_ref();
@@ -285,8 +286,8 @@ fn absolute(volume: &Volume, host: &HostPathVolumeSource) -> Result<PathBuf, Bui
     Err(missing(volume, &format!("hostPath \"{}\" is not an absolute path", host.path)))
 }
 
-/// Returns the path of a `hostPath` volume on the machine of a Docker daemon, where the agent cannot
-/// examine it. A workspace does not allow such a path, which could be a link or another directory.
+/// Returns the path of a `hostPath` volume for a Docker daemon whose files the agent cannot
+/// examine. Fails for a path inside a workspace, where a step could have created a link.
 fn daemon_host_path(
     policy: &Policy,
     volume: &Volume,

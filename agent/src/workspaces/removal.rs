@@ -20,8 +20,8 @@ impl Workspaces {
 }
 
 impl ClaimStore {
-    /// Waits while the directory of a claim's owner is being removed. A shared claim can return to
-    /// this agent during the removal of its outdated copy.
+    /// Waits until the directory of a claim's owner is no longer being removed. The coordinator can
+    /// move a shared claim back to this agent while the agent is still deleting its old copy.
     pub(super) async fn wait_for_removal(&self, owner: &str) {
         drop(self.uses_of(&self.runs.join(owner)).used.read_owned().await);
     }

@@ -9,8 +9,8 @@ use crate::status::Status;
 
 /// The media types that [`read`] accepts, as listed in error messages.
 const MEDIA_TYPES: [&str; 3] = ["application/json", "application/yaml", protobuf::CONTENT_TYPE];
-/// Maximum number of values in a YAML body. Its mappings need no braces, so the estimate of a
-/// request's memory misses them.
+/// Maximum number of values in a YAML body. The general memory limit for requests counts braces and
+/// commas, so it underestimates YAML in block style.
 const MAX_YAML_VALUES: usize = 200_000;
 
 /// Parses the object or the options in a request body. `content_type` is the value of the header

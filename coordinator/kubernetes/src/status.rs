@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::kinds::ResourceKind;
 
-/// Maximum number of invalid fields that a response lists.
+/// Maximum number of validation errors (`details.causes`) in one error response.
 pub(crate) const MAX_CAUSES: usize = 100;
 
 /// A Kubernetes `Status` response, returned when a request fails or has no object to return. Error

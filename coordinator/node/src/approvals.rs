@@ -18,7 +18,7 @@ use crate::membership::stopping_error;
 
 /// Maximum number of Approval tasks that a search in all runs returns.
 const MAX_APPROVALS: usize = 2000;
-/// The size in bytes of one namespace's Approval tasks at which this search omits its further ones.
+/// Maximum size in bytes of the Approval tasks that a search in all runs returns for one namespace.
 const MAX_NAMESPACE_BYTES: usize = 16 << 20;
 /// Tekton's label with the name of the PipelineTask to which a CustomRun belongs.
 const PIPELINE_TASK_LABEL: &str = "tekton.dev/pipelineTask";

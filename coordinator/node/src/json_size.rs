@@ -18,7 +18,8 @@ pub fn estimate(text: &[u8]) -> usize {
     text.len() + text.iter().map(extra).sum::<usize>()
 }
 
-/// Returns the estimated memory, in bytes, of a parsed value without its texts.
+/// Estimates the memory of a parsed JSON value in bytes, excluding the contents of its strings and
+/// keys.
 pub(crate) fn estimate_structure(value: &Value) -> usize {
     let inner = match value {
         Value::Array(items) => items.iter().map(estimate_structure).sum(),

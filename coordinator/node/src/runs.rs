@@ -308,8 +308,8 @@ pub(crate) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
         .hint("move data that is not confidential to a ConfigMap"))
 }
 
-/// Fails if a repository's run disables the caches anywhere. Refreshing would override this, and make
-/// the files of its tasks available to pull requests.
+/// Fails if any part of a run has the annotation `tenon.dev/cache-mode: off`. A rerun with
+/// `--refresh-cache` would override the annotation, and write caches that pull requests can read.
 fn check_may_refresh(run: RunId, submission: &Submission) -> Result<()> {
     fn disables_caches(value: &Value) -> bool {
         match value {

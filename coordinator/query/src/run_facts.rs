@@ -88,7 +88,8 @@ pub struct RunFacts {
     pub is_from_repository: bool,
     /// Whether the run repeats another run.
     pub is_rerun: bool,
-    /// See [`crate::is_unrepresentative`].
+    /// Whether the run repeats an older commit or has params from a submitter. Its result then does
+    /// not count for the health of its branch.
     pub is_unrepresentative: bool,
     /// The status as a number; see [`status_number`].
     pub status: i32,

@@ -113,7 +113,8 @@ struct Report {
 pub struct TestHistory(BTreeMap<(PipelineKey, String), Vec<Report>>);
 
 impl TestHistory {
-    /// Adds the test reports of a run, unless it does not represent its branch.
+    /// Adds the test reports of a run, unless it repeats an older commit or has params from a
+    /// submitter.
     pub fn add(&mut self, run: &Run) {
         if is_unrepresentative(run) {
             return;

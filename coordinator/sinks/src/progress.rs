@@ -55,8 +55,8 @@ pub struct Progress {
     /// others. Each part begins with the oldest. Empty for other sinks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken: Vec<String>,
-    /// The number of entries at the start of `broken` that belong to main branches. Older releases
-    /// drop this field, and count all entries as others.
+    /// The number of main-branch pipelines, which come first in the list `broken`. It is 0 if an
+    /// older release has stored this record.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub broken_on_main: usize,
 }
@@ -65,7 +65,7 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
     *number == T::default()
 }
 
-/// A message's news that a pipeline is broken or works again.
+/// A change of a pipeline's state that a chat message announces: it is broken, or it works again.
 #[derive(Clone, Debug)]
 pub(crate) struct PipelineChange {
     /// The text of the pipeline's key, which begins with `NAMESPACE/`.
@@ -110,7 +110,7 @@ impl Progress {
     }
 }
 
-/// Removes the oldest pipeline of the namespace that has the most.
+/// Finds the namespace with the most pipelines in the list, and removes its oldest one.
 fn forget_one(pipelines: &mut Vec<String>) {
     let namespaces = || pipelines.iter().map(|pipeline| pipeline.split('/').next());
     let mut counts = BTreeMap::new();

@@ -225,8 +225,8 @@ pub fn install_npm_tool(package: &str) -> String {
 /// Returns shell functions that make `npm ci` and `npm install` start from the packages of an earlier
 /// run.
 ///
-/// `node_modules` itself is not cached, because scripts can leave files there that later commits
-/// lack.
+/// The functions cache an archive of the freshly installed packages. A cached `node_modules` could
+/// contain files that a build has added, and hide that a later commit no longer creates them.
 pub fn reuse_npm_packages() -> String {
     shell::function_text(include_str!("reuse_packages.sh"))
 }

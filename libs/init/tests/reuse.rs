@@ -51,7 +51,7 @@ impl Agent {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Serves the files in `served` over HTTP, and returns their address.
+    /// Starts an HTTP server for the directory `served`, and returns its URL.
     fn serve(&self) -> String {
         let (listener, files) = (TcpListener::bind("127.0.0.1:0").unwrap(), self.path("served"));
         let address = format!("http://{}", listener.local_addr().unwrap());

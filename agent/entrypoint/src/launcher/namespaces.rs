@@ -218,8 +218,9 @@ fn has_executed_program(pid: &str) -> bool {
     flags.is_some_and(|flags| flags & PF_FORKNOEXEC == 0)
 }
 
-/// Returns a field of `/proc/<pid>/stat` by its number in proc(5). Field 2 is the process name,
-/// which can contain spaces and parentheses.
+/// Returns the field of `/proc/<pid>/stat` that has this number in the manual page proc(5). The
+/// fields are counted from the end of the process name (field 2), because the name can contain
+/// spaces and parentheses.
 fn read_status_field(pid: &str, number: usize) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3).map(str::to_owned)

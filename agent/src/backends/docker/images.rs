@@ -406,8 +406,9 @@ impl Drop for PullTimer<'_> {
     }
 }
 
-/// Returns whether an image is the file system of a step that was saved for a shell. It can contain
-/// Secrets, and the daemon finds it by a few digits of its ID.
+/// Returns whether Tenon has created an image from a step's container, in order to open a shell.
+/// Tasks must not use such an image, because it can contain Secrets, and its ID is easy to guess:
+/// Docker accepts any prefix.
 fn is_saved_step(image: &ImageInspect) -> bool {
     let labels = image.config.as_ref().and_then(|config| config.labels.as_ref());
     labels.is_some_and(|labels| labels.contains_key(labels::OWNER))

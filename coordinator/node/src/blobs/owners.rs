@@ -77,8 +77,8 @@ impl Handle {
         Ok(self.find_snapshots_not_of([snapshot].into(), is_wanted, deadline).await?.is_empty())
     }
 
-    /// Returns those of the `snapshots` that belong to no namespace for which `is_wanted` is true. One
-    /// search reads the records of all runs, however many snapshots it has.
+    /// Returns the `snapshots` that none of the namespaces selected by `is_wanted` owns. Reads the
+    /// records of all runs once, regardless of the number of snapshots.
     pub async fn find_snapshots_not_of(
         &self,
         mut snapshots: BTreeSet<SnapshotId>,

@@ -26,7 +26,8 @@ pub const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_ATTEMPTS: u32 = 8;
 /// The maximum number of files that the annotations of one run can refer to.
 const MAX_FILES: usize = 256;
-/// The size in bytes that a request for a file counts as at least, even if the file is missing.
+/// The minimum number of bytes that each request for a file is charged, even if the file is
+/// missing.
 const REQUEST_BYTES: usize = 16 << 10;
 
 /// Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to.
@@ -87,7 +88,7 @@ impl<'a> AnnotationFiles<'a> {
         AnnotationFiles { handle, trigger, timeout, count: Cell::new(0), bytes: Cell::new(0) }
     }
 
-    /// Estimates the work for all requests so far, in bytes of files.
+    /// Returns the number of bytes that are charged for all files requested so far.
     pub fn read_bytes(&self) -> usize {
         self.bytes.get().max(self.count.get().min(MAX_FILES) * REQUEST_BYTES)
     }

@@ -250,7 +250,8 @@ impl Checkout {
     /// Fetches files by their object IDs in one request. Otherwise, Git sends a request for each
     /// file that it reads, as it also does if the server refuses this request.
     async fn prefetch_files(&self, ids: &[String]) -> Result<(), StepError> {
-        // A server that knows which commits are here would leave out their files.
+        // Without `noop`, Git would list its commits, and the server would assume that Git already
+        // has their files.
         let mut args = vec!["-c", "fetch.negotiationAlgorithm=noop", "fetch", "--quiet", "--stdin"];
         args.extend(["--no-tags", "--no-write-fetch-head", "--filter=blob:none"]);
         args.extend(["--", self.source.0]);

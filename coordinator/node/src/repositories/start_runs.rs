@@ -353,7 +353,8 @@ impl RepositoryWorker {
             return Ok(());
         }
         outcome.findings.push(finding);
-        // The params could make a check of the branch pass, so this run replaces no other.
+        // A submitter's params could make a failing check pass. Such a run therefore cancels no
+        // other run, and sets no commit status.
         if started.origin.as_ref().is_some_and(|origin| origin.submitter_params) {
             return Ok(());
         }

@@ -46,7 +46,8 @@ const IDEMPOTENCY_REQUEST: &str = "started by a repository";
 /// The template variable with the comment that has started the run.
 const COMMENT_PLACEHOLDER: &str = "trigger_comment";
 
-/// The size that the YAML values of a file without aliases usually stay below, for each of its bytes.
+/// The ratio between the parsed size of a YAML file and the length of its text. Files without
+/// aliases usually have a lower ratio.
 const YAML_SIZE_PER_BYTE: usize = 4;
 
 /// The label with the ID of the delivery that started the run.
@@ -67,11 +68,11 @@ pub struct RunTrigger<'a> {
     pub request: Option<&'a StartRequest>,
 }
 
-/// The files of one run, in which the template variables are replaced.
+/// The YAML files of one run, after their template variables were replaced.
 pub(super) struct RunFiles {
     sources: Vec<Source>,
-    /// Whether a comment has chosen values in the files. Its author may have no right to push to the
-    /// branch or tag.
+    /// Whether the files contain values from a comment. The comment's author may have no right to
+    /// push to the branch or tag.
     has_params_of_comment: bool,
 }
 
@@ -392,8 +393,9 @@ pub fn event_params(repository: &Repository, event: &Event) -> BTreeMap<String, 
     repository.params.clone().into_iter().chain(given).collect()
 }
 
-/// Returns whether a comment overrides a template variable of the repository, or has a text of its own
-/// that `filler` may have inserted. An expression can read this text from the webhook's body.
+/// Returns whether a comment can have put values into the files of a run. It can do so by
+/// overriding a template variable, or if a placeholder that `filler` has replaced reads its free
+/// text.
 fn has_params_of_comment(
     repository: &Repository,
     event: &Event,

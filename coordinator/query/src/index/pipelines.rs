@@ -105,8 +105,8 @@ impl Index {
             .collect()
     }
 
-    /// Returns the ended runs of a pipeline, without unrepresentative ones. The run that was
-    /// submitted last comes first.
+    /// Returns the ended runs of a pipeline, with the most recently submitted one first. Omits
+    /// reruns of older commits, and runs with params from a submitter.
     pub fn ended_runs(&self, key: &PipelineKey) -> impl Iterator<Item = EndedRun> {
         let namespace = text_number(&self.texts, &key.namespace);
         let columns = PipelineColumns::new(key, |text| text_number(&self.texts, text));

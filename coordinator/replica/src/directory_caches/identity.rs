@@ -17,7 +17,8 @@ const MAX_NAME_BYTES: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rank {
-    /// Forks, and runs with the params of a submitter, whose authors may have no right to push.
+    /// A run whose author may have no right to push: that of a fork, or one with params from a
+    /// submitter.
     Fork,
     /// Other branches, tags, pull requests within the repository, and manual runs.
     Ordinary,
@@ -55,7 +56,8 @@ pub struct CacheIdentity {
 }
 
 impl CacheIdentity {
-    /// Identifies the caches of one scope from which other tasks with this directory can start.
+    /// Returns a hash that is equal for all caches in a scope that different tasks can share,
+    /// because they have the same path and images.
     pub(super) fn similarity(&self, scope: &str) -> String {
         hash(&[&self.family, scope, &self.images, &self.path])
     }

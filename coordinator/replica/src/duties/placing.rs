@@ -14,8 +14,8 @@ use crate::replica::Replica;
 
 /// Maximum number of attempts that are placed on agents at once.
 const MAX_PLACEMENTS: usize = 1000;
-/// Maximum number of attempts whose cached directories are searched after one change of their run.
-/// The others follow after the next changes, such as the placements of the first ones.
+/// Maximum number of waiting attempts for which the leader looks up warm agents each time their run
+/// changes. Placing an attempt also changes the run, so the remaining attempts are handled soon.
 const MAX_CACHE_SEARCHES: usize = 256;
 
 impl LeaderDuties {

@@ -16,8 +16,8 @@ use crate::error::{Error, Result};
 /// Prefix of the store keys for artifacts. Each value is an [`ArtifactRecord`] as JSON.
 const KEY_PREFIX: &str = "artifact/";
 const DAY_MS: i64 = 24 * 3600 * 1000;
-/// The number of artifacts at which a namespace gets no further ones. All records are in memory. A
-/// change of this value needs a new generation of commands.
+/// Maximum number of artifacts in a namespace, because all their records are kept in memory.
+/// Changing this value needs a new generation of commands.
 const MAX_NAMESPACE_ARTIFACTS: usize = 100_000;
 
 fn store_key(id: u64) -> Vec<u8> {

@@ -10,7 +10,7 @@ use crate::access::{Caller, now};
 
 /// Maximum number of grants in a request for a token.
 const MAX_GRANTS: usize = 100;
-/// Maximum number of namespaces in all grants of such a request.
+/// Maximum total number of namespaces in the grants of one token.
 const MAX_NAMESPACES: usize = 1000;
 
 /// Builds the stored record of a new token from a request. The record has no expiry time yet.

@@ -83,7 +83,8 @@ async fn create(
 ) -> Result<Response> {
     let is_generated =
         body.pointer("/metadata/name").and_then(Value::as_str).is_none_or(str::is_empty);
-    // Each try needs a copy, and the text can be a hundred times smaller than the parsed object.
+    // Each attempt to write needs its own copy of the object. The object is kept as text, which can
+    // be a hundred times smaller than its parsed form.
     let text = compute(move || Ok(body.to_string())).await?;
     let flags = settings::feature_flags(call).await?;
     let mut tries = 0;

@@ -55,8 +55,9 @@ fn restricted_token(caller: &Caller) -> Option<Holder> {
     restricted_holder(caller).filter(|holder| matches!(holder, Holder::Token(_)))
 }
 
-/// Returns the identity of a caller who may prove an upload with this number of chunks. Agents always
-/// send a root alone.
+/// Returns the caller's identity if an upload with this number of chunks can earn it a receipt. For
+/// agents, only uploads of one chunk can, because they always send the root of a snapshot
+/// separately.
 fn find_proving_holder(caller: &Caller, chunks: usize) -> Option<Holder> {
     if chunks == 1 { restricted_holder(caller) } else { restricted_token(caller) }
 }

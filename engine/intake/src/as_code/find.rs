@@ -97,7 +97,7 @@ struct FetchState {
     notes: Vec<String>,
     /// The total size of the values in the files that were loaded for the current run.
     yaml_size: usize,
-    /// The same size for all runs.
+    /// The total size of the YAML values in the files that were loaded for all runs.
     total_yaml_size: usize,
 }
 
