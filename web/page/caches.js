@@ -34,7 +34,7 @@ export default function CachesPage() {
       <${Command} text="tenon.dev/cache-paths: ~/.npm, target" /></div>`;
   }
   const matches = directories.filter((directory) => `${directory.path} ${describeOwner(directory)}`.toLowerCase().includes(filter.toLowerCase()));
-  const title = filter ? 'Clear the matching caches?' : 'Clear all caches?';
+  const title = filter ? 'Clear the matching directories?' : 'Clear all cached directories?';
   return html`<h1>Caches</h1>
     <${SearchField} label="Filter by path, repository, branch or task" value=${filter} onInput=${setFilter} />
     <ul class="entries">
