@@ -2,6 +2,7 @@
 //! apply thread.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::stream;
 use tenon_consensus::Role;
@@ -10,13 +11,18 @@ use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello};
 use tenon_proto::executor::v1 as executor;
 use tenon_replica::SessionId;
 use tenon_replica::command::EXECUTORS;
-use tenon_replica::coordinator::CloseReason;
+use tenon_replica::coordinator::{CloseReason, Coordinator};
 use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::membership::stopping_error;
 use super::{Handle, ResultStream};
+
+/// The maximum time that a session waits until a newly elected leader has taken over.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a session checks this.
+const TAKEOVER_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The two directions of a connection between this coordinator and an agent or executor.
 pub struct SessionChannels<Incoming = AgentMessage, Outgoing = CoordinatorMessage> {
@@ -32,6 +38,7 @@ impl Handle {
     /// leader if this coordinator is not the leader.
     pub async fn begin_session(&self, hello: Hello) -> Result<SessionChannels> {
         self.require_member()?;
+        self.wait_for_takeover().await;
         let (id, messages) = self.attach(hello).await.ok_or_else(stopping_error)?;
         self.create_session_ends(id, messages, ApplyInput::Said).await
     }
@@ -50,12 +57,25 @@ impl Handle {
         }
         // The reports of executors lead to commands that older members do not support.
         self.check_generation(&member, EXECUTORS).await?;
+        self.wait_for_takeover().await;
         let (to_executor, messages) = mpsc::unbounded_channel();
         let (session, id) = oneshot::channel();
         let attach = ApplyInput::AttachExecutor { hello, namespaces, to_executor, session };
         member.users.send(attach).await.map_err(|_| stopping_error())?;
         let id = id.await.map_err(|_| stopping_error())?;
         self.create_session_ends(id, messages, ApplyInput::Answered).await
+    }
+
+    /// Waits if this coordinator has won an election, but has not applied its first command yet.
+    /// Until then, it would refuse a session, and name itself as the leader.
+    async fn wait_for_takeover(&self) {
+        let takeover = async {
+            while self.leads_cluster() && self.query(Coordinator::is_leading).await == Some(false) {
+                tokio::time::sleep(TAKEOVER_INTERVAL).await;
+            }
+        };
+        // After the timeout, the session is refused, and the peer tries again.
+        let _ = tokio::time::timeout(TAKEOVER_TIMEOUT, takeover).await;
     }
 
     /// Splits a session's channel into a receiving end and a sending end. Waits for the first

@@ -20,5 +20,6 @@ mod sinks;
 mod stored;
 mod strangers;
 mod support;
+mod takeover;
 mod trust;
 mod upgrade;
