@@ -248,6 +248,16 @@ fn steps_of_any_user_work_with_subordinate_ids() {
 }
 
 #[test]
+fn steps_can_use_a_result_from_an_agent_with_other_subordinate_ids() {
+    let tenon = Tenon::containers_as(Mode::SubordinateIds);
+    check_users(&tenon, USER, &["stored"]);
+    for file in ["accounts/subuid", "accounts/subgid"] {
+        fs::write(tenon.dir().join(file), "tester:4000000:65536\n").unwrap();
+    }
+    check_users(&tenon, USER, &["hit"]);
+}
+
+#[test]
 fn steps_of_any_user_work_in_docker_for_an_ordinary_user() {
     check_users(&Tenon::docker().of_user(USER), USER, &["stored"]);
 }

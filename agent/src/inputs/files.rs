@@ -17,6 +17,7 @@ use super::listing::{Entry, append_field, append_listing, describe_differences};
 use super::messages::describe_unseen;
 use super::node::Tree;
 use super::outputs::{OutputHash, OutputList, find_replaced, hash_output, hash_outputs};
+use super::owners::Owners;
 use super::patterns::Selection;
 use super::result::{self, CachedResult, Changes, Effects, open_download};
 use super::scan::{Scan, hash_files};
@@ -26,7 +27,7 @@ use crate::artifacts::{MIN_FREE_BYTES, open_store};
 use crate::directories::make_dir;
 
 /// The first input of each digest. It must change whenever stored results get another meaning.
-const DIGEST_VERSION: &[u8] = b"tenon-inputs-1";
+const DIGEST_VERSION: &[u8] = b"tenon-inputs-2";
 /// The name of the file that contains the [`State`] while the steps run.
 const STATE_FILE: &str = "state";
 /// The maximum time to wait while another local run uses the chunk store.
@@ -98,6 +99,7 @@ pub struct InputFiles {
     /// The chunk store of the cluster, or `None` in a local run.
     pub cluster_store: Option<Arc<dyn ChunkStore>>,
     pub artifacts: Vec<ArtifactRequest>,
+    pub owners: Owners,
     pub cancel: CancellationToken,
 }
 
@@ -176,6 +178,7 @@ impl InputFiles {
         if effects.workspaces.len() != self.state.workspaces.len() {
             return Err(ErrorKind::InvalidData.into());
         }
+        self.owners.translate_to_machine(&mut effects);
         for (index, workspace) in self.state.workspaces.iter().enumerate() {
             let missing = find_missing_files(workspace, &effects.workspaces[index].changes)?;
             result.download(index, &missing, &self.downloads())?;
@@ -311,7 +314,9 @@ impl InputFiles {
     /// Saves the effects of the steps for the cache. Returns the snapshots by their names.
     pub fn save(&self, effects: &Effects) -> io::Result<HashMap<String, InputsSnapshot>> {
         let store = self.open_store()?;
-        let mut snapshots = result::save(&*store, &self.dir, &self.state.workspaces, effects)?;
+        let mut stored = effects.clone();
+        self.owners.translate_to_steps(&mut stored);
+        let mut snapshots = result::save(&*store, &self.dir, &self.state.workspaces, &stored)?;
         for (index, artifact) in effects.artifacts.iter().enumerate() {
             if self.cluster_store.is_none() {
                 let of_run = open_store(None, self.artifact_request(&artifact.name)?);

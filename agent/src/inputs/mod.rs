@@ -15,6 +15,7 @@ mod listing;
 mod messages;
 mod node;
 mod outputs;
+mod owners;
 mod patterns;
 mod result;
 mod scan;
@@ -37,6 +38,7 @@ use tenon_tekton::pod::Pod;
 
 use self::files::{InputFiles, State};
 use self::messages::sanitize;
+use self::owners::Owners;
 use self::result::Effects;
 pub use self::view::View;
 use self::write_back::{apply_changes, find_changes, not_applied};
@@ -56,7 +58,13 @@ const SHELL_MARKER: &str = "shell";
 struct Worker(Arc<Mutex<InputFiles>>);
 
 impl Worker {
-    fn new(attempt: &Attempt<'_>, plan: &PodPlan, state: State, has_started: bool) -> Worker {
+    fn new(
+        containers: &impl Containers,
+        plan: &PodPlan,
+        state: State,
+        has_started: bool,
+    ) -> Worker {
+        let attempt = containers.attempt();
         // The changes of a stopped task are applied too.
         let cancel = if has_started { &attempt.cancel.unwanted } else { &attempt.cancel.stop };
         Worker(Arc::new(Mutex::new(InputFiles {
@@ -66,6 +74,7 @@ impl Worker {
             key: attempt.key.clone(),
             cluster_store: attempt.sink.chunk_store(),
             artifacts: plan.artifacts.clone(),
+            owners: Owners::detect(containers.id_mapping(plan)),
             cancel: cancel.clone(),
         })))
     }
@@ -123,7 +132,7 @@ pub async fn before_steps<C: Containers>(
             patterns: request.patterns.clone(),
             candidates: request.candidates.clone(),
         };
-        let worker = Worker::new(attempt, plan, state, false);
+        let worker = Worker::new(containers, plan, state, false);
         prepare(containers, request, &worker, plan).await
     };
     match prepared {
@@ -316,7 +325,7 @@ async fn apply_and_save<C: Containers>(
     let is_successful = has_run && !has_failed && !attempt.cancel.stop.is_cancelled();
 
     attempt.sink.progress("applying the changes", 0, 0);
-    let worker = Worker::new(attempt, plan, state, true);
+    let worker = Worker::new(containers, plan, state, true);
     let workspaces = find_changes(containers, &worker).await;
     let workspaces = workspaces.map_err(|error| not_applied(plan, &error))?;
     let problem = worker.with(|it| find_problem(attempt, &it.state, is_successful, &reports));

@@ -30,6 +30,7 @@ use crate::backend::{BackendOptions, Sink};
 use crate::cancel::Cancel;
 use crate::credentials::external_secrets;
 use crate::credentials::id_tokens::TokenWriter;
+use crate::directory_caches::IdMapping;
 use crate::failure::Failure;
 use crate::owner::disown_directory;
 use crate::pod::{
@@ -116,6 +117,10 @@ pub trait Containers: Send + Sync {
         _plan: &PodPlan,
     ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send {
         ready(Ok(Vec::new()))
+    }
+    /// Returns how the files that the containers create appear on this machine.
+    fn id_mapping(&self, _plan: &PodPlan) -> IdMapping {
+        IdMapping::default()
     }
     /// Runs the subcommand `what` of the entrypoint on a directory, as the root user of containers.
     /// `note` is the file with its other arguments. Returns whether it has succeeded.

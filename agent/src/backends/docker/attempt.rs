@@ -24,6 +24,7 @@ use super::remote::RelayConnection;
 use super::sidecar::DockerSidecar;
 use super::{DockerBackend, error, labels};
 use crate::clock::now_ms;
+use crate::directory_caches::{CacheSupport as _, IdMapping};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
 use crate::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
@@ -267,6 +268,10 @@ impl Containers for DockerContainers<'_> {
 
     async fn image_ids(&self, plan: &PodPlan) -> Result<Vec<String>, Failure> {
         Ok(self.wait_for_images(plan).await?.into_iter().map(|image| image.image_id).collect())
+    }
+
+    fn id_mapping(&self, plan: &PodPlan) -> IdMapping {
+        self.backend.id_mapping(plan)
     }
 
     async fn run_as_root(&self, what: &str, directory: &Path, note: &Path) -> bool {

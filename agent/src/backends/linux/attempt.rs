@@ -24,6 +24,7 @@ use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
 use super::sidecar::HostSidecar;
 use super::{HostBackend, launch_request, launcher_files};
 use crate::backend::Backend as _;
+use crate::directory_caches::{CacheSupport as _, IdMapping};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
@@ -270,6 +271,10 @@ impl Containers for HostContainers<'_> {
         let Some(runtime) = &self.backend.runtime else { return Ok(Vec::new()) };
         let images = runtime.resolve_images(&self.attempt, plan).await?;
         Ok(images.into_iter().map(|image| image.image_id).collect())
+    }
+
+    fn id_mapping(&self, plan: &PodPlan) -> IdMapping {
+        self.backend.runtime.as_ref().map(|runtime| runtime.id_mapping(plan)).unwrap_or_default()
     }
 
     async fn run_as_root(&self, what: &str, directory: &Path, note: &Path) -> bool {

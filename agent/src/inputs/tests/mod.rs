@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::apply::Conflicts;
 use super::files::{InputFiles, State};
+use super::owners::Owners;
 use super::result::{Changes, Effects};
 use super::workspace::{Mount, Workspace};
 use crate::directories::{make_dir, remove_tree};
@@ -25,6 +26,7 @@ struct Project {
     workspace: Workspace,
     task: &'static str,
     candidates: Vec<CachedInputs>,
+    owners: Owners,
 }
 
 impl Project {
@@ -44,7 +46,8 @@ impl Project {
             ..Workspace::default()
         };
         let patterns = patterns.split(',').map(|pattern| pattern.trim().to_owned()).collect();
-        Project { home, patterns, workspace, task: "build", candidates: Vec::new() }
+        let owners = Owners::with_offset(0);
+        Project { home, patterns, workspace, task: "build", candidates: Vec::new(), owners }
     }
 
     fn real(&self) -> PathBuf {
@@ -74,6 +77,7 @@ impl Project {
             key: "attempt".to_owned(),
             cluster_store: None,
             artifacts: Vec::new(),
+            owners: self.owners,
             cancel: CancellationToken::new(),
         };
         files.select().unwrap();
@@ -199,6 +203,30 @@ fn links_are_inputs_but_their_targets_are_not() {
     });
     assert_eq!(project.read("link/secret"), "output");
     assert_eq!(project.read("../outside/secret"), "secret");
+}
+
+#[test]
+fn restored_files_belong_to_the_same_users_of_the_steps_on_an_agent_with_other_ids() {
+    let mut project = Project::new("src", &["src/a.rs"]);
+    project.owners = Owners::with_offset(100_000);
+    let owners = [("of-root", 100_000), ("of-user", 101_000), ("of-stranger", 7)];
+    let (result, _) = project.run(|view| {
+        for (name, id) in owners {
+            write(&view.join(name), name);
+            chown(view.join(name), Some(id), Some(id)).expect("this test must run as root");
+            set_mode(&view.join(name), 0o4755);
+        }
+    });
+    owners.iter().for_each(|(name, _)| fs::remove_file(project.real().join(name)).unwrap());
+
+    project.owners = Owners::with_offset(200_000);
+    project.workspace.has_user_data = false;
+    project.use_result(&result).unwrap();
+    let restored = owners.map(|(name, _)| fs::metadata(project.real().join(name)).unwrap());
+    assert_eq!(
+        restored.map(|it| (it.uid(), it.gid(), it.mode() & 0o7777)),
+        [(200_000, 200_000, 0o4755), (201_000, 201_000, 0o4755), (200_000, 200_000, 0o755)]
+    );
 }
 
 #[test]
