@@ -36,6 +36,7 @@ mod executors;
 mod fleet;
 mod full_disk;
 mod git_mirrors;
+mod git_redirects;
 mod guards;
 mod images;
 mod imports;

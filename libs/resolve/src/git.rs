@@ -1,8 +1,8 @@
 //! Runs the program `git` with its own configuration, independent of Git variables in the caller's
 //! environment.
 //!
-//! Credentials are only sent to the host of the repository. They are passed in environment
-//! variables, which other users cannot read.
+//! Credentials are only sent to the host of the repository, even after a redirect. They are passed
+//! in environment variables, which other users cannot read.
 
 use std::path::Path;
 
@@ -30,6 +30,10 @@ const REPOSITORY_VARIABLES: [&str; 10] = [
     "GIT_SHALLOW_FILE",
     "GIT_CONFIG",
 ];
+
+/// The error output of a command if a redirect cannot be followed.
+const MOVED_ERROR: &str =
+    "fatal: the server redirects to another address; use the new URL of the repository\n";
 
 const ACCESS_DENIED_ERRORS: [&str; 7] = [
     "Authentication failed",
@@ -77,6 +81,32 @@ impl GitConfig {
         &self,
         dir: &Path,
         args: &[&str],
+        input: &[u8],
+        largest: usize,
+    ) -> Result<ProgramOutput> {
+        let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
+        let (git, args) = match self.split_login() {
+            Some((url, login)) => {
+                GitConfig { login: Some(login), ..self.clone() }.with_url(&url, &args)
+            }
+            None => (self.clone(), args),
+        };
+        let mut output = git.run_once(dir, &args, input, largest).await?;
+        if !output.has_late_redirect() {
+            return Ok(output);
+        }
+        let Some(url) = git.find_new_url(dir).await? else {
+            MOVED_ERROR.clone_into(&mut output.stderr);
+            return Ok(output);
+        };
+        let (git, args) = git.with_url(&url, &args);
+        git.run_once(dir, &args, input, largest).await
+    }
+
+    pub(crate) async fn run_once(
+        &self,
+        dir: &Path,
+        args: &[String],
         input: &[u8],
         largest: usize,
     ) -> Result<ProgramOutput> {

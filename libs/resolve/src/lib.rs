@@ -11,6 +11,7 @@ mod error;
 mod fetch;
 pub mod git;
 mod git_network;
+mod git_redirects;
 mod plan;
 mod process;
 mod reference;
