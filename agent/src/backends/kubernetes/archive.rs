@@ -37,9 +37,22 @@ pub(super) fn pack(directories: &[PathBuf]) -> io::Result<Vec<u8>> {
     archive.follow_symlinks(false);
     archive.sparse(false);
     for (number, directory) in directories.iter().enumerate() {
-        archive.append_dir_all(number.to_string(), directory)?;
+        let opened = open_workspace(directory)?;
+        archive.append_dir_all(number.to_string(), descriptor_path(&opened))?;
     }
     Ok(archive.into_inner()?.finish()?.0)
+}
+
+/// Opens the directory of a workspace. Its path had no links when it was bound, so a link comes from a
+/// run that can write to a parent directory, or from an earlier entry of the archive.
+fn open_workspace(path: &Path) -> io::Result<ConfinedDir> {
+    let root = Path::new("/");
+    let found = ConfinedDir::open(root)?.find(path)?;
+    if root.join(&found.path) != path {
+        let message = format!("a link leads outside of the workspace {}", path.display());
+        return Err(io::Error::other(message));
+    }
+    found.into_directory()
 }
 
 /// A buffer for an archive. Writing fails if the archive would be larger than
@@ -163,11 +176,7 @@ fn resolve_path(path: &Path, directories: &[PathBuf]) -> io::Result<(ConfinedDir
     let mut parts = path.components().filter(|part| *part != Component::CurDir);
     let number = parts.next().and_then(|part| part.as_os_str().to_str()?.parse::<usize>().ok());
     let directory = number.and_then(|it| directories.get(it)).ok_or_else(strange)?;
-    // An earlier entry may have replaced a directory that is inside of another one with a link.
-    let outer = directories.iter().filter(|outer| directory.starts_with(outer));
-    let outer = outer.min_by_key(|outer| outer.components().count()).unwrap_or(directory);
-    let inner = directory.strip_prefix(outer).map_err(io::Error::other)?;
-    let root = ConfinedDir::open(outer)?.subdirectory(inner)?;
+    let root = open_workspace(directory)?;
     let rest: PathBuf = parts.collect();
     let (parent, name) = rest.parent().zip(rest.file_name()).ok_or_else(strange)?;
     Ok((root.find_or_create(parent)?.into_directory()?, name.to_owned()))
@@ -213,6 +222,21 @@ mod tests {
         let error = unpack(&packed, &directories).unwrap_err().to_string();
         assert!(error.contains("leads outside"), "{error}");
         assert!(!home.path().join("file").exists());
+    }
+
+    #[test]
+    fn a_directory_that_another_run_has_replaced_with_a_link_is_not_used() {
+        let home = tempfile::tempdir().unwrap();
+        let [shared, outside] = ["shared", "outside"].map(|name| home.path().join(name));
+        fs::create_dir_all(outside.join("source")).unwrap();
+        fs::create_dir(&shared).unwrap();
+        std::os::unix::fs::symlink(&outside, shared.join("absolute")).unwrap();
+        std::os::unix::fs::symlink("../outside", shared.join("relative")).unwrap();
+        for path in ["absolute", "absolute/source", "relative", "relative/source"] {
+            let directories = [shared.join(path)];
+            assert!(resolve_path(Path::new("0/file"), &directories).is_err(), "{path}");
+            assert!(pack(&directories).is_err(), "{path}");
+        }
     }
 
     #[test]
