@@ -19,11 +19,11 @@ use tenon_tekton::pod::DIRECTORY_DRIVER;
 use crate::host_support::{Reports, TIMEOUT};
 use crate::playback::{RESTRICTED_NAMESPACE, SimulatedCluster, SimulatedProblems};
 
-fn owner() -> Owner {
+pub fn owner() -> Owner {
     Owner::Agent { incarnation: "life".to_owned(), data_dir: "cluster".to_owned() }
 }
 
-async fn backend(
+pub async fn backend(
     played: &SimulatedCluster,
     home: &tempfile::TempDir,
     owner: Owner,
@@ -42,7 +42,7 @@ async fn backend(
     ClusterBackend::connect(options, cluster).await.unwrap()
 }
 
-fn run(name: &str, id: &str) -> RunSpec {
+pub fn run(name: &str, id: &str) -> RunSpec {
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "login" },
         "stringData": { "password": "s3cr3t-word" },
@@ -66,7 +66,7 @@ fn run(name: &str, id: &str) -> RunSpec {
 }
 
 /// Creates the invocation of an attempt that belongs to a recorded TaskRun.
-fn task(
+pub fn task(
     run: &RunSpec,
     task: &str,
     row: Option<u32>,

@@ -285,6 +285,31 @@ fn a_directory_goes_to_the_cluster_and_what_has_changed_comes_back() {
 }
 
 #[test]
+fn a_state_directory_behind_a_link_can_hold_the_copy_of_a_directory() {
+    let second = Fleet::start(1);
+    let tenon = Tenon::cluster(&kubeconfig(&second));
+    sources(&tenon);
+    let (real, link) = (tenon.dir().join("real"), tenon.dir().join("link"));
+    std::fs::create_dir(&real).unwrap();
+    std::os::unix::fs::symlink(&real, &link).unwrap();
+    let tenon = tenon.with_env("TENON_STATE_DIR", link.to_str().unwrap());
+    let run = tenon.run(BUILD, &["-w", "src=src", "-o", "json"]).expect(5);
+    tenon.tenon(&["runs", "files", "latest", "--to", "left"]).expect(0);
+    check_built(&tenon, &run);
+}
+
+#[test]
+fn a_run_on_the_cluster_reads_its_secret_under_a_private_name() {
+    const RUN: &str = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {name: reads}, spec: \
+        {taskSpec: {steps: [{name: s, image: busybox, script: 'echo ${#WORD}', env: \
+        [{name: WORD, valueFrom: {secretKeyRef: {name: login, key: word}}}]}]}}}\n---\n\
+        {apiVersion: v1, kind: Secret, metadata: {name: login}, stringData: {word: s3cr3t}}";
+    let second = Fleet::start(1);
+    let tenon = Tenon::cluster(&kubeconfig(&second));
+    assert_eq!(tenon.run(RUN, &["-o", "json"]).expect(0).log(), ["6"]);
+}
+
+#[test]
 fn a_fleet_has_its_agent_bring_a_directory_to_the_cluster_and_back() {
     let second = Fleet::start(1);
     let fleet = Fleet::start_on(Tenon::cluster(&kubeconfig(&second)), 1, &[]);

@@ -12,6 +12,7 @@ mod error;
 mod files;
 mod log;
 mod mirror;
+mod private_secrets;
 mod proxy;
 mod record_writer;
 mod restricted;

@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use super::api::{API_BACKOFF, Api, Resource, encode};
 use super::error::{ApiError, ApiErrorKind};
 use super::mirror::{Objects, mirror};
+use super::private_secrets::{self, PrivateSecrets};
 use super::{files, run_objects};
 
 /// The label with the run ID. All objects that are created in the cluster for a run have this
@@ -309,10 +310,12 @@ pub(super) async fn create(
     place: &RunLocation,
     delegation: &Delegation,
 ) -> Result<(), ApiError> {
-    let run: Value = serde_json::from_str(&delegation.run_json).map_err(|error| {
+    let mut run: Value = serde_json::from_str(&delegation.run_json).map_err(|error| {
         ApiError::new(ApiErrorKind::Refused, format!("the run is not a valid JSON object: {error}"))
     })?;
-    let materials = run_objects::parse(delegation, place)?;
+    let mut materials = run_objects::parse(delegation, place)?;
+    let own_secrets = materials.iter().filter_map(run_objects::RunObject::secret_name);
+    let private_names = private_secrets::select(&mut run, own_secrets);
     // Check the permission to list TaskRuns before anything is created.
     api.get(&format!("{}?limit=1", Resource::TaskRuns.collection_path(&place.namespace))).await?;
     let notes = Resource::ConfigMaps.collection_path(&place.namespace);
@@ -320,13 +323,14 @@ pub(super) async fn create(
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": { "name": place.note(), "labels": labels_of(place) },
-        "data": { "materials": run_objects::list_names(&materials) },
+        "data": {
+            "materials": run_objects::list_names(&materials),
+            (private_secrets::NOTE_KEY): private_names,
+        },
     });
-    let known = match api.post(&notes, &note).await {
+    let note = match api.post(&notes, &note).await {
         Err(error) if error.kind == ApiErrorKind::Conflict => {
-            let note =
-                api.get(&Resource::ConfigMaps.object_path(&place.namespace, &place.note())).await?;
-            note["data"]["uid"].as_str().map(str::to_owned)
+            api.get(&Resource::ConfigMaps.object_path(&place.namespace, &place.note())).await?
         }
         Err(error) if error.kind == ApiErrorKind::NotFound => {
             return Err(ApiError {
@@ -338,8 +342,12 @@ pub(super) async fn create(
                 ..error
             });
         }
-        made => made.map(|_| None)?,
+        made => made?,
     };
+    let private = PrivateSecrets::of(&note);
+    private.rename_references(&mut run);
+    materials.iter_mut().for_each(|one| one.rename(&private));
+    let known = note["data"]["uid"].as_str();
     let made = match known {
         Some(_) => api.get(&place.path()).await,
         None => {
@@ -366,7 +374,7 @@ pub(super) async fn create(
         return Err(ApiError::new(ApiErrorKind::Refused, message));
     }
     let uid = made["metadata"]["uid"].as_str().unwrap_or_default();
-    if known.as_deref() != Some(uid) {
+    if known != Some(uid) {
         let said = json!({ "data": { "uid": uid } });
         api.patch(&Resource::ConfigMaps.object_path(&place.namespace, &place.note()), &said)
             .await?;
@@ -401,6 +409,7 @@ pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiErro
     };
     files::remove(api, place).await?;
     let text = |key: &str| said["data"][key].as_str().unwrap_or_default();
-    run_objects::remove(api, place, text("uid"), text("materials")).await?;
+    let private = PrivateSecrets::of(&said);
+    run_objects::remove(api, place, text("uid"), text("materials"), &private).await?;
     api.delete(&note, &json!({})).await
 }

@@ -1,7 +1,7 @@
 //! Creates the Secrets and ConfigMaps of a run in the cluster.
 //!
-//! The objects keep their names, because the tasks of the run refer to them. Runs with the same
-//! objects share them. Each object is removed with the last run that uses it.
+//! Except for [`PrivateSecrets`], the objects keep their names, and runs with the same objects share
+//! them. Each object is removed with the last run that uses it.
 
 use serde_json::{Value, json};
 use tenon_proto::agent::v1::Delegation;
@@ -10,6 +10,7 @@ use tenon_tekton::secrets;
 
 use super::api::{Api, Resource};
 use super::error::{ApiError, ApiErrorKind};
+use super::private_secrets::PrivateSecrets;
 use super::run::{RUN_LABEL, RunLocation, labels_of};
 use crate::pod::SecretValues;
 
@@ -18,6 +19,21 @@ pub(super) struct RunObject {
     resource: Resource,
     name: String,
     object: Value,
+}
+
+impl RunObject {
+    /// Returns the name of the object if it is a Secret.
+    pub fn secret_name(&self) -> Option<&str> {
+        (self.resource == Resource::Secrets).then_some(&self.name)
+    }
+
+    /// Gives a Secret the name that it has in the cluster.
+    pub fn rename(&mut self, private: &PrivateSecrets<'_>) {
+        if let Some(name) = self.secret_name() {
+            self.name = private.cluster_name(name);
+            self.object["metadata"]["name"] = self.name.as_str().into();
+        }
+    }
 }
 
 /// Parses the Secrets and ConfigMaps that a run needs in the cluster. If a Secret is invalid, the
@@ -142,11 +158,16 @@ pub(super) async fn remove(
     place: &RunLocation,
     uid: &str,
     names: &str,
+    private: &PrivateSecrets<'_>,
 ) -> Result<(), ApiError> {
     for one in names.lines() {
         let Some((kind, name)) = one.split_once('/') else { continue };
-        let resource = if kind == "secret" { Resource::Secrets } else { Resource::ConfigMaps };
-        let path = resource.object_path(&place.namespace, name);
+        let path = match kind {
+            "secret" => {
+                Resource::Secrets.object_path(&place.namespace, &private.cluster_name(name))
+            }
+            _ => Resource::ConfigMaps.object_path(&place.namespace, name),
+        };
         loop {
             let there = match api.get(&path).await {
                 Err(error) if error.kind == ApiErrorKind::NotFound => break,
