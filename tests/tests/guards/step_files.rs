@@ -143,6 +143,20 @@ fn a_mount_point_inside_of_a_volume_is_never_created_on_the_machine() {
 }
 
 #[test]
+fn a_link_at_a_mount_point_only_leads_to_files_of_the_container() {
+    let tenon = Tenon::containers();
+    let outside = Outside::new(&tenon);
+    let volumes = json!([{"name": "v", "emptyDir": {}}, {"name": "w", "emptyDir": {}}]);
+    for root in ["", "../../../../../../../..", "/proc/self/root", "/proc/self/fd/3/../../../.."] {
+        let script = format!("ln -s {root}{} /v/link", outside.path());
+        let link = step(&script, &[mount("v", "/v", "")]);
+        let mounts = [mount("v", "/v", ""), mount("w", "/v/link/created", "")];
+        let nested = step("cat /v/link/marker.xml || true", &mounts);
+        outside.assert_untouched(&run_far_apart(&tenon, &volumes, link, nested));
+    }
+}
+
+#[test]
 fn a_link_in_place_of_the_end_marker_neither_creates_a_file_nor_blocks_the_task() {
     let tenon = Tenon::docker();
     let outside = Outside::new(&tenon);
