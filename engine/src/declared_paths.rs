@@ -64,8 +64,9 @@ fn too_long() -> String {
     format!("the value must have at most {} KiB", MAX_ANNOTATION_BYTES >> 10)
 }
 
-/// Checks the rules that paths and patterns have in common.
-fn check_entry(entry: &str) -> Result<(), String> {
+/// Checks the rules that paths and patterns have in common. `instead_of_parent` is the advice for
+/// an entry with `..`.
+fn check_entry(entry: &str, instead_of_parent: &str) -> Result<(), String> {
     if entry.len() > MAX_PATH_BYTES {
         return Err(format!("an entry must have at most {MAX_PATH_BYTES} bytes"));
     }
@@ -78,7 +79,7 @@ fn check_entry(entry: &str) -> Result<(), String> {
     } else if entry.contains('{') != entry.contains('}') {
         "has alternatives in braces, which are not supported: list each of them separately"
     } else if entry.trim_start_matches('!').split('/').any(|part| part == "..") {
-        "contains `..`: use an absolute path"
+        &format!("contains `..`: {instead_of_parent}")
     } else {
         return Ok(());
     };
@@ -103,7 +104,7 @@ pub(crate) fn parse_cache_paths(entries: &[String]) -> Result<Vec<String>, Strin
 }
 
 fn parse_cache_path(entry: &str) -> Result<String, String> {
-    check_entry(entry)?;
+    check_entry(entry, "use an absolute path")?;
     let parts: Vec<&str> = entry.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let root = if entry.starts_with('/') { "/" } else { "" };
     let path = format!("{root}{}", parts.join("/"));
@@ -134,11 +135,34 @@ pub(crate) fn check_inputs(patterns: &[String]) -> Result<(), String> {
     if patterns.len() > MAX_INPUT_PATTERNS {
         return Err(format!("a task can have at most {MAX_INPUT_PATTERNS} patterns"));
     }
-    patterns.iter().try_for_each(|pattern| check_entry(pattern))?;
+    let advice = "write the path from the root of its workspace";
+    patterns.iter().try_for_each(|pattern| check_entry(pattern, advice))?;
     if patterns.iter().any(|pattern| pattern == "!") {
         return Err("`!` needs a pattern for the files that it excludes".to_owned());
     }
     Ok(())
+}
+
+/// Returns whether a pattern has a `[` that is neither closed nor escaped. The pattern is valid, and
+/// this bracket matches itself, but it is probably a mistake.
+pub(crate) fn has_unclosed_bracket(pattern: &str) -> bool {
+    pattern.split('/').any(|name| {
+        let mut rest = name.chars();
+        while let Some(character) = rest.next() {
+            if character == '\\' {
+                rest.next();
+            } else if character == '[' {
+                // The first member of a class can be `]`.
+                if matches!(rest.next(), Some('!' | '^')) {
+                    rest.next();
+                }
+                if !rest.any(|member| member == ']') {
+                    return true;
+                }
+            }
+        }
+        false
+    })
 }
 
 /// Checks the value of [`CACHE_PATHS`] or [`INPUTS`] before the values of its variables are known.
@@ -342,7 +366,7 @@ mod tests {
             ("target, /", "\"/\" is too general"),
             (".", "too general"),
             ("~/", "too general"),
-            ("../target", "contains `..`"),
+            ("../target", "contains `..`: use an absolute path"),
             ("**/node_modules", "is a pattern"),
             ("~root/.npm", "only `~/`"),
             ("$HOME/.npm", "environment variable"),
@@ -359,12 +383,22 @@ mod tests {
     }
 
     #[test]
+    fn brackets_are_closed_within_one_name() {
+        for pattern in ["src/[a", "![a", "[a/b]", "[a]b[", "a[]", "a[!]"] {
+            assert!(has_unclosed_bracket(pattern), "{pattern}");
+        }
+        for pattern in ["app/[id]", "app/[[...all]]", r"src/\[a", "[[]a", "[]]", r"[\]", "a]"] {
+            assert!(!has_unclosed_bracket(pattern), "{pattern}");
+        }
+    }
+
+    #[test]
     fn errors_name_the_invalid_pattern() {
         let check = |text| check_inputs(&split(text).unwrap());
         assert_eq!(check("., src/**, !**/*.md, [ab].rs, app/[id], /workspace/source/go.*"), Ok(()));
         for (text, expected) in [
             ("src, !", "needs a pattern"),
-            ("src, !../a", "contains `..`"),
+            ("src, !../a", "contains `..`: write the path from the root of its workspace"),
             ("*.{js,ts}", "list each of them"),
         ] {
             assert!(check(text).unwrap_err().contains(expected), "{text}");

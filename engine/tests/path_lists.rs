@@ -41,3 +41,24 @@ spec:
     let expected = [(6, invalid), (10, invalid), (15, invalid), (18, unknown), (23, invalid)];
     assert_eq!(told, expected, "{found:?}");
 }
+
+#[test]
+fn validation_warns_about_an_unclosed_bracket_in_the_inputs() {
+    let warnings = |inputs: &str| {
+        let text = format!(
+            "apiVersion: tekton.dev/v1
+kind: Task
+metadata: {{name: t, annotations: {{tenon.dev/inputs: '{inputs}'}}}}
+spec: {{steps: [{{name: s, image: busybox}}]}}"
+        );
+        let source = tenon_tekton::load::Source { name: "a".to_owned(), text: text.into() };
+        let loaded = tenon_tekton::load::load(&[source], &Default::default());
+        let found = tenon_engine::task_cache::check(&loaded.bundle.documents);
+        found.into_iter().map(|warning| warning.message).collect::<Vec<_>>()
+    };
+    for inputs in ["docs, src/[a", "src/[a,b].rs", "[a"] {
+        let found = warnings(inputs);
+        assert!(found.len() == 1 && found[0].contains("no closing bracket"), "{inputs}: {found:?}");
+    }
+    assert_eq!(warnings(r"app/[id], src/\[a, $(params.more[*])"), [""; 0]);
+}

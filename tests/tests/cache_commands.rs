@@ -146,3 +146,26 @@ fn explain_and_show_list_the_cached_directories_and_the_saved_time() {
     assert!(task["directoryCaches"][0]["coldTaskMs"].is_u64(), "{task}");
     assert!(task["directoryCachesSavedMs"].is_u64(), "{task}");
 }
+
+#[test]
+fn explain_and_show_tell_why_a_result_is_not_cached() {
+    let tenon = Tenon::containers();
+    let task_run = r"
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {generateName: build-, annotations: {tenon.dev/inputs: $(params.sources)}}
+spec:
+  params: [{name: sources, value: ../x}]
+  taskSpec:
+    params: [{name: sources}]
+    steps: [{name: s, image: busybox, script: 'true'}]
+";
+    tenon.run(task_run, &[]).expect(0);
+    let expected = "not cached: invalid annotation tenon.dev/inputs: \"../x\" contains `..`: write \
+                    the path from the root of its workspace";
+    for command in ["explain", "show"] {
+        let text = tenon.tenon(&["runs", command, "latest"]).expect(0).stdout;
+        let unwrapped = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(unwrapped.matches(expected).count(), 1, "{command}: {text}");
+    }
+}

@@ -7,7 +7,9 @@ use tenon_tekton::load::{Diagnostic, Document, Severity};
 use tenon_tekton::v1::{PipelineSpec, Step, TaskSpec};
 
 use super::recipe::{CACHE, MODE, OFF, REFRESH, check_spec};
-use crate::declared_paths::{CACHE_PATHS, GIT_CLONE, INPUTS, check_annotation};
+use crate::declared_paths::{
+    CACHE_PATHS, GIT_CLONE, INPUTS, check_annotation, has_unclosed_bracket, split,
+};
 use crate::{artifacts, codes};
 
 /// Returns warnings about cache and artifact annotations that are wrong or have no effect.
@@ -130,7 +132,17 @@ fn check_path_lists(
         })
     };
     check(CACHE_PATHS, "no directory is cached");
-    check(INPUTS, "the task always runs")
+    let has_inputs = check(INPUTS, "the task always runs");
+    let patterns = annotations.get(INPUTS).filter(|_| has_inputs).and_then(|text| split(text).ok());
+    if let Some(pattern) = patterns.iter().flatten().find(|pattern| has_unclosed_bracket(pattern)) {
+        let message = format!(
+            "the pattern {pattern:?} in {INPUTS} has no closing bracket: add `]` before the next \
+             comma or slash, or write `\\[` if the bracket is part of a file name"
+        );
+        let path = format!("{before}metadata.annotations[{INPUTS}]");
+        add_warning((codes::CACHE_ANNOTATION, message, path));
+    }
+    has_inputs
 }
 
 fn is_git_clone(step: &Step) -> bool {

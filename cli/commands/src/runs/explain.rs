@@ -86,8 +86,9 @@ pub struct TaskCaches {
     directory_caches: Vec<DirectoryCacheUse>,
     #[serde(skip_serializing_if = "Option::is_none")]
     directory_caches_saved_ms: Option<i64>,
+    /// The reasons why the task has not used a cached result, and why its own is not cached.
     #[serde(skip)]
-    miss_line: Option<String>,
+    result_lines: Vec<String>,
     #[serde(skip)]
     directory_lines: Vec<String>,
 }
@@ -95,10 +96,13 @@ pub struct TaskCaches {
 impl TaskCaches {
     /// Reads the event `task-end`.
     fn from_event(event: &Event) -> TaskCaches {
+        let why = event.cache.as_ref().and_then(|cache| cache.message.as_ref());
+        let uncached =
+            why.map(|why| format!("not cached: {}", remove_control_characters(why, false)));
         TaskCaches {
             directory_caches: event.directory_caches.clone(),
             directory_caches_saved_ms: event.directory_caches_saved_ms,
-            miss_line: miss_line(event),
+            result_lines: miss_line(event).into_iter().chain(uncached).collect(),
             directory_lines: directory_lines(event),
         }
     }
@@ -300,12 +304,12 @@ impl TaskHistory {
         }
     }
 
-    /// Lists the cache misses and the cached directories of the finished tasks.
+    /// Lists the cache misses, the uncached results and the cached directories of the finished tasks.
     pub fn format_caches(&self) -> String {
         let mut text = String::new();
         for TaskState { explanation, matrix, caches, .. } in &self.tasks {
             let name = label(&explanation.task, matrix.as_ref(), terminal::size().columns);
-            for line in caches.miss_line.iter().chain(&caches.directory_lines) {
+            for line in caches.result_lines.iter().chain(&caches.directory_lines) {
                 text.push_str(&terminal::indent_text(&format!("[{name}] {line}"), 0));
             }
         }
