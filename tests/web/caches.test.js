@@ -1,4 +1,4 @@
-// Tests how the web page shows cache hits, misses and cached directories.
+// Tests how the web page shows cache hits, misses, cached directories and cached task results.
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before } from 'node:test';
@@ -15,7 +15,7 @@ after(() => world?.end(), { timeout: TIMEOUT });
 afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout: TIMEOUT });
 
 /** Runs a pipeline whose task `build` has these annotations, and returns the ID of the finished run. */
-async function runBuild(annotations, script, text = '') {
+async function runBuild(annotations, script, text = '', namespace = 'web') {
   const task = (name, metadata, script) => ({
     name,
     workspaces: [{ name: 'source' }],
@@ -24,7 +24,7 @@ async function runBuild(annotations, script, text = '') {
   const id = await world.submitRun(JSON.stringify({
     apiVersion: 'tekton.dev/v1',
     kind: 'PipelineRun',
-    metadata: { generateName: 'shop-', namespace: 'web' },
+    metadata: { generateName: 'shop-', namespace },
     spec: {
       workspaces: [{ name: 'source', volumeClaimTemplate: { spec: { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '1Gi' } } } } }],
       pipelineSpec: {
@@ -78,4 +78,38 @@ browserTest('a skipped task links to the original run, and a miss names the chan
 
   const changed = await world.open(`/runs/${await build('two')}/build/run`);
   await changed.getByText(/Cache miss: .*main\.c/).waitFor();
+});
+
+browserTest('the caches page lists task results, and clears those of one namespace', async () => {
+  await world.request('/v1/cached-tasks', { method: 'DELETE' });
+  const build = (text, namespace) => runBuild({ 'tenon.dev/inputs': 'main.c' }, 'cp main.c app', text, namespace);
+  await build('one', 'web');
+  await build('two', 'web');
+  const original = await build('one', 'docs');
+  await build('one', 'docs');
+
+  const page = await world.open('/caches', { width: 390 });
+  const results = page.getByRole('region', { name: 'Task results' });
+  const [web, docs] = ['web', 'docs'].map((name) => results.getByRole('list').filter({ hasText: `Namespace ${name}:` }));
+  const clear = async (list, question) => {
+    await list.getByRole('button', { name: 'Clear all' }).click();
+    await page.getByRole('dialog').filter({ hasText: question }).getByRole('button', { name: 'Clear' }).click();
+    await list.waitFor({ state: 'detached' });
+  };
+  await web.getByText('2 results').waitFor();
+  const link = docs.getByRole('listitem').filter({ hasText: /build.*1 hit/ }).getByRole('link');
+  assert.equal(await link.getAttribute('href'), `/runs/${original}`);
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+
+  // The question counts the results that the filter hides, because they are deleted too.
+  const listResults = async () => (await (await world.request('/v1/cached-tasks')).json()).tasks;
+  await page.getByRole('searchbox').fill((await listResults()).find(({ namespace }) => namespace === 'web').taskRun);
+  await web.getByText('(1 shown)').waitFor();
+  await clear(web, /in web\?\s*This deletes 2 results/);
+  await results.getByText('No result matches the filter.').waitFor();
+  assert.deepEqual((await listResults()).map(({ namespace }) => namespace), ['docs']);
+
+  await page.getByRole('searchbox').fill('');
+  await clear(docs, 'This deletes 1 result,');
+  await results.getByText('No cached task results yet.').waitFor();
 });
