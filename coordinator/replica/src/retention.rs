@@ -10,7 +10,7 @@ pub mod skipped;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use rules::{RetentionDecision, RetentionSettings, RuleEvaluator};
+use rules::{RetentionDecision, RetentionSettings, RuleEvaluator, counts_as_main_branch};
 use skipped::AgeClock;
 use tenon_engine::RunId;
 
@@ -20,7 +20,8 @@ use crate::replica::RunIndex;
 /// The default retention limits (count and age) for finished runs that match no retention rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// The number of most recent finished runs to keep.
+    /// The number of most recent finished runs to keep. A run of a main branch is only displaced by
+    /// newer runs of main branches.
     pub runs: usize,
     /// The time in milliseconds for which runs are kept after they have ended, or `None` for no
     /// limit.
@@ -94,7 +95,7 @@ pub fn find_removable_runs_by_rules(
     let clock = clock.into();
     let mut found = RemovableRuns { needed_from: next, ..RemovableRuns::default() };
     let mut evaluator = RuleEvaluator::new(&agreed.rules, clock.clone());
-    let mut over = 0;
+    let (mut all_runs, mut main_runs) = (0, 0);
     index.visit(None, &mut |record| {
         found.runs += 1;
         found.needed_from = found.needed_from.min(record.submission);
@@ -105,9 +106,12 @@ pub fn find_removable_runs_by_rules(
         }
         let verdict = match evaluator.evaluate(&record) {
             RetentionDecision::NoRule => {
-                over += 1;
+                let is_main = counts_as_main_branch(&record);
+                all_runs += 1;
+                main_runs += usize::from(is_main);
+                let count = if is_main { main_runs } else { all_runs };
                 let old = policy.age_ms.is_some_and(|age| ended.plus_millis(age) < now);
-                match (over > policy.runs, old) {
+                match (count > policy.runs, old) {
                     (true, _) => RetentionDecision::Remove(format!(
                         "only the latest {} runs are kept",
                         policy.runs

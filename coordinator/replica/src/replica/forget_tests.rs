@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 use tenon_engine::command::CancelMode;
-use tenon_engine::{RunId, Submission, Time};
+use tenon_engine::{RunId, Submission, Time, VerifiedOrigin};
 use tenon_intake::{self as intake, RequestOrigin, RunSeed};
 use tenon_store::{Batch, MemoryStore, Store};
 use tenon_tekton::load::Source;
@@ -59,6 +59,20 @@ impl TestMember {
         let run = id(run);
         let reply = self.apply(&submit(run, time, key));
         assert_eq!(reply, Reply::Submitted { run, existing: false });
+        self.cancel(run, time)
+    }
+
+    /// Like [`TestMember::add_finished_run`], for a run with an origin and the value of a label.
+    pub fn add_run_from(&mut self, run: u64, origin: &VerifiedOrigin, label: [&str; 2]) -> RunId {
+        let mut submission = Box::new(submission(id(run)));
+        submission.origin = Some(Box::new(origin.clone()));
+        submission.run.metadata_mut().labels.insert(label[0].to_owned(), label[1].to_owned());
+        let submit = Submit { time: Time(10), submission, sealed: vec![], key: None, only: false };
+        self.apply(&submit.into());
+        self.cancel(id(run), 10)
+    }
+
+    fn cancel(&mut self, run: RunId, time: i64) -> RunId {
         let (time, message) = (Time(time), String::new());
         let mode = CancelMode::Cancelled;
         self.apply(&Cancel { time, run, mode, message, now: true, forget: false }.into());

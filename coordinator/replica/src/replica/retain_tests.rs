@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tenon_engine::Time;
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_engine::{Time, VerifiedOrigin};
 
 use super::Reply;
 use super::forget_tests::{TestMember, id};
@@ -152,6 +153,47 @@ fn runs_with_the_same_inline_pipeline_are_one_group() {
     assert_eq!(judged(Rule { keep: Some(0), pipelines, ..rule() }), [true, true, true, false]);
     let pipelines = vec!["nightly-x7k2p".to_owned()];
     assert_eq!(judged(Rule { keep: Some(0), pipelines, ..rule() }), [true, false, false, false]);
+}
+
+/// Returns a member with one run of the main branch, followed by runs of a fork, of a submitter who
+/// has set params, and of a person. All have the label of the main branch.
+fn main_branch_and_imitators() -> TestMember {
+    let manual = VerifiedOrigin { namespace: "team".into(), ..VerifiedOrigin::default() };
+    let app = VerifiedOrigin { repository: "app".into(), ..manual.clone() };
+    let fork = VerifiedOrigin { pull_request: Some(7), from_fork: true, ..app.clone() };
+    let main = VerifiedOrigin { git_ref: "refs/heads/main".into(), is_main_branch: true, ..app };
+    let with_params = VerifiedOrigin { has_params_of_submitter: true, ..main.clone() };
+    let mut member = TestMember::new();
+    for (run, origin) in (1..).zip([main, fork, with_params, manual]) {
+        member.add_run_from(run, &origin, [MAIN_BRANCH_LABEL, "true"]);
+    }
+    member
+}
+
+#[test]
+fn other_origins_never_displace_a_run_of_the_main_branch() {
+    let mut member = main_branch_and_imitators();
+    let bytes = member.replica.index().get(id(1)).unwrap().unwrap().bytes;
+    let per = |per: &str| Rule { keep: Some(1), per: vec![per.to_owned()], ..Rule::default() };
+    for (rules, expected) in [
+        (vec![], &[3, 2][..]),
+        (vec![Rule { keep: Some(1), ..Rule::default() }], &[]),
+        (vec![per("namespace")], &[3, 2]),
+        (vec![per("label:team")], &[3, 2]),
+    ] {
+        let removed = removed_runs(&mut member, &rules, 1000).into_iter().map(|(run, _)| run);
+        assert_eq!(Vec::from_iter(removed), expected, "{rules:?}");
+    }
+    let by_size = removed_runs(&mut member, &[Rule { bytes: Some(bytes), ..Rule::default() }], 20);
+    assert!(by_size.iter().all(|(run, _)| *run != 1), "{by_size:?}");
+}
+
+#[test]
+fn a_label_does_not_give_a_run_the_rule_of_the_main_branch() {
+    let forever = Rule { labels: format!("{MAIN_BRANCH_LABEL}=true"), ..Rule::default() };
+    let rules = [forever, Rule { age_ms: Some(1), ..Rule::default() }];
+    let removed = removed_runs(&mut main_branch_and_imitators(), &rules, 1000);
+    assert_eq!(Vec::from_iter(removed.into_iter().map(|(run, _)| run)), [4, 2]);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_fault::{Fault, Result};
 use tenon_labels::LabelSelector;
@@ -146,8 +147,8 @@ pub struct RuleEvaluator<'a> {
     /// The rules with their parsed label selectors. The selectors are `None` if this release cannot
     /// parse them.
     rules: Vec<(&'a Rule, Option<LabelSelector>)>,
-    /// The number of runs seen so far, keyed by rule index and group.
-    groups: HashMap<(usize, Vec<String>), u64>,
+    /// The number of runs seen so far, keyed by rule index, [`counts_as_main_branch`] and group.
+    groups: HashMap<(usize, bool, Vec<String>), u64>,
     /// For each rule, the total size of the runs that were evaluated so far.
     bytes: Vec<u64>,
     /// Like `bytes`, but only for main branches, whose runs other runs must not displace.
@@ -200,13 +201,13 @@ impl<'a> RuleEvaluator<'a> {
         };
         // Each limit counts all runs to which the rule applies, even if another limit removes some
         // of them.
-        let group = group_key(rule, run);
-        let count = self.groups.entry((at, group.clone())).or_default();
+        let (group, is_main) = (group_key(rule, run), counts_as_main_branch(run));
+        let count = self.groups.entry((at, is_main, group.clone())).or_default();
         *count += 1;
         let count = *count;
         self.bytes[at] = self.bytes[at].saturating_add(run.bytes);
         let mut bytes = self.bytes[at];
-        if run.origin().is_main_branch {
+        if is_main {
             bytes = self.bytes_of_main[at].saturating_add(run.bytes);
             self.bytes_of_main[at] = bytes;
         }
@@ -241,23 +242,39 @@ fn applies_to(rule: &Rule, labels: Option<&LabelSelector>, run: &RunRecord) -> b
         && (among(&rule.pipelines, run.summary.pipeline_name())
             || among(&rule.pipelines, run.summary.pipeline.as_deref().unwrap_or_default()))
         && among(&rule.status, run.summary.status.as_str())
-        && labels.is_none_or(|it| it.matches(|key| run.labels.get(key).map(String::as_str)))
+        && labels.is_none_or(|it| it.matches(|key| label_value(run, key)))
+}
+
+/// Returns the value of a label for the rules. The label for the main branch is derived from the
+/// origin, because any run could claim it to be kept longer.
+fn label_value<'a>(run: &'a RunRecord, key: &str) -> Option<&'a str> {
+    let value = run.labels.get(key).map(String::as_str);
+    if key != MAIN_BRANCH_LABEL {
+        return value;
+    }
+    let origin = run.origin();
+    let verified = if origin.is_main_branch { "true" } else { "false" };
+    (value.is_some() || origin.has_repository()).then_some(verified)
+}
+
+/// Returns whether a run belongs to a main branch, whose runs other runs must not displace.
+pub(super) fn counts_as_main_branch(run: &RunRecord) -> bool {
+    let origin = run.origin();
+    origin.is_main_branch && !origin.has_params_of_submitter
 }
 
 /// Returns the values that identify the group in which a rule counts a run. Pipelines and branches
 /// of different repositories are always in different groups, even if they have the same name.
-/// Other runs never share a group with a main branch, so that they cannot displace its runs.
 fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
-    let RunRecord { summary, labels, .. } = run;
     let origin = run.origin();
-    let key = PipelineKey::new(&origin, summary.pipeline_name());
+    let key = PipelineKey::new(&origin, run.summary.pipeline_name());
     let part = |per: &str| match per {
         "namespace" => key.namespace.clone(),
         "pipeline" => key.name.clone(),
         "branch" => key.describe_branch(),
         label => {
             let label = label.strip_prefix(LABEL_PREFIX).unwrap_or(label);
-            labels.get(label).cloned().unwrap_or_default()
+            label_value(run, label).unwrap_or_default().to_owned()
         }
     };
     let properties: Vec<&str> = match rule.per.is_empty() {
@@ -268,7 +285,7 @@ fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
     if let Some(at) = properties.iter().position(|per| matches!(*per, "pipeline" | "branch")) {
         group.insert(at, key.repository.clone());
     }
-    if origin.is_main_branch && !properties.contains(&"branch") {
+    if counts_as_main_branch(run) && !properties.contains(&"branch") {
         group.push("main branch".to_owned());
     }
     group
