@@ -31,9 +31,10 @@ impl RecordRole {
     ];
 }
 
-/// Labels that contain the ID of the event that started a run. Tekton Triggers sets the first one,
-/// and Tenon sets the second one for webhook deliveries.
-const EVENT_ID_LABELS: [&str; 2] = ["triggers.tekton.dev/triggers-eventid", "tenon.dev/delivery"];
+/// The label in which Tekton Triggers stores the ID of the event that started a run.
+const EVENT_ID_LABEL: &str = "triggers.tekton.dev/triggers-eventid";
+/// The label in which Tenon stores the ID of the webhook delivery that started a run.
+const DELIVERY_LABEL: &str = "tenon.dev/delivery";
 
 /// The estimated memory, in bytes, of a label without its key and value.
 const LABEL_OVERHEAD_BYTES: usize = 64;
@@ -69,7 +70,8 @@ pub struct RunFacts {
     /// The UID of the run object.
     pub uid: String,
     /// The name of the run's `Result` in the Tekton Results API. It is taken from an annotation or
-    /// the triggering event, and defaults to the run's UID.
+    /// the triggering event, and defaults to the run's UID. [`crate::Index::result_name`] also
+    /// considers whether the name is available.
     pub result: String,
     /// The kind of the run: `PipelineRun` or `TaskRun`.
     pub kind: String,
@@ -126,12 +128,7 @@ impl RunFacts {
             (reason, _) => reason,
         };
         let uid = id.object_uid(&run.kind, &run.name);
-        let annotation = run.result.split_once("/results/");
-        let annotation = annotation.filter(|(parent, _)| *parent == run.namespace);
-        let events =
-            EVENT_ID_LABELS.iter().filter_map(|label| Some(run.labels.get(*label)?.as_str()));
-        let names = annotation.map(|(_, name)| name).into_iter().chain(events);
-        let result = names.into_iter().find(|name| is_name(name)).unwrap_or(&uid).to_owned();
+        let result = shared_result_name(run).unwrap_or(&uid).to_owned();
         let ended = time(&run.ended_at);
         let has_tasks =
             run.tasks.as_ref().is_some_and(|it| it.succeeded + it.failed + it.skipped > 0);
@@ -167,6 +164,23 @@ impl RunFacts {
     pub fn updated(&self) -> Time {
         self.ended.unwrap_or(self.started)
     }
+}
+
+/// Returns the name of the `Result` that a run shares with others, if there is one. The author of a
+/// pull request controls its files, so only the coordinator names the result of such a run.
+fn shared_result_name(run: &Run) -> Option<&str> {
+    let label = |key: &str| run.labels.get(key).map(String::as_str);
+    let origin = run.origin.as_ref();
+    // The coordinator does not set this label on manual and nested runs.
+    let delivery =
+        label(DELIVERY_LABEL).filter(|_| origin.is_some_and(|it| !it.pipeline.is_empty()));
+    if run.pull_request.is_some() || origin.is_some_and(|origin| origin.from_fork) {
+        return delivery.filter(|name| is_name(name));
+    }
+    let annotation = run.result.split_once("/results/");
+    let annotation = annotation.filter(|(parent, _)| *parent == run.namespace);
+    let names = [annotation.map(|(_, name)| name), label(EVENT_ID_LABEL), delivery];
+    names.into_iter().flatten().find(|name| is_name(name))
 }
 
 /// Returns whether a string is a valid `Result` name in the Tekton Results API.

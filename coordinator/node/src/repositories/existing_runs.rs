@@ -12,7 +12,7 @@ use tenon_replica::command::Cancel;
 use tenon_replica::wall_clock::now;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
-use super::submit::{DELIVERY_LABEL, run_name_label};
+use super::submit::run_name_label;
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::{Handle, blocking};
 
@@ -115,25 +115,37 @@ impl RepositoryWorker {
         Ok(())
     }
 
-    /// Returns the [`run_name_label`] of each PipelineRun that has succeeded for a commit.
+    /// Returns the [`run_name_label`] of each PipelineRun that has succeeded for a commit, in a run
+    /// that sets a commit status.
     pub(super) async fn find_successful_runs(
         &self,
         related_runs: &RelatedRuns,
         commit: &str,
     ) -> Result<BTreeSet<String>, StepError> {
         let all = self.handle.find_related_runs(related_runs.clone()).await?;
-        let good = all.into_iter().filter(|run| run.status == "succeeded" && run.commit == commit);
-        // A run that a person or a schedule has started sets no commit status. Neither does one with
-        // the params of a submitter.
-        let good = good.filter(|run| run.labels.contains_key(DELIVERY_LABEL));
-        let good = good.filter(|run| !run.origin.as_ref().is_some_and(|it| it.submitter_params));
-        Ok(good.filter_map(|run| Some(run_name_label(&run.origin?.pipeline))).collect())
+        let (mut with_status, mut succeeded) = (BTreeSet::new(), BTreeSet::new());
+        for run in all.iter().rev().filter(|run| run.commit == commit) {
+            let Some(origin) = &run.origin else { continue };
+            let sets_status = match &*origin.kind {
+                "push" | "pull-request" => !origin.submitter_params,
+                "rerun" => run.rerun_of.as_ref().is_some_and(|of| with_status.contains(of)),
+                _ => false,
+            };
+            if sets_status {
+                with_status.insert(&run.id);
+                if run.status == "succeeded" {
+                    succeeded.insert(run_name_label(&origin.pipeline));
+                }
+            }
+        }
+        Ok(succeeded)
     }
 
     /// Deletes ended runs of the same PipelineRun as the run `latest`, except the newest `keep` runs.
     ///
     /// A main branch limits its own runs and, separately, those of all other branches and pull
-    /// requests. Other runs only limit their own branch or pull request.
+    /// requests. Runs with the params of a submitter count among the latter. Other runs only limit
+    /// their own branch or pull request.
     pub(super) async fn delete_older_runs(
         &self,
         latest: RunId,
@@ -149,8 +161,11 @@ impl RepositoryWorker {
             source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
         };
         let all = self.handle.find_related_runs(related_runs).await?;
+        let is_main = |run: &Run| {
+            run.main_branch && !run.origin.as_ref().is_some_and(|it| it.submitter_params)
+        };
         let (main, others): (Vec<Run>, Vec<Run>) =
-            all.into_iter().filter(|run| run.ended_at.is_some()).partition(|run| run.main_branch);
+            all.into_iter().filter(|run| run.ended_at.is_some()).partition(is_main);
         let over = main.iter().skip(keep as usize).chain(others.iter().skip(keep as usize));
         for run in over.filter_map(|run| run.id.parse::<RunId>().ok()) {
             match self.handle.remove_run(run, true, change_deadline()).await {

@@ -2,5 +2,6 @@
 
 mod budgets;
 mod forks;
+mod labels;
 mod origins;
 mod snapshots;

@@ -17,11 +17,11 @@ use crate::support::agent::{TestAgent, hello};
 use crate::support::forge::{Repository, TestForge, push, request, tell};
 use crate::support::{TEST_TIMEOUT, TestNode, cluster_with, stop, text, wait_until};
 
-const SPEC: &str =
+pub const SPEC: &str =
     "spec: {pipelineSpec: {tasks: [{name: t, taskSpec: {steps: [{name: say, image: a}]}}]}}";
 
 /// Returns the PipelineRun `build`, which starts for all pushes and pull requests.
-fn build(labels: &str, annotations: &str) -> String {
+pub fn build(labels: &str, annotations: &str) -> String {
     format!(
         "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata:\n  name: build\n  labels: {{{labels}}}\n  \
          annotations: {{{KEY}/on-event: '[push, pull_request]', {KEY}/on-target-branch: '[*]', {annotations}}}\n{SPEC}\n"
@@ -47,7 +47,7 @@ async fn next_start(agent: &mut TestAgent) -> TaskInvocation {
 }
 
 /// A cluster with the repository `app`.
-struct Team {
+pub struct Team {
     nodes: Vec<TestNode>,
     repository: Repository,
     forge: TestForge,
@@ -56,7 +56,7 @@ struct Team {
 }
 
 impl Team {
-    async fn start() -> Team {
+    pub async fn start() -> Team {
         let nodes = cluster_with(1, with_key).await;
         let (repository, forge) = (Repository::new(&[]), TestForge::start().await);
         add(&nodes[0], "app", &repository, &forge).await;
@@ -64,11 +64,11 @@ impl Team {
         Team { nodes, repository, forge, tasks, commits: AtomicU32::new(0) }
     }
 
-    fn node(&self) -> &TestNode {
+    pub fn node(&self) -> &TestNode {
         &self.nodes[0]
     }
 
-    async fn start_agent(&mut self) {
+    pub async fn start_agent(&mut self) {
         let agent = TestAgent::dial(&self.node().url, hello("a1", "x")).await.unwrap();
         self.tasks.spawn(agent.work());
     }
@@ -90,15 +90,15 @@ impl Team {
         started(&delivery).remove("build").unwrap_or_else(|| panic!("{delivery:#}"))
     }
 
-    async fn push(&self, branch: &str, file: &str) -> String {
+    pub async fn push(&self, branch: &str, file: &str) -> String {
         self.deliver(branch, file, |commit| push(&format!("refs/heads/{branch}"), "", commit)).await
     }
 
-    async fn propose(&self, file: &str) -> String {
+    pub async fn propose(&self, file: &str) -> String {
         self.deliver("topic", file, |commit| request(commit, 7, "open", false)).await
     }
 
-    async fn change_repository(&self, mut settings: Value) {
+    pub async fn change_repository(&self, mut settings: Value) {
         (settings["name"], settings["url"]) = (json!("app"), json!(self.repository.url()));
         let changed = self.node().post("/v1/repositories", settings).await;
         assert_eq!(changed.status, 200, "{changed:?}");
@@ -125,15 +125,15 @@ impl Team {
             .any(|url| url.ends_with(&id))
     }
 
-    async fn submit(&self, manifest: &str) -> Value {
+    pub async fn submit(&self, manifest: &str) -> Value {
         self.node().post("/v1/runs", json!({"manifest": manifest})).await.json()
     }
 
-    async fn get(&self, run: &str) -> Value {
+    pub async fn get(&self, run: &str) -> Value {
         self.node().get(&format!("/v1/runs/{run}")).await.json()
     }
 
-    async fn stop(mut self) {
+    pub async fn stop(mut self) {
         self.tasks.shutdown().await;
         stop(&mut self.nodes).await;
     }

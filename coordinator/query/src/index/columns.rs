@@ -7,7 +7,7 @@ use tenon_replica::replica::Child;
 use tenon_tekton::names::possible_parents;
 
 use super::texts::InternedTexts;
-use super::{Index, OWN_RESULT, Row, format_uid, parse_uid};
+use super::{Index, Row, format_uid, parse_uid};
 use crate::filter::{
     Expression, FieldLookup, FieldPath, FilterFunction, FilterVariable, Value, evaluate,
 };
@@ -346,10 +346,7 @@ impl<'a> RowView<'a> {
     }
 
     fn result(&self) -> String {
-        match self.row.result {
-            OWN_RESULT => format_uid(self.row.uid),
-            named => self.text(named).to_owned(),
-        }
+        self.index.result_name_of(self.row)
     }
 
     /// The kind of the run object.

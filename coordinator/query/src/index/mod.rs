@@ -3,6 +3,7 @@
 mod columns;
 mod pipelines;
 mod repositories;
+mod results;
 mod select;
 mod texts;
 
@@ -10,6 +11,7 @@ use std::collections::HashMap;
 
 use pipelines::PipelineColumns;
 use repositories::RepositoryRuns;
+use results::ReservedResults;
 use tenon_engine::{RunId, Time};
 
 use crate::run_facts::RunFacts;
@@ -38,13 +40,15 @@ pub struct Index {
     removed: usize,
     /// The runs of each repository, by its interned name.
     repositories: HashMap<u32, RepositoryRuns>,
+    reserved_results: ReservedResults,
 }
 
 #[derive(Debug)]
 struct Row {
     run: RunId,
     uid: u128,
-    /// The interned name of the Tekton Results `Result` that the run belongs to, or [`OWN_RESULT`].
+    /// The interned name of the Tekton Results `Result` that the run asks for, or [`OWN_RESULT`].
+    /// [`Index::result_of`] returns the one that it gets.
     result: u32,
     started: i64,
     /// The time when the run ended, or [`i64::MAX`] if it is in progress.
@@ -160,25 +164,6 @@ impl Index {
         }
         if self.removed > MIN_REMOVED_ROWS + self.rows.len() / 4 {
             self.compact();
-        }
-    }
-
-    /// Returns the runs in the Tekton Results `Result` called `name`, sorted by ID. If `name` is
-    /// the UID of a run, returns only that run.
-    ///
-    /// If `namespace` is `None`, all namespaces are searched.
-    pub fn in_result(&self, namespace: Option<&str>, name: &str) -> Vec<RunId> {
-        let namespace = namespace.map(|namespace| self.texts.find(namespace));
-        let is_in_namespace = |row: &&Row| {
-            !row.is_removed && namespace.is_none_or(|namespace| namespace == Some(row.namespace))
-        };
-        let (result, uid) = (self.texts.find(name).filter(|it| *it != OWN_RESULT), parse_uid(name));
-        let has_result = |row: &&Row| result.is_some_and(|result| row.result == result);
-        let has_uid = |row: &&Row| uid.is_some_and(|uid| row.uid == uid);
-        let rows = || self.rows.iter().filter(is_in_namespace);
-        match rows().find(has_uid) {
-            Some(row) => vec![row.run],
-            None => rows().filter(has_result).map(|row| row.run).collect(),
         }
     }
 

@@ -8,6 +8,7 @@ use tenon_engine::{RunId, Time};
 
 use super::columns::text_number;
 use super::pipelines::to_ended_run;
+use super::results::ReservedResults;
 use super::{Index, IndexedPipeline, Row, RunResult};
 use crate::run_facts::created;
 
@@ -171,6 +172,7 @@ impl Index {
         if row.is_removed || self.texts.get(row.key.repository).is_empty() {
             return;
         }
+        self.reserved_results.add(row);
         let runs = self.repositories.entry(row.key.repository).or_default();
         runs.all.insert(row.run);
         if row.ended == i64::MAX {
@@ -185,6 +187,7 @@ impl Index {
     /// stay until the index is compacted.
     pub(super) fn remove_from_repository(&mut self, at: usize) {
         let row = &self.rows[at];
+        self.reserved_results.remove(row);
         let Some(runs) = self.repositories.get_mut(&row.key.repository) else { return };
         runs.all.remove(&row.run);
         runs.active.remove(&row.run);
@@ -195,6 +198,7 @@ impl Index {
 
     pub(super) fn rebuild_repositories(&mut self) {
         self.repositories.clear();
+        self.reserved_results = ReservedResults::default();
         (0..self.rows.len()).for_each(|at| self.add_to_repository(at));
     }
 }

@@ -308,8 +308,11 @@ impl<'a> RowFilter<'a> {
         let number = |name: &str| index.texts.find(name);
         let first = scope.first_only.then(|| {
             let mut first = HashMap::new();
-            for row in index.rows.iter().filter(|row| row.result != OWN_RESULT && !row.is_removed) {
-                first.entry((row.namespace, row.result)).or_insert(row.run);
+            for row in index.rows.iter().filter(|row| !row.is_removed) {
+                let result = index.result_of(row);
+                if result != OWN_RESULT {
+                    first.entry((row.namespace, result)).or_insert(row.run);
+                }
             }
             first
         });
@@ -327,7 +330,8 @@ impl<'a> RowFilter<'a> {
             return None;
         }
         let is_other = |first: &HashMap<(u32, u32), RunId>| {
-            first.get(&(row.namespace, row.result)).is_some_and(|first| *first != row.run)
+            let result = self.index.result_of(row);
+            first.get(&(row.namespace, result)).is_some_and(|first| *first != row.run)
         };
         if self.first.as_ref().is_some_and(is_other) {
             return None;

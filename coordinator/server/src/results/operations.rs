@@ -199,7 +199,7 @@ impl Api {
             let mut read = |found: &CandidateRun| -> Result<Vec<(usize, Run)>> {
                 let run = found.place.run;
                 if found.object == FilterResult::Unknown
-                    && StoredRun::read(node, run, true, None)?
+                    && StoredRun::read(node, run, true, search_index.result_name(run).as_deref())?
                         .is_none_or(|run| !run.past.admits(query.filter()))
                 {
                     return Ok(Vec::new());
@@ -291,7 +291,9 @@ impl Api {
             let search = Search { search_index, filter: &read, scope, order, until };
             let page = search.page(after, most, &mut |found| {
                 let run = found.place.run;
-                let Some(mut past) = StoredRun::read(node, run, !found.others, named)? else {
+                let name = result.clone().or_else(|| search_index.result_name(run));
+                let Some(mut past) = StoredRun::read(node, run, !found.others, name.as_deref())?
+                else {
                     return Ok(Vec::new());
                 };
                 // The size of the output is only computed if the request is about a single result.
@@ -406,7 +408,10 @@ impl Api {
                 if is_late() {
                     return Err(search.too_expensive_error());
                 }
-                let Some(found) = StoredRun::read(node, run, false, None)? else { continue };
+                let name = search_index.result_name(run);
+                let Some(found) = StoredRun::read(node, run, false, name.as_deref())? else {
+                    continue;
+                };
                 found
                     .past
                     .admitted(&filter)

@@ -99,6 +99,11 @@ impl SearchIndex {
         }
     }
 
+    /// Returns the name of the Tekton Results `Result` to which a run belongs.
+    pub fn result_name(&self, run: RunId) -> Option<String> {
+        self.read(|index| index.result_name(run))
+    }
+
     /// Returns whether the search index exists.
     pub fn is_created(&self) -> bool {
         self.version().is_some()

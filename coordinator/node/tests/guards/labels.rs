@@ -1,0 +1,127 @@
+//! The labels, annotations and params of a run have no effect on the runs of other origins.
+
+use serde_json::{Value, json};
+use tenon_engine::RunId;
+
+use super::origins::{SPEC, Team, build};
+use crate::repositories::{KEY, outcome, started};
+use crate::support::forge::{comment, tell};
+use crate::support::{text, wait_until};
+
+const RESULTS: &str = "/apis/results.tekton.dev/v1alpha2/parents/default/results";
+
+/// Sends the event of a comment, and returns the run of `build` if the comment has started one.
+async fn send_comment(team: &Team, id: &str, event: (&str, Value)) -> Option<String> {
+    tell(&team.node().url, "app", id, &event).await;
+    started(&outcome(team.node(), "app", id).await).remove("build")
+}
+
+/// Returns the event for a comment on a commit of the main branch.
+fn commit_comment(commit: &Value, note: &str) -> (&'static str, Value) {
+    let body = json!({
+        "user": {"username": "ann", "id": 5}, "commit": {"id": commit},
+        "project": {"web_url": "https://git.test/team/app", "default_branch": "main"},
+        "object_attributes": {"note": note},
+    });
+    ("Note Hook", body)
+}
+
+async fn cancel(team: &Team, run: &str) -> Value {
+    team.node().post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
+    team.node().wait_for_run_status(run, "cancelled").await
+}
+
+async fn rerun_successfully(team: &Team, run: &str) {
+    let rerun = team.node().post(&format!("/v1/runs/{run}/rerun"), json!({})).await.json();
+    team.node().wait_for_run_status(&text(&rerun["run"]["id"]), "succeeded").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retest_only_skips_a_pipeline_whose_commit_status_shows_a_success() {
+    let mut team = Team::start().await;
+    let file = build("tenon.dev/delivery: forged", "");
+    let (pushed, proposed) = (team.push("main", &file).await, team.propose(&file).await);
+    let main_commit = cancel(&team, &pushed).await["commit"].take();
+    let proposed_commit = text(&cancel(&team, &proposed).await["commit"]);
+    team.start_agent().await;
+
+    let by_hand =
+        text(&team.node().post("/v1/repositories/app/runs", json!({})).await.json()["id"]);
+    team.node().wait_for_run_status(&by_hand, "succeeded").await;
+    rerun_successfully(&team, &by_hand).await;
+    let retest = || commit_comment(&main_commit, "/retest");
+    let repeated = send_comment(&team, "first", retest()).await.expect("a new run");
+    team.node().wait_for_run_status(&repeated, "succeeded").await;
+    assert_eq!(send_comment(&team, "second", retest()).await, None);
+
+    rerun_successfully(&team, &proposed).await;
+    let retest = comment(&proposed_commit, 7, "/retest", 5);
+    assert_eq!(send_comment(&team, "third", retest).await, None);
+    team.stop().await;
+}
+
+/// Submits a manual run that asks for a result of Tekton Results.
+async fn submit_into_result(team: &Team, result: &str) -> String {
+    let manifest = format!(
+        "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata:\n  generateName: mine-\n  \
+         annotations: {{results.tekton.dev/result: default/results/{result}}}\n{SPEC}"
+    );
+    text(&team.submit(&manifest).await["run"]["id"])
+}
+
+async fn uid_of(team: &Team, run: &str) -> String {
+    let name = text(&team.get(run).await["name"]);
+    run.parse::<RunId>().unwrap().object_uid("PipelineRun", &name)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pull_requests_and_manual_runs_cannot_join_a_result_of_the_main_branch() {
+    let team = Team::start().await;
+    let file = build("", "results.tekton.dev/result: default/results/release");
+    let (proposed, early) = (team.propose(&file).await, submit_into_result(&team, "release").await);
+    let main = team.push("main", &file).await;
+    let main_uid = uid_of(&team, &main).await;
+    let late = submit_into_result(&team, &main_uid).await;
+
+    let list = team.node().get(RESULTS).await.json();
+    let summaries = list["results"].as_array().unwrap().iter();
+    let mut records: Vec<_> = summaries.map(|it| text(&it["summary"]["record"])).collect();
+    // The test uses the commit as the ID of the delivery.
+    let delivery = text(&team.get(&proposed).await["commit"]);
+    let [of_request, early, late] =
+        [uid_of(&team, &proposed).await, uid_of(&team, &early).await, uid_of(&team, &late).await];
+    let mut expected =
+        [("release", &main_uid), (&delivery, &of_request), (&early, &early), (&late, &late)]
+            .map(|(result, uid)| format!("default/results/{result}/records/{uid}"));
+    records.sort();
+    expected.sort();
+    assert_eq!(records, expected);
+
+    let path = format!("{RESULTS}/release/records?filter=data_type==PIPELINE_RUN");
+    let joined = team.node().get(&path).await.json();
+    let [only] = &joined["records"].as_array().unwrap()[..] else { panic!("{joined}") };
+    assert_eq!(only["uid"], main_uid);
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_with_the_params_of_a_comment_does_not_displace_a_run_of_the_main_branch() {
+    let mut team = Team::start().await;
+    team.change_repository(json!({"params": [{"name": "level", "value": "1"}]})).await;
+    team.start_agent().await;
+    let file = build("", &format!("{KEY}/max-keep-runs: '2'"));
+    let oldest = team.push("main", &file).await;
+    team.node().wait_for_run_status(&oldest, "succeeded").await;
+    let kept = team.push("main", &file).await;
+    let commit = team.node().wait_for_run_status(&kept, "succeeded").await["commit"].take();
+    let with_params = send_comment(&team, "params", commit_comment(&commit, "/test build level=2"));
+    team.node().wait_for_run_status(&with_params.await.unwrap(), "succeeded").await;
+    team.push("main", &file).await;
+
+    // Newer runs are deleted before older ones.
+    let path = format!("/v1/runs/{oldest}");
+    wait_until("the deletion", async || (team.node().get(&path).await.status == 404).then_some(()))
+        .await;
+    assert_eq!(team.get(&kept).await["status"], "succeeded");
+    team.stop().await;
+}
