@@ -18,7 +18,7 @@ use tenon_forge::Repository;
 use tenon_intake::RunRequest;
 use tenon_replica::Coordinator;
 use tenon_replica::command::{Cancel, IdempotencyKey};
-use tenon_replica::replica::ChangedSubject;
+use tenon_replica::replica::{ChangedSubject, ObjectKey};
 use tenon_replica::wall_clock::now;
 use tenon_schedule::{Overlap, RepositorySource, Schedule, ScheduleAction};
 use tenon_tekton::load::Source;
@@ -59,6 +59,12 @@ struct KnownSchedule {
     idle: Range<i64>,
 }
 
+impl KnownSchedule {
+    fn key(&self) -> (&String, &String) {
+        (&self.schedule.namespace, &self.schedule.name)
+    }
+}
+
 /// Replaces the known schedules with the stored ones. Unchanged schedules keep their idle periods.
 fn replace_schedules(known: &mut Vec<KnownSchedule>, stored: Vec<(u64, Schedule)>) {
     let key = |version: u64, schedule: &Schedule| {
@@ -70,6 +76,19 @@ fn replace_schedules(known: &mut Vec<KnownSchedule>, stored: Vec<(u64, Schedule)
         let idle = periods.remove(&key(version, &schedule)).unwrap_or_default();
         KnownSchedule { version, schedule, idle }
     }));
+    known.sort_by(|one, other| one.key().cmp(&other.key()));
+}
+
+/// Adds, replaces or removes one of the known schedules, which are sorted by namespace and name.
+fn update_schedule(
+    known: &mut Vec<KnownSchedule>,
+    key: &ObjectKey,
+    stored: Option<(u64, Schedule)>,
+) {
+    let at = known.partition_point(|it| it.key() < (&key.namespace, &key.name));
+    let exists = known.get(at).is_some_and(|it| it.key() == (&key.namespace, &key.name));
+    let new = stored.map(|(version, schedule)| KnownSchedule { version, schedule, idle: 0..0 });
+    known.splice(at..at + usize::from(exists), new);
 }
 
 /// The starts of schedules that follow a repository. They run in the background, so that a slow Git
@@ -114,7 +133,7 @@ impl Handle {
         }
     }
 
-    /// Starts the runs that are due. The stored schedules are only read again if one has changed.
+    /// Starts the runs that are due. A stored schedule is only read again if it has changed.
     async fn start_due(
         &self,
         known: &mut (u64, Vec<KnownSchedule>),
@@ -124,9 +143,18 @@ impl Handle {
         starts.remove_finished();
         let changes = self.changes();
         let version = changes.version();
-        let is_schedule = |(_, subject): &(u64, ChangedSubject)| matches!(subject, ChangedSubject::Object(key) if key.kind == SCHEDULE);
-        if known.0 == 0 || changes.since(known.0).is_none_or(|all| all.iter().any(is_schedule)) {
+        let changed = changes.since(known.0).filter(|_| known.0 != 0);
+        if changed.is_none() {
             replace_schedules(&mut known.1, self.all_schedules().await?);
+        }
+        for (_, subject) in changed.into_iter().flatten() {
+            if let ChangedSubject::Object(key) = subject
+                && key.kind == SCHEDULE
+            {
+                let stored = stored::read::<Schedule>(self.clone(), (*key).clone()).await?;
+                let stored = stored.and_then(|it| Some((it.version, it.value?)));
+                update_schedule(&mut known.1, &key, stored);
+            }
         }
         known.0 = version;
         let now = self.query(Coordinator::time).await.ok_or_else(stopping_error)?;
@@ -312,5 +340,30 @@ impl Handle {
             Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => Err(fault),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_only_affects_its_own_schedule() {
+        let mut known = Vec::new();
+        for (namespace, name, version) in [
+            ("web", "b", Some(1)),
+            ("api", "c", Some(2)),
+            ("web", "a", Some(3)),
+            ("web", "b", Some(4)),
+            ("web", "a", None),
+            ("api", "a", None),
+        ] {
+            let schedule =
+                Schedule { namespace: namespace.into(), name: name.into(), ..Schedule::default() };
+            let stored = version.map(|version| (version, schedule));
+            update_schedule(&mut known, &schedule_key(namespace, name), stored);
+        }
+        let known = Vec::from_iter(known.iter().map(|it| (&*it.schedule.name, it.version)));
+        assert_eq!(known, [("c", 2), ("b", 4)]);
     }
 }
