@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::chown;
+use std::process::Command;
 
 use crate::{Tenon, binary};
 
@@ -32,6 +33,16 @@ impl Mode {
     pub const ALL: [Mode; 3] = [Mode::Root, Mode::SubordinateIds, Mode::SingleId];
 }
 
+/// Stops the test unless Docker has the images of the tests. Tenon would otherwise look for them
+/// in a public registry.
+fn require_test_images() {
+    let found = Command::new("docker").args(["image", "inspect", "tenon-test/busybox"]).output();
+    assert!(
+        found.is_ok_and(|output| output.status.success()),
+        "Docker is not running, or does not have the images of the tests; use `cargo xtask test`"
+    );
+}
+
 impl Tenon {
     /// Creates an instance that runs steps in Tenon's own containers, as root.
     pub fn containers() -> Tenon {
@@ -41,6 +52,7 @@ impl Tenon {
     /// Creates an instance that runs steps in Tenon's own containers, as the given kind of user.
     /// All tests of a mode share one image store, which imports missing images from Docker.
     pub fn containers_as(mode: Mode) -> Tenon {
+        require_test_images();
         let store = binary().with_file_name(format!("test-images-{mode:?}"));
         fs::create_dir_all(&store).unwrap();
         let tenon = Tenon::with_backend("containers");
