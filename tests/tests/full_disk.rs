@@ -151,3 +151,42 @@ fn a_coordinator_on_a_disk_that_others_have_filled_starts_and_lets_runs_be_remov
     fleet.coordinators[0].kill();
     drop(room);
 }
+
+/// A TaskRun that fills the disk through its workspace, and then prints more than fits on it.
+const FILLS_WORKSPACE: &str = r"
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: fills}
+spec:
+  workspaces: [{name: w, volumeClaimTemplate: {}}]
+  taskSpec:
+    workspaces: [{name: w}]
+    steps:
+    - image: x
+      script: |
+        cat /dev/zero > $(workspaces.w.path)/large 2>/dev/null || true
+        truncate -s -256K $(workspaces.w.path)/large
+        head -c 150000 /dev/urandom | base64 -w 1000
+        exit 1
+";
+
+#[test]
+fn an_agent_whose_disk_a_workspace_has_filled_ends_the_run_and_takes_the_next() {
+    let mut fleet = Fleet::start(1);
+    fleet.agent.take().unwrap().end(rustix::process::Signal::TERM);
+    let dir = fleet.tenon.state_dir().join("agents/small");
+    fs::create_dir_all(&dir).unwrap();
+    let disk = Tmpfs::on(&dir, "32m");
+    fleet.agent =
+        Some(fleet.agent_with("small", &["--disk-floor-mib", "1", "--housekeeping-seconds", "1"]));
+    fleet.until_up("small");
+
+    fleet.run(FILLS_WORKSPACE, &[]).expect(5);
+
+    wait_until("the removal of the workspace", || {
+        fs::read_dir(dir.join("runs")).unwrap().next().is_none()
+    });
+    fleet.run(RUN, &[]).expect(0);
+    fleet.agent = None;
+    drop(disk);
+}

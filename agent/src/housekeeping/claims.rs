@@ -1,17 +1,47 @@
-//! Finds claims that were kept so that a failed run can be resumed, but that were never used again.
+//! Finds claims that were kept so that a failed run can be resumed, but that were never used again,
+//! or that keep the agent from accepting tasks.
 
 #![expect(clippy::disallowed_methods, reason = "only lists the directories of runs")]
 
+use std::cmp::Reverse;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use tenon_confined::ConfinedDir;
+
 use super::DataInUse;
+use super::disk::Disk;
 use crate::directories::OWNER_FILE;
 
-/// Returns the directories of failed runs whose workspace volumes (claims) have gone unused for at
-/// least `keep`. These directories can be deleted.
-pub fn expired_claims(
+/// Returns the directories of failed runs that must be deleted: the expired ones, and then the
+/// largest others while the disk has too little space. Delete each before you ask for the next.
+pub async fn removable_claims(
+    runs: PathBuf,
+    needed: &DataInUse,
+    keep: Duration,
+) -> impl Iterator<Item = PathBuf> + use<> {
+    let now = SystemTime::now();
+    let expired = expired_claims(&runs, needed, keep, now);
+    let mut others = expired_claims(&runs, needed, Duration::ZERO, now);
+    others.retain(|dir| expired.binary_search(dir).is_err());
+    let floor = needed.free_bytes;
+    let lacks_space = move || Disk::for_path(&runs).is_ok_and(|disk| disk.free < floor);
+    let largest = match lacks_space() {
+        true => tokio::task::spawn_blocking(|| largest_first(others)).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
+    expired.into_iter().chain(largest.into_iter().take_while(move |_| lacks_space()))
+}
+
+fn largest_first(mut dirs: Vec<PathBuf>) -> Vec<PathBuf> {
+    dirs.sort_by_cached_key(|dir| Reverse(ConfinedDir::open(dir).map_or(0, |it| it.used_bytes())));
+    dirs
+}
+
+/// Returns the sorted directories of failed runs whose workspace volumes (claims) have gone unused
+/// for at least `keep`.
+fn expired_claims(
     runs: &Path,
     needed: &DataInUse,
     keep: Duration,
@@ -41,6 +71,22 @@ pub fn expired_claims(
 mod tests {
     use super::*;
     use crate::owner::{Owner, disown_directory, own_directory};
+
+    #[tokio::test]
+    async fn a_lack_of_space_removes_the_largest_unused_claims_first() {
+        let runs = tempfile::tempdir().unwrap();
+        for (name, kilobytes) in [("a", 10), ("b", 300), ("c", 100), ("used", 500)] {
+            fs::create_dir(runs.path().join(name)).unwrap();
+            fs::write(runs.path().join(name).join("file"), vec![1; kilobytes * 1000]).unwrap();
+        }
+        let removed = async |free_bytes| {
+            let needed = DataInUse { free_bytes, ..DataInUse::of([], ["used".to_owned()]) };
+            let dirs = removable_claims(runs.path().to_owned(), &needed, Duration::MAX).await;
+            dirs.map(|dir| dir.file_name().unwrap().to_owned()).collect::<Vec<_>>()
+        };
+        assert!(removed(0).await.is_empty());
+        assert_eq!(removed(u64::MAX).await, ["b", "c", "a"]);
+    }
 
     #[test]
     fn only_old_unused_claims_expire() {

@@ -50,6 +50,8 @@ pub struct DataInUse {
     /// The IDs of all unfinished runs, and of earlier runs whose workspace volumes (claims) they
     /// reuse.
     pub runs: BTreeSet<String>,
+    /// The free disk space that the agent needs for new tasks, in bytes.
+    pub free_bytes: u64,
 }
 
 impl DataInUse {
@@ -64,6 +66,7 @@ impl DataInUse {
         DataInUse {
             runs: runs.into_iter().chain(of_attempts).collect(),
             attempts: attempts.into_iter().map(attempt_key).collect(),
+            free_bytes: 0,
         }
     }
 }

@@ -32,8 +32,9 @@ impl MainLoop {
             let attempts = self.active.keys().chain(self.lease_manager.recovered.keys());
             let of_others = self.runs.values().flat_map(|run| run.claims_of.values());
             let runs = self.runs.keys().chain(of_others).cloned();
-            let needed = DataInUse::of(attempts, runs.collect::<Vec<_>>());
             let (backend, floor) = (self.backend.clone(), self.options.floor.bytes);
+            let needed = DataInUse::of(attempts, runs.collect::<Vec<_>>());
+            let needed = DataInUse { free_bytes: floor, ..needed };
             self.housekeeping.spawn(async move {
                 let evicted = evict(&*backend, floor).await;
                 let mut done = backend.run_housekeeping(&needed).await;

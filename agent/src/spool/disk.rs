@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use prost::Message;
+use tenon_journal::disk::{self, Reserve};
 use tenon_journal::output::Dropped;
 use tenon_journal::{Journal, Options, Reader};
 use tenon_proto::agent::v1::{AttemptId, Output, Report, report};
@@ -29,6 +30,9 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 /// The name of the directory that stores unacknowledged reports. They are kept in a subdirectory
 /// named after the agent's instance ID (incarnation).
 const SPOOL_DIR: &str = "spool";
+/// The name of the file that reserves disk space for reports, and its size in bytes.
+const RESERVE_FILE: &str = "reserve";
+const RESERVE_BYTES: u64 = 4 << 20;
 /// The maximum number of bytes of reports that wait to be written to the disk. Above this limit, no
 /// more reports are accepted.
 const MAX_UNSYNCED_BYTES: u64 = 8 << 20;
@@ -132,7 +136,11 @@ impl DiskSpool {
             }
         };
         let dir = parent.join(&incarnation);
-        let journal = Options { segment_bytes: SEGMENT_BYTES, ..Options::default() };
+        let reserve =
+            Reserve::open(disk::real(), options.data_dir.join(RESERVE_FILE), RESERVE_BYTES);
+        let reserve = reserve.map_err(|error| damaged(&parent, &error))?;
+        let journal =
+            Options { segment_bytes: SEGMENT_BYTES, disk: reserve.mount(), ..Options::default() };
         let opened = Journal::open(&dir, journal);
         let (journal, recovered) = opened.map_err(|error| damaged(&parent, &error))?;
         let mut found = RecoveredSpool { incarnation, ..RecoveredSpool::default() };
@@ -169,7 +177,7 @@ impl DiskSpool {
         }
         let state = SpoolProgress { number: recovered.last_index, ..SpoolProgress::default() };
         let (safe, told) = watch::channel(state);
-        let writer = Writer::start(journal.clone(), dir, safe);
+        let writer = Writer::start(journal.clone(), reserve, dir, safe);
         let spool = DiskSpool {
             writer: writer.map_err(|error| damaged(&parent, &error))?,
             parent,

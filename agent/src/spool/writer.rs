@@ -1,14 +1,17 @@
 //! The thread that stores the reports of a spool on the disk. Reports that arrive together share
 //! one `fdatasync`. The thread also writes checkpoints, and removes acknowledged reports.
 //!
-//! If the disk is full, the thread waits for free space. Meanwhile, no report counts as stored.
-//! Therefore no reports are sent, and soon no more are accepted.
+//! If the disk is full, the reports use a reserve. A run whose workspace has filled the disk can then
+//! still end, which frees the space. When the reserve is empty too, the thread waits for free space.
+//! Meanwhile, no report counts as stored, so no reports are sent, and soon no more are accepted.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use tenon_journal::disk::{Reserve, Space};
 use tenon_journal::{Error, Journal};
 use tokio::sync::watch;
 
@@ -42,12 +45,13 @@ pub(super) struct Writer {
 impl Writer {
     pub fn start(
         journal: Journal,
+        reserve: Arc<Reserve>,
         dir: PathBuf,
         safe: watch::Sender<SpoolProgress>,
     ) -> std::io::Result<Writer> {
         let (orders, ordered) = mpsc::channel();
         let thread = std::thread::Builder::new().name("spool".to_owned()).spawn(move || {
-            if let Err(error) = work(&journal, &dir, &safe, &ordered) {
+            if let Err(error) = work(&journal, &reserve, &dir, &safe, &ordered) {
                 safe.send_modify(|safe| safe.failed = Some(SpoolError::Failed(error.to_string())));
             }
         })?;
@@ -74,15 +78,26 @@ impl Drop for Writer {
     }
 }
 
+/// Restores the reserve if it was used, and the disk has enough space for other files too.
+fn refill(reserve: &Reserve, dir: &Path) {
+    let has_space = || Space::for_path(dir).is_ok_and(|space| space.free >= 2 * reserve.size());
+    if reserve.left() < reserve.size() && has_space() {
+        // A step may have used the space meanwhile. The next call tries again.
+        let _ = reserve.refill(u64::MAX);
+    }
+}
+
 fn work(
     journal: &Journal,
-    dir: &std::path::Path,
+    reserve: &Reserve,
+    dir: &Path,
     safe: &watch::Sender<SpoolProgress>,
     orders: &mpsc::Receiver<WriterRequest>,
 ) -> Result<(), Error> {
     let mut ordered = None;
     let mut waits_for_room = false;
     loop {
+        refill(reserve, dir);
         let first = match waits_for_room {
             false => orders.recv().map_err(|_| RecvTimeoutError::Disconnected),
             true => orders.recv_timeout(FULL_DISK_RETRY_INTERVAL),

@@ -4,7 +4,6 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::PoisonError;
-use std::time::SystemTime;
 
 use bollard::models::ContainerSummary;
 use bollard::query_parameters::{
@@ -60,8 +59,7 @@ impl DockerBackend {
             }
         }
         let house = &self.options.house;
-        let now = SystemTime::now();
-        for dir in claims::expired_claims(&self.runs_dir(), needed, house.keep_claims, now) {
+        for dir in claims::removable_claims(self.runs_dir(), needed, house.keep_claims).await {
             if let Some(remote_files) = &self.remote_files {
                 remote_files.remove(&[&dir]).await;
             }

@@ -34,7 +34,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, PoisonError};
-use std::time::SystemTime;
 
 use attempt::HostContainers;
 use futures_util::future::BoxFuture;
@@ -372,8 +371,7 @@ impl Backend for HostBackend {
                 runtime.remove_abandoned_control_groups();
             }
             let keep = self.options.house.keep_claims;
-            for dir in claims_of::expired_claims(&self.runs_dir(), needed, keep, SystemTime::now())
-            {
+            for dir in claims_of::removable_claims(self.runs_dir(), needed, keep).await {
                 match self.remove_tree(&dir).await {
                     Ok(()) => {
                         done.push(format!("removed unused claims: {}", dir.display()));
