@@ -6,7 +6,7 @@ use tenon_tekton::load::Source;
 
 use super::StepError;
 use super::checkout::Checkout;
-use super::submit::event_params;
+use super::comment_text::event_params;
 
 /// Converts a Git event to the form used for matching PipelineRun annotations.
 pub(super) fn to_annotation_event(

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tenon_forge::{
-    ApiCall, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, Repository,
+    ApiCall, AuthorTrust, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, Repository,
     RepositoryApi, add_pull_request_details, build_access_token_call,
     build_commit_pull_requests_call, build_installation_call, build_permission_call,
     build_pull_request_call, build_team_members_call, build_teams_call, build_version_call,
@@ -158,6 +158,21 @@ pub async fn find_missing_permission(
         ),
         _ => format!("{name} has no write permission"),
     }))
+}
+
+/// Returns whether the author of a comment has write permission. The `OWNERS` file does not give it.
+pub async fn can_commenter_write(
+    client: &Client,
+    repository: &Repository,
+    forge: Option<Forge>,
+    event: &Event,
+) -> Result<bool, StepError> {
+    Ok(match fetch_permission(client, repository, forge, event.author()).await? {
+        Permission::Write => true,
+        Permission::Read => false,
+        // Without an answer, the event decides. On GitHub, it says whether the author is a member.
+        Permission::NoMember | Permission::Unknown => event.standing == AuthorTrust::Trusted,
+    })
 }
 
 async fn fetch_permission(

@@ -102,6 +102,7 @@ impl RepositoryRevision {
             checkout: &self.checkout,
             main_branch: self.main_branch.as_deref(),
             request: Some(request),
+            refuses_comment_text: false,
         }
     }
 

@@ -6,8 +6,8 @@
 //! change, and the idempotency keys prevent a run from starting twice.
 
 use tenon_forge::{
-    Admission, CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Review,
-    Stage, StatusReport, TriggerResult, UserTrust, find_first_delivery, is_same_server,
+    Admission, CommentCommand, Delivery, Event, EventKind, Forge, Repository, Review, Stage,
+    StatusReport, TriggerResult, UserTrust, find_first_delivery, is_same_server,
 };
 use tenon_intake::as_code::{TriggerDecision, answer};
 use tenon_tekton::flags::FeatureFlags;
@@ -16,18 +16,22 @@ use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 use super::annotation_event::{to_annotation_event, to_complete_annotation_event};
 use super::checkout::{Checkout, Revision};
 use super::existing_runs::RelatedRuns;
-use super::forge_requests::{complete_comment_event, fetch_pull_request};
+use super::forge_requests::{can_commenter_write, complete_comment_event, fetch_pull_request};
 use super::outcome::DeliveryOutcome;
 use super::path_filters::create_skipped_statuses;
-use super::reviews::create_held_status;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{NO_TRIGGERS, SelectedRun, Selection, may_be_large, select_runs};
+use super::start_statuses::{
+    announce_later_start, create_failed_status, report_error, reports_errors, require_approval,
+};
 use super::submit::{DELIVERY_LABEL, RunTrigger, repository_urls, run_name_label, to_label_value};
 use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 
 /// The message for an event that starts no runs because of its commit message.
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
+/// The message for a run whose files contain the params or text of a comment on a commit.
+const HAS_PARAMS: &str = "uses the params or text of the comment, so it sets no commit status and gets no Secrets that are limited to a branch or tag";
 /// The message for a commit without pipeline files.
 const NO_PIPELINE_FILES: &str = "this commit has no directory .tekton, which must contain the PipelineRuns; `tenon init` creates it";
 
@@ -133,10 +137,7 @@ impl RepositoryWorker {
                 // the delivery would ignore that the approval of a contributor was withdrawn.
                 let event = &Event { review, ..event.clone() };
                 self.accept_approval(repository, delivery, event, outcome).await?;
-                match self.start_event(repository, delivery, event, &checkout, outcome).await {
-                    Err(StepError::Permanent(why)) => report_error(repository, event, why, outcome),
-                    started => started?,
-                }
+                self.start_admitted_event(repository, delivery, event, &checkout, outcome).await?;
             }
             Admission::Cancel(name) => {
                 let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
@@ -189,6 +190,31 @@ impl RepositoryWorker {
         Ok(())
     }
 
+    /// Starts the runs of an admitted event, and reports its errors.
+    async fn start_admitted_event(
+        &self,
+        repository: &Repository,
+        delivery: &Delivery,
+        event: &Event,
+        checkout: &Checkout,
+        outcome: &mut DeliveryOutcome,
+    ) -> Result<(), StepError> {
+        let has_text = event.is_own_code() && CommentCommand::has_free_text(&event.comment);
+        let refuses_text = has_text
+            && !can_commenter_write(&self.client, repository, delivery.forge, event).await?;
+        let earlier_reports = outcome.reports.len();
+        match self.start_event(repository, delivery, event, checkout, refuses_text, outcome).await {
+            Err(StepError::Permanent(why)) => report_error(repository, event, why, outcome),
+            started => started?,
+        }
+        if refuses_text || (has_text && event.kind == EventKind::Push) {
+            // The text can be the cause of an error, or of a skipped run.
+            let added = outcome.reports.split_off(earlier_reports.min(outcome.reports.len()));
+            outcome.reports.extend(added.into_iter().filter(|report| report.run.is_some()));
+        }
+        Ok(())
+    }
+
     /// Reads the files of an admitted event, and starts the runs that match it.
     async fn start_event(
         &self,
@@ -196,6 +222,7 @@ impl RepositoryWorker {
         delivery: &Delivery,
         event: &Event,
         checkout: &Checkout,
+        refuses_comment_text: bool,
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let command = CommentCommand::parse(&event.comment);
@@ -277,6 +304,7 @@ impl RepositoryWorker {
             checkout,
             main_branch: main_branch.as_deref(),
             request: None,
+            refuses_comment_text,
         };
         for run in &runs {
             match self.start_run(&trigger, run, outcome).await {
@@ -356,6 +384,7 @@ impl RepositoryWorker {
         // A submitter's params could make a failing check pass. Such a run therefore cancels no
         // other run, and sets no commit status.
         if started.origin.as_ref().is_some_and(|origin| origin.submitter_params) {
+            outcome.add_message(event, format!("{} {HAS_PARAMS}", run.name));
             return Ok(());
         }
         self.cancel_superseded_runs(trigger, run, &started).await?;
@@ -409,77 +438,5 @@ impl RepositoryWorker {
             }
             !is_its
         });
-    }
-}
-
-/// Reports that a pull request needs an approval from a user with write permission. `has_changed`
-/// is `true` if the approval must name the commit.
-fn require_approval(
-    repository: &Repository,
-    event: &Event,
-    why: &str,
-    has_changed: bool,
-    outcome: &mut DeliveryOutcome,
-) {
-    let commit = if has_changed { format!(" {}", event.commit) } else { String::new() };
-    let why = format!("{why}; a user with write permission must first comment /ok-to-test{commit}");
-    outcome.findings.push(TriggerResult { name: event.what(), why, ..TriggerResult::default() });
-    outcome.reports.push(create_held_status(repository, event, has_changed));
-}
-
-/// Returns whether errors become commit statuses. This is not so for comments without a command.
-fn reports_errors(event: &Event) -> bool {
-    !event.is_comment() || CommentCommand::parse(&event.comment).is_some()
-}
-
-/// Reports an error that prevents all runs of an event, such as an exceeded limit.
-fn report_error(
-    repository: &Repository,
-    event: &Event,
-    why: String,
-    outcome: &mut DeliveryOutcome,
-) {
-    outcome.add_message(event, &why);
-    if reports_errors(event) {
-        outcome.reports.push(StatusReport {
-            verdict: Some(CommitState::Failed),
-            text: why.clone(),
-            ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
-        });
-    }
-    outcome.findings.push(TriggerResult { name: event.what(), why, failed: true, run: None });
-}
-
-/// Sets a commit status which says that the run will start later.
-fn announce_later_start(
-    trigger: &RunTrigger<'_>,
-    run: &SelectedRun,
-    why: String,
-    outcome: &mut DeliveryOutcome,
-) {
-    let name = trigger.repository.commit_status_name(Some(&run.name));
-    outcome.reports.push(StatusReport {
-        verdict: Some(CommitState::Running),
-        text: format!("Waiting: {why}"),
-        ..StatusReport::new(trigger.event, &trigger.checkout.commit, name)
-    });
-    outcome.waiting_reason.get_or_insert(why);
-}
-
-/// Creates a failed commit status that contains an error in the repository's files.
-fn create_failed_status(
-    repository: &Repository,
-    checkout: &Checkout,
-    event: &Event,
-    found: &TriggerResult,
-) -> StatusReport {
-    StatusReport {
-        verdict: Some(CommitState::Failed),
-        text: found.why.clone(),
-        ..StatusReport::new(
-            event,
-            &checkout.commit,
-            repository.commit_status_name(Some(&found.name)),
-        )
     }
 }

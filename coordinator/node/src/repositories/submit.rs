@@ -1,14 +1,12 @@
 //! Submits a selected PipelineRun from a repository's files.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenon_engine::{RunObject, VerifiedOrigin};
 use tenon_fault::{Fault, codes};
 use tenon_forge::{
-    CommentCommand, Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name,
-    to_web_url,
+    Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name, to_web_url,
 };
 use tenon_history::CommitDetails;
 use tenon_intake::as_code::{
@@ -30,6 +28,9 @@ use tenon_tekton::references;
 use super::StepError;
 use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT};
 use super::checkout::Checkout;
+use super::comment_text::{
+    COMMENT_PLACEHOLDER, NEEDS_WRITE_PERMISSION, event_params, has_params_of_comment,
+};
 use super::manual_start::StartRequest;
 use super::outcome::DeliveryOutcome;
 use super::run_metadata::{commit_details, label_main_branch, run_context, scope_concurrency_key};
@@ -42,9 +43,6 @@ use crate::{Handle, StartedRun};
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
 /// repository. It must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a repository";
-
-/// The template variable with the comment that has started the run.
-const COMMENT_PLACEHOLDER: &str = "trigger_comment";
 
 /// The ratio between the parsed size of a YAML file and the length of its text. Files without
 /// aliases usually have a lower ratio.
@@ -66,6 +64,8 @@ pub struct RunTrigger<'a> {
     pub main_branch: Option<&'a str>,
     /// The request of a person or a schedule, if it starts the run instead of a Git event.
     pub request: Option<&'a StartRequest>,
+    /// Whether the event is a comment whose params and text must not reach the run.
+    pub refuses_comment_text: bool,
 }
 
 /// The YAML files of one run, after their template variables were replaced.
@@ -202,6 +202,11 @@ impl Handle {
         let yaml_size = yaml_size + found.as_ref().map_or(0, |found| found.yaml_size);
         let text_bytes = filled_bytes.get().max(own_bytes + library.read_bytes());
         *parsed_bytes = text_bytes.max(yaml_size / YAML_SIZE_PER_BYTE);
+        let has_params_of_comment =
+            has_params_of_comment(repository, trigger.event, &filler.used.borrow());
+        if has_params_of_comment && trigger.refuses_comment_text {
+            return Ok(Err(vec![failed_result(&selected_run.name, NEEDS_WRITE_PERMISSION)]));
+        }
         let found = found.map_err(StepError::Temporary)?;
         let mut wrong: Vec<TriggerResult> = found
             .missing
@@ -237,7 +242,6 @@ impl Handle {
             let login = login.as_ref().map(|(user, password)| (&**user, &**password));
             sources.push(access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login));
         }
-        let has_params_of_comment = has_params_of_comment(repository, trigger.event, &filler);
         Ok(Ok(RunFiles { sources, has_params_of_comment }))
     }
 
@@ -383,30 +387,6 @@ fn template_values(trigger: &RunTrigger<'_>) -> PlaceholderValues {
     }
     values.extend(event_params(repository, event));
     values
-}
-
-/// Returns the values of the repository's template variables. If a comment triggered the event, the
-/// comment can override them.
-pub fn event_params(repository: &Repository, event: &Event) -> BTreeMap<String, String> {
-    let given = CommentCommand::parse_params(&event.comment).into_iter();
-    let given = given.filter(|(name, _)| repository.params.contains_key(name));
-    repository.params.clone().into_iter().chain(given).collect()
-}
-
-/// Returns whether a comment can have put values into the files of a run. It can do so by
-/// overriding a template variable, or if a placeholder that `filler` has replaced reads its free
-/// text.
-fn has_params_of_comment(
-    repository: &Repository,
-    event: &Event,
-    filler: &PlaceholderFiller,
-) -> bool {
-    let can_read_comment = |name: &String| {
-        name == COMMENT_PLACEHOLDER || name.starts_with("cel:") || name.starts_with("body")
-    };
-    event_params(repository, event) != repository.params
-        || (CommentCommand::has_free_text(&event.comment)
-            && filler.used.borrow().iter().any(can_read_comment))
 }
 
 /// Returns the URLs of an event's target repository and source repository, in that order.

@@ -40,6 +40,7 @@ impl Handle {
             checkout,
             main_branch: Some(&push.target_branch),
             request: None,
+            refuses_comment_text: false,
         };
         let deadline = Instant::now() + TRIAL_TIMEOUT;
         let runs = block_in_place(|| select_all_runs(files));

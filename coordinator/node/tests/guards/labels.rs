@@ -125,3 +125,37 @@ async fn a_run_with_the_params_of_a_comment_does_not_displace_a_run_of_the_main_
     assert_eq!(team.get(&kept).await["status"], "succeeded");
     team.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_text_of_a_comment_needs_write_permission_and_turns_no_commit_red() {
+    let mut team = Team::start().await;
+    team.change_repository(json!({"params": [{"name": "level", "value": "1"}]})).await;
+    team.commit_owners("approvers: [user-7]");
+    team.start_agent().await;
+    let file = build("", "note: '{{ body.project.web_url }}'")
+        .replace("image: a", "image: a, script: 'echo {{ level }}'");
+    let (pushed, proposed) = (team.push("main", &file).await, team.propose(&file).await);
+    let main = team.get(&pushed).await["commit"].take();
+    let topic = text(&team.get(&proposed).await["commit"]);
+    let of_reader = |note: &str| {
+        let mut on_commit = commit_comment(&main, note);
+        on_commit.1["user"] = json!({"username": "user-7", "id": 7});
+        [("commit", on_commit), ("request", comment(&topic, 7, note, 7))]
+    };
+
+    for (id, event) in of_reader("/test build level=2") {
+        assert_eq!(send_comment(&team, id, event).await, None);
+        let delivery = outcome(team.node(), "app", id).await.to_string();
+        assert!(delivery.contains("requires write permission"), "{delivery}");
+    }
+    let invalid = commit_comment(&main, "/test build level=a;b");
+    assert_eq!(send_comment(&team, "invalid", invalid).await, None);
+
+    for (id, event) in of_reader("The network was down.\n/test build") {
+        let run = send_comment(&team, &format!("plain-{id}"), event).await.unwrap();
+        let rerun = json!({"run": {"id": run}});
+        wait_until("the commit status", async || team.has_status_for(&rerun).then_some(())).await;
+    }
+    assert!(!team.has_failed_status());
+    team.stop().await;
+}

@@ -115,8 +115,16 @@ impl Team {
         }
     }
 
+    pub fn commit_owners(&self, text: &str) {
+        self.repository.commit(&[("OWNERS", text)]);
+    }
+
+    pub fn has_failed_status(&self) -> bool {
+        self.forge.heard.lock().unwrap().iter().any(|(_, _, body)| body["state"] == "failed")
+    }
+
     /// Returns whether a commit status links to the run in the response to a rerun.
-    fn has_status_for(&self, rerun: &Value) -> bool {
+    pub fn has_status_for(&self, rerun: &Value) -> bool {
         let id = text(&rerun["run"]["id"]);
         let heard = self.forge.heard.lock().unwrap();
         heard
