@@ -32,7 +32,8 @@ impl VerifiedOrigin {
     /// Returns whether this run may cancel `other` to take its place in a concurrency group.
     pub(crate) fn may_replace(&self, other: &VerifiedOrigin) -> bool {
         if self.is_proposal() || self.has_params_of_submitter {
-            return self.has_same_source(other);
+            return self.has_same_source(other)
+                && self.has_params_of_submitter == other.has_params_of_submitter;
         }
         self.has_repository() || !other.has_repository()
     }
@@ -119,7 +120,8 @@ mod tests {
     fn the_params_of_a_submitter_do_not_get_the_rights_of_their_branch() {
         let [(_, main), (_, branch), ..] = origins();
         let changed = VerifiedOrigin { has_params_of_submitter: true, ..branch.clone() };
-        assert!(!changed.may_replace(&main));
+        assert!(!changed.may_replace(&main) && !changed.may_replace(&branch));
+        assert!(changed.may_replace(&changed));
         assert_eq!(changed.claim_access(true), ClaimAccess::PrivateCopy);
         assert_ne!(changed.cache_scope(), branch.cache_scope());
     }
