@@ -176,6 +176,24 @@ fn a_damaged_or_unsupported_cache_does_not_fail_the_task() {
 }
 
 #[test]
+fn cached_files_that_were_changed_on_the_machine_are_repaired() {
+    let tenon = Tenon::containers();
+    run(&tenon, task("t", "/cache", "mkdir /cache/d; echo 1 > /cache/d/a; echo 2 > /cache/d/b"), 0);
+    let damages: [fn(&Path); 2] = [
+        |dir| fs::write(dir.join("a"), "0\n").unwrap(),
+        |dir| fs::remove_file(dir.join("b")).unwrap(),
+    ];
+    for damage in damages {
+        let [entry] = &pooled(&tenon.state_dir().join("agent"))[..] else {
+            panic!("expected one entry")
+        };
+        damage(&entry.join("saved/files/d"));
+        let yaml = pipeline(&[task("t", "/cache", "cat /cache/d/*")]);
+        assert_eq!(tenon.run(&yaml, &["-o", "json"]).expect(0).log(), ["1", "2"]);
+    }
+}
+
+#[test]
 fn a_build_in_a_users_directory_is_never_stale_and_leaves_no_mount_point() {
     let tenon = Tenon::containers();
     let build = || {

@@ -18,7 +18,7 @@ use tenon_entrypoint::cache_job::{FILES_DIR, Ids};
 use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest};
 use tokio_util::sync::CancellationToken;
 
-use super::CACHES_DIR;
+use super::{CACHES_DIR, blocking};
 use crate::directories::{entries, make_dir, remove_tree};
 use crate::owner::boot_id;
 use crate::pod::Bind;
@@ -57,6 +57,8 @@ pub struct EntryState {
     pub snapshot: String,
     /// The total size of the files of `snapshot`.
     pub bytes: u64,
+    /// The [`CacheDir::fingerprint`] after `snapshot` was saved.
+    pub fingerprint: u64,
     /// The TaskRun of the last attempt, if it has succeeded and its save has not failed.
     pub author: String,
     /// The runs whose tasks may still hold the files open (see [`super::holders`]).
@@ -100,6 +102,12 @@ impl CacheDir {
         make_dir(&self.0, 0o700)?;
         make_dir(&self.saved(), 0o755)?;
         make_dir(&self.files(), if has_fs_group { 0o2777 } else { 0o777 })
+    }
+
+    /// Returns a number that changes if something on this machine changes or deletes cached files.
+    pub async fn fingerprint(&self) -> u64 {
+        let files = self.files();
+        blocking(move || Ok(ConfinedDir::open(&files)?.fingerprint())).await.unwrap_or_default()
     }
 
     /// Returns the state, or `None` if the directory must not be used.

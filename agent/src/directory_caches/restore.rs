@@ -121,6 +121,15 @@ impl AttemptCaches {
             remove_tree(&dir.0).and_then(|()| entry.move_to(&dir.0)).map_err(describe)?;
             (ready, is_reused) = (state, true);
         }
+        if let Some(state) = &ready
+            && state.fingerprint != dir.fingerprint().await
+        {
+            if cache.request.snapshot.is_empty() {
+                return Err("its files on the agent are damaged".to_owned());
+            }
+            remove_tree(&dir.index()).map_err(describe)?;
+            ready = None;
+        }
         let has_owners = ready.is_some();
         cache.report.source.clone_from(&cache.request.source);
         match ready {

@@ -100,13 +100,14 @@ impl Saves {
                 tracing::warn!(path = %request.path, %problem, "cannot save a cached directory");
                 SavedDirectoryCache { key: request.key.clone(), problem, ..Default::default() }
             });
+            let dir = CacheDir(entry.path().to_owned());
             if saved.problem.is_empty() && has_owners {
+                state.fingerprint = dir.fingerprint().await;
                 state.snapshot.clone_from(&saved.snapshot);
                 state.bytes = saved.bytes;
             } else {
                 state.author.clear();
             }
-            let dir = CacheDir(entry.path().to_owned());
             let is_useful = !saved.snapshot.is_empty() || !request.snapshot.is_empty();
             if !is_useful || dir.set_state(&state).is_err() {
                 dir.unlist();

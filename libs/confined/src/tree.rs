@@ -1,8 +1,9 @@
 //! Removes and measures directory trees, with a bounded stack and a bounded number of open files.
 
 use std::collections::HashSet;
-use std::ffi::OsStr;
-use std::fs::{self, Permissions};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, Metadata, Permissions};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -35,6 +36,25 @@ impl ConfinedDir {
     /// be read are not counted. A tree with more than 128 levels counts as `u64::MAX` bytes.
     pub fn used_bytes(&self) -> u64 {
         self.add_up(0, &mut HashSet::new())
+    }
+
+    /// Returns a number that changes when an entry of this tree is added, removed or changed. It does
+    /// not cover directories that cannot be read, or more than 128 levels.
+    pub fn fingerprint(&self) -> u64 {
+        self.fingerprint_at(0)
+    }
+
+    fn fingerprint_at(&self, depth: usize) -> u64 {
+        let hash_entry = |(name, metadata): (OsString, Metadata)| {
+            let is_entered = metadata.is_dir() && depth < MAX_MEASURED_LEVELS;
+            let inner = is_entered.then(|| self.child(&name).ok()).flatten();
+            let content = inner.map(|inner| inner.fingerprint_at(depth + 1));
+            let mut hasher = DefaultHasher::new();
+            (name, metadata.len(), metadata.ctime(), metadata.ctime_nsec(), content)
+                .hash(&mut hasher);
+            hasher.finish()
+        };
+        self.entries().into_iter().flatten().map(hash_entry).fold(0, u64::wrapping_add)
     }
 
     fn add_up(&self, depth: usize, linked_files: &mut HashSet<u64>) -> u64 {
