@@ -68,27 +68,35 @@ pub struct CacheSelectionArgs {
     /// Select only cached results of tasks
     #[arg(long, group = "kind")]
     pub tasks: bool,
-    /// Select only cached directories
+    /// Select only cached directories; the filters for directories imply this
     #[arg(long, group = "kind")]
     pub directories: bool,
     /// Select only entries in this namespace; requires --tasks or --directories
     #[arg(short, long, value_name = "NAME", requires = "kind")]
     pub namespace: Option<String>,
     /// Select only the directories of this repository on the cluster
-    #[arg(long, value_name = "NAME", requires = "directories", conflicts_with = "tasks")]
+    #[arg(long, value_name = "NAME", conflicts_with = "tasks")]
     pub repo: Option<String>,
     /// Select only the directories of this branch, as the list shows it, e.g. 'pull request 7'
-    #[arg(long, value_name = "NAME", requires = "directories", conflicts_with = "tasks")]
+    #[arg(long, value_name = "NAME", conflicts_with = "tasks")]
     pub branch: Option<String>,
     /// Select only the directories of this pipeline
-    #[arg(long, value_name = "NAME", requires = "directories", conflicts_with = "tasks")]
+    #[arg(long, value_name = "NAME", conflicts_with = "tasks")]
     pub pipeline: Option<String>,
     /// Select only directories with this path, as their tasks list it
-    #[arg(long, value_name = "PATH", requires = "directories", conflicts_with = "tasks")]
+    #[arg(long, value_name = "PATH", conflicts_with = "tasks")]
     pub path: Option<String>,
     /// Select only the directories of local runs in the project that contains the working directory
-    #[arg(long, requires = "directories", conflicts_with = "tasks")]
+    #[arg(long, conflicts_with = "tasks")]
     pub this_project: bool,
+}
+
+impl CacheSelectionArgs {
+    /// Returns whether only cached directories are selected.
+    pub fn is_for_directories(&self) -> bool {
+        let filters = [&self.repo, &self.branch, &self.pipeline, &self.path];
+        self.directories || self.this_project || filters.iter().any(|filter| filter.is_some())
+    }
 }
 
 /// Show or change the limits for cached directories

@@ -33,7 +33,8 @@ pub fn cache(
     let tasks = CachedTasks { store: Store::new(state_dir), server };
     let directories = CachedDirectories { state_dir, server };
     let clear = |selection: &CacheSelectionArgs, before: Option<Time>| -> Result<usize, Failure> {
-        let mut count = if selection.directories { 0 } else { tasks.clear(selection, before)? };
+        let mut count =
+            if selection.is_for_directories() { 0 } else { tasks.clear(selection, before)? };
         if !selection.tasks {
             count += directories.clear(selection, before)?.removed as usize;
         }
@@ -45,7 +46,7 @@ pub fn cache(
             let limits = directories.limits(args)?;
             print_output(args.output, &limits, || format_limits(limits))?;
         }
-        CacheCommand::List(args) if args.selection.directories => {
+        CacheCommand::List(args) if args.selection.is_for_directories() => {
             let listed = directories.list(&args.selection)?;
             print_output(args.output, &listed, || format_directories(&listed))?;
         }
@@ -85,14 +86,14 @@ pub fn cache(
             })?;
             let before = terminal::now().plus_millis(-millis);
             let age = Duration::from_millis(u64::try_from(millis).unwrap_or_default());
-            let fetched = match args.selection.tasks || args.selection.directories {
+            let fetched = match args.selection.tasks || args.selection.is_for_directories() {
                 true => 0,
                 false => cache.prune(age).map_err(|error| cache_failure(&error))?,
             };
             print_removed_count(args.output, fetched + clear(&args.selection, Some(before))?)?;
         }
         CacheCommand::Clear(args) => {
-            let fetched = match args.selection.tasks || args.selection.directories {
+            let fetched = match args.selection.tasks || args.selection.is_for_directories() {
                 true => 0,
                 false => cache.clear().map_err(|error| cache_failure(&error))?,
             };
