@@ -70,9 +70,11 @@ impl Engine {
         let superseded: Vec<RunId> = waiting.chain(oldest).collect();
         let why = format!("replaced by run {name} of the same concurrency group {:?}", id.1);
         for run in superseded {
-            self.change(run, now, |run, now| {
-                run.cancel(now, log, CancelMode::CancelledRunFinally, &why);
-            });
+            let mode = match self.work.is_exhausted() {
+                true => CancelMode::Cancelled,
+                false => CancelMode::CancelledRunFinally,
+            };
+            self.change(run, now, |run, now| run.cancel(now, log, mode, &why));
         }
         match self.groups.get(id) {
             Some(group) if !has_room(group, membership.limit) => Admission::Waits(message),
@@ -128,8 +130,20 @@ impl Engine {
                 if !has_room(group, limit) {
                     break;
                 }
+                if self.work.is_exhausted() {
+                    self.change(next, now, |run, _| run.is_start_delayed = true);
+                    break;
+                }
                 self.change(next, now, |run, now| run.start_waiting_run(now, log));
             }
+        }
+    }
+
+    /// Lets the concurrency group of a run continue if an earlier command has delayed its start.
+    pub(crate) fn resume_start(&mut self, id: RunId, now: Time) {
+        if let Some(run) = self.runs.get(&id).filter(|run| run.is_start_delayed) {
+            self.loosened.extend(run.group_state().map(|(group, _)| group));
+            self.change(id, now, |run, _| run.is_start_delayed = false);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::deadline_queue::DeadlineQueue;
 use crate::event_buffer::EventBuffer;
 use crate::explain::Explanation;
 use crate::groups::{GroupId, Groups};
-use crate::growth::LargeRuns;
+use crate::growth::{CommandWork, RunSizes};
 use crate::run::Run;
 use crate::runs::{RunCopy, Runs};
 use crate::shared::SharedClaims;
@@ -40,7 +40,8 @@ pub struct Engine {
     pub(crate) loosened: BTreeSet<GroupId>,
     pub(crate) shared: SharedClaims,
     pub(crate) memo: TaskCache,
-    large_runs: LargeRuns,
+    sizes: RunSizes,
+    pub(crate) work: CommandWork,
     changed: BTreeSet<RunId>,
     /// The agents that have received or finished an attempt since the last call of
     /// [`Engine::take_moved`].
@@ -82,7 +83,8 @@ impl Engine {
             loosened: BTreeSet::new(),
             shared: SharedClaims::default(),
             memo: TaskCache::default(),
-            large_runs: LargeRuns::default(),
+            sizes: RunSizes::default(),
+            work: CommandWork::default(),
             changed: BTreeSet::new(),
             moved: BTreeSet::new(),
         }
@@ -98,12 +100,13 @@ impl Engine {
     pub fn apply(&mut self, command: Command) -> Vec<Event> {
         let now = command.time().clamp_to_valid();
         let mut log = EventBuffer::starting_at(self.next_seq);
+        self.work = CommandWork::default();
         match command {
             Command::Submit { submission, .. } => {
                 let id = submission.run_id;
                 if !self.runs.contains_key(&id) {
                     let admission = self.admission(now, &mut log, &submission);
-                    let ceiling = self.large_runs.ceiling(id, submission.origin.as_deref());
+                    let ceiling = self.sizes.ceiling_of_new(&submission);
                     self.runs
                         .insert(id, Run::submit(now, &mut log, *submission, admission, ceiling));
                     self.update_indexes(id);
@@ -161,6 +164,10 @@ impl Engine {
             }
             Command::Tick { .. } => {
                 for run in self.due.expired_keys(now) {
+                    if self.work.is_exhausted() {
+                        break;
+                    }
+                    self.resume_start(run, now);
                     self.change(run, now, |run, now| run.tick(now, &mut log));
                 }
             }
@@ -182,9 +189,10 @@ impl Engine {
     pub(crate) fn change(&mut self, id: RunId, now: Time, change: impl FnOnce(&mut Run, Time)) {
         if let Some(run) = self.runs.get_mut(&id) {
             let now = run.clock(now);
-            let ceiling = self.large_runs.ceiling(id, run.materials.origin.as_deref());
+            let (ceiling, size) = (self.sizes.ceiling(run), run.materials.budget.size());
             run.materials.budget.set_ceiling(ceiling);
             change(run, now);
+            self.work.add(run, size);
             self.update_indexes(id);
         }
     }
@@ -200,7 +208,7 @@ impl Engine {
         };
         self.due.set(id, run.next_deadline());
         self.loosened.extend(self.groups.set(id, run.group_state()));
-        self.large_runs.update(run);
+        self.sizes.update(run);
         self.shared.apply_changes(run, of_parent.as_ref());
         self.memo.apply_changes(run);
         for (agent, usage, placed) in run.moved.drain(..) {
@@ -470,7 +478,7 @@ impl Engine {
         let id = run.id();
         self.due.set(id, run.next_deadline());
         self.groups.set(id, run.group_state());
-        self.large_runs.update(&run);
+        self.sizes.update(&run);
         self.memo.import(&run);
         for (agent, usage) in run.placed_on() {
             update_usage(&mut self.used, agent.to_owned(), usage, true);

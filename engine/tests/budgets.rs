@@ -4,10 +4,11 @@
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
+use tenon_engine::command::CancelMode;
 use tenon_engine::custom::Decision;
 use tenon_engine::event::Status;
 use tenon_engine::report::{ArtifactFiles, Outcome, Report, StepEnd};
-use tenon_engine::{Command, RunId, RunObject, Submission, Work};
+use tenon_engine::{Command, Engine, RunId, RunObject, Submission, Time, VerifiedOrigin, Work};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
 use super::sim::*;
@@ -324,13 +325,13 @@ fn a_concurrency_key_cannot_grow() {
 
 #[test]
 fn large_runs_of_a_namespace_share_a_limit_that_leaves_room_for_the_main_branch() {
-    let mut engine = tenon_engine::Engine::new();
+    let mut engine = Engine::new();
     let mut submit = |number: u128, origin, copies: usize| {
         let steps = script(&"$(params.a)".repeat(copies));
         let run = task_run(json!({"params": [param("a", text(100))], "taskSpec": steps}));
         let run_id = RunId(ulid::Ulid(number));
         let submission = Box::new(Submission { run_id, ..super::origins::with(origin, run) });
-        engine.apply(tenon_engine::Command::Submit { time: tenon_engine::Time(1), submission });
+        engine.apply(Command::Submit { time: Time(1), submission });
         engine.outcome(run_id).map(|outcome| outcome.message)
     };
     let refusal = (1..40).find_map(|number| submit(number, super::origins::fork(7), 100));
@@ -343,7 +344,7 @@ fn large_runs_of_a_namespace_share_a_limit_that_leaves_room_for_the_main_branch(
 #[test]
 fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits() {
     for status in ["", "TaskRunPending"] {
-        let mut engine = tenon_engine::Engine::new();
+        let mut engine = Engine::new();
         let refused = (1..100).find_map(|number| {
             let run = task_run(json!({"status": status, "taskSpec": script("true")}));
             let run_id = RunId(ulid::Ulid(number));
@@ -353,12 +354,96 @@ fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits
                 materials_size: Some(8 << 20),
                 ..super::origins::with(super::origins::fork(7), run)
             });
-            engine.apply(tenon_engine::Command::Submit { time: tenon_engine::Time(1), submission });
+            engine.apply(Command::Submit { time: Time(1), submission });
             engine.outcome(run_id).map(|outcome| (number, outcome.message))
         });
         let (number, message) = refused.unwrap();
         assert!(message.contains("common size limit of 256 MiB"), "{status}: {message}");
         assert_eq!(number, 35);
+    }
+}
+
+/// Submits a run with the limits of the current release.
+fn submit(engine: &mut Engine, number: u128, origin: VerifiedOrigin, mut run: Submission) -> RunId {
+    run.run_id = RunId(ulid::Ulid(number));
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let submission = Box::new(super::origins::with(origin, run));
+    engine.apply(Command::Submit { time: Time(1), submission });
+    RunId(ulid::Ulid(number))
+}
+
+#[test]
+fn small_runs_share_a_limit_in_their_namespace_and_in_the_cluster() {
+    let mut engine = Engine::new();
+    let mut numbers = 1..;
+    let mut count_accepted = |origin: VerifiedOrigin| {
+        let is_accepted = |number: &u128| {
+            let run = task_run(json!({"taskSpec": script("true")}));
+            let run = Submission { materials_size: Some(480 << 10), ..run };
+            let id = submit(&mut engine, *number, origin.clone(), run);
+            engine.outcome(id).is_none()
+        };
+        numbers.by_ref().take(1000).take_while(is_accepted).count()
+    };
+    let counts = ["a", "b", "c", "d", "e"].map(|name| {
+        count_accepted(VerifiedOrigin { namespace: name.into(), ..super::origins::manual() })
+    });
+    assert!(counts[..4].iter().all(|count| (800..820).contains(count)), "{counts:?}");
+    assert!(counts[4] < 10, "{counts:?}");
+    assert!(count_accepted(super::origins::main_branch()) > 800);
+}
+
+/// Returns a run in the concurrency group `key`. Its script repeats 100 kB `copies` times.
+fn queued(copies: usize) -> Submission {
+    let steps = script(&"$(params.a)".repeat(copies));
+    let spec = json!({"tasks": [{"name": "t", "taskSpec": steps}]});
+    let mut run = pipeline_run(json!({"params": [param("a", text(100))], "pipelineSpec": spec}));
+    run.run.metadata_mut().annotations.insert("tenon.dev/concurrency-key".into(), "key".into());
+    run
+}
+
+#[test]
+fn one_command_starts_only_one_oversized_run_and_the_queue_continues_after_a_restart() {
+    let mut engine = Engine::new();
+    let runs = [(1, 1), (2, 1000), (3, 1000), (4, 1)].map(|(number, copies)| {
+        submit(&mut engine, number, super::origins::manual(), queued(copies))
+    });
+    let ended = |engine: &Engine| runs.map(|run| engine.outcome(run).is_some());
+    assert_eq!(ended(&engine), [false; 4]);
+    let (mode, message) = (CancelMode::Cancelled, String::new());
+    engine.apply(Command::Cancel { time: Time(2), run: runs[0], mode, message });
+    assert_eq!(ended(&engine), [true, true, false, false]);
+
+    let mut restored = Engine::starting_at(engine.next_seq());
+    for run in runs {
+        restored.import(&engine.export(run).unwrap()).unwrap();
+    }
+    for mut engine in [engine, restored] {
+        assert_eq!(engine.next_deadline(), Some(Time(2)));
+        engine.apply(Command::Tick { time: Time(3) });
+        assert_eq!(ended(&engine), [true, true, true, false]);
+        assert!(engine.pending_work_of(runs[3]).is_empty());
+        engine.apply(Command::Tick { time: Time(4) });
+        assert!(matches!(engine.pending_work_of(runs[3])[..], [Work::Place { .. }]));
+    }
+}
+
+#[test]
+fn one_tick_starts_the_oversized_finally_tasks_of_only_one_run() {
+    let mut engine = Engine::new();
+    let finally = [
+        json!({"name": "f", "params": [param("b", "$(params.a)")], "taskSpec": script(&"$(params.b)".repeat(1000))}),
+    ];
+    let spec = json!({"tasks": [task("t", &[], json!({}))], "finally": finally});
+    let runs = [1, 2].map(|number| {
+        let timeouts = json!({"pipeline": "1h", "tasks": "1s"});
+        let run =
+            json!({"params": [param("a", text(100))], "timeouts": timeouts, "pipelineSpec": spec});
+        submit(&mut engine, number, super::origins::manual(), pipeline_run(run))
+    });
+    for expected in [[false, false], [true, false], [true, true]] {
+        assert_eq!(runs.map(|run| engine.outcome(run).is_some()), expected);
+        engine.apply(Command::Tick { time: Time(5_000) });
     }
 }
 

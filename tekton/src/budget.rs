@@ -21,8 +21,12 @@ use crate::rejection::Rejection;
 
 /// Maximum size of an expanded run with all its TaskRuns, Pods and retries, in bytes.
 pub const MAX_SIZE: usize = 64 << 20;
-/// Maximum total size of the active runs that share a limit, in bytes.
+/// Maximum total size of the large active runs that share a limit, in bytes.
 pub const MAX_SHARED_SIZE: usize = 256 << 20;
+/// Maximum total size of all active runs with similar origins in a namespace, in bytes.
+pub const MAX_NAMESPACE_SIZE: usize = 512 << 20;
+/// Like [`MAX_NAMESPACE_SIZE`], for all namespaces.
+pub const MAX_CLUSTER_SIZE: usize = 2 << 30;
 /// Maximum number of operations for one change of a run. Reading or copying a byte is one
 /// operation.
 pub const MAX_OPERATIONS: usize = 500_000_000;
@@ -54,11 +58,14 @@ pub enum Exceeded {
         MAX_OPERATIONS / 1_000_000
     )]
     Operations,
-    /// See [`MAX_SHARED_SIZE`].
+    /// See [`MAX_SHARED_SIZE`], [`MAX_NAMESPACE_SIZE`] and [`MAX_CLUSTER_SIZE`].
     #[error(
-        "the active runs in this namespace exceed their common size limit of {} MiB: start fewer \
-         large runs at once, or pass large values in a workspace",
-        MAX_SHARED_SIZE >> 20
+        "the active runs exceed their common size limit of {} MiB for large runs in a namespace, \
+         {} MiB for all of its runs, or {} MiB for the cluster: start fewer runs at once, or pass \
+         large values in a workspace",
+        MAX_SHARED_SIZE >> 20,
+        MAX_NAMESPACE_SIZE >> 20,
+        MAX_CLUSTER_SIZE >> 20
     )]
     SharedSize,
 }

@@ -15,7 +15,8 @@ impl Run {
         if self.is_over() {
             return None;
         }
-        self.due.next().into_iter().chain(self.pipeline_deadline()).min()
+        let start = self.is_start_delayed.then(|| self.latest());
+        self.due.next().into_iter().chain(self.pipeline_deadline()).chain(start).min()
     }
 
     /// Adds everything that the leader has to do for the run to `work`, such as choosing an agent.

@@ -320,8 +320,9 @@ fn replace_ignored_values(object: &TaskRun, spec: &TaskSpec, ignored: &BTreeSet<
 fn replace_texts(value: &mut ParamValue, text: &str) {
     match value {
         ParamValue::String(value) => text.clone_into(value),
-        ParamValue::Array(items) => items.iter_mut().for_each(|item| text.clone_into(item)),
-        ParamValue::Object(entries) => entries.values_mut().for_each(|it| text.clone_into(it)),
+        // Only a string can have an `enum`.
+        ParamValue::Array(items) => items.iter_mut().for_each(String::clear),
+        ParamValue::Object(entries) => entries.values_mut().for_each(String::clear),
     }
 }
 

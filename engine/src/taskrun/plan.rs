@@ -30,12 +30,19 @@ pub(super) fn plan_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<Pla
     Ok(plan)
 }
 
-/// Checks that the Pod of the next attempt can be created. The Pod is discarded, so the budget of
-/// the run is not charged.
+/// Checks that the Pod of the next attempt can be created. The Pod is discarded, so the run is
+/// only charged for the operations of a failed check.
 pub(super) fn check_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<(), Rejection> {
     let retry_count = task_run.retries_status.len();
     let budget = ctx.materials.budget.clone();
-    plan_within(&task_run.object, &task_run.resolved, retry_count, ctx.materials, &budget).map(drop)
+    let TaskRunState { object, resolved, .. } = task_run;
+    let checked = plan_within(object, resolved, retry_count, ctx.materials, &budget);
+    if checked.is_err() {
+        let spent = budget.operations().saturating_sub(ctx.materials.budget.operations());
+        // The copy had room for these operations.
+        let _ = ctx.materials.budget.charge_operations(spent);
+    }
+    checked.map(drop)
 }
 
 /// Creates the Pod specification for an attempt of a TaskRun. `retry_count` is the number of
