@@ -53,6 +53,11 @@ fn each_project_has_its_own_directories_until_they_are_evicted_or_cleared() {
     in_project("one", &["cache", "limits", "--total", "250000"]);
     assert_eq!(count("two", &[]), "2");
     assert_eq!(sizes(), [200], "the project that was used less recently is evicted");
+    for filter in ["--repo=", "--branch=", "--pipeline=", "--path=", "--namespace="] {
+        tenon.tenon(&["cache", "clear", "--directories", filter]).expect(2);
+    }
+    let elsewhere = ["cache", "clear", "--path", "/cache", "--namespace", "other"];
+    assert_eq!(in_project("two", &elsewhere).stdout, "removed 0\n");
     let clear = ["cache", "clear", "--this-project"];
     assert_eq!(in_project("one", &clear).stdout, "removed 0\n");
     assert!((200_000..250_000).contains(&stored_bytes(&tenon)), "{}", stored_bytes(&tenon));

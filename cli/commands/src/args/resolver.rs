@@ -1,6 +1,7 @@
 //! The options for remote references, and the arguments of `tenon cache`.
 
-use clap::{Args, Subcommand};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args, Subcommand};
 
 use super::{Output, Size};
 
@@ -64,6 +65,8 @@ pub enum CacheCommand {
 
 /// Options that select cache entries.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("selection").multiple(true)
+    .args(["tasks", "directories", "repo", "branch", "pipeline", "path", "this_project"]))]
 pub struct CacheSelectionArgs {
     /// Select only cached results of tasks
     #[arg(long, group = "kind")]
@@ -72,23 +75,28 @@ pub struct CacheSelectionArgs {
     #[arg(long, group = "kind")]
     pub directories: bool,
     /// Select only entries in this namespace; requires --tasks or --directories
-    #[arg(short, long, value_name = "NAME", requires = "kind")]
+    #[arg(short, long, value_name = "NAME", requires = "selection", value_parser = non_empty())]
     pub namespace: Option<String>,
     /// Select only the directories of this repository on the cluster
-    #[arg(long, value_name = "NAME", conflicts_with = "tasks")]
+    #[arg(long, value_name = "NAME", conflicts_with = "tasks", value_parser = non_empty())]
     pub repo: Option<String>,
     /// Select only the directories of this branch, as the list shows it, e.g. 'pull request 7'
-    #[arg(long, value_name = "NAME", conflicts_with = "tasks")]
+    #[arg(long, value_name = "NAME", conflicts_with = "tasks", value_parser = non_empty())]
     pub branch: Option<String>,
     /// Select only the directories of this pipeline
-    #[arg(long, value_name = "NAME", conflicts_with = "tasks")]
+    #[arg(long, value_name = "NAME", conflicts_with = "tasks", value_parser = non_empty())]
     pub pipeline: Option<String>,
     /// Select only directories with this path, as their tasks list it
-    #[arg(long, value_name = "PATH", conflicts_with = "tasks")]
+    #[arg(long, value_name = "PATH", conflicts_with = "tasks", value_parser = non_empty())]
     pub path: Option<String>,
     /// Select only the directories of local runs in the project that contains the working directory
     #[arg(long, conflicts_with = "tasks")]
     pub this_project: bool,
+}
+
+/// An empty filter, such as an unset variable, would select all entries.
+fn non_empty() -> NonEmptyStringValueParser {
+    NonEmptyStringValueParser::new()
 }
 
 impl CacheSelectionArgs {
