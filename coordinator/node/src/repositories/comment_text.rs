@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_forge::{CommentCommand, Event, Repository};
+use tenon_forge::{CommentCommand, Event, EventKind, Repository};
 
 /// The template variable with the comment that has started the run.
 pub(super) const COMMENT_PLACEHOLDER: &str = "trigger_comment";
@@ -40,6 +40,13 @@ pub(super) fn event_params(repository: &Repository, event: &Event) -> BTreeMap<S
     repository.params.clone().into_iter().chain(given).collect()
 }
 
+/// Returns whether an event has a comment with words that Tenon has not verified. It only verifies
+/// the name of a branch or tag in a comment on a commit.
+pub(super) fn has_free_text(event: &Event) -> bool {
+    CommentCommand::has_free_text(&event.comment)
+        || (event.kind != EventKind::Push && CommentCommand::parse_branch(&event.comment).is_some())
+}
+
 /// Returns whether a comment can have put values into the files of a run. It can do so by
 /// overriding a template variable, or if one of the replaced `placeholders` reads its free text.
 pub(super) fn has_params_of_comment(
@@ -48,8 +55,7 @@ pub(super) fn has_params_of_comment(
     placeholders: &BTreeSet<String>,
 ) -> bool {
     event_params(repository, event) != repository.params
-        || (CommentCommand::has_free_text(&event.comment)
-            && placeholders.iter().any(|name| can_read_comment(name)))
+        || (has_free_text(event) && placeholders.iter().any(|name| can_read_comment(name)))
 }
 
 /// Returns `true` unless a placeholder is certain not to depend on the comment. An expression can

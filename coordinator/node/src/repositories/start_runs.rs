@@ -15,6 +15,7 @@ use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::annotation_event::{to_annotation_event, to_complete_annotation_event};
 use super::checkout::{Checkout, Revision};
+use super::comment_text::has_free_text;
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{can_commenter_write, complete_comment_event, fetch_pull_request};
 use super::outcome::DeliveryOutcome;
@@ -199,7 +200,7 @@ impl RepositoryWorker {
         checkout: &Checkout,
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
-        let has_text = event.is_own_code() && CommentCommand::has_free_text(&event.comment);
+        let has_text = event.is_own_code() && has_free_text(event);
         let refuses_text = has_text
             && !can_commenter_write(&self.client, repository, delivery.forge, event).await?;
         let earlier_reports = outcome.reports.len();

@@ -159,3 +159,16 @@ async fn the_text_of_a_comment_needs_write_permission_and_turns_no_commit_red() 
     assert!(!team.has_failed_status());
     team.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_a_branch_in_a_comment_on_a_pull_request_is_free_text() {
+    let team = Team::start().await;
+    team.commit_owners("approvers: [user-7]");
+    let proposed = team.propose(&build("", "note: '{{ trigger_comment }}'")).await;
+    let topic = text(&team.get(&proposed).await["commit"]);
+    for (id, note, starts) in [("a", "/test build branch:x", false), ("b", "/test build", true)] {
+        let run = send_comment(&team, id, comment(&topic, 7, note, 7)).await;
+        assert_eq!(run.is_some(), starts, "{note}");
+    }
+    team.stop().await;
+}
