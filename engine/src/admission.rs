@@ -131,7 +131,7 @@ impl Engine {
                     break;
                 }
                 if self.work.is_exhausted() {
-                    self.change(next, now, |run, _| run.is_start_delayed = true);
+                    self.change(next, now, |run, _| run.is_delayed = true);
                     break;
                 }
                 self.change(next, now, |run, now| run.start_waiting_run(now, log));
@@ -139,11 +139,12 @@ impl Engine {
         }
     }
 
-    /// Lets the concurrency group of a run continue if an earlier command has delayed its start.
-    pub(crate) fn resume_start(&mut self, id: RunId, now: Time) {
-        if let Some(run) = self.runs.get(&id).filter(|run| run.is_start_delayed) {
+    /// Continues the work for a run that an earlier command has delayed.
+    pub(crate) fn resume(&mut self, id: RunId, now: Time) {
+        if let Some(run) = self.runs.get(&id).filter(|run| run.is_delayed) {
             self.loosened.extend(run.group_state().map(|(group, _)| group));
-            self.change(id, now, |run, _| run.is_start_delayed = false);
+            self.memo.resume_lookups(run);
+            self.change(id, now, |run, _| run.is_delayed = false);
         }
     }
 

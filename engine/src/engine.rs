@@ -167,7 +167,7 @@ impl Engine {
                     if self.work.is_exhausted() {
                         break;
                     }
-                    self.resume_start(run, now);
+                    self.resume(run, now);
                     self.change(run, now, |run, now| run.tick(now, &mut log));
                 }
             }

@@ -214,6 +214,32 @@ fn identical_tasks_wait_for_the_first_one() {
 }
 
 #[test]
+fn runs_that_wait_for_one_result_expand_their_oversized_tasks_one_at_a_time() {
+    let oversized = || {
+        let step = json!({"name": "s", "image": "busybox", "script": "$(params.p)".repeat(1000)});
+        let large = json!({
+            "name": "large", "runAfter": ["a"], "params": [{"name": "p", "value": "x".repeat(100_000)}],
+            "taskSpec": {"params": [{"name": "p"}], "steps": [step]},
+        });
+        let mut run = run_of(vec![cached("a", json!({})), large]);
+        run.context.get_or_insert_default().has_warm_caches = true;
+        run
+    };
+    let mut sim = Sim::with_export(oversized());
+    sim.next(number(8), "second", oversized());
+    sim.next(number(9), "third", oversized());
+    sim.run = RUN;
+    sim.runs("pr-a", DIGEST, "one");
+    let ended =
+        |sim: &Sim| [RUN, number(8), number(9)].map(|run| sim.engine.outcome(run).is_some());
+    assert_eq!(ended(&sim), [true, false, false]);
+    sim.pass_to_deadline();
+    assert_eq!(ended(&sim), [true, true, false]);
+    sim.pass_to_deadline();
+    assert_eq!(ended(&sim), [true, true, true]);
+}
+
+#[test]
 fn a_retry_searches_the_cache_again() {
     let same = || run_of(vec![cached("a", json!({"retries": 1}))]);
     let mut sim = Sim::with_export(same());

@@ -144,10 +144,10 @@ pub(crate) struct Run {
     /// if the run does not wait for this reason.
     #[serde(default)]
     held_by_group: Option<String>,
-    /// Whether the run's concurrency group has room, but the command that made it had done too much
-    /// work to start the run. The run is then due for the next tick.
+    /// Whether a command had done too much work to start the run, or to continue a task that waits
+    /// for an identical one. The run is then due for the next tick.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_start_delayed: bool,
+    pub(crate) is_delayed: bool,
     /// The reason why the leader could not fetch the run's remote Tasks and Pipelines yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unresolved: Option<String>,

@@ -175,7 +175,7 @@ impl Run {
             memo_acts: Vec::new(),
             held: None,
             held_by_group: None,
-            is_start_delayed: false,
+            is_delayed: false,
             unresolved: None,
             start: now,
             outcome: None,

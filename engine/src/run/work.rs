@@ -15,7 +15,7 @@ impl Run {
         if self.is_over() {
             return None;
         }
-        let start = self.is_start_delayed.then(|| self.latest());
+        let start = self.is_delayed.then(|| self.latest());
         self.due.next().into_iter().chain(self.pipeline_deadline()).chain(start).min()
     }
 

@@ -160,6 +160,14 @@ impl TaskCache {
         }
     }
 
+    /// Schedules the lookups for which the tasks of a delayed run are waiting.
+    pub(crate) fn resume_lookups(&mut self, run: &Run) {
+        let tickets = run.task_runs.iter().filter_map(|task_run| task_run.memo.as_ref());
+        for ticket in tickets.filter(|ticket| ticket.lookup == LookupState::Waits) {
+            self.schedule_next_lookup(&ticket.fingerprint.key);
+        }
+    }
+
     /// Marks the files of these snapshots as lost or as available in all cached results.
     pub(crate) fn set_lost(&mut self, snapshots: &BTreeSet<String>, is_lost: bool) {
         for result in self.known.values_mut() {
@@ -277,8 +285,14 @@ impl Engine {
             let Some(ticket) = task_run.memo.as_ref().filter(|ticket| ticket.needs_lookup()) else {
                 continue;
             };
-            let found = run.task_fingerprint(index, &self.shared);
             let before = ticket.fingerprint.key.clone();
+            let is_woken = ticket.lookup == LookupState::Waits && !searched.contains(&id);
+            if is_woken && self.work.is_exhausted() {
+                self.memo.waiting.entry(before).or_default().insert((id, index));
+                self.change(id, now, |run, _| run.is_delayed = true);
+                continue;
+            }
+            let found = run.task_fingerprint(index, &self.shared);
             let asker = ((id, index), task_run.name());
             let advice = self.memo.decide_lookup(asker, ticket, found, now.max(run.latest()));
             // Runs of older releases must replay with a separate limit for each lookup.

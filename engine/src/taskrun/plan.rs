@@ -37,7 +37,8 @@ pub(super) fn check_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<()
     let budget = ctx.materials.budget.clone();
     let TaskRunState { object, resolved, .. } = task_run;
     let checked = plan_within(object, resolved, retry_count, ctx.materials, &budget);
-    if checked.is_err() {
+    // Runs of older releases have no ceiling, and must replay without this charge.
+    if checked.is_err() && budget.ceiling().is_some() {
         let spent = budget.operations().saturating_sub(ctx.materials.budget.operations());
         // The copy had room for these operations.
         let _ = ctx.materials.budget.charge_operations(spent);
