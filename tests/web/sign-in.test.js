@@ -10,7 +10,7 @@ import { createInterface } from 'node:readline';
 import { after, afterEach, before, describe } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { TIMEOUT, World, browserTest } from './world.js';
+import { TIMEOUT, World, browserTest, loadPage } from './world.js';
 
 const TENON = process.env.TENON ?? 'tenon';
 const CLIENT_SECRET = 'a secret with: special+characters';
@@ -125,7 +125,7 @@ providers:
     const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 390, height: 700 } });
     context.setDefaultTimeout(TIMEOUT);
     const page = await context.newPage();
-    await page.goto(url);
+    await loadPage(page, url);
     await page.getByRole('button', { name: 'Continue with Acme' }).click();
     await page.locator('[name=login]').fill(name);
     await page.locator('[name=password]').fill('any');

@@ -184,12 +184,7 @@ export class World {
     page.on('dialog', (dialog) => { recordProblem(`dialog: ${dialog.message()}`); dialog.dismiss(); });
     page.on('console', (message) => { if (['error', 'warning'].includes(message.type())) recordProblem(`console: ${message.text()}`); });
     page.on('request', (request) => { if (new URL(request.url()).origin !== new URL(base).origin) recordProblem(`request to ${request.url()}`); });
-    await page.goto(base + url);
-    // Chromium aborts requests when a container on this machine starts or stops. In that case, reload the page.
-    const isRendered = () => page.evaluate(() => Boolean(document.querySelector('#page > main')) || !document.querySelector('#page'));
-    for (let tries = 0; tries < 5 && !await isRendered(); tries += 1) {
-      await page.locator('#page > main').waitFor({ state: 'attached', timeout: 3000 }).catch(() => page.reload());
-    }
+    await loadPage(page, base + url);
     return page;
   }
 
@@ -264,6 +259,15 @@ const openPages = new Set();
 async function describeOpenPages() {
   const text = (page) => page.locator('body').innerText({ timeout: 1000 }).catch((error) => `${error}`);
   return Promise.all([...openPages].map(async (page) => `${page.url()} shows:\n${(await text(page)).slice(0, 1000)}`));
+}
+
+/** Opens a URL. Chromium aborts requests when a container on this machine starts or stops, so this may reload the page. */
+export async function loadPage(page, url) {
+  await page.goto(url);
+  const isRendered = () => page.evaluate(() => Boolean(document.querySelector('#page > main')) || !document.querySelector('#page'));
+  for (let tries = 0; tries < 5 && !await isRendered(); tries += 1) {
+    await page.locator('#page > main').waitFor({ state: 'attached', timeout: 3000 }).catch(() => page.reload());
+  }
 }
 
 /**
