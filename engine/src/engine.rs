@@ -186,6 +186,12 @@ impl Engine {
         events
     }
 
+    /// Returns true if the latest command has done so much work that it may have left runs for the
+    /// next `Command::Tick`.
+    pub fn has_reached_work_limit(&self) -> bool {
+        self.work.is_exhausted()
+    }
+
     pub(crate) fn change(&mut self, id: RunId, now: Time, change: impl FnOnce(&mut Run, Time)) {
         if let Some(run) = self.runs.get_mut(&id) {
             let now = run.clock(now);

@@ -413,7 +413,7 @@ impl Coordinator {
             let defer = Command::Defer { time, attempt, reason, message };
             self.propose(defer, OwnProposal::Other);
         }
-        if self.next_tick().is_some_and(|due| due <= self.now) && !self.is_ticking() {
+        if self.next_tick().is_some_and(|due| due <= self.now) && self.may_tick() {
             self.propose(Command::Tick { time: self.now }, OwnProposal::Tick);
         }
         Ok(())

@@ -20,6 +20,7 @@ mod options;
 mod requests;
 mod skipped_times;
 mod snapshots;
+mod tick_pause;
 mod timers;
 
 use std::cell::Cell;
@@ -49,6 +50,7 @@ use clock::ClusterClock;
 use leadership_checks::LeadershipChecks;
 use leases::Leases;
 use skipped_times::UnrecordedTimes;
+use tick_pause::TickPause;
 
 /// The retry interval in milliseconds for persisting the state when a write is not currently
 /// possible.
@@ -80,6 +82,7 @@ pub struct Coordinator {
     /// The ID of the most recently proposed `Tick` command. The command is still pending if `own`
     /// contains this ID.
     ticking: Option<RequestId>,
+    tick_pause: TickPause,
     fetch: Option<(u64, SnapshotFetch)>,
     /// The monotonic time at which the fetch of a snapshot is retried, or `None` if no retry is
     /// planned.
@@ -161,6 +164,7 @@ impl Coordinator {
             leading: None,
             own: BTreeMap::new(),
             ticking: None,
+            tick_pause: TickPause::Over,
             fetch: None,
             fetch_again: None,
             paused_until: None,
@@ -229,8 +233,9 @@ impl Coordinator {
         self.comparison.set(comparison);
     }
 
-    fn is_ticking(&self) -> bool {
-        self.ticking.is_some_and(|tick| self.own.contains_key(&tick))
+    fn may_tick(&self) -> bool {
+        self.tick_pause == TickPause::Over
+            && self.ticking.is_none_or(|tick| !self.own.contains_key(&tick))
     }
 
     /// Processes a batch of inputs, using `clocks` as the current time. Returns the actions that
@@ -241,6 +246,7 @@ impl Coordinator {
         inputs: impl IntoIterator<Item = Input>,
     ) -> Result<Vec<Output>> {
         self.read_clocks(clocks);
+        self.tick_pause = self.tick_pause.at(self.steady);
         let mut effects = ApplyEffects::default();
         for input in inputs {
             self.process_input(input, &mut effects)?;
@@ -346,6 +352,9 @@ impl Coordinator {
                 }
                 Some(OwnProposal::Custom(attempt)) => {
                     self.duties.executors.finish_proposal(&attempt, true, self.steady);
+                }
+                Some(OwnProposal::Tick) if effects.has_reached_work_limit => {
+                    self.tick_pause = TickPause::Measuring(self.steady);
                 }
                 _ => {}
             }

@@ -18,7 +18,7 @@ impl Coordinator {
     /// The time is based on the wall clock reading of the latest input.
     pub fn next_wakeup(&self) -> Option<Time> {
         let free = self.leading.is_some() && self.paused_until.is_none();
-        let tick = match free && !self.is_ticking() {
+        let tick = match free && self.may_tick() {
             true => self.next_tick(),
             false => None,
         };
@@ -48,6 +48,7 @@ impl Coordinator {
             self.persist_by,
             self.fetch_again,
             self.paused_until,
+            self.tick_pause.next_wakeup(),
         ];
         let by_steady = by_steady.into_iter().flatten().min();
         let left = by_steady.map(|at| i64::try_from(at.saturating_sub(self.steady)));
@@ -129,13 +130,16 @@ impl Coordinator {
 mod tests {
     use std::sync::Arc;
 
+    use serde_json::json;
+    use tenon_engine::RunObject;
     use tenon_store::{MemoryStore, Store};
 
     use super::*;
-    use crate::command::Command;
+    use crate::command::{Command, Submit};
     use crate::coordinator::{Clocks, CommittedEntry, Input, LeaseTimes, Options, PersistPoints};
     use crate::entry::{RequestId, encode_proposal, join};
     use crate::recorder::{Recorder, RunDirectories};
+    use crate::replica::forget_tests::{id, submission};
     use crate::replica::{PersistPoint, Replica};
 
     const PERSIST_BYTES: u64 = 10_000;
@@ -143,11 +147,13 @@ mod tests {
     struct TestCoordinator {
         coordinator: Coordinator,
         index: u64,
+        _runs: tempfile::TempDir,
     }
 
     impl TestCoordinator {
         fn new(store: Arc<MemoryStore>) -> TestCoordinator {
-            let runs = tenon_history::Store::new(std::path::Path::new("unused"));
+            let dir = tempfile::tempdir().unwrap();
+            let runs = tenon_history::Store::new(dir.path());
             let recorder = Recorder::Directories(RunDirectories::new(runs, false));
             let options = Options {
                 node: 1,
@@ -168,7 +174,7 @@ mod tests {
             let replica = Replica::open(store, |_| Ok(recorder)).unwrap();
             let disk = tenon_journal::disk::real();
             let coordinator = Coordinator::new(options, disk, "unused".into(), replica);
-            TestCoordinator { coordinator, index: 0 }
+            TestCoordinator { coordinator, index: 0, _runs: dir }
         }
 
         fn handle(&mut self, steady: u64, input: Input) -> Vec<Output> {
@@ -178,11 +184,18 @@ mod tests {
 
         /// Applies a log entry of `bytes` bytes when the monotonic clock shows `steady`.
         fn apply(&mut self, steady: u64, bytes: u64) -> Vec<Output> {
-            self.index += 1;
             let payload = vec![0; bytes as usize];
-            let id = RequestId { node: 2, number: self.index };
-            let proposal = encode_proposal(id, &Command::Probe { time: Time(1_000_000), payload });
-            let data = join([proposal.as_slice()]).into();
+            self.apply_command(steady, &Command::Probe { time: Time(1_000_000), payload })
+        }
+
+        fn apply_command(&mut self, steady: u64, command: &Command) -> Vec<Output> {
+            let id = RequestId { node: 2, number: self.index + 1 };
+            self.commit(steady, &encode_proposal(id, command))
+        }
+
+        fn commit(&mut self, steady: u64, proposal: &[u8]) -> Vec<Output> {
+            self.index += 1;
+            let data = join([proposal]).into();
             let entry = CommittedEntry::Entry { index: self.index, term: 1, data };
             self.handle(steady, Input::Committed(vec![entry]))
         }
@@ -200,6 +213,60 @@ mod tests {
             Output::Persisted(index) => Some(*index),
             _ => None,
         })
+    }
+
+    /// Returns the last proposal.
+    fn proposal(outputs: Vec<Output>) -> Option<Vec<u8>> {
+        outputs.into_iter().rev().find_map(|output| match output {
+            Output::Propose { proposal, .. } => Some(proposal),
+            _ => None,
+        })
+    }
+
+    /// Submits a run whose `finally` task exceeds the budget when it starts after one second.
+    fn submit_oversized_finally(number: u64) -> Command {
+        let task = |name: &str, script: String| {
+            let steps = json!([{"name": "s", "image": "busybox", "script": script}]);
+            let params = json!([{"name": "b", "value": "$(params.a)"}]);
+            json!({"name": name, "params": params, "taskSpec": {"steps": steps}})
+        };
+        let (first, last) = (task("t", "true".into()), task("f", "$(params.b)".repeat(1000)));
+        let run = json!({
+            "metadata": {"name": format!("r{number}"), "namespace": "team", "uid": "u"},
+            "spec": {
+                "params": [{"name": "a", "value": "x".repeat(100_000)}],
+                "timeouts": {"pipeline": "1h", "tasks": "1s"},
+                "pipelineSpec": {"tasks": [first], "finally": [last]},
+            },
+        });
+        let mut submission = submission(id(number));
+        submission.run = RunObject::PipelineRun(serde_json::from_value(run).unwrap());
+        submission.context.get_or_insert_default().has_warm_caches = true;
+        let (time, submission) = (Time(1_000_000), Box::new(submission));
+        Submit { time, submission, sealed: Vec::new(), key: None, only: false }.into()
+    }
+
+    #[test]
+    fn the_leader_pauses_after_a_tick_that_has_reached_the_work_limit() {
+        let mut member = TestCoordinator::new(Arc::default());
+        for number in [1, 2] {
+            member.apply_command(0, &submit_oversized_finally(number));
+        }
+        let lead = member.handle(2000, Input::Leader { leader: Some(1), term: 1 });
+        let tick = member.commit(2000, &proposal(lead).unwrap());
+        assert_eq!(proposal(member.commit(2000, &proposal(tick).unwrap())), None);
+        let is_active = |member: &TestCoordinator| {
+            [1, 2].map(|number| member.coordinator.replica.engine().contains(id(number)))
+        };
+        assert_eq!(is_active(&member), [false, true]);
+
+        // The tick has taken 700 ms.
+        assert_eq!(member.coordinator.next_wakeup(), Some(Time(1_002_000)));
+        assert_eq!(proposal(member.handle(2700, Input::Wake)), None);
+        assert_eq!(proposal(member.handle(3399, Input::Wake)), None);
+        let tick = proposal(member.handle(3400, Input::Wake)).unwrap();
+        member.commit(3400, &tick);
+        assert_eq!(is_active(&member), [false, false]);
     }
 
     #[test]

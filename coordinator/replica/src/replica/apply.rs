@@ -192,6 +192,7 @@ impl Replica {
         let mut changed = self.engine.take_changed();
         let ending = self.find_ending_attempt(&command);
         let events = self.engine.apply(command);
+        effects.has_reached_work_limit |= self.engine.has_reached_work_limit();
         if let Some(ending) = ending {
             self.end_cache_grant(ending, &events)?;
         }

@@ -97,11 +97,11 @@ fn open(dir: &TempDir, store: &Arc<MemoryStore>) -> Replica {
     Replica::open(store.clone(), log).unwrap()
 }
 
-pub(super) fn id(number: u64) -> RunId {
+pub(crate) fn id(number: u64) -> RunId {
     RunId(Ulid::from_parts(number, 0))
 }
 
-fn submission(run: RunId) -> Submission {
+pub(crate) fn submission(run: RunId) -> Submission {
     let request = intake::RunRequest {
         inherited_directories: Vec::new(),
         repository: None,

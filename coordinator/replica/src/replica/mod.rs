@@ -19,7 +19,7 @@ mod children;
 pub mod command;
 mod directory_caches;
 #[cfg(test)]
-mod forget_tests;
+pub(crate) mod forget_tests;
 mod index;
 mod meta;
 #[cfg(test)]
@@ -136,6 +136,8 @@ pub struct ApplyEffects {
     pub left_behind: BTreeSet<UnusedDirectory>,
     /// The Raft ID and the term of the new leader, if the leader has changed.
     pub leader: Option<(u64, u64)>,
+    /// True if a command has done so much work that it may have left runs for the next tick.
+    pub has_reached_work_limit: bool,
     /// True if a quota may have been stored or removed.
     pub quotas_changed: bool,
     /// The number of events that were added to the event log.
