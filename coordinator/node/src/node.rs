@@ -100,6 +100,7 @@ pub(crate) struct Shared {
     pub(crate) chunk_peers: blobs::PeerConnections,
     pub(crate) first_check: blobs::FirstCheck,
     pub(crate) storage_cache: quotas::StorageCache,
+    pub(crate) object_room: crate::object_sizes::ClusterRoom,
     /// Limits the commits that are read for requests and schedules at the same time.
     pub(crate) fetch_slots: GitSlots,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
@@ -178,6 +179,7 @@ impl Node {
             chunk_peers: blobs::PeerConnections::default(),
             first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),
+            object_room: Default::default(),
             fetch_slots: GitSlots::default(),
             delivery_slots: GitSlots::default(),
             web_client: OnceLock::new(),

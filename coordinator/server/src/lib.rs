@@ -66,7 +66,8 @@ pub use http::{generate_openapi_document, routes};
 pub struct Limits {
     /// Maximum size of the manifest of a run, in bytes.
     pub manifest_bytes: usize,
-    /// Maximum total size of the stored objects of one kind in a namespace, in bytes.
+    /// Maximum total size of the stored objects of one kind in a namespace, in bytes. The cluster
+    /// has room for 16 times this size.
     pub namespace_object_bytes: usize,
     /// Maximum payload of a `Probe` request, in bytes.
     pub probe_bytes: usize,

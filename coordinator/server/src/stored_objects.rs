@@ -69,7 +69,7 @@ impl Api {
         self.change_object(stored::change(key, content, version)?, context).await.map(drop)
     }
 
-    /// Creates, replaces or deletes an object. Fails if its namespace would exceed its size limit.
+    /// Creates, replaces or deletes an object. Fails if the objects would exceed a size limit.
     pub(crate) async fn change_object(
         &self,
         change: ObjectChange,
@@ -77,7 +77,7 @@ impl Api {
     ) -> Result<StoredObject> {
         let limit = self.limits.namespace_object_bytes;
         let changed = async {
-            let change = self.node.check_namespace_size(change, limit).await?;
+            let change = self.node.check_object_sizes(change, limit).await?;
             self.node.change_object(change, context.deadline).await
         };
         self.before_deadline(context, changed).await

@@ -460,6 +460,29 @@ async fn a_full_namespace_only_accepts_changes_that_do_not_grow_it() {
 }
 
 #[tokio::test]
+async fn all_namespaces_share_the_room_of_sixteen_full_ones() {
+    let server =
+        Server::start(Limits { namespace_object_bytes: 18_000, ..Limits::default() }).await;
+    let maps = |number: usize| format!("/api/v1/namespaces/team-{number}/configmaps");
+    let large = map("a", &"x".repeat(10_000));
+    let mut accepted = 0;
+    let refusal = loop {
+        let response = server.post(&maps(accepted), &large).await;
+        if response.status != 201 || accepted > 32 {
+            break response;
+        }
+        accepted += 1;
+    };
+    let (code, _, message) = status(&refusal);
+    assert!(code == 413 && message.contains("the cluster"), "{code} {message}");
+    assert!(accepted >= 16, "{accepted}");
+
+    assert_eq!(server.ask("DELETE", &format!("{}/a", maps(0)), "", "").await.status, 200);
+    assert_eq!(server.post(&maps(accepted), &large).await.status, 201);
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn an_encrypted_object_counts_with_the_memory_of_its_fields() {
     let server =
         Server::start(Limits { namespace_object_bytes: 150_000, ..Limits::default() }).await;
