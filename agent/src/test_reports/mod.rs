@@ -60,8 +60,8 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places)).await;
     let (tested, mut warnings) = read.unwrap_or_default();
     for warning in &warnings {
-        tracing::warn!(task_run = %attempt.id.task_run, "{warning}");
-        attempt.sink.note(&format!("warning: {warning}")).await;
+        // The step has chosen the name of the file.
+        attempt.sink.note(&format!("warning: {}", warning.replace('\n', "\\n"))).await;
     }
     warnings.truncate(MAX_WARNINGS);
     let mut tested = tested.unwrap_or_default();

@@ -7,7 +7,7 @@ use tenon_engine::Kind;
 use tenon_history::ReadResult;
 use tenon_proto::control::v1::Run;
 use tenon_reporter::filter::Filter;
-use tenon_reporter::pretty::pad;
+use tenon_reporter::pretty::{escape_controls, pad};
 use tenon_tekton::duration::GoDuration;
 
 use super::list::format_run_duration;
@@ -75,6 +75,7 @@ fn format_result(run: &Run, end: Exit) -> String {
         Exit::Success => String::new(),
         _ => format!("  {}: {}", run.reason, run.message),
     };
+    let why = escape_controls(&why);
     format!(
         "{}  {}  {:>6}  {}{why}\n",
         run.id,
@@ -82,4 +83,15 @@ fn format_result(run: &Run, end: Exit) -> String {
         format_run_duration(run),
         run.name
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_of_a_run_cannot_add_a_row() {
+        let run = Run { message: "x\n01  succeeded".to_owned(), ..Run::default() };
+        assert_eq!(format_result(&run, Exit::Usage).lines().count(), 1);
+    }
 }
