@@ -89,6 +89,10 @@ fn keys_that_can_affect_the_machine_need_trust() {
     checkout.assert_needs_trust();
     checkout.tenon(&["run", "-w", "source=claim:cache"]).expect(2);
 
+    checkout.0.file("clone/tenon.toml", "run.offline = false");
+    let run = finish(checkout.command(&["run"]).env_remove("TENON_OFFLINE").spawn().unwrap());
+    assert!(run.expect(2).stderr.contains("run.offline"));
+
     checkout.0.file("clone/tenon.toml", "run.backend = 'host'\nrun.workspace = {source = 'src'}");
     let run = finish(checkout.command(&["run"]).env_remove("TENON_BACKEND").spawn().unwrap());
     assert!(run.expect(2).stderr.contains("run.backend"));
