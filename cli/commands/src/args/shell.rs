@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 /// workspaces, Secrets, results and user of the step. By default, this is the step that failed, or
 /// else the last step that ran. Files that were deleted at the end of the run are missing, and the
 /// command says which. When you leave the shell, everything that it has created is deleted, except
-/// for files in your own directories and in claims of `tenon claims create`.
+/// for files in your own directories and in local claims of `tenon claims create`.
 ///
 /// With --server, the shell runs on the agent that executed the step. If a breakpoint has paused
 /// the run, the shell opens in the paused step.
