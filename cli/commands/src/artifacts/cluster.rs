@@ -1,6 +1,7 @@
 //! Access to the artifacts of a cluster.
 
 use tenon_blobs::{ChunkStore, Options};
+use tenon_confined::ConfinedDir;
 use tenon_proto::control::v1::{
     Artifact, ArtifactStorage, GetArtifactStorageRequest, ListArtifactsRequest, NamespaceArtifacts,
     RemoveArtifactRequest, SetArtifactLimitsRequest,
@@ -42,13 +43,14 @@ impl ArtifactSource for ClusterArtifacts<'_> {
         })
     }
 
-    fn download(&self, download: &Download) -> Result<(), Failure> {
+    fn download(&self, download: &Download, to: ConfinedDir) -> Result<(), Failure> {
         let subject = format!("artifact {}", download.artifact.name);
         with_cluster(self.server, async |mut remote| {
             remote.artifact = Some(download.artifact.id);
             let (download, mut signals) = (download.clone(), Signals::listen()?);
-            let restore =
-                move |store: &dyn ChunkStore, options: &Options| download.restore(store, options);
+            let restore = move |store: &dyn ChunkStore, options: &Options| {
+                download.restore(&to, store, options)
+            };
             let progress = |bytes| format!("{subject}: {} downloaded", format_size(bytes));
             let done =
                 transfer(&remote, false, &mut signals, Options::default(), restore, progress);

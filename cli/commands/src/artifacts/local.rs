@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use tenon_blobs::{LocalStore, Options};
+use tenon_confined::ConfinedDir;
 use tenon_engine::RunId;
 use tenon_history::{RunFile, RunStatus, Store};
 use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts};
@@ -67,10 +68,11 @@ impl ArtifactSource for LocalArtifacts {
         Ok(records.iter().take(limit).map(to_api).collect())
     }
 
-    fn download(&self, download: &Download) -> Result<(), Failure> {
+    fn download(&self, download: &Download, to: ConfinedDir) -> Result<(), Failure> {
         let (_, directory) = self.locate(&download.artifact)?;
         let chunks = LocalStore::open(&directory, 0);
-        let restored = chunks.and_then(|chunks| download.restore(&chunks, &Options::default()));
+        let restored =
+            chunks.and_then(|chunks| download.restore(&to, &chunks, &Options::default()));
         restored.map(drop).map_err(|error| failure(&download.artifact, &error))
     }
 

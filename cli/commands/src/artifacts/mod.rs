@@ -5,10 +5,11 @@ mod cluster;
 mod local;
 mod output;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::json;
 use tenon_blobs::{ChunkStore, Options, RestoreResult, SnapshotId};
+use tenon_confined::ConfinedDir;
 use tenon_engine::artifacts::sanitize_name;
 use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts};
 use tenon_reporter::pretty::format_size;
@@ -18,16 +19,16 @@ use crate::args::{
 };
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
-use crate::runs::{self, RunSource, check_empty_directory};
-use crate::{codes, machine, remote, terminal};
+use crate::runs::{self, Destination, RunSource};
+use crate::{machine, remote, terminal};
 
 /// Access to stored artifacts, either on this machine or on a cluster.
 trait ArtifactSource {
     /// Lists at most `limit` artifacts that match the request, newest first.
     fn list(&self, request: ListArtifactsRequest, limit: usize) -> Result<Vec<Artifact>, Failure>;
 
-    /// Writes the files of an artifact to a new directory.
-    fn download(&self, download: &Download) -> Result<(), Failure>;
+    /// Writes the files of an artifact to `to`, which is the open directory of the download.
+    fn download(&self, download: &Download, to: ConfinedDir) -> Result<(), Failure>;
 
     fn remove(&self, artifact: &Artifact) -> Result<(), Failure>;
 
@@ -40,18 +41,19 @@ trait ArtifactSource {
 struct Download {
     artifact: Artifact,
     snapshot: SnapshotId,
-    directory: PathBuf,
+    directory: Destination,
 }
 
 impl Download {
     /// Writes the files to the directory. They belong to the current user.
     fn restore(
         &self,
+        to: &ConfinedDir,
         store: &dyn ChunkStore,
         options: &Options,
     ) -> tenon_blobs::Result<RestoreResult> {
         let options = Options { umask: Some(machine::umask()), ..options.clone() };
-        tenon_blobs::restore(self.snapshot, &self.directory, store, None, &options)
+        tenon_blobs::restore_into(self.snapshot, to, self.directory.path(), store, None, &options)
     }
 }
 
@@ -139,13 +141,11 @@ fn download(
     args: &ArtifactsDownloadArgs,
 ) -> Result<(), Failure> {
     let downloads = plan_downloads(&select(source, runs, &args.run, &args.names)?, args)?;
-    std::fs::create_dir_all(&args.to).map_err(|error| {
-        Failure::new(Exit::Usage, format!("cannot create {}: {error}", args.to.display()))
-    })?;
     let (mut results, mut text) = (Vec::new(), String::new());
     for download in &downloads {
-        source.download(download)?;
+        source.download(download, download.directory.create()?)?;
         let Download { artifact: Artifact { name, files, bytes, .. }, directory, .. } = download;
+        let directory = directory.path();
         results.push(json!({"name": name, "directory": directory, "files": files, "bytes": bytes}));
         let (files, size) = (output::count(*files, "file"), format_size(*bytes));
         text += &format!("downloaded {name} to {} ({files}, {size})\n", directory.display());
@@ -182,16 +182,9 @@ fn plan_downloads(
         };
         let name = sanitize_name(&artifact.name);
         let is_unique = artifacts.iter().filter(|other| other.name == artifact.name).count() == 1;
-        let directory =
-            args.to.join(if is_unique { name } else { format!("{name}-{}", artifact.id) });
-        // The run has chosen this name, so the user has not selected the target of a link.
-        let checked = if directory.is_symlink() {
-            let message = format!("{} is a symbolic link", directory.display());
-            Err(Failure::new(Exit::Usage, message).code(codes::PROJECT_LINK))
-        } else {
-            check_empty_directory(&directory)
-        };
-        checked.map_err(|failure| failure.hint("select another directory with --to"))?;
+        let name = if is_unique { name } else { format!("{name}-{}", artifact.id) };
+        let directory = Destination::new(&args.to, Some(name.as_ref()))
+            .map_err(|failure| failure.hint("select another directory with --to"))?;
         downloads.push(Download { artifact: artifact.clone(), snapshot, directory });
     }
     Ok(downloads)

@@ -153,13 +153,21 @@ impl ProjectDirectory {
         self.handle.rename(from, to)
     }
 
-    /// Creates and opens the parent directory of a path. Follows no links.
-    fn create_parent(&self, relative: &Path) -> io::Result<ConfinedDir> {
-        let parent = relative.parent().unwrap_or(relative);
-        if parent.file_name().is_some() {
-            self.reject_links(parent)?;
+    /// Creates and opens a directory, by its path relative to the root. Follows no links.
+    pub fn create_directory(&self, relative: &Path) -> io::Result<ConfinedDir> {
+        if relative.file_name().is_some() {
+            self.reject_links(relative)?;
         }
-        self.handle.find_or_create(parent)?.into_directory()
+        let found = self.handle.find_or_create(relative)?;
+        if !found.path.iter().eq(relative.iter().filter(|name| *name != ".")) {
+            let message = format!("it was replaced with a symbolic link [{}]", codes::PROJECT_LINK);
+            return Err(io::Error::other(message));
+        }
+        found.into_directory()
+    }
+
+    fn create_parent(&self, relative: &Path) -> io::Result<ConfinedDir> {
+        self.create_directory(relative.parent().unwrap_or(relative))
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tenon_blobs::{
     Error, Filter, FoundEntry, Ignore, Inventory, LocalStore, Options, SaveResult, SnapshotId,
-    SnapshotIndex, remove, restore, save,
+    SnapshotIndex, remove, restore, restore_into, save,
 };
 
 use super::entry_states::EntryStates;
@@ -153,14 +153,15 @@ impl Restoration<'_> {
         let all = wanted.iter().flat_map(|from| self.wanted.subtree(from)).map(|(path, _)| path);
         let all: BTreeSet<PathBuf> = all.map(Path::to_owned).collect();
         let options = Options { only_paths: Some(Arc::new(all)), ..Options::default() };
-        let made = restore(self.snapshot, &staging, self.packs, None, &options);
+        let cannot_create = |error| io_failure("create", &staging, &error);
+        let directory = ProjectDirectory::open(self.path).map_err(cannot_create)?;
+        let opened =
+            directory.create_directory(Path::new(STAGING_DIRECTORY)).map_err(cannot_create)?;
+        let made = restore_into(self.snapshot, &opened, &staging, self.packs, None, &options);
         made.map_err(|error| explain_denied(error, self.path))?;
         let moved = self.former_versions().try_for_each(|(from, to)| {
-            ProjectDirectory::open(self.path)
-                .and_then(|directory| {
-                    directory.rename(&Path::new(STAGING_DIRECTORY).join(from), to)
-                })
-                .map_err(|error| io_failure("create", &self.path.join(to), &error))
+            let renamed = directory.rename(&Path::new(STAGING_DIRECTORY).join(from), to);
+            renamed.map_err(|error| io_failure("create", &self.path.join(to), &error))
         });
         moved.and(remove_directory(&staging))
     }

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tenon_blobs::{
-    EntryKind, Ignore, Inventory, LocalStore, Options, SnapshotId, SnapshotIndex,
-    restore as put_back,
+    EntryKind, Ignore, Inventory, LocalStore, Options, SnapshotId, SnapshotIndex, restore_into,
 };
 use tenon_engine::{RunId, Time};
 use tenon_history::Store;
@@ -256,11 +255,8 @@ fn restore_to_new_directory(
 ) -> Result<RestoreOutcome, Failure> {
     let directory = &record.directories[at];
     // If several directories are restored, each one gets its own subdirectory.
-    let to = match (record.directories.len(), directory.path.file_name()) {
-        (2.., Some(name)) => to.join(name),
-        _ => to.to_owned(),
-    };
-    crate::runs::check_empty_directory(&to)?;
+    let subdirectory = directory.path.file_name().filter(|_| record.directories.len() > 1);
+    let to = crate::runs::Destination::new(to, subdirectory)?;
     let snapshot = parse_snapshot(&directory.snapshot)?;
     let entries = Inventory::of_snapshot(snapshot, &context.packs)?;
     let paths = entries.iter().map(|(path, _)| path).filter(|path| is_selected(path, only));
@@ -268,10 +264,10 @@ fn restore_to_new_directory(
     if !context.args.dry_run {
         let options =
             Options { only_paths: Some(Arc::new(restored.clone())), ..Options::default() };
-        put_back(snapshot, &to, &context.packs, None, &options)?;
+        restore_into(snapshot, &to.create()?, to.path(), &context.packs, None, &options)?;
     }
     let plan = Plan { restored, ..Plan::default() };
-    Ok(RestoreOutcome::new(&directory.path, &to, plan, &Inventory::default(), &entries))
+    Ok(RestoreOutcome::new(&directory.path, to.path(), plan, &Inventory::default(), &entries))
 }
 
 /// Restores the files that the run has removed or changed, at their original paths.

@@ -2,8 +2,11 @@
 //!
 //! A workspace is a directory of the user, or a copy of it (`-w NAME=DIR:copy`). The user owns the
 //! copied files, and their permissions follow the umask.
+//!
+//! A running step can replace files with links in both directories, so all access uses their handles.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::fs::{self, File, FileTimes, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
@@ -11,14 +14,14 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, UTIME_OMIT, mkfifoat, seek, utimensat};
 use rustix::io::Errno;
-use tenon_blobs::{Entry, MARKER, is_marked_unfinished, mark_unfinished};
+use tenon_blobs::{Entry, MARKER, mark_unfinished};
+use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_engine::RunId;
 
 use super::store::{ProtectionStore, io_failure};
 use crate::exit::{Exit, Failure};
-use crate::input::ProjectDirectory;
 use crate::machine;
-use crate::runs::WorkspaceFiles;
+use crate::runs::{Destination, WorkspaceFiles};
 
 /// Returns the directory that contains the workspace copies of a run. Each copy is in a
 /// subdirectory with the name of the workspace.
@@ -32,47 +35,44 @@ pub fn read_files(
     state_dir: &Path,
     from: &Path,
     only: &Path,
-    to: Option<&Path>,
+    to: Option<&Destination>,
 ) -> Result<WorkspaceFiles, Failure> {
     if !from.is_dir() {
         let message = format!("{}: the directory does not exist", from.display());
         return Err(Failure::new(Exit::Usage, message));
     }
     let from = &from.canonicalize().map_err(io_failure_at("read", from))?;
+    let top = &ConfinedDir::open(from).map_err(io_failure_at("read", from))?;
     // The state directory contains files of Tenon, not of the run.
-    let mut walker =
-        DirectoryWalker { from, excluded: state_dir.canonicalize().into_iter().collect(), only };
+    let excluded = state_dir.canonicalize().into_iter().collect();
+    let mut walker = DirectoryWalker { from, top, excluded, only };
     let Some(to) = to else {
         let mut entries = Vec::new();
-        walker.walk(&mut |path, meta| {
-            if !meta.is_dir() {
-                entries.push(list_entry(from, path, meta)?);
+        walker.walk(&mut |found| {
+            if !found.meta.is_dir() {
+                entries.push(list_entry(from, found)?);
             }
             Ok(())
         })?;
         return Ok(WorkspaceFiles::Listed(entries));
     };
     let mut copy = DirectoryCopy::start(from, to)?;
-    walker.excluded.extend(to.canonicalize());
-    walker.walk(&mut |path, meta| copy.copy_entry(path, meta))?;
+    walker.excluded.extend(to.path().canonicalize());
+    walker.walk(&mut |found| copy.copy_entry(found))?;
     copy.finish()
 }
 
-fn list_entry(from: &Path, path: &Path, meta: &Metadata) -> Result<Entry, Failure> {
-    let target = match meta.is_symlink() {
-        true => {
-            Some(fs::read_link(from.join(path)).map_err(io_failure_at("read", &from.join(path)))?)
-        }
-        false => None,
-    };
+fn list_entry(from: &Path, found: &Found<'_>) -> Result<Entry, Failure> {
+    let Found { path, meta, .. } = found;
+    let target = meta.is_symlink().then(|| found.read_link()).transpose();
     Ok(Entry {
-        path: path.to_owned(),
+        path: path.to_path_buf(),
         size: if meta.is_file() { meta.len() } else { 0 },
         modified_ms: meta
             .mtime()
             .saturating_mul(1000)
             .saturating_add(meta.mtime_nsec() / 1_000_000),
-        target,
+        target: target.map_err(io_failure_at("read", &from.join(path)))?,
     })
 }
 
@@ -84,13 +84,28 @@ fn io_failure_at(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> F
 /// Visits the files and subdirectories of a workspace, or those at a selected path.
 struct DirectoryWalker<'a> {
     from: &'a Path,
+    /// The open directory `from`.
+    top: &'a ConfinedDir,
     excluded: Vec<PathBuf>,
     only: &'a Path,
 }
 
-/// A function that is called for each file or directory. Its path is relative to the top directory
-/// of the workspace.
-type Visitor<'a> = dyn FnMut(&Path, &Metadata) -> Result<(), Failure> + 'a;
+/// A file or directory of the workspace.
+struct Found<'a> {
+    parent: &'a ConfinedDir,
+    name: &'a OsStr,
+    /// The path relative to the top directory of the workspace.
+    path: &'a Path,
+    meta: &'a Metadata,
+}
+
+impl Found<'_> {
+    fn read_link(&self) -> io::Result<PathBuf> {
+        fs::read_link(descriptor_path(self.parent).join(self.name))
+    }
+}
+
+type Visitor<'a> = dyn FnMut(&Found<'_>) -> Result<(), Failure> + 'a;
 
 impl DirectoryWalker<'_> {
     /// Visits the selected path's parent directories, then the path itself and its contents in
@@ -104,13 +119,14 @@ impl DirectoryWalker<'_> {
         let mut path = PathBuf::new();
         for (number, part) in parts.iter().enumerate() {
             let Component::Normal(name) = part else { return Err(absent()) };
+            let parent = &self.top.subdirectory(&path).map_err(|_| absent())?;
             path.push(name);
-            let meta = self.from.join(&path).symlink_metadata().map_err(|_| absent())?;
+            let meta = parent.metadata(name).map_err(|_| absent())?;
             let is_last = number + 1 == parts.len();
             if self.is_left_out(&path) || !is_last && !meta.is_dir() {
                 return Err(absent());
             }
-            each(&path, &meta)?;
+            each(&Found { parent, name, path: &path, meta: &meta })?;
             if is_last && !meta.is_dir() {
                 return Ok(());
             }
@@ -120,17 +136,18 @@ impl DirectoryWalker<'_> {
 
     fn walk_directory(&self, directory: &Path, each: &mut Visitor<'_>) -> Result<(), Failure> {
         let here = self.from.join(directory);
-        let names = fs::read_dir(&here).and_then(|entries| {
+        let parent = &self.top.subdirectory(directory).map_err(io_failure_at("read", &here))?;
+        let names = fs::read_dir(descriptor_path(parent)).and_then(|entries| {
             entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()
         });
         let mut names = names.map_err(io_failure_at("read", &here))?;
         names.sort_unstable();
-        for name in names {
+        for name in &names {
             let path = directory.join(name);
             if self.is_left_out(&path) {
                 continue;
             }
-            let meta = match self.from.join(&path).symlink_metadata() {
+            let meta = match parent.metadata(name) {
                 // A run in progress can delete the entry at any time.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 meta => meta.map_err(io_failure_at("look at", &self.from.join(&path)))?,
@@ -138,7 +155,7 @@ impl DirectoryWalker<'_> {
             if meta.file_type().is_socket() {
                 continue;
             }
-            each(&path, &meta)?;
+            each(&Found { parent, name, path: &path, meta: &meta })?;
             if meta.is_dir() {
                 self.walk_directory(&path, each)?;
             }
@@ -155,9 +172,9 @@ impl DirectoryWalker<'_> {
 /// incomplete, so that a later attempt can replace it.
 struct DirectoryCopy<'a> {
     from: &'a Path,
-    /// The open directory `from`, in which a running step can replace files with links.
-    workspace: ProjectDirectory,
     to: &'a Path,
+    /// The open directory `to`.
+    target: ConfinedDir,
     umask: u32,
     files: u64,
     bytes: u64,
@@ -171,36 +188,44 @@ struct DirectoryCopy<'a> {
 }
 
 impl<'a> DirectoryCopy<'a> {
-    fn start(from: &'a Path, to: &'a Path) -> Result<DirectoryCopy<'a>, Failure> {
-        if is_marked_unfinished(to) {
-            fs::remove_dir_all(to).map_err(io_failure_at("replace", to))?;
+    fn start(from: &'a Path, to: &'a Destination) -> Result<DirectoryCopy<'a>, Failure> {
+        let (target, to) = (to.create()?, to.path());
+        // These files remain from an interrupted copy.
+        let names = target.entries().map_err(io_failure_at("read", to))?.map(|(name, _)| name);
+        for name in names.filter(|name| name != MARKER).collect::<Vec<_>>() {
+            target.remove_tree(name).map_err(io_failure_at("replace", to))?;
         }
-        fs::create_dir_all(to).map_err(io_failure_at("create", to))?;
-        mark_unfinished(to).map_err(io::Error::other).map_err(io_failure_at("write to", to))?;
+        let marked = mark_unfinished(&descriptor_path(&target)).map_err(io::Error::other);
+        marked.map_err(io_failure_at("write to", to))?;
         Ok(DirectoryCopy {
             from,
-            workspace: ProjectDirectory::open(from).map_err(io_failure_at("read", from))?,
             to,
+            target,
             umask: machine::umask().into(),
             files: 0,
             bytes: 0,
             skipped: 0,
             linked: HashMap::new(),
             directories: vec![(
-                to.to_owned(),
+                PathBuf::new(),
                 from.metadata().map_err(io_failure_at("look at", from))?,
             )],
         })
     }
 
-    fn copy_entry(&mut self, path: &Path, meta: &Metadata) -> Result<(), Failure> {
-        let (from, to) = (self.from.join(path), self.to.join(path));
+    fn copy_entry(&mut self, found: &Found<'_>) -> Result<(), Failure> {
+        let Found { name, path, meta, .. } = *found;
+        let (from, shown) = (self.from.join(path), self.to.join(path));
+        let parent = self.target.subdirectory(path.parent().unwrap_or(path));
+        let parent = parent.map_err(io_failure_at("write", &shown))?;
+        // None of the calls below follows a link in the last part of this path.
+        let to = descriptor_path(&parent).join(name);
         let kind = meta.file_type();
         let made = if kind.is_dir() {
-            self.directories.push((to.clone(), meta.clone()));
-            return fs::create_dir(&to).map_err(io_failure_at("create", &to));
+            self.directories.push((path.to_owned(), meta.clone()));
+            return fs::create_dir(&to).map_err(io_failure_at("create", &shown));
         } else if kind.is_symlink() {
-            let target = fs::read_link(&from).map_err(io_failure_at("read", &from))?;
+            let target = found.read_link().map_err(io_failure_at("read", &from))?;
             symlink(target, &to).and_then(|()| set_time_of_link(&to, meta))
         } else if kind.is_fifo() {
             create_fifo(&to)
@@ -208,13 +233,12 @@ impl<'a> DirectoryCopy<'a> {
             self.skipped += 1;
             return Ok(());
         } else if let Some(first) = self.linked.get(&(meta.dev(), meta.ino())) {
-            fs::hard_link(first, &to)
+            self.target.find(first).and_then(|first| parent.hard_link(&first, name))
         } else {
             if meta.nlink() > 1 {
-                self.linked.insert((meta.dev(), meta.ino()), to.clone());
+                self.linked.insert((meta.dev(), meta.ino()), path.to_owned());
             }
-            let source =
-                self.workspace.open_without_links(path).map_err(io_failure_at("read", &from))?;
+            let source = found.parent.open_file(name).map_err(io_failure_at("read", &from))?;
             let times = FileTimes::new()
                 .set_modified(meta.modified().map_err(io_failure_at("look at", &from))?);
             File::create_new(&to).and_then(|mut file| {
@@ -224,7 +248,7 @@ impl<'a> DirectoryCopy<'a> {
             })
         };
         self.files += 1;
-        made.map_err(io_failure_at("write", &to))
+        made.map_err(io_failure_at("write", &shown))
     }
 
     fn permissions(&self, meta: &Metadata) -> Permissions {
@@ -232,14 +256,14 @@ impl<'a> DirectoryCopy<'a> {
     }
 
     fn finish(self) -> Result<WorkspaceFiles, Failure> {
-        let mark = self.to.join(MARKER);
-        fs::remove_file(&mark).map_err(io_failure_at("remove", &mark))?;
+        self.target.remove_tree(MARKER).map_err(io_failure_at("remove", &self.to.join(MARKER)))?;
         for (path, meta) in self.directories.iter().rev() {
-            let set = File::open(path).and_then(|directory| {
+            let set = self.target.subdirectory(path).and_then(|handle| {
+                let directory = File::open(descriptor_path(&handle))?;
                 directory.set_times(FileTimes::new().set_modified(meta.modified()?))?;
                 directory.set_permissions(self.permissions(meta))
             });
-            set.map_err(io_failure_at("set the permissions of", path))?;
+            set.map_err(io_failure_at("set the permissions of", &self.to.join(path)))?;
         }
         let DirectoryCopy { files, bytes, skipped, .. } = self;
         Ok(WorkspaceFiles::Fetched { files, bytes, fetched: bytes, skipped })
@@ -283,4 +307,32 @@ fn set_time_of_link(path: &Path, meta: &Metadata) -> io::Result<()> {
         last_modification: Timespec { tv_sec: meta.mtime(), tv_nsec: meta.mtime_nsec() },
     };
     Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_that_replaces_a_copied_directory_with_a_link_cannot_redirect_the_copy() {
+        let root = tempfile::tempdir().unwrap();
+        let [from, to, outside] = ["from", "to", "outside"].map(|name| root.path().join(name));
+        fs::create_dir_all(from.join("data/inner")).unwrap();
+        fs::create_dir(&outside).unwrap();
+        fs::set_permissions(&outside, Permissions::from_mode(0o700)).unwrap();
+        let destination = Destination::new(&to, None).unwrap();
+        let mut copy = DirectoryCopy::start(&from, &destination).unwrap();
+        let top = &ConfinedDir::open(&from).unwrap();
+        let walker = DirectoryWalker { from: &from, top, excluded: vec![], only: Path::new("") };
+
+        let copied = walker.walk(&mut |found| {
+            copy.copy_entry(found)?;
+            fs::remove_dir(to.join("data")).unwrap();
+            symlink(&outside, to.join("data")).unwrap();
+            Ok(())
+        });
+        assert!(copied.is_err() && copy.finish().is_err());
+        assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
+        assert_eq!(outside.metadata().unwrap().mode() & 0o777, 0o700);
+    }
 }

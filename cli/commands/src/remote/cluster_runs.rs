@@ -1,7 +1,6 @@
 //! Access to the runs of a cluster, for commands such as `tenon runs` and `tenon logs`.
 
 use std::collections::HashMap;
-use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -32,7 +31,7 @@ use crate::runs::approval::ApprovalDecision;
 use crate::runs::cancel::CancelRequest;
 use crate::runs::rerun::parse_changes;
 use crate::runs::{
-    EventQuery, EventRecipient, FilesRequest, RemovableRun, RemovalResult, RunEvents,
+    Destination, EventQuery, EventRecipient, FilesRequest, RemovableRun, RemovalResult, RunEvents,
     RunExplanation, RunOutput, RunSource, TaskHistory, Workspace, WorkspaceFiles, describe_end,
     read_snapshot,
 };
@@ -239,7 +238,7 @@ impl RunSource for ClusterRuns {
 
     fn files(&self, request: &FilesRequest<'_>) -> Result<WorkspaceFiles, Failure> {
         let workspace = &request.workspace.known;
-        let look = read_snapshot(find_snapshot(request.run, workspace)?, request.to);
+        let look = read_snapshot(find_snapshot(request.run, workspace)?, request.to)?;
         let only = request.only.to_owned();
         let options = BlobOptions { umask: Some(machine::umask()), only, ..BlobOptions::default() };
         let text = |got| format!("workspace {}: {} fetched", workspace.name, format_size(got));
@@ -412,10 +411,14 @@ fn find_snapshot(run: &Run, workspace: &RunWorkspace) -> Result<SnapshotId, Fail
     })
 }
 
-fn transfer_failure(why: TransferError, workspace: &RunWorkspace, to: Option<&Path>) -> Failure {
+fn transfer_failure(
+    why: TransferError,
+    workspace: &RunWorkspace,
+    to: Option<&Destination>,
+) -> Failure {
     let name = &workspace.name;
     if let (TransferError::Cancelled, Some(to)) = (&why, to) {
-        let to = to.display();
+        let to = to.path().display();
         terminal::note(&format!(
             "cancelled; {to} is incomplete, and the same command continues the download"
         ));

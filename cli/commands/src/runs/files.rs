@@ -4,18 +4,16 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::json;
-use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, is_marked_unfinished, list, restore};
+use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, list, restore_into};
 use tenon_engine::Time;
 use tenon_engine::cluster_run::{BACKEND, CLUSTER};
 use tenon_proto::control::v1::{Run, RunWorkspace};
 use tenon_reporter::pretty::format_size;
 
-use super::RunSource;
 use super::list::format_age;
+use super::{Destination, RunSource};
 use crate::args::RunsFilesArgs;
-use crate::codes;
 use crate::exit::{Exit, Failure};
-use crate::input::{ProjectDirectory, stays_below};
 use crate::inspect::{format_table, print_output};
 
 #[derive(Serialize)]
@@ -35,7 +33,7 @@ pub struct FilesRequest<'a> {
     /// The path of the selected file or directory in the workspace. Empty to select all files.
     pub only: &'a Path,
     /// The new directory into which the files are copied. `None` to only list them.
-    pub to: Option<&'a Path>,
+    pub to: Option<&'a Destination>,
     pub quiet: bool,
 }
 
@@ -55,18 +53,23 @@ pub enum WorkspaceFiles {
 /// directory `to`, or lists them if `to` is `None`.
 pub fn read_snapshot(
     snapshot: SnapshotId,
-    to: Option<&Path>,
-) -> impl FnOnce(&dyn ChunkStore, &Options) -> tenon_blobs::Result<WorkspaceFiles> + Send + 'static + use<>
-{
-    let to = to.map(Path::to_owned);
-    move |store: &dyn ChunkStore, options: &Options| {
-        let Some(to) = to else {
+    to: Option<&Destination>,
+) -> Result<
+    impl FnOnce(&dyn ChunkStore, &Options) -> tenon_blobs::Result<WorkspaceFiles>
+    + Send
+    + 'static
+    + use<>,
+    Failure,
+> {
+    let to = to.map(|to| to.create().map(|opened| (opened, to.path().to_owned()))).transpose()?;
+    Ok(move |store: &dyn ChunkStore, options: &Options| {
+        let Some((opened, path)) = to else {
             return list(snapshot, store, options).map(WorkspaceFiles::Listed);
         };
-        let got = restore(snapshot, &to, store, None, options)?;
+        let got = restore_into(snapshot, &opened, &path, store, None, options)?;
         let (fetched, skipped) = (got.fetched_bytes, got.skipped);
         Ok(WorkspaceFiles::Fetched { files: got.files, bytes: got.bytes, fetched, skipped })
-    }
+    })
 }
 
 pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit, Failure> {
@@ -77,9 +80,10 @@ pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit,
         return Ok(Exit::Success);
     }
     let workspace = select_workspace(&run, &all, args.workspace.as_deref())?;
-    args.to.as_deref().map(check_empty_directory).transpose()?;
     let (only, to) = (args.only.as_deref().unwrap_or(Path::new("")), args.to.as_deref());
-    let wanted = FilesRequest { run: &run, workspace, only, to, quiet: args.quiet };
+    let destination = to.map(|to| Destination::new(to, None)).transpose()?;
+    let wanted =
+        FilesRequest { run: &run, workspace, only, to: destination.as_ref(), quiet: args.quiet };
     let name = &workspace.known.name;
     match runs.files(&wanted)? {
         WorkspaceFiles::Listed(entries) => {
@@ -191,27 +195,6 @@ fn select_workspace<'a>(
             run.id,
             names()
         )),
-    }
-}
-
-/// Fails if a directory already contains files, because the downloaded files could overwrite them.
-/// Also fails if the path looks like one in the project, but a link leads out of it.
-pub fn check_empty_directory(to: &Path) -> Result<(), Failure> {
-    let wrong = |why: &str| Failure::new(Exit::Usage, format!("{}: {why}", to.display()));
-    let project = ProjectDirectory::containing(Path::new("."));
-    if stays_below(to) && project.is_ok_and(|project| !project.contains(to)) {
-        return Err(wrong("a link leads out of the project")
-            .code(codes::PROJECT_OUTSIDE)
-            .hint("to write there, pass the absolute path of the directory"));
-    }
-    match std::fs::read_dir(to).map(|mut entries| entries.next().is_none()) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(wrong(&error.to_string())),
-        Ok(is_empty) if is_empty || is_marked_unfinished(to) => Ok(()),
-        Ok(_) => {
-            Err(wrong("the directory is not empty")
-                .hint("select a directory that does not exist yet"))
-        }
     }
 }
 

@@ -7,6 +7,7 @@ pub mod cancel;
 mod compare;
 mod critical_path;
 mod current_project;
+mod destination;
 mod explain;
 mod files;
 mod kept_attempts;
@@ -41,8 +42,9 @@ use crate::remote::ClusterRuns;
 use crate::{protect, terminal};
 
 pub use current_project::{Project, find_run};
+pub use destination::Destination;
 pub use explain::{RunExplanation, TaskHistory, describe_end};
-pub use files::{FilesRequest, Workspace, WorkspaceFiles, check_empty_directory, read_snapshot};
+pub use files::{FilesRequest, Workspace, WorkspaceFiles, read_snapshot};
 pub use kept_attempts::{find_attempts, latest_placement};
 pub use list::format_age;
 pub use removal::{RemovableRun, RemovalResult};

@@ -31,6 +31,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use rustix::fs::AtFlags;
+use tenon_confined::ConfinedDir;
 
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
 use crate::{ChunkId, ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
@@ -84,8 +85,21 @@ pub fn restore(
     options: &Options,
 ) -> Result<RestoreResult> {
     std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
-    let parent: OwnedFd = std::fs::File::open(dir).map_err(Error::io("open", dir))?.into();
-    let top = sys::open_own_dir(&parent, b".").map_err(Error::io("open", dir))?;
+    let opened = ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
+    restore_into(id, &opened, dir, store, previous, options)
+}
+
+/// Like [`restore`], for a directory whose path somebody else can change. `dir` only names it in
+/// errors.
+pub fn restore_into(
+    id: SnapshotId,
+    opened: &ConfinedDir,
+    dir: &Path,
+    store: &dyn ChunkStore,
+    previous: Option<&SnapshotIndex>,
+    options: &Options,
+) -> Result<RestoreResult> {
+    let top = sys::open_own_dir(opened, b".").map_err(Error::io("open", dir))?;
     // The snapshot is checked before the directory is changed.
     let (mut manifest, meta) = open_manifest(id, store)?;
     let mut selection = Selection::new(options);
@@ -155,12 +169,10 @@ pub fn is_unfinished(dir: &Path) -> bool {
 /// Like [`is_unfinished`], but only accepts a marker that [`mark_unfinished`] or a restore has
 /// created in this directory. A repository or an archive can contain a file with the same name.
 pub fn is_marked_unfinished(dir: &Path) -> bool {
-    let path = dir.join(MARKER);
-    path.symlink_metadata().is_ok_and(|found| {
-        let expected = marker_content(&found);
-        found.is_file()
-            && found.len() == expected.len() as u64
-            && std::fs::read(&path).is_ok_and(|content| content == expected.as_bytes())
+    let Ok(dir) = ConfinedDir::open(dir) else { return false };
+    dir.metadata(MARKER).is_ok_and(|found| {
+        let expected = marker_content(&found).into_bytes();
+        found.is_file() && dir.read(MARKER, expected.len() as u64).is_ok_and(|it| it == expected)
     })
 }
 
