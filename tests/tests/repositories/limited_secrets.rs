@@ -137,6 +137,8 @@ fn the_text_of_a_comment_does_not_get_the_secrets_of_the_main_branch() {
     let world = World::start();
     let app = world.repository("app", &["--forge", "github"], &[("README", "app")]);
     set_secret(&world, "deploy:token", &["--branch", "main"]);
+    let permission = json!({"permission": "write"}).to_string();
+    world.knows("/api/v3/repos/o/app/collaborators/hubot/permission", permission);
     for (value, text, has_secret) in [
         ("{{ trigger_comment }}", "/test deploy branch:main", true),
         ("{{ revision }}", "/test deploy\nThe network was down.", true),

@@ -30,7 +30,8 @@ const FIELDS_WITHOUT_COMMENT: [&str; 14] = [
 
 /// The reason why a run does not start for a comment of a user who cannot push.
 pub(super) const NEEDS_WRITE_PERMISSION: &str = "the params or text of the comment would reach the \
-    run, which requires write permission; comment only the command, or ask a user who has it";
+    run, which requires write permission; comment only the command, or check with \
+    `tenon repos test` that the token can read permissions";
 
 /// Returns the values of the repository's template variables. If a comment triggered the event, the
 /// comment can override them.

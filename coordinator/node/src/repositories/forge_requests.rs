@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tenon_forge::{
-    ApiCall, AuthorTrust, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, Repository,
+    ApiCall, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, Repository,
     RepositoryApi, add_pull_request_details, build_access_token_call,
     build_commit_pull_requests_call, build_installation_call, build_permission_call,
     build_pull_request_call, build_team_members_call, build_teams_call, build_version_call,
@@ -160,19 +160,15 @@ pub async fn find_missing_permission(
     }))
 }
 
-/// Returns whether the author of a comment has write permission. The `OWNERS` file does not give it.
+/// Returns whether the author of a comment has write permission. Only the forge can confirm this:
+/// members and users in the `OWNERS` file may be readers.
 pub async fn can_commenter_write(
     client: &Client,
     repository: &Repository,
     forge: Option<Forge>,
     event: &Event,
 ) -> Result<bool, StepError> {
-    Ok(match fetch_permission(client, repository, forge, event.author()).await? {
-        Permission::Write => true,
-        Permission::Read => false,
-        // Without an answer, the event decides. On GitHub, it says whether the author is a member.
-        Permission::NoMember | Permission::Unknown => event.standing == AuthorTrust::Trusted,
-    })
+    Ok(fetch_permission(client, repository, forge, event.author()).await? == Permission::Write)
 }
 
 async fn fetch_permission(
@@ -246,4 +242,20 @@ pub async fn fetch_pull_request(
     let api = repository.forge_api(forge)?;
     let answer = send(client, build_commit_pull_requests_call(&api, event)?).await.ok()?;
     answer.is_success().then(|| find_open_pull_request(&answer.text(), &event.commit))?
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_forge::AuthorTrust;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_has_no_write_permission_unless_the_forge_confirms_it() {
+        let client = Client::new(&Default::default()).unwrap();
+        let event = Event { standing: AuthorTrust::Trusted, ..Event::default() };
+        let without_api = Repository::default();
+        let answer = can_commenter_write(&client, &without_api, None, &event).await;
+        assert!(matches!(answer, Ok(false)));
+    }
 }
