@@ -8,6 +8,8 @@ use super::StepError;
 
 /// The maximum number of runs that one delivery starts.
 const MAX_RUNS: usize = 500;
+/// The number of runs that exceed their budget after which a delivery starts no further ones.
+const MAX_OVERSIZED_RUNS: usize = 2;
 /// The maximum total size of the files in `.tekton/` of all commits of one delivery, in bytes.
 const MAX_FILE_BYTES: usize = 128 << 20;
 /// The maximum number of commit statuses about errors that one delivery sends.
@@ -25,6 +27,8 @@ pub struct DeliveryOutcome {
     pub message: String,
     /// The reason why at least one run could not start yet. The delivery is processed again later.
     pub waiting_reason: Option<String>,
+    /// The number of runs that have exceeded their budget at their start.
+    pub oversized_runs: usize,
     runs: usize,
     file_bytes: usize,
 }
@@ -61,6 +65,17 @@ impl DeliveryOutcome {
                 MAX_FILE_BYTES >> 20
             ))
         })
+    }
+
+    /// Fails if the delivery has used up its work on runs that have exceeded their budget.
+    pub fn check_oversized_runs(&self) -> Result<(), StepError> {
+        if self.oversized_runs >= MAX_OVERSIZED_RUNS {
+            return Err(StepError::Permanent(format!(
+                "{MAX_OVERSIZED_RUNS} runs have exceeded their size limits, so the delivery starts \
+                 no further ones; make these runs smaller, and push again"
+            )));
+        }
+        Ok(())
     }
 
     /// Counts the runs of an event. Fails if the delivery would start too many.

@@ -85,6 +85,7 @@ impl Handle {
         selected_run: &SelectedRun,
         outcome: &mut DeliveryOutcome,
     ) -> Result<Result<StartedRun, Vec<TriggerResult>>, StepError> {
+        outcome.check_oversized_runs()?;
         let mut bytes = 0;
         let written = tokio::task::block_in_place(|| {
             self.expand_files(trigger, selected_run, FETCH_TIMEOUT, &mut bytes)
@@ -104,6 +105,11 @@ impl Handle {
             }
             started => started,
         };
+        let is_oversized = match &started {
+            Ok(started) => started.run.reason == tenon_tekton::budget::LIMIT_EXCEEDED,
+            Err(fault) => fault.code() == tenon_tekton::codes::TOO_LARGE_EXPANSION,
+        };
+        outcome.oversized_runs += usize::from(is_oversized);
         match started {
             Ok(started) => Ok(Ok(started)),
             Err(fault) if is_rejection(&fault) => {

@@ -52,6 +52,35 @@ async fn a_run_that_grows_too_much_is_refused_or_fails_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_ends_after_two_runs_that_grow_too_much() {
+    let step = json!({"name": "s", "image": "a", "script": "$(params.a)".repeat(1000)});
+    let oversized = |number: usize| {
+        let head = run(&format!("r{number}"), &ON_PUSH);
+        let spec = json!({
+            "params": [{"name": "a", "value": "x".repeat(100_000)}],
+            "pipelineSpec": {"tasks": [{"name": "t", "taskSpec": {"steps": [&step]}}]},
+        });
+        format!("{}spec: {spec}\n", head.split_once("spec:").unwrap().0)
+    };
+    let files = (0..5).map(oversized).collect::<Vec<_>>().join("---\n");
+    let repository = Repository::new(&[("README", "")]);
+    let forge = TestForge::start().await;
+    let mut nodes = cluster_with(1, with_key).await;
+    let _duties = process_repositories(&nodes);
+    add(&nodes[0], "app", &repository, &forge).await;
+    let commit = repository.commit(&[(".tekton/runs.yaml", &files)]);
+
+    tell(&nodes[0].url, "app", "one", &push("refs/heads/main", "", &commit)).await;
+
+    let delivery = outcome(&nodes[0], "app", "one").await.to_string();
+    assert!(
+        delivery.contains("starts no further ones") && !delivery.contains("\"r2\""),
+        "{delivery}"
+    );
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_expensive_condition_prevents_only_its_own_run() {
     let forge = TestForge::start().await;
     let doubling = format!("size([\"a\"]{}) == 0", ".map(x, x + x)".repeat(32));
