@@ -13,6 +13,7 @@ use tenon_engine::report::{Outcome, Report, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::rerun::Rerun;
 use tenon_engine::task_cache::CacheStatus;
 use tenon_engine::{AttemptId, Command, RunId, Submission, Time, Work};
+use tenon_tekton::flags::ResultsFrom;
 
 const DIGEST: &str =
     "busybox@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -143,6 +144,30 @@ fn an_identical_task_uses_the_cached_result_without_an_agent() {
     assert!(sim.engine.remove(RUN));
     sim.next(number(9), "third", run_of(vec![cached("a", json!({}))]));
     assert_eq!(sim.ended()[2].1, Some(CacheStatus::Hit));
+}
+
+#[test]
+fn the_results_of_cache_hits_count_towards_the_size_of_the_run() {
+    let with_large_results = |tasks| {
+        let mut run = run_of(tasks);
+        run.context.get_or_insert_default().has_warm_caches = true;
+        run.flags.results_from = ResultsFrom::SidecarLogs;
+        run.flags.max_result_size = 1_000_000;
+        run
+    };
+    let mut sim = Sim::new(with_large_results(vec![cached("a", json!({}))]));
+    let attempt = sim.begins_on("pr-a", "a");
+    let (step, image_id) = ("s".to_owned(), DIGEST.to_owned());
+    let step_results = writes(&[("large", &"x".repeat(200_000))]);
+    let end = StepEnd { step, image_id, step_results, ..StepEnd::default() };
+    sim.step_ended(&attempt, end);
+    sim.end(&attempt, Outcome::Ran);
+
+    let hits =
+        with_large_results((0..400).map(|at| cached(&format!("t{at}"), json!({}))).collect());
+    sim.next(number(8), "next", hits);
+    sim.settle();
+    assert_eq!(sim.engine.outcome(number(8)).unwrap().reason, "LimitExceeded");
 }
 
 #[test]

@@ -153,11 +153,21 @@ impl TaskRunState {
         time: Time,
         known: &CachedResult,
     ) -> AttemptChange {
+        let has_limits = ctx.header.has_generation_15_limits();
         for step in &mut self.attempt.steps {
-            let end = known.steps.iter().find(|end| end.step == step.name);
-            // If the budget is exceeded, the PipelineRun fails before it starts another task.
-            let _ = end.map(|end| super::results::charge_artifacts(end, &ctx.materials.budget));
-            step.end = end.map(|end| (time, end.clone()));
+            let mut end = known.steps.iter().find(|end| end.step == step.name).cloned();
+            match &mut end {
+                Some(end) if has_limits => super::results::charge_step_end(end, ctx),
+                // Runs of older releases must replay with only this charge.
+                Some(end) => _ = super::results::charge_artifacts(end, &ctx.materials.budget),
+                None => {}
+            }
+            step.end = end.map(|end| (time, end));
+        }
+        if let Err(exceeded) = ctx.materials.budget.check()
+            && has_limits
+        {
+            return self.conclude(ctx, time, TaskRunOutcome::limit_exceeded(exceeded));
         }
         let own_ms = self.attempt.agent_start.map_or(0, |start| (time.0 - start.0).max(0));
         let original_ms = known.duration_ms.filter(|_| ctx.header.has_warm_caches());

@@ -27,6 +27,13 @@ pub(super) fn stopped_verdict_kind(reason: StopReason) -> TaskRunOutcomeKind {
     }
 }
 
+impl TaskRunOutcome {
+    pub(super) fn limit_exceeded(exceeded: tenon_tekton::budget::Exceeded) -> TaskRunOutcome {
+        let (reason, message) = (LIMIT_EXCEEDED.to_owned(), exceeded.to_string());
+        TaskRunOutcome { kind: TaskRunOutcomeKind::Failed, reason, message }
+    }
+}
+
 impl TaskRunState {
     /// Takes the attempt from the queue of the run: starts its timeout and creates its Pod
     /// specification. If Tekton would reject the Pod, the attempt ends immediately.
@@ -148,11 +155,7 @@ impl TaskRunState {
                 let verdict = self.verdict_of_containers(ctx, time);
                 match ctx.materials.budget.check() {
                     Ok(()) => verdict,
-                    Err(exceeded) => TaskRunOutcome {
-                        kind: TaskRunOutcomeKind::Failed,
-                        reason: LIMIT_EXCEEDED.to_owned(),
-                        message: exceeded.to_string(),
-                    },
+                    Err(exceeded) => TaskRunOutcome::limit_exceeded(exceeded),
                 }
             }
             (Some(_), Outcome::Ran) if !cut_short => self.verdict_of_containers(ctx, time),

@@ -179,20 +179,7 @@ impl TaskRunState {
         if self.attempt.steps[index].end.is_some() {
             return;
         }
-        if super::results::charge_artifacts(&end, &ctx.materials.budget).is_err() {
-            // The attempt fails when it ends.
-            end.artifacts = None;
-        }
-        if super::results::charge_results(&end, &ctx.materials.budget).is_err() {
-            end.task_results.clear();
-            end.step_results.clear();
-        }
-        if ctx.header.has_generation_15_limits()
-            && !end.message.is_empty()
-            && ctx.materials.budget.charge_size(end.message.len()).is_err()
-        {
-            end.message.clear();
-        }
+        super::results::charge_step_end(&mut end, ctx);
         let failed = matches!(
             end.ending,
             Ending::Error | Ending::OomKilled | Ending::TimeoutExceeded | Ending::Cancelled

@@ -48,8 +48,27 @@ pub(super) fn artifacts(steps: &[StepProgress]) -> Artifacts {
     all
 }
 
+/// Charges everything that a run keeps of a step's end, and removes the parts that do not fit. The
+/// attempt then fails when it ends.
+pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
+    let budget = &ctx.materials.budget;
+    if charge_artifacts(end, budget).is_err() {
+        end.artifacts = None;
+    }
+    if charge_results(end, budget).is_err() {
+        end.task_results.clear();
+        end.step_results.clear();
+    }
+    if ctx.header.has_generation_15_limits()
+        && !end.message.is_empty()
+        && budget.charge_size(end.message.len()).is_err()
+    {
+        end.message.clear();
+    }
+}
+
 /// Charges the results of a step. Each step repeats the results of the task that exist at its end.
-pub(super) fn charge_results(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
+fn charge_results(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
     end.task_results.iter().chain(&end.step_results).try_for_each(|(name, text)| {
         let commas = if text.starts_with(['[', '{']) { text.matches(',').count() } else { 0 };
         budget.charge_size(name.len() + text.len() + (commas + 1) * ELEMENT_SIZE)
