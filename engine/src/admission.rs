@@ -140,11 +140,11 @@ impl Engine {
     }
 
     /// Continues the work for a run that an earlier command has delayed.
-    pub(crate) fn resume(&mut self, id: RunId, now: Time) {
+    pub(crate) fn resume(&mut self, id: RunId, now: Time, log: &mut EventBuffer) {
         if let Some(run) = self.runs.get(&id).filter(|run| run.is_delayed) {
             self.loosened.extend(run.group_state().map(|(group, _)| group));
             self.memo.resume_lookups(run);
-            self.change(id, now, |run, _| run.is_delayed = false);
+            self.change(id, now, |run, now| run.resume(now, log));
         }
     }
 

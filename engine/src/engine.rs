@@ -98,17 +98,29 @@ impl Engine {
     /// A run's time never goes backwards: a command with an older timestamp is applied at the
     /// latest time seen for the run.
     pub fn apply(&mut self, command: Command) -> Vec<Event> {
+        self.apply_after(CommandWork::default(), command)
+    }
+
+    /// Like [`Engine::apply`], but starts no further tasks or runs. The affected runs become due,
+    /// and the next `Command::Tick` continues them. This limits the work of a batch of commands.
+    pub fn apply_without_advancing(&mut self, command: Command) -> Vec<Event> {
+        self.apply_after(CommandWork::EXHAUSTED, command)
+    }
+
+    fn apply_after(&mut self, work: CommandWork, command: Command) -> Vec<Event> {
         let now = command.time().clamp_to_valid();
         let mut log = EventBuffer::starting_at(self.next_seq);
-        self.work = CommandWork::default();
+        log.delays_runs = work.is_exhausted();
+        self.work = work;
         match command {
             Command::Submit { submission, .. } => {
                 let id = submission.run_id;
                 if !self.runs.contains_key(&id) {
                     let admission = self.admission(now, &mut log, &submission);
                     let ceiling = self.sizes.ceiling_of_new(&submission);
-                    self.runs
-                        .insert(id, Run::submit(now, &mut log, *submission, admission, ceiling));
+                    let run = Run::submit(now, &mut log, *submission, admission, ceiling);
+                    self.work.add(&run, 0, false);
+                    self.runs.insert(id, run);
                     self.update_indexes(id);
                 }
             }
@@ -167,7 +179,7 @@ impl Engine {
                     if self.work.is_exhausted() {
                         break;
                     }
-                    self.resume(run, now);
+                    self.resume(run, now, &mut log);
                     self.change(run, now, |run, now| run.tick(now, &mut log));
                 }
             }
@@ -186,10 +198,9 @@ impl Engine {
         events
     }
 
-    /// Returns true if the latest command has done so much work that it may have left runs for the
-    /// next `Command::Tick`.
-    pub fn has_reached_work_limit(&self) -> bool {
-        self.work.is_exhausted()
+    /// Returns the work of the latest command.
+    pub fn work(&self) -> CommandWork {
+        self.work
     }
 
     pub(crate) fn change(&mut self, id: RunId, now: Time, change: impl FnOnce(&mut Run, Time)) {
@@ -197,8 +208,9 @@ impl Engine {
             let now = run.clock(now);
             let (ceiling, size) = (self.sizes.ceiling(run), run.materials.budget.size());
             run.materials.budget.set_ceiling(ceiling);
+            let was_exceeded = run.materials.budget.is_exceeded();
             change(run, now);
-            self.work.add(run, size);
+            self.work.add(run, size, was_exceeded);
             self.update_indexes(id);
         }
     }

@@ -13,11 +13,13 @@ use crate::{RunId, Submission, Time, TraceContext};
 pub(crate) struct EventBuffer {
     next_seq: u64,
     events: Vec<Event>,
+    /// Whether the command leaves it to the next tick to start tasks and to end runs.
+    pub(crate) delays_runs: bool,
 }
 
 impl EventBuffer {
     pub(crate) fn starting_at(next_seq: u64) -> Self {
-        EventBuffer { next_seq, events: Vec::new() }
+        EventBuffer { next_seq, events: Vec::new(), delays_runs: false }
     }
 
     /// Assigns the next sequence numbers to an event and adds it to the list. An event with output

@@ -115,12 +115,14 @@ fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
 /// The work that the current command has done for all runs, in operations. A command can start or
 /// time out any number of runs. After the work of one large run, it leaves the others to a later one.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CommandWork(usize);
+pub struct CommandWork(usize);
 
 impl CommandWork {
+    pub(crate) const EXHAUSTED: CommandWork = CommandWork(MAX_OPERATIONS);
+
     /// Adds the latest change of a run. Runs of older releases replay without this limit.
-    pub(crate) fn add(&mut self, run: &Run, size_before: usize) {
-        if run.header.has_generation_15_limits() {
+    pub(crate) fn add(&mut self, run: &Run, size_before: usize, was_exceeded: bool) {
+        if run.header.has_generation_15_limits() && !was_exceeded {
             let budget = &run.materials.budget;
             let growth = budget.size().saturating_sub(size_before);
             // The charge that exceeds a limit is not recorded.
@@ -130,7 +132,14 @@ impl CommandWork {
         }
     }
 
-    pub(crate) fn is_exhausted(self) -> bool {
+    /// Returns the work of two commands together.
+    #[must_use]
+    pub fn plus(self, other: CommandWork) -> CommandWork {
+        CommandWork(self.0.saturating_add(other.0))
+    }
+
+    /// Returns whether further work must be left to the next tick.
+    pub fn is_exhausted(self) -> bool {
         self.0 >= MAX_OPERATIONS
     }
 }

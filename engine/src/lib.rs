@@ -54,6 +54,7 @@ pub use command::{Command, RunObject, Submission};
 pub use engine::Engine;
 pub use event::{Event, Kind};
 pub use explain::Explanation;
+pub use growth::CommandWork;
 pub use ids::{AttemptId, RunId};
 pub use origin::VerifiedOrigin;
 pub use outcome::RunOutcome;

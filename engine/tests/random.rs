@@ -152,6 +152,8 @@ struct Replicas {
     /// The number of commands after which `moved` is exported and imported.
     moves_every: usize,
     commands: usize,
+    /// Whether two of three commands leave the progress of their runs to the next tick.
+    delays: bool,
 }
 
 impl Replicas {
@@ -164,14 +166,23 @@ impl Replicas {
             events: Vec::new(),
             moves_every,
             commands: 0,
+            delays: false,
         }
     }
 
     fn apply(&mut self, command: Command) {
-        let told = self.engine.apply(command.clone());
-        assert_eq!(told, self.twin.apply(stored(command.clone())), "two engines say the same");
+        let is_delayed = self.delays
+            && !self.commands.is_multiple_of(3)
+            && !matches!(command, Command::Tick { .. });
+        let apply = if is_delayed { Engine::apply_without_advancing } else { Engine::apply };
+        let told = apply(&mut self.engine, command.clone());
+        assert_eq!(
+            told,
+            apply(&mut self.twin, stored(command.clone())),
+            "two engines say the same"
+        );
         assert!(self.engine == self.twin, "two engines are the same");
-        assert_eq!(told, self.moved.apply(command), "a moved engine goes on as the first");
+        assert_eq!(told, apply(&mut self.moved, command), "a moved engine goes on as the first");
         self.events.extend(told);
         self.commands += 1;
         if self.commands.is_multiple_of(self.moves_every) {
@@ -215,11 +226,15 @@ fn run_id(number: u64) -> RunId {
 fn simulate(seed: u64) -> Vec<Event> {
     let mut random = Random(seed);
     let mut world = Replicas::new(if seed.is_multiple_of(16) { 1 } else { 37 });
+    world.delays = seed % 3 == 2;
     let mut now = Time(1_700_000_000_000);
     let mut submissions = BTreeMap::new();
     for number in 0..1 + random.below(2) {
         let mut submission = random_submission(&mut random);
         submission.run_id = run_id(number);
+        if world.delays {
+            submission.context.get_or_insert_default().has_warm_caches = true;
+        }
         if random.one_in(6) {
             submission.can_be_released = true;
             if let RunObject::PipelineRun(run) = &mut submission.run {
@@ -300,7 +315,8 @@ fn simulate(seed: u64) -> Vec<Event> {
         if random.one_in(10) {
             world.apply(Command::Release { time: skewed, run });
         }
-        if world.engine.next_deadline().is_some_and(|deadline| deadline <= now) {
+        let is_due = world.engine.next_deadline().is_some_and(|deadline| deadline <= now);
+        if is_due && (!world.delays || random.one_in(2)) {
             world.apply(Command::Tick { time: now });
             assert!(world.engine.next_deadline().is_none_or(|deadline| deadline > now));
         }

@@ -144,8 +144,8 @@ pub(crate) struct Run {
     /// if the run does not wait for this reason.
     #[serde(default)]
     held_by_group: Option<String>,
-    /// Whether a command had done too much work to start the run, or to continue a task that waits
-    /// for an identical one. The run is then due for the next tick.
+    /// Whether a command had done too much work to start or continue the run. The run is then due
+    /// for the next tick.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_delayed: bool,
     /// The reason why the leader could not fetch the run's remote Tasks and Pipelines yet.
@@ -454,6 +454,11 @@ impl Run {
     /// Continues the run as far as possible: schedules tasks, takes attempts from the queue, and
     /// ends the run if nothing is left to do.
     pub(crate) fn advance(&mut self, now: Time, log: &mut EventBuffer) {
+        // Runs of older releases must replay without the delay.
+        if log.delays_runs && self.header.has_generation_15_limits() {
+            self.is_delayed |= !self.is_over();
+            return;
+        }
         while !self.is_over() {
             if self.pipeline.is_some() {
                 self.advance_pipelines(now, log);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Run;
 use crate::claims::{Claim, Files};
+use crate::event_buffer::EventBuffer;
 use crate::taskrun::{AttemptPhase, TaskRunState};
 use crate::work::{Requirements, Usage, Work};
 use crate::{AttemptId, RunId, Time};
@@ -17,6 +18,14 @@ impl Run {
         }
         let start = self.is_delayed.then(|| self.latest());
         self.due.next().into_iter().chain(self.pipeline_deadline()).chain(start).min()
+    }
+
+    /// Continues a run that an earlier command has delayed.
+    pub(crate) fn resume(&mut self, now: Time, log: &mut EventBuffer) {
+        self.is_delayed = false;
+        if self.held.is_none() && self.header.has_generation_15_limits() {
+            self.advance(now, log);
+        }
     }
 
     /// Adds everything that the leader has to do for the run to `work`, such as choosing an agent.

@@ -353,7 +353,7 @@ impl Coordinator {
                 Some(OwnProposal::Custom(attempt)) => {
                     self.duties.executors.finish_proposal(&attempt, true, self.steady);
                 }
-                Some(OwnProposal::Tick) if effects.has_reached_work_limit => {
+                Some(OwnProposal::Tick) if effects.has_exhausted_tick => {
                     self.tick_pause = TickPause::Measuring(self.steady);
                 }
                 _ => {}

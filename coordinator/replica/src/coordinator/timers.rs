@@ -132,10 +132,11 @@ mod tests {
 
     use serde_json::json;
     use tenon_engine::RunObject;
+    use tenon_engine::command::CancelMode;
     use tenon_store::{MemoryStore, Store};
 
     use super::*;
-    use crate::command::{Command, Submit};
+    use crate::command::{Cancel, Command, Submit};
     use crate::coordinator::{Clocks, CommittedEntry, Input, LeaseTimes, Options, PersistPoints};
     use crate::entry::{RequestId, encode_proposal, join};
     use crate::recorder::{Recorder, RunDirectories};
@@ -194,8 +195,21 @@ mod tests {
         }
 
         fn commit(&mut self, steady: u64, proposal: &[u8]) -> Vec<Output> {
+            self.commit_all(steady, [proposal])
+        }
+
+        fn active_runs(&self) -> [bool; 2] {
+            [1, 2].map(|number| self.coordinator.replica.engine().contains(id(number)))
+        }
+
+        /// Applies one log entry that contains these proposals.
+        fn commit_all<'a>(
+            &mut self,
+            steady: u64,
+            proposals: impl IntoIterator<Item = &'a [u8]>,
+        ) -> Vec<Output> {
             self.index += 1;
-            let data = join([proposal]).into();
+            let data = join(proposals).into();
             let entry = CommittedEntry::Entry { index: self.index, term: 1, data };
             self.handle(steady, Input::Committed(vec![entry]))
         }
@@ -255,10 +269,7 @@ mod tests {
         let lead = member.handle(2000, Input::Leader { leader: Some(1), term: 1 });
         let tick = member.commit(2000, &proposal(lead).unwrap());
         assert_eq!(proposal(member.commit(2000, &proposal(tick).unwrap())), None);
-        let is_active = |member: &TestCoordinator| {
-            [1, 2].map(|number| member.coordinator.replica.engine().contains(id(number)))
-        };
-        assert_eq!(is_active(&member), [false, true]);
+        assert_eq!(member.active_runs(), [false, true]);
 
         // The tick has taken 700 ms.
         assert_eq!(member.coordinator.next_wakeup(), Some(Time(1_002_000)));
@@ -266,7 +277,24 @@ mod tests {
         assert_eq!(proposal(member.handle(3399, Input::Wake)), None);
         let tick = proposal(member.handle(3400, Input::Wake)).unwrap();
         member.commit(3400, &tick);
-        assert_eq!(is_active(&member), [false, false]);
+        assert_eq!(member.active_runs(), [false, false]);
+    }
+
+    #[test]
+    fn the_commands_of_a_log_entry_share_one_work_limit() {
+        let mut member = TestCoordinator::new(Arc::default());
+        let time = Time(1_000_000);
+        let cancellations = [1, 2].map(|number| {
+            member.apply_command(0, &submit_oversized_finally(number));
+            let (mode, message) = (CancelMode::CancelledRunFinally, String::new());
+            let cancel = Cancel { time, run: id(number), mode, message, now: false, forget: false };
+            encode_proposal(RequestId { node: 3, number }, &cancel.into())
+        });
+        member.commit_all(0, cancellations.iter().map(Vec::as_slice));
+        assert_eq!(member.active_runs(), [false, true]);
+        assert_eq!(member.coordinator.replica.engine().next_deadline(), Some(time));
+        member.apply_command(0, &Command::Tick { time });
+        assert_eq!(member.active_runs(), [false, false]);
     }
 
     #[test]

@@ -50,6 +50,7 @@ impl Replica {
             if bugs::is_on(bugs::Bug::ApplyTwice) && std::mem::take(&mut self.restarted) {
                 commands.extend(commands.clone());
             }
+            effects.entry_work = tenon_engine::CommandWork::default();
             for (id, command) in commands {
                 let reply = self.apply_command(index, term, command, effects)?;
                 effects.replies.push((id, reply));
@@ -191,8 +192,14 @@ impl Replica {
         // Runs that were removed from the engine after the previous command have changed too.
         let mut changed = self.engine.take_changed();
         let ending = self.find_ending_attempt(&command);
-        let events = self.engine.apply(command);
-        effects.has_reached_work_limit |= self.engine.has_reached_work_limit();
+        // A tick has its own limit, because it must make progress with the delayed runs.
+        let is_tick = matches!(command, tenon_engine::Command::Tick { .. });
+        let events = match effects.entry_work.is_exhausted() && !is_tick {
+            true => self.engine.apply_without_advancing(command),
+            false => self.engine.apply(command),
+        };
+        effects.entry_work = effects.entry_work.plus(self.engine.work());
+        effects.has_exhausted_tick |= is_tick && self.engine.work().is_exhausted();
         if let Some(ending) = ending {
             self.end_cache_grant(ending, &events)?;
         }
@@ -294,6 +301,9 @@ impl Replica {
             keep_claims = false;
         }
         let agents = agents.unwrap_or_default();
+        // Many large runs can end in one batch, and only `tenon run` uses their objects.
+        let is_local = matches!(self.recorder, crate::recorder::Recorder::Directories(_));
+        let objects = if is_local { objects } else { Vec::new() };
         effects.retired.push(RetiredRun { run, outcome, objects, agents, keep_claims });
         Ok(())
     }

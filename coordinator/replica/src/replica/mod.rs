@@ -91,7 +91,8 @@ pub struct RetiredRun {
     pub run: RunId,
     /// The final status of the run.
     pub outcome: RunOutcome,
-    /// The run's Kubernetes objects: the run itself, then its TaskRuns and CustomRuns.
+    /// The run's Kubernetes objects: the run itself, then its TaskRuns and CustomRuns. Empty in a
+    /// cluster.
     ///
     /// Secret values appear as placeholders. Replace these with `***` before showing the objects to
     /// users (see [`crate::history`]).
@@ -136,8 +137,10 @@ pub struct ApplyEffects {
     pub left_behind: BTreeSet<UnusedDirectory>,
     /// The Raft ID and the term of the new leader, if the leader has changed.
     pub leader: Option<(u64, u64)>,
-    /// True if a command has done so much work that it may have left runs for the next tick.
-    pub has_reached_work_limit: bool,
+    /// The work of all commands in the latest log entry, which share one limit.
+    pub entry_work: tenon_engine::CommandWork,
+    /// True if a tick has done so much work that it may have left runs for the next one.
+    pub has_exhausted_tick: bool,
     /// True if a quota may have been stored or removed.
     pub quotas_changed: bool,
     /// The number of events that were added to the event log.
