@@ -276,7 +276,7 @@ impl BaselineSearch {
     /// Checks whether a run is the baseline. Runs must be added from the newest to the oldest.
     /// Returns `Break` when older runs cannot change the result.
     pub fn add(&mut self, run: &Run) -> ControlFlow<()> {
-        if run.id >= self.run_id || run.status != "succeeded" {
+        if run.id >= self.run_id || run.status != "succeeded" || crate::is_unrepresentative(run) {
             return ControlFlow::Continue(());
         }
         let key = pipeline_key(run);

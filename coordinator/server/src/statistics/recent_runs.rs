@@ -11,6 +11,7 @@ use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
+use tenon_query::is_unrepresentative;
 use tenon_query::test_reports::{FlakyTestSearch, TestHistory, TestsView};
 use tenon_replica::replica::ChangedSubject;
 use tokio::time::Instant;
@@ -59,7 +60,10 @@ impl RunCache {
         self.added_test_bytes = 0;
         let mut totals: BTreeMap<(String, bool), usize> = BTreeMap::new();
         for run in self.runs.values_mut().rev().filter(|run| run.tests.is_some()) {
-            let total = totals.entry((run.namespace.clone(), run.main_branch)).or_default();
+            // `main_branch` is also set for manual runs.
+            let is_main =
+                run.main_branch && !run.repository.is_empty() && !is_unrepresentative(run);
+            let total = totals.entry((run.namespace.clone(), is_main)).or_default();
             *total += test_bytes(run);
             if *total > MAX_TEST_BYTES {
                 run.tests = None;
@@ -172,7 +176,7 @@ impl Api {
 
 #[cfg(test)]
 mod tests {
-    use tenon_proto::control::v1::{RunTests, TaskTests};
+    use tenon_proto::control::v1::{RunOrigin, RunTests, TaskTests};
 
     use super::*;
 
@@ -182,7 +186,14 @@ mod tests {
         for number in 0..64 {
             let task = TaskTests { task: "x".repeat(1 << 20), ..TaskTests::default() };
             let tests = Some(RunTests { tasks: vec![task] });
-            let run = Run { tests, main_branch: number == 0, ..Run::default() };
+            let main = Run { tests, main_branch: true, repository: "app".into(), ..Run::default() };
+            let with_params = RunOrigin { submitter_params: true, ..RunOrigin::default() };
+            let run = match number % 3 {
+                _ if number == 0 => main,
+                0 => Run { main_branch: false, ..main },
+                1 => Run { repository: String::new(), ..main },
+                _ => Run { origin: Some(with_params), ..main },
+            };
             cache.insert(format!("{number:026}").parse().unwrap(), run);
         }
         let has_tests: Vec<bool> = cache.runs.values().map(|run| run.tests.is_some()).collect();
