@@ -104,12 +104,12 @@ groups:
           description: "The log of the leader contains the response of the backend."
       - alert: TenonPipelineFails
         expr: |
-          sum by (namespace, pipeline) (tenon_pipeline_recent_failures) > 2
+          sum by (namespace, repository, pipeline) (tenon_pipeline_recent_failures) > 2
           unless
-          time() - max by (namespace, pipeline) (max_over_time(tenon_pipeline_last_success_timestamp_seconds[1h]) > 0) < 3600
+          time() - max by (namespace, repository, pipeline) (max_over_time(tenon_pipeline_last_success_timestamp_seconds[1h]) > 0) < 3600
         labels: {severity: warning}
         annotations:
-          summary: "Pipeline {{ $labels.namespace }}/{{ $labels.pipeline }} has failed {{ $value }} times in an hour, without a success"
+          summary: "Pipeline {{ $labels.namespace }}/{{ with $labels.repository }}{{ . }}/{{ end }}{{ $labels.pipeline }} has failed {{ $value }} times in an hour, without a success"
       - alert: TenonSinkFails
         expr: max by (sink) (tenon_sink_failing) == 1
         for: 10m

@@ -174,6 +174,14 @@ tests:
       - {expr: 'count(ALERTS{alertname="TenonPipelineFails",alertstate="firing"})', eval_time: 64m, exp_samples: *fires}
       - {expr: 'count(ALERTS{alertname="TenonPipelineFails",alertstate="firing"})', eval_time: 66m}
 
+  - name: the success of a manual run does not silence the alert of a repository
+    interval: 1m
+    input_series:
+      - {series: 'tenon_pipeline_recent_failures{instance="c1",namespace="web",pipeline="build",repository="app"}', values: 3x10}
+      - {series: 'tenon_pipeline_last_success_timestamp_seconds{instance="c1",namespace="web",pipeline="build"}', values: 60x10}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="TenonPipelineFails",alertstate="firing"})', eval_time: 7m, exp_samples: *fires}
+
   - name: failures add up across leaders
     interval: 1m
     input_series:

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 use tenon_engine::event::Status;
-use tenon_engine::{Event, Kind};
+use tenon_engine::{Event, Kind, VerifiedOrigin};
 
 use crate::metrics::conventions::{ConventionMetrics, Outcome};
 use crate::metrics::names::SeriesNames;
@@ -21,9 +21,10 @@ pub struct FinishedRunResult {
 }
 
 impl FinishedRunResult {
-    /// Extracts the outcome from an event. Returns `None` if the event changes no metric.
-    pub fn of(event: &Event) -> Option<FinishedRunResult> {
-        let tekton = TektonResult::of(event).map(Box::new);
+    /// Extracts the outcome from an event. Returns `None` if the event changes no metric. `origin`
+    /// is only needed for the event that ends a run.
+    pub fn of(event: &Event, origin: Option<&VerifiedOrigin>) -> Option<FinishedRunResult> {
+        let tekton = TektonResult::of(event, origin).map(Box::new);
         let conventions = Outcome::of(event).map(Box::new);
         let is_counted = tekton.is_some() || conventions.is_some();
         is_counted.then_some(FinishedRunResult { tekton, conventions })
@@ -51,15 +52,21 @@ struct TektonResult {
     took_ms: i64,
     /// The time in milliseconds between the submission and the start of the run or task.
     waited_ms: Option<i64>,
-    /// Whether the run belongs to a pull request, or to another branch than the main branch. Such a
-    /// run must neither cause nor silence an alert about its pipeline.
-    is_side_branch: bool,
+    /// The repository for whose alerts the result counts, or the empty text for a manual run. `None`
+    /// if the run must neither cause nor silence an alert.
+    alerts_of: Option<String>,
+}
+
+/// Returns whether a run shows the state of a main branch, a tag or a pipeline without a repository.
+fn counts_for_alerts(origin: &VerifiedOrigin) -> bool {
+    let is_tag = origin.git_ref.starts_with("refs/tags/");
+    origin.is_representative() && (origin.is_reported_by_default() || is_tag)
 }
 
 impl TektonResult {
     /// Extracts the outcome from an event that ends a run or task. Returns `None` for all other
     /// events.
-    fn of(event: &Event) -> Option<TektonResult> {
+    fn of(event: &Event, origin: Option<&VerifiedOrigin>) -> Option<TektonResult> {
         let (is_run, is_part) = (event.kind == Kind::RunEnd, event.pipeline_run.is_some());
         if !is_run && event.kind != Kind::TaskEnd {
             return None;
@@ -73,11 +80,8 @@ impl TektonResult {
             }
         };
         let name = |name: Option<&str>| name.unwrap_or_default().to_owned();
-        let is_side_branch = event.origin.as_ref().is_some_and(|origin| {
-            origin.pull_request.is_some() || (origin.branch.is_some() && !origin.main_branch)
-        });
         Some(TektonResult {
-            is_side_branch,
+            alerts_of: origin.filter(|it| counts_for_alerts(it)).map(|it| it.repository.clone()),
             namespace: name(event.namespace.as_deref()),
             pipeline: if is_part { name(event.pipeline_name()) } else { String::new() },
             task: match (is_run, is_part) {
@@ -181,8 +185,12 @@ impl RunMetrics {
 
     fn count_for_tekton(&self, fared: TektonResult) {
         let is_run = fared.task.is_empty();
-        if is_run && !fared.is_side_branch && fared.status != "cancelled" {
-            self.recent.add(&fared.namespace, &fared.pipeline, fared.status == "success");
+        if let Some(repository) = &fared.alerts_of
+            && is_run
+            && fared.status != "cancelled"
+        {
+            let owner = (fared.namespace.clone(), repository.clone());
+            self.recent.add(owner, &fared.pipeline, fared.status == "success");
         }
         let TektonResult { namespace, pipeline, task, status, took_ms, waited_ms, .. } =
             self.limit_names(fared);
@@ -225,12 +233,15 @@ impl RunMetrics {
 
 #[cfg(test)]
 mod tests {
-    use tenon_engine::event::EventOrigin;
     use tenon_engine::{RunId, Time};
 
     use super::*;
     use crate::metrics::names::MAX_NAMED_SERIES;
     use crate::metrics::{Gauges, Metrics};
+
+    fn result_of(event: &Event) -> Option<FinishedRunResult> {
+        FinishedRunResult::of(event, Some(&VerifiedOrigin::default()))
+    }
 
     fn end(kind: Kind, pipeline: &str) -> Event {
         let mut event = Event::new(kind, Time(70_000));
@@ -246,12 +257,12 @@ mod tests {
     #[test]
     fn results_have_the_metric_names_of_tekton() {
         let metrics = Metrics::new();
-        metrics.runs.count(FinishedRunResult::of(&end(Kind::RunEnd, "build")).unwrap());
+        metrics.runs.count(result_of(&end(Kind::RunEnd, "build")).unwrap());
         let mut task = end(Kind::TaskEnd, "build");
         (task.task, task.attempt, task.placement) = (Some("test".to_owned()), Some(1), Some(1));
         task.task_duration_ms = Some(66_000);
-        metrics.runs.count(FinishedRunResult::of(&task).unwrap());
-        assert_eq!(FinishedRunResult::of(&end(Kind::RunStart, "build")), None);
+        metrics.runs.count(result_of(&task).unwrap());
+        assert_eq!(result_of(&end(Kind::RunStart, "build")), None);
         let text = metrics.text(&Gauges::default());
         for line in [
             "tekton_pipelines_controller_pipelinerun_total{status=\"failed\"} 1",
@@ -266,30 +277,41 @@ mod tests {
     }
 
     #[test]
-    fn pull_requests_and_other_branches_do_not_change_the_recent_results() {
+    fn other_origins_do_not_change_the_recent_results_of_a_main_branch() {
+        let push = |git_ref: &str| VerifiedOrigin {
+            repository: "app".to_owned(),
+            git_ref: git_ref.to_owned(),
+            is_main_branch: git_ref == "refs/heads/main",
+            ..VerifiedOrigin::default()
+        };
+        let main = push("refs/heads/main");
         let metrics = Metrics::new();
-        for (branch, pull_request) in [("main", None), ("main", Some(7)), ("feature", None)] {
-            let origin = EventOrigin {
-                branch: Some(branch.to_owned()),
-                main_branch: branch == "main" && pull_request.is_none(),
-                pull_request,
-                ..EventOrigin::default()
-            };
-            let event = Event { origin: Some(Box::new(origin)), ..end(Kind::RunEnd, "build") };
-            metrics.runs.count(FinishedRunResult::of(&event).unwrap());
+        for origin in [
+            push("refs/heads/feature"),
+            VerifiedOrigin { pull_request: Some(7), ..push("") },
+            VerifiedOrigin { has_params_of_submitter: true, ..main.clone() },
+            VerifiedOrigin { is_outdated: true, ..main.clone() },
+            VerifiedOrigin { repository: "other".to_owned(), ..main.clone() },
+            VerifiedOrigin { from_fork: true, ..VerifiedOrigin::default() },
+            VerifiedOrigin::default(),
+            main,
+        ] {
+            let result = FinishedRunResult::of(&end(Kind::RunEnd, "build"), Some(&origin));
+            metrics.runs.count(result.unwrap());
         }
         let text = metrics.text(&Gauges::default());
-        let line = r#"tenon_pipeline_recent_failures{namespace="web",pipeline="build"} 1"#;
-        assert!(text.lines().any(|it| it == line), "{text}");
+        for repository in ["", r#",repository="app""#, r#",repository="other""#] {
+            let labels = format!(r#"namespace="web",pipeline="build"{repository}"#);
+            let line = format!("tenon_pipeline_recent_failures{{{labels}}} 1");
+            assert!(text.lines().any(|it| it == line), "{line}\n{text}");
+        }
     }
 
     #[test]
     fn the_number_of_time_series_is_limited() {
         let metrics = Metrics::new();
         for number in 0..MAX_NAMED_SERIES + 50 {
-            metrics
-                .runs
-                .count(FinishedRunResult::of(&end(Kind::RunEnd, &format!("p{number}"))).unwrap());
+            metrics.runs.count(result_of(&end(Kind::RunEnd, &format!("p{number}"))).unwrap());
         }
         let text = metrics.text(&Gauges::default());
         let count = "tekton_pipelines_controller_pipelinerun_duration_seconds_count";
@@ -307,10 +329,10 @@ mod tests {
         let metrics = Metrics::new();
         for number in 0..1100 {
             let event = end(Kind::RunEnd, &format!("p{number}"));
-            metrics.runs.count(FinishedRunResult::of(&event).unwrap());
+            metrics.runs.count(result_of(&event).unwrap());
         }
         let event = Event { namespace: Some("shop".to_owned()), ..end(Kind::RunEnd, "build") };
-        metrics.runs.count(FinishedRunResult::of(&event).unwrap());
+        metrics.runs.count(result_of(&event).unwrap());
         let text = metrics.text(&Gauges::default());
         for expected in [
             r#"tenon_pipeline_recent_failures{namespace="shop",pipeline="build"} 1"#,

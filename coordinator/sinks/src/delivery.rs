@@ -243,8 +243,7 @@ impl Delivery {
         runs: &mut dyn RunLookup,
     ) -> Option<VerifiedOrigin> {
         let origin = runs.origin(event.run_id?)?;
-        let is_representative = !origin.is_outdated && !origin.has_params_of_submitter;
-        (is_representative && self.sink.reports_origin(&origin)).then_some(origin)
+        (origin.is_representative() && self.sink.reports_origin(&origin)).then_some(origin)
     }
 
     /// Returns the next request to send, or `None` if no message is queued.

@@ -198,6 +198,11 @@ impl VerifiedOrigin {
         self.is_main_branch || (self.git_ref.is_empty() && !self.is_proposal())
     }
 
+    /// Returns whether the result of the run shows the current state of its branch.
+    pub fn is_representative(&self) -> bool {
+        !self.is_outdated && !self.has_params_of_submitter
+    }
+
     /// Returns whether the run executes a pull request, or other code of a fork.
     fn is_proposal(&self) -> bool {
         self.pull_request.is_some() || self.from_fork

@@ -17,7 +17,7 @@ const WINDOW_SECONDS: u64 = 3600;
 /// Failures within this number of seconds are stored as one entry.
 const RESOLUTION_SECONDS: u64 = 60;
 /// Maximum number of pipelines with recent results. Further ones are reported as `other`, unless
-/// they can replace a pipeline of a namespace that has more.
+/// they can replace a pipeline of an [`Owner`] that has more.
 const MAX_PIPELINES: usize = 1000;
 
 /// The recent results of one pipeline. Times are in seconds since 1970.
@@ -29,18 +29,21 @@ struct Results {
     last_success: u64,
 }
 
-/// The results by namespace and pipeline.
+/// The namespace and the repository of a pipeline. The repository is empty for manual runs.
+type Owner = (String, String);
+
+/// The results by owner and pipeline.
 #[derive(Default)]
-struct Pipelines(BTreeMap<(String, String), Results>);
+struct Pipelines(BTreeMap<(Owner, String), Results>);
 
 impl Pipelines {
-    fn add(&mut self, mut key: (String, String), has_succeeded: bool, time: u64) {
+    fn add(&mut self, mut key: (Owner, String), has_succeeded: bool, time: u64) {
         let is_full = |all: &Pipelines| all.0.len() >= MAX_PIPELINES && !all.0.contains_key(&key);
         if is_full(self) {
             self.expire(time);
         }
         if is_full(self) && !self.make_room_for(&key.0) {
-            key = ("other".to_owned(), "other".to_owned());
+            key = other_pipelines();
         }
         let results = self.0.entry(key).or_default();
         results.expire(time);
@@ -51,14 +54,14 @@ impl Pipelines {
         }
     }
 
-    /// Removes a pipeline of the namespace with the most pipelines, unless that would leave it with
-    /// fewer than `namespace`. Returns whether a pipeline was removed.
-    fn make_room_for(&mut self, namespace: &str) -> bool {
-        let mut counts = BTreeMap::<&str, usize>::new();
+    /// Removes a pipeline of the owner with the most pipelines, unless that would leave it with
+    /// fewer than `newcomer`. Returns whether a pipeline was removed.
+    fn make_room_for(&mut self, newcomer: &Owner) -> bool {
+        let mut counts = BTreeMap::<&Owner, usize>::new();
         for (owner, _) in self.0.keys() {
             *counts.entry(owner).or_default() += 1;
         }
-        let own = counts.get(namespace).copied().unwrap_or(0);
+        let own = counts.get(newcomer).copied().unwrap_or(0);
         let largest = counts.into_iter().max_by_key(|(_, count)| *count);
         let Some((largest, _)) = largest.filter(|(_, count)| *count > own + 1) else {
             return false;
@@ -79,6 +82,10 @@ impl Pipelines {
     }
 }
 
+fn other_pipelines() -> (Owner, String) {
+    (("other".to_owned(), String::new()), "other".to_owned())
+}
+
 impl Results {
     fn expire(&mut self, time: u64) {
         self.failures.retain(|(since, _)| time < since + WINDOW_SECONDS);
@@ -94,7 +101,7 @@ type GaugeDefinition = (&'static str, &'static str, fn(&Results) -> u64);
 const GAUGES: [GaugeDefinition; 2] = [
     (
         "tenon_pipeline_recent_failures",
-        "PipelineRuns that have failed in the last hour",
+        "PipelineRuns that have failed in the last hour; runs of a repository also have the label repository",
         Results::count_failures,
     ),
     (
@@ -115,10 +122,15 @@ impl RecentResults {
             let observe = move |gauge: &dyn AsyncInstrument<u64>| {
                 let mut all = lock(&all);
                 all.expire(now_seconds());
-                for ((namespace, pipeline), results) in &all.0 {
-                    let namespace = KeyValue::new("namespace", namespace.clone());
-                    let pipeline = KeyValue::new("pipeline", pipeline.clone());
-                    gauge.observe(value(results), &[namespace, pipeline]);
+                for (((namespace, repository), pipeline), results) in &all.0 {
+                    let labels = [
+                        ("namespace", namespace),
+                        ("pipeline", pipeline),
+                        ("repository", repository),
+                    ];
+                    let labels = labels.into_iter().filter(|(_, text)| !text.is_empty());
+                    let labels = labels.map(|(name, text)| KeyValue::new(name, text.clone()));
+                    gauge.observe(value(results), &labels.collect::<Vec<_>>());
                 }
             };
             meter.u64_observable_gauge(name).with_description(help).with_callback(observe).build();
@@ -127,9 +139,8 @@ impl RecentResults {
     }
 
     /// Adds a run that has just succeeded or failed.
-    pub fn add(&self, namespace: &str, pipeline: &str, has_succeeded: bool) {
-        let key = (namespace.to_owned(), pipeline.to_owned());
-        lock(&self.0).add(key, has_succeeded, now_seconds());
+    pub fn add(&self, owner: Owner, pipeline: &str, has_succeeded: bool) {
+        lock(&self.0).add((owner, pipeline.to_owned()), has_succeeded, now_seconds());
     }
 }
 
@@ -141,8 +152,8 @@ fn now_seconds() -> u64 {
 mod tests {
     use super::*;
 
-    fn key(pipeline: &str) -> (String, String) {
-        ("web".to_owned(), pipeline.to_owned())
+    fn key(pipeline: &str) -> (Owner, String) {
+        (("web".to_owned(), String::new()), pipeline.to_owned())
     }
 
     #[test]
@@ -163,14 +174,15 @@ mod tests {
     }
 
     #[test]
-    fn two_busy_namespaces_get_half_of_the_series_each() {
+    fn two_busy_owners_get_half_of_the_series_each() {
         let mut all = Pipelines::default();
-        for namespace in ["web", "shop"] {
+        for repository in ["", "shop"] {
             for number in 0..MAX_PIPELINES {
-                all.add((namespace.to_owned(), number.to_string()), number > 0, 10_000);
+                let owner = ("web".to_owned(), repository.to_owned());
+                all.add((owner, number.to_string()), number > 0, 10_000);
             }
         }
-        let of_shop = all.0.keys().filter(|(namespace, _)| namespace == "shop");
+        let of_shop = all.0.keys().filter(|((_, repository), _)| repository == "shop");
         assert_eq!(of_shop.count(), MAX_PIPELINES / 2);
         assert!(all.0.contains_key(&key("0")), "the failing pipeline stays");
     }
@@ -181,7 +193,7 @@ mod tests {
         for number in 0..MAX_PIPELINES + 5 {
             all.add(key(&number.to_string()), false, 10_000);
         }
-        assert_eq!(all.0[&("other".to_owned(), "other".to_owned())].count_failures(), 5);
+        assert_eq!(all.0[&other_pipelines()].count_failures(), 5);
         all.add(key("later"), false, 10_000 + WINDOW_SECONDS);
         assert_eq!(all.0.keys().collect::<Vec<_>>(), [&key("later")]);
     }

@@ -236,7 +236,10 @@ impl Replica {
             masking::mask_event(&mut event);
             let at = self.recorder.event(&event)?;
             effects.events += 1;
-            effects.fared.extend(FinishedRunResult::of(&event));
+            let ended = event.run_id.filter(|_| event.kind == tenon_engine::Kind::RunEnd);
+            let origin = ended
+                .and_then(|run| Some(self.index.recent().get(&run)?.record.origin().into_owned()));
+            effects.fared.extend(FinishedRunResult::of(&event, origin.as_ref()));
             let Some(run) = event.run_id else {
                 log_cluster_event(&event);
                 continue;
