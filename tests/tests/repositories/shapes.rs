@@ -230,12 +230,18 @@ fn a_comment(world: &World) {
     let it = world.repository("deploy", &[], &[(".tekton/deploy.yaml", &deploy)]);
     let commit = it.commit("topic-1", &[], "Change it");
     assert_eq!(it.requested(1, "opened"), NONE);
+    let grant = |permission: &str| {
+        let path = "/api/v3/repos/o/deploy/collaborators/hubot/permission";
+        world.knows(path, json!({"permission": permission}).to_string());
+    };
+    grant("write");
     let said = it.said(1, "MEMBER", "/deploy prod\r\n", "created");
     let [("deploy", run)] = runs(&said)[..] else { panic!("{said:#}") };
     world.ended(run);
     assert!(world.log(run).contains("does /deploy prod"));
     assert_eq!(names(&it.said(1, "MEMBER", "please /deploy prod", "created")), NONE);
     assert_eq!(names(&it.said(1, "MEMBER", "/deploy prod", "edited")), NONE);
+    grant("read");
     let refused = it.said(1, "NONE", "/deploy prod", "created");
     assert_eq!(names(&refused), NONE);
     assert!(refused["message"].as_str().unwrap().contains("hubot has no write permission"));
