@@ -144,8 +144,8 @@ impl RepositoryWorker {
     /// Deletes ended runs of the same PipelineRun as the run `latest`, except the newest `keep` runs.
     ///
     /// A main branch limits its own runs and, separately, those of all other branches and pull
-    /// requests. Runs with the params of a submitter count among the latter. Other runs only limit
-    /// their own branch or pull request.
+    /// requests. Reruns of older commits and runs with the params of a submitter count among the
+    /// latter. Other runs only limit their own branch or pull request.
     pub(super) async fn delete_older_runs(
         &self,
         latest: RunId,
@@ -162,7 +162,8 @@ impl RepositoryWorker {
         };
         let all = self.handle.find_related_runs(related_runs).await?;
         let is_main = |run: &Run| {
-            run.main_branch && !run.origin.as_ref().is_some_and(|it| it.submitter_params)
+            let origin = run.origin.as_ref();
+            run.main_branch && !origin.is_some_and(|it| it.submitter_params || it.outdated)
         };
         let (main, others): (Vec<Run>, Vec<Run>) =
             all.into_iter().filter(|run| run.ended_at.is_some()).partition(is_main);

@@ -171,6 +171,23 @@ fn main_branch_and_imitators() -> TestMember {
 }
 
 #[test]
+fn a_rerun_of_an_older_commit_does_not_displace_a_run_of_the_main_branch() {
+    let main = VerifiedOrigin {
+        repository: "app".into(),
+        git_ref: "refs/heads/main".into(),
+        is_main_branch: true,
+        ..VerifiedOrigin::default()
+    };
+    let mut member = TestMember::new();
+    for (run, is_outdated) in [(1, false), (2, true), (3, true)] {
+        let origin = VerifiedOrigin { is_outdated, ..main.clone() };
+        member.add_run_from(run, &origin, [MAIN_BRANCH_LABEL, "true"]);
+    }
+    let removed = removed_runs(&mut member, &[Rule { keep: Some(1), ..Rule::default() }], 1000);
+    assert_eq!(Vec::from_iter(removed.into_iter().map(|(run, _)| run)), [2]);
+}
+
+#[test]
 fn other_origins_never_displace_a_run_of_the_main_branch() {
     let mut member = main_branch_and_imitators();
     let bytes = member.replica.index().get(id(1)).unwrap().unwrap().bytes;

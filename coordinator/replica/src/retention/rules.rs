@@ -260,7 +260,7 @@ fn label_value<'a>(run: &'a RunRecord, key: &str) -> Option<&'a str> {
 /// Returns whether a run belongs to a main branch, whose runs other runs must not displace.
 pub(super) fn counts_as_main_branch(run: &RunRecord) -> bool {
     let origin = run.origin();
-    origin.is_main_branch && !origin.has_params_of_submitter
+    origin.is_main_branch && origin.is_representative()
 }
 
 /// Returns the values that identify the group in which a rule counts a run. Pipelines and branches
