@@ -20,8 +20,6 @@ pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
                 list(body, "push.changes").iter().map(|it| parse_push(body, it)),
             );
         }
-        // Bitbucket also sends this event if only the title or description has changed. The commit
-        // is then the same, and its runs have already started.
         "pullrequest:created" | "pullrequest:updated" => EventKind::Request,
         "pullrequest:fulfilled" | "pullrequest:rejected" => EventKind::Closed,
         "pullrequest:comment_created" => EventKind::Comment,
@@ -55,6 +53,8 @@ pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
         target_url,
         comment: text(body, "comment.content.raw"),
         is_opening: name == "pullrequest:created",
+        // Bitbucket sends the same event for a push and for a new title, so it proves no push.
+        is_edit: name == "pullrequest:updated",
         anew: is_comment,
         ..Event::default()
     }])

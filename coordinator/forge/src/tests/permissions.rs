@@ -28,7 +28,9 @@ fn author_and_pusher_need_permission() {
 
     let cloud =
         json!({"actor": {"account_id": "a"}, "pullrequest": {"author": {"account_id": "b"}}});
-    assert_eq!(ids(&event(("x-event-key", "pullrequest:updated"), &cloud)), ["b", "a"]);
+    let updated = event(("x-event-key", "pullrequest:updated"), &cloud);
+    assert_eq!(ids(&updated), ["b", "a"]);
+    assert!(!updated.reports_push(), "an edit of the title sends the same event");
     assert_eq!(ids(&event(("x-event-key", "pullrequest:comment_created"), &cloud)), ["a"]);
     let server =
         json!({"actor": {"name": "a"}, "pullRequest": {"author": {"user": {"name": "b"}}}});
