@@ -25,9 +25,10 @@ pub struct Repository {
     pub forge: Option<Forge>,
     /// The URL of the forge's API, if it cannot be derived from `url`.
     pub api: Option<String>,
-    /// GitHub's ID of the repository, which does not change when the repository is renamed or
+    /// The forge's ID of the repository, which does not change when the repository is renamed or
     /// transferred. `None` until the first event.
-    pub github_id: Option<u64>,
+    #[serde(rename = "githubId")]
+    pub forge_id: Option<u64>,
     /// The shared secret that authenticates webhook requests.
     pub secret: String,
     /// The access token for Git and for the forge's API.

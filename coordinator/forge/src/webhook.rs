@@ -7,6 +7,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::event::Event;
+use crate::event_repository::EventRepository;
 use crate::forge::Forge;
 use crate::json::{list, number, text};
 use crate::{bitbucket, git_hook, github, gitlab};
@@ -131,6 +132,11 @@ impl<'a> WebhookRequest<'a> {
     /// repositories.
     pub fn is_of_app(&self) -> bool {
         self.header("x-github-hook-installation-target-type") == Some("integration")
+    }
+
+    /// Returns the repository that the request is about, if it names one.
+    pub fn repository(&self) -> Option<EventRepository> {
+        EventRepository::parse(self.forge()?, &serde_json::from_slice(self.body).ok()?)
     }
 
     /// Returns the web URL and ID of the repository in a GitHub event.

@@ -12,7 +12,7 @@ fuzz_target!(|bytes: &[u8]| {
     let request = WebhookRequest { headers: &headers, body: &bytes[end + 2..] };
     assert!(!request.is_proved(""));
     let _ = (request.id(), request.is_proved("secret"), request.is_unsigned_test());
-    let _ = (request.api_below_path(), request.github_repository());
+    let _ = (request.api_below_path(), request.github_repository(), request.repository());
     if let Ok(WebhookContent::Events(events)) = request.meaning() {
         for event in events {
             let _ = (event.what(), CommentCommand::parse(&event.comment));

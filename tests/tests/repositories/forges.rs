@@ -34,6 +34,7 @@ fn what_forges_send_and_hear() {
     comments_on_commits(&world);
     agit_requests_of_gitea(&world);
     a_renamed_repository(&world);
+    events_of_another_repository(&world);
     bitbucket(&world);
     bitbucket_data_center(&world);
 }
@@ -164,6 +165,22 @@ fn a_renamed_repository(world: &World) {
         let all = heard(world, &format!("/repositories/9/statuses/{commit}"));
         all.iter().any(|(method, body)| method == "POST" && body["state"] == "success")
     });
+}
+
+/// The webhook of an organisation sends the events of all its repositories with the same secret.
+fn events_of_another_repository(world: &World) {
+    let it = world.repository("target", &[], &[(".tekton/run.yaml", FILE)]);
+    let commit = it.commit("main", &[], "Change it");
+    let renamed_to = |name: &str, id: u64| {
+        let mut body = it.push("main", NOTHING, &commit);
+        body["repository"] = json!({"id": id, "html_url": format!("https://git.test/o/{name}")});
+        it.tells("push", &body)
+    };
+    let ignored = renamed_to("sandbox", 2);
+    assert!(ignored["message"].as_str().unwrap().contains("another repository, o/sandbox"));
+    assert_eq!(names(&renamed_to("target", 1)), [NAME]);
+    assert!(names(&renamed_to("sandbox", 2)).is_empty());
+    assert!(!renamed_to("new-name", 1).to_string().contains("another repository"));
 }
 
 /// Anyone who can read a Gitea repository may push to `refs/for/main`.

@@ -8,8 +8,8 @@ use prost::Message as _;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
-    CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
-    WebhookRequest, is_same_server, to_web_url,
+    CommitState, Delivery as StoredDelivery, EventRepository, Repository as StoredRepository,
+    Stage, WebhookContent, WebhookRequest, is_same_server, to_web_url,
 };
 use tenon_node::object_keys::{REPOSITORY, delivery_key, repository_key};
 use tenon_node::{Handle, blocking, json_size};
@@ -29,8 +29,9 @@ const MAX_LIST_BYTES: usize = 16 << 20;
 /// The contents of a webhook request's body.
 struct ParsedWebhook {
     meaning: WebhookContent,
-    /// The web URL and the ID of the repository, if GitHub has sent the request.
-    github: Option<(String, Option<u64>)>,
+    repository: Option<EventRepository>,
+    /// The web URL and the ID of the repository, if a GitHub App has sent the request.
+    of_app: Option<(String, Option<u64>)>,
     /// The URL of the API, if the request shows that it is below a path.
     api: Option<String>,
 }
@@ -45,7 +46,9 @@ async fn parse_webhook(headers: BTreeMap<String, String>, body: Bytes) -> Result
         }
         let sent = WebhookRequest { headers: &headers, body: &body };
         let meaning = sent.meaning().map_err(|why| Fault::new(codes::INVALID_WEBHOOK, why))?;
-        Ok(ParsedWebhook { meaning, github: sent.github_repository(), api: sent.api_below_path() })
+        let of_app = sent.is_of_app().then(|| sent.github_repository()).flatten();
+        let (repository, api) = (sent.repository(), sent.api_below_path());
+        Ok(ParsedWebhook { meaning, repository, of_app, api })
     })
     .await
 }
@@ -149,9 +152,9 @@ impl Api {
         };
         context.caller.set_audit_name(format!("webhook of {name}"));
         context.caller.add_audit_detail(format!("repository {name}"));
-        let ParsedWebhook { mut meaning, github, api } =
+        let ParsedWebhook { mut meaning, repository: named, of_app, api } =
             parse_webhook(headers.clone(), body.clone()).await?;
-        if let Some((url, id)) = github.as_ref().filter(|_| sent.is_of_app()) {
+        if let Some((url, id)) = &of_app {
             match self.find_app_repository(&repository, url, *id, context).await? {
                 // The operator who knows the secret could forge events for another namespace.
                 Some(meant)
@@ -174,14 +177,22 @@ impl Api {
                 }
             }
         }
-        let github_id =
-            github.filter(|(url, _)| has_page_url(&repository, url)).and_then(|(_, id)| id);
+        if let Some(other) = named.as_ref().filter(|named| !named.is(&repository))
+            && matches!(meaning, WebhookContent::Events(_))
+        {
+            meaning = WebhookContent::Nothing(format!(
+                "the event is about another repository, {:.200}; if this one was renamed, use: \
+                 tenon repos add NEW-URL --name {}",
+                other.name, repository.name
+            ));
+        }
+        let forge_id = named.filter(|named| named.is(&repository)).and_then(|named| named.id);
         // The API receives the token, so an event must not move it to another server.
         let api = api.filter(|api| is_same_server(api, &repository.url));
         let has_web_address = repository.has_web_address();
         let news = StoredRepository {
             api: repository.api.clone().or(api),
-            github_id: repository.github_id.or(github_id),
+            forge_id: repository.forge_id.or(forge_id),
             forge: repository.forge.or(sent.self_hosted_forge().filter(|_| has_web_address)),
             awaits_webhook: false,
             ..repository.clone()
@@ -219,7 +230,7 @@ impl Api {
     }
 
     /// Records that a repository's webhook works. Fills in the repository's forge, API URL and
-    /// GitHub ID from the delivery, if they are not known yet.
+    /// ID from the delivery, if they are not known yet.
     async fn store_repository_details(
         &self,
         news: &StoredRepository,
@@ -232,7 +243,7 @@ impl Api {
         };
         let known = StoredRepository {
             api: known.api.clone().or_else(|| news.api.clone()),
-            github_id: known.github_id.or(news.github_id),
+            forge_id: known.forge_id.or(news.forge_id),
             forge: known.forge.or(news.forge),
             awaits_webhook: false,
             ..known
@@ -267,7 +278,7 @@ impl Api {
         let mut all = self.read_all::<StoredRepository>(REPOSITORY, None).await?;
         // This also compares the private key, because the ID of an App is not secret.
         all.retain(|it| it.app == receiver.app);
-        let has_id = |it: &&StoredRepository| id.is_some() && it.github_id == id;
+        let has_id = |it: &&StoredRepository| id.is_some() && it.forge_id == id;
         let found = all.iter().find(|it| has_page_url(it, url)).or_else(|| all.iter().find(has_id));
         Ok(found.cloned())
     }

@@ -1,0 +1,114 @@
+//! The repository that a webhook request is about.
+//!
+//! A valid signature does not identify it: one webhook can serve a whole organisation, and Gitea
+//! copies the webhooks of a template with their secrets.
+
+use serde_json::Value;
+
+use crate::address::to_web_url;
+use crate::forge::Forge;
+use crate::json::{number, text, value_at};
+use crate::repository::Repository;
+
+/// The repository that the body of a webhook request names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventRepository {
+    /// The full name, such as `acme/app`.
+    pub name: String,
+    /// The forge's permanent ID of the repository, if it is a number.
+    pub id: Option<u64>,
+}
+
+impl EventRepository {
+    /// Returns `None` if the body names no repository.
+    pub(crate) fn parse(forge: Forge, body: &Value) -> Option<EventRepository> {
+        let places =
+            ["repository", "pullrequest.destination.repository", "pullRequest.toRef.repository"];
+        let places = if forge == Forge::GitLab { &["project"] } else { &places[..] };
+        let found = places.iter().find_map(|place| value_at(body, place))?;
+        let name = match forge {
+            Forge::GitHub | Forge::Gitea => last_two_segments(&text(found, "html_url")),
+            Forge::Bitbucket => last_two_segments(&text(found, "links.html.href")),
+            Forge::BitbucketServer => {
+                format!("{}/{}", text(found, "project.key"), text(found, "slug"))
+            }
+            Forge::GitLab => match text(found, "path_with_namespace") {
+                path if path.is_empty() => last_two_segments(&text(found, "web_url")),
+                path => path,
+            },
+            Forge::Git => return None,
+        };
+        (!name.trim_matches('/').is_empty())
+            .then(|| EventRepository { name, id: number(found, "id") })
+    }
+
+    /// Returns whether this is the stored repository. The host is ignored, because a server can have
+    /// several names. The ID recognises a repository that was renamed.
+    pub fn is(&self, stored: &Repository) -> bool {
+        let url = to_web_url(&stored.url).to_lowercase();
+        let url = url.trim_end_matches('/').trim_end_matches(".git");
+        // A directory can be a mirror with any name. Its first event shows which repository it is.
+        let is_new_directory =
+            stored.forge_id.is_none() && (url.starts_with("file://") || url.starts_with('/'));
+        url.ends_with(&format!("/{}", self.name.to_lowercase()))
+            || (self.id.is_some() && self.id == stored.forge_id)
+            || is_new_directory
+    }
+}
+
+fn last_two_segments(url: &str) -> String {
+    let url = url.trim_end_matches('/');
+    url.rmatch_indices('/').nth(1).map_or(url, |(at, _)| &url[at + 1..]).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_events_of_each_forge_match_only_their_own_repository() {
+        let page = |owner: &str| format!("https://public.test/git/{owner}/App");
+        let bodies = |owner: &str| {
+            let cloud = json!({"links": {"html": {"href": page(owner)}}});
+            let center = json!({"slug": "app", "project": {"key": owner.to_uppercase()}});
+            [
+                (Forge::GitHub, json!({"repository": {"html_url": page(owner)}})),
+                (Forge::Gitea, json!({"repository": {"html_url": page(owner)}})),
+                (
+                    Forge::GitLab,
+                    json!({"project": {"path_with_namespace": format!("{owner}/app")}}),
+                ),
+                (Forge::Bitbucket, json!({"repository": cloud})),
+                (Forge::BitbucketServer, json!({"repository": center})),
+                (Forge::BitbucketServer, json!({"pullRequest": {"toRef": {"repository": center}}})),
+            ]
+        };
+        for url in ["http://internal:3000/acme/app.git", "git@host:acme/app", "ssh://h:7/acme/app"]
+        {
+            let stored = Repository { url: url.to_owned(), ..Repository::default() };
+            for owner in ["acme", "me", "eve"] {
+                for (forge, body) in bodies(owner) {
+                    let found = EventRepository::parse(forge, &body).unwrap();
+                    assert_eq!(found.is(&stored), owner == "acme", "{url} {body}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_id_recognises_a_renamed_repository_and_the_origin_of_a_mirror() {
+        let event = EventRepository { name: "acme/shop".to_owned(), id: Some(7) };
+        for (url, forge_id, expected) in [
+            ("https://host/acme/app", Some(7), true),
+            ("https://host/acme/app", Some(8), false),
+            ("https://host/acme/app", None, false),
+            ("file:///srv/mirror.git", None, true),
+            ("file:///srv/mirror.git", Some(8), false),
+        ] {
+            let stored = Repository { url: url.to_owned(), forge_id, ..Repository::default() };
+            assert_eq!(event.is(&stored), expected, "{url} {forge_id:?}");
+        }
+    }
+}
