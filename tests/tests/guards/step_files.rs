@@ -216,6 +216,21 @@ fn a_shell_at_a_breakpoint_follows_no_links_of_the_step() {
 }
 
 #[test]
+fn a_named_pipe_as_an_account_file_does_not_block_a_shell() {
+    let fleet = Fleet::start_on(Tenon::docker(), 1, &[]);
+    let steps = [step("mkfifo /pipe; rm -f /etc/group; ln -s /pipe /etc/group; exit 1", &[])];
+    let debug = json!({"breakpoints": {"onFailure": "enabled"}});
+    let run = task_run(&json!({"debug": debug, "taskSpec": {"steps": steps}}));
+    let (child, out) = fleet.start_run(&run, &["--feature-flag", "enable-api-fields=alpha"]);
+    wait_until("the breakpoint", || fs::read_to_string(&out).unwrap().contains("debug-continue"));
+
+    let refused = fleet.tenon.tenon(&["shell", "--server", &fleet.servers(), "test", "--", "true"]);
+    assert!(refused.stderr.contains("/etc/group of the step is not a regular"), "{refused:?}");
+    fleet.ask(&["runs", "cancel", "test"]);
+    finish(child);
+}
+
+#[test]
 fn a_restarted_agent_does_not_read_a_record_through_a_link() {
     let mut fleet = Fleet::start_on(Tenon::host(), 1, &[]);
     let outside = Outside::new(&fleet.tenon);

@@ -10,8 +10,9 @@ use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::models::ContainerConfig;
 use bollard::query_parameters::{
-    AttachContainerOptionsBuilder, CommitContainerOptionsBuilder, InspectContainerOptions,
-    ListImagesOptionsBuilder, RemoveImageOptionsBuilder, WaitContainerOptions,
+    AttachContainerOptionsBuilder, CommitContainerOptionsBuilder, ContainerArchiveInfoOptions,
+    InspectContainerOptions, ListImagesOptionsBuilder, RemoveImageOptionsBuilder,
+    WaitContainerOptions,
 };
 use futures_util::StreamExt as _;
 
@@ -96,6 +97,7 @@ impl InteractiveContainers for DockerContainers<'_> {
         self.create(plan, saved).await?;
         let Some(container) = self.containers.first() else { return Err(Failure::Stopped) };
         let (docker, id) = (&self.backend.docker, &container.id);
+        self.backend.check_account_files(id).await?;
         let options = AttachContainerOptionsBuilder::default()
             .stdin(true)
             .stdout(true)
@@ -129,6 +131,31 @@ impl InteractiveContainers for DockerContainers<'_> {
 }
 
 impl DockerBackend {
+    /// Fails if a step has replaced a file that Docker reads at the start of a container with a
+    /// named pipe or a device. The daemon would wait for it forever.
+    async fn check_account_files(&self, container: &str) -> Result<(), Failure> {
+        /// The bits of Go's `FileMode` for a device, a named pipe and a socket.
+        const SPECIAL_FILES: u32 = 0b111 << 24;
+        let stat = async |path: String| {
+            let options = Some(ContainerArchiveInfoOptions { path });
+            self.docker.get_container_archive_info(container, options).await.ok()
+        };
+        for path in ["/etc/passwd", "/etc/group"] {
+            let mut found = stat(path.to_owned()).await;
+            // The daemon reports the final target of a chain of links.
+            if let Some(link) = found.take_if(|found| !found.link_target.is_empty()) {
+                found = stat(link.link_target).await;
+            }
+            if found.is_some_and(|found| found.file_mode & SPECIAL_FILES != 0) {
+                let message =
+                    format!("{path} of the step is not a regular file, so no shell can start");
+                let reason = "CreateContainerConfigError".to_owned();
+                return Err(Failure::Refused { reason, message });
+            }
+        }
+        Ok(())
+    }
+
     async fn delete_saved_image(&self, image: &str) -> bool {
         let options = RemoveImageOptionsBuilder::default().force(true).build();
         let removed = self.docker.remove_image(image, Some(options), None).await;
