@@ -34,6 +34,8 @@ pub struct Options {
     /// Whether to allow saving a directory that an interrupted restore left incomplete. If `false`,
     /// saving such a directory fails.
     pub unfinished: bool,
+    /// Whether to fail if the path of the directory contains a link. The path must then be absolute.
+    pub refuses_links: bool,
     /// Size limit for all saved files together, in bytes. If it is exceeded, the largest files are
     /// left out.
     pub max_bytes: u64,
@@ -81,6 +83,7 @@ impl Default for Options {
             ignore: Ignore::default(),
             filter: Filter::default(),
             unfinished: false,
+            refuses_links: false,
             max_bytes: u64::MAX,
             max_read_bytes: u64::MAX,
             umask: None,

@@ -11,13 +11,13 @@ use rustix::io::Errno;
 use crate::{Error, Result, sys};
 
 /// Removes the entries with these paths from a directory. Directories that still contain other
-/// entries are not removed.
+/// entries are not removed. The path of the directory must be absolute and contain no links.
 ///
 /// # Errors
 ///
 /// Returns an error if this user may not remove an entry.
 pub fn remove(dir: &Path, paths: &BTreeSet<PathBuf>) -> Result<()> {
-    let top = sys::open_top(dir).map_err(Error::io("open", dir))?;
+    let top = sys::open_top(dir, true).map_err(Error::io("open", dir))?;
     // In reverse order, the entries of a directory come before the directory itself.
     for path in paths.iter().rev() {
         let (Some(name), Some(parent)) = (path.file_name(), path.parent()) else { continue };

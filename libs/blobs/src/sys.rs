@@ -24,9 +24,13 @@ const COMMON_FLAGS: OFlags =
 /// machine.
 const UNSAVED_XATTR: &[u8] = b"security.selinux";
 
-/// Opens a directory by its path. Unlike the other functions, follows symbolic links.
-pub fn open_top(dir: &Path) -> Result<OwnedFd> {
-    fs::open(dir, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+/// Opens the directory that is saved or changed. See [`crate::Options::refuses_links`].
+pub fn open_top(dir: &Path, refuses_links: bool) -> std::io::Result<OwnedFd> {
+    let found = match refuses_links {
+        true => tenon_confined::ConfinedDir::open_without_links(dir)?,
+        false => tenon_confined::ConfinedDir::open(dir)?,
+    };
+    Ok(open_dir(found, b".")?)
 }
 
 /// Opens a subdirectory.

@@ -53,6 +53,17 @@ impl ConfinedDir {
         Ok(ConfinedDir(rustix::fs::open(path, flags, Mode::empty())?.into()))
     }
 
+    /// Opens a directory by an absolute path of which somebody else may control any part. Fails if
+    /// the path contains a link.
+    pub fn open_without_links(path: &Path) -> io::Result<ConfinedDir> {
+        resolve::open_without_links(path, Missing::Fail)
+    }
+
+    /// Like [`ConfinedDir::open_without_links`], but creates the missing directories.
+    pub fn create_without_links(path: &Path) -> io::Result<ConfinedDir> {
+        resolve::open_without_links(path, Missing::Create)
+    }
+
     /// Opens the directory that contains a file, and also returns the file's name. Somebody else
     /// may control the last part of `path`, but no other part.
     pub fn containing(path: &Path) -> io::Result<(ConfinedDir, &OsStr)> {

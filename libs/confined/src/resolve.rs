@@ -67,6 +67,20 @@ pub(crate) fn resolve(root: &ConfinedDir, path: &Path, missing: Missing) -> io::
     Ok(Entry { metadata: handle.metadata()?, handle, path: resolved })
 }
 
+pub(crate) fn open_without_links(path: &Path, missing: Missing) -> io::Result<ConfinedDir> {
+    if !path.is_absolute() {
+        return Err(invalid_path(path, "is not absolute"));
+    }
+    path.iter().skip(1).try_fold(ConfinedDir::open(Path::new("/"))?, |parent, name| {
+        let handle = open_or_create(&parent.0, name, missing)?;
+        let metadata = handle.metadata()?;
+        if metadata.is_symlink() {
+            return Err(invalid_path(path, "contains a symbolic link"));
+        }
+        Entry { handle, metadata, path: PathBuf::new() }.into_directory()
+    })
+}
+
 fn reversed_names(path: &Path) -> impl Iterator<Item = OsString> {
     let parts = path.components().rev();
     parts

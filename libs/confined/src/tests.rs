@@ -117,3 +117,16 @@ fn files_cannot_hide_in_a_tree_that_is_too_deep_to_measure() {
     volume.find_or_create("deeper/".repeat(130)).unwrap();
     assert_eq!(volume.used_bytes(), u64::MAX);
 }
+
+#[test]
+fn a_path_without_links_is_checked_in_every_part() {
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path().canonicalize().unwrap();
+    ConfinedDir::create_without_links(&root.join("real/inner")).unwrap();
+    std::os::unix::fs::symlink("real", root.join("link")).unwrap();
+    assert!(ConfinedDir::open_without_links(&root.join("real/inner")).is_ok());
+    for path in ["link", "link/inner", "link/new"] {
+        assert!(ConfinedDir::create_without_links(&root.join(path)).is_err(), "{path}");
+    }
+    assert!(!root.join("real/new").exists());
+}

@@ -209,6 +209,11 @@ fn downloads_do_not_follow_a_link_out_of_the_project() {
         let error = checkout.tenon(command).expect(2).stderr;
         assert!(error.contains("[project/"), "{command:?}: {error}");
     }
+    fs::create_dir(checkout.0.dir().join("clone/.git")).unwrap();
+    let mut from_below = checkout.command(&["runs", "files", "latest", "--to", "../out/new"]);
+    let refused =
+        finish(from_below.current_dir(checkout.0.dir().join("clone/src")).spawn().unwrap());
+    assert!(refused.expect(2).stderr.contains("[project/outside]"));
     checkout.assert_outside_unchanged();
 }
 
@@ -334,6 +339,18 @@ fn a_rerun_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
     checkout.link("src", "../outside");
     let error = checkout.tenon(&["runs", "rerun", "latest"]).expect(2).stderr;
     assert!(error.contains("[workspace/link]"), "{error}");
+}
+
+#[test]
+fn a_restore_does_not_create_a_bound_directory_behind_a_link() {
+    let run = task_run("w", "", "rm /w/file");
+    let checkout = Checkout::new(&[("run.yaml", &run), ("parent/bound/file", "")]);
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=parent/bound"]).expect(0);
+    fs::remove_dir_all(checkout.0.dir().join("clone/parent")).unwrap();
+    checkout.link("parent", "../outside");
+    let error = checkout.tenon(&["runs", "restore", "latest"]).expect(2).stderr;
+    assert!(error.contains("[workspace/link]"), "{error}");
+    checkout.assert_outside_unchanged();
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Changes the files in a directory as the [`Plan`] of a restore describes it.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -11,6 +10,7 @@ use tenon_blobs::{
     Error, Filter, FoundEntry, Ignore, Inventory, LocalStore, Options, SaveResult, SnapshotId,
     SnapshotIndex, remove, restore, restore_into, save,
 };
+use tenon_confined::ConfinedDir;
 
 use super::entry_states::EntryStates;
 use super::restore_plan::{KeptEntry, Plan};
@@ -46,7 +46,7 @@ impl Restoration<'_> {
         index: Option<&SnapshotIndex>,
         repositories: Vec<PathBuf>,
     ) -> Result<SaveResult, Failure> {
-        fs::create_dir_all(self.path).map_err(|error| io_failure("create", self.path, &error))?;
+        self.open()?;
         let all = self.plan.restored.iter().chain(&self.plan.removed).cloned();
         let replaced: BTreeSet<PathBuf> = all.chain(repositories.iter().cloned()).collect();
         let whole: BTreeSet<PathBuf> = self.replacing().cloned().chain(repositories).collect();
@@ -58,14 +58,19 @@ impl Restoration<'_> {
             leads || entry.path.ancestors().any(|above| whole.contains(above))
         };
         let options = Options {
-            unfinished: true,
             ignore: exclude_state_directory(Ignore::default(), state_dir, self.path),
             filter: Filter::new(includes),
-            ..Options::default()
+            ..super::scan::bound_directory_options()
         };
         let saved = save(self.path, self.packs, index, &options)?;
         self.check_saved(&saved)?;
         Ok(saved)
+    }
+
+    /// Opens the directory, and creates it if the run has removed it.
+    fn open(&self) -> Result<ConfinedDir, Failure> {
+        let opened = ConfinedDir::create_without_links(self.path);
+        opened.map_err(|error| io_failure("create", self.path, &error))
     }
 
     /// Returns the files and links that the restore replaces. Directories are not included, because
@@ -121,7 +126,8 @@ impl Restoration<'_> {
     pub fn apply(&self, index: Option<&SnapshotIndex>) -> Result<(), Failure> {
         self.put_former_versions()?;
         let only = self.plan.restored.clone();
-        let options = Options { only_paths: Some(Arc::new(only)), ..Options::default() };
+        let options =
+            Options { only_paths: Some(Arc::new(only)), ..super::scan::bound_directory_options() };
         let is_restored = !self.plan.restored.is_empty();
         remove(self.path, &self.plan.removed)
             .and_then(|()| match is_restored {
@@ -148,13 +154,18 @@ impl Restoration<'_> {
             return Ok(());
         }
         let staging = self.path.join(STAGING_DIRECTORY);
+        let cannot_create = |error| io_failure("create", &staging, &error);
+        let directory = ProjectDirectory::open_absolute(self.path).map_err(cannot_create)?;
+        let top = self.open()?;
+        let remove_staging = || {
+            let removed = top.remove_tree(STAGING_DIRECTORY);
+            removed.map_err(|error| io_failure("remove", &staging, &error))
+        };
         // An interrupted restore may have left the temporary directory behind.
-        remove_directory(&staging)?;
+        remove_staging()?;
         let all = wanted.iter().flat_map(|from| self.wanted.subtree(from)).map(|(path, _)| path);
         let all: BTreeSet<PathBuf> = all.map(Path::to_owned).collect();
         let options = Options { only_paths: Some(Arc::new(all)), ..Options::default() };
-        let cannot_create = |error| io_failure("create", &staging, &error);
-        let directory = ProjectDirectory::open(self.path).map_err(cannot_create)?;
         let opened =
             directory.create_directory(Path::new(STAGING_DIRECTORY)).map_err(cannot_create)?;
         let made = restore_into(self.snapshot, &opened, &staging, self.packs, None, &options);
@@ -163,16 +174,7 @@ impl Restoration<'_> {
             let renamed = directory.rename(&Path::new(STAGING_DIRECTORY).join(from), to);
             renamed.map_err(|error| io_failure("create", &self.path.join(to), &error))
         });
-        moved.and(remove_directory(&staging))
-    }
-}
-
-fn remove_directory(directory: &Path) -> Result<(), Failure> {
-    match fs::remove_dir_all(directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io_failure("remove", directory, &error))
-        }
-        _ => Ok(()),
+        moved.and(remove_staging())
     }
 }
 

@@ -340,10 +340,9 @@ fn add_new_entries(
     index: Option<&SnapshotIndex>,
 ) -> Result<Inventory, Failure> {
     let options = Options {
-        unfinished: true,
         ignore: exclude_state_directory(Ignore::default(), context.state_dir, &directory.path),
         filter: SaveFilter::new(&directory.path).to_filter(),
-        ..Options::default()
+        ..super::scan::bound_directory_options()
     };
     let present = Inventory::of_directory(&directory.path, index, &options)?;
     let is_kept = |path: &Path| {

@@ -206,14 +206,13 @@ impl SaveJob {
     ) -> Result<(SavedDirectory, SaveResult), Failure> {
         let filter = SaveFilter::new(path);
         let options = Options {
-            unfinished: true,
             ignore: exclude_state_directory(Ignore::default(), &self.state_dir, path),
             filter: filter.to_filter(),
             max_bytes: self.limits.protect_most.0.min(usable_limit(self.limits.protect_total.0)),
             max_read_bytes: packs.free()?.saturating_sub(self.limits.protect_free.0),
             progress,
             cancel: self.cancel.clone(),
-            ..Options::default()
+            ..super::scan::bound_directory_options()
         };
         let saved = self.save(packs, path, &options)?;
         let (mut left_out, ignored) = filter.choices();
@@ -242,12 +241,11 @@ impl SaveJob {
         let stays = self.sent.as_ref().map(|secrets| ignored_files(&bound.path, secrets));
         let stays = stays.transpose()?.unwrap_or_default();
         let options = Options {
-            unfinished: true,
             shared: self.sent.is_some(),
             ignore: exclude_state_directory(stays, &self.state_dir, &bound.path),
             progress,
             cancel: self.cancel.clone(),
-            ..Options::default()
+            ..super::scan::bound_directory_options()
         };
         let saved = self.save(packs, &bound.path, &options)?;
         if let Some(first) = saved.unreadable.first() {
@@ -263,7 +261,7 @@ impl SaveJob {
             copies = copies.canonicalize().map_err(|error| io_failure("read", &copies, &error))?;
         }
         let copy = copies.join(&bound.name);
-        restore(saved.id, &copy, packs, None, &options)?;
+        restore(saved.id, &copy, packs, None, &Options { refuses_links: false, ..options })?;
         Ok(copy)
     }
 

@@ -54,11 +54,10 @@ impl ScanScope {
             return Ok(Inventory::default());
         }
         let options = Options {
-            unfinished: true,
             ignore: exclude_state_directory(Ignore::default(), state_dir, directory),
             filter: Filter::new(move |entry| self.includes(entry)),
             cancel: Arc::clone(cancel),
-            ..Options::default()
+            ..bound_directory_options()
         };
         Ok(Inventory::of_directory(directory, index, &options)?)
     }
@@ -104,6 +103,12 @@ pub fn estimate_end(
         false => (path, None),
     };
     EntryStates(changed.0.into_iter().map(estimate).collect())
+}
+
+/// Returns the options for saving or restoring a bound directory. A step can have interrupted a
+/// restore there, or can replace a part of its path with a link.
+pub fn bound_directory_options() -> Options {
+    Options { unfinished: true, refuses_links: true, ..Options::default() }
 }
 
 /// Excludes Tenon's state directory from a backup of `directory`, so that existing backups are not

@@ -26,11 +26,12 @@ use crate::runs::{Destination, WorkspaceFiles};
 /// Returns the directory that contains the workspace copies of a run. Each copy is in a
 /// subdirectory with the name of the workspace.
 pub fn copies_directory(state_dir: &Path, run: RunId) -> PathBuf {
-    ProtectionStore::new(state_dir).copies(run)
+    let copies = ProtectionStore::new(state_dir).copies(run);
+    copies.canonicalize().unwrap_or(copies)
 }
 
 /// Lists the workspace files under the path `only`. If `to` is set, copies them into that new
-/// directory instead.
+/// directory instead. `from` must be absolute and contain no links.
 pub fn read_files(
     state_dir: &Path,
     from: &Path,
@@ -41,8 +42,7 @@ pub fn read_files(
         let message = format!("{}: the directory does not exist", from.display());
         return Err(Failure::new(Exit::Usage, message));
     }
-    let from = &from.canonicalize().map_err(io_failure_at("read", from))?;
-    let top = &ConfinedDir::open(from).map_err(io_failure_at("read", from))?;
+    let top = &ConfinedDir::open_without_links(from).map_err(io_failure_at("read", from))?;
     // The state directory contains files of Tenon, not of the run.
     let excluded = state_dir.canonicalize().into_iter().collect();
     let mut walker = DirectoryWalker { from, top, excluded, only };

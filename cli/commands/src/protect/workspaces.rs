@@ -79,10 +79,18 @@ pub fn check_bound_directories(submission: &Submission) -> Result<(), Failure> {
 /// Fails if the path of a bound directory now contains a link. It had none when the user bound it, so
 /// a step may have created the link through another workspace.
 pub fn check_bound_directory(path: &Path) -> Result<(), Failure> {
-    let Ok(target) = path.canonicalize() else { return Ok(()) };
-    if target == path {
+    // The directory itself may be missing behind the link.
+    let Some(target) = path.ancestors().find_map(|part| {
+        Some(
+            part.read_link()
+                .ok()?
+                .join(path.strip_prefix(part).ok()?)
+                .components()
+                .collect::<PathBuf>(),
+        )
+    }) else {
         return Ok(());
-    }
+    };
     let (path, target) = (path.display(), target.display());
     let message = format!("the workspace {path} is now a link to {target}");
     Err(Failure::new(Exit::Usage, message)

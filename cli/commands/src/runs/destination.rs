@@ -5,7 +5,7 @@
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use tenon_blobs::is_marked_unfinished;
 use tenon_confined::{ConfinedDir, descriptor_path};
@@ -68,9 +68,15 @@ impl Destination {
         project.create_directory(&project.resolve(existing)?.join(missing).join(subdirectory))
     }
 
-    /// Returns the project in which the path must stay.
+    /// Returns the project in which the path must stay, because it looks like a path in it.
     fn project(&self) -> Option<ProjectDirectory> {
-        stays_below(&self.typed).then(|| ProjectDirectory::containing(Path::new(".")).ok())?
+        let is_upward =
+            |part: &Component<'_>| matches!(part, Component::CurDir | Component::ParentDir);
+        let start: PathBuf = self.typed.components().take_while(is_upward).collect();
+        let project = ProjectDirectory::containing(Path::new(".")).ok()?;
+        let is_inside =
+            stays_below(self.typed.strip_prefix(&start).ok()?) && project.contains(&start);
+        is_inside.then_some(project)
     }
 
     /// The files of an interrupted download do not count.

@@ -84,9 +84,11 @@ pub fn restore(
     previous: Option<&SnapshotIndex>,
     options: &Options,
 ) -> Result<RestoreResult> {
-    std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
-    let opened = ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
-    restore_into(id, &opened, dir, store, previous, options)
+    let opened = match options.refuses_links {
+        true => ConfinedDir::create_without_links(dir),
+        false => std::fs::create_dir_all(dir).and_then(|()| ConfinedDir::open(dir)),
+    };
+    restore_into(id, &opened.map_err(Error::io("create", dir))?, dir, store, previous, options)
 }
 
 /// Like [`restore`], for a directory whose path somebody else can change. `dir` only names it in

@@ -90,7 +90,7 @@ pub fn save(
     options: &Options,
 ) -> Result<SaveResult> {
     let begun = sys::file_clock();
-    let top: OwnedFd = std::fs::File::open(dir).map_err(Error::io("open", dir))?.into();
+    let top = sys::open_top(dir, options.refuses_links).map_err(Error::io("open", dir))?;
     let DirectoryWalk { mut items, mut skipped, mut unreadable, mut changed, ignored, .. } =
         DirectoryWalk::of(dir, &top, options)?;
     let upload = Upload::new(store, options);
