@@ -29,6 +29,9 @@ pub struct DeliveryOutcome {
     pub waiting_reason: Option<String>,
     /// The number of runs that have exceeded their budget at their start.
     pub oversized_runs: usize,
+    /// The error of a submission that has timed out. Further runs wait, because the result of this
+    /// one is unknown.
+    pub timeout: Option<String>,
     runs: usize,
     file_bytes: usize,
 }

@@ -86,6 +86,9 @@ impl Handle {
         outcome: &mut DeliveryOutcome,
     ) -> Result<Result<StartedRun, Vec<TriggerResult>>, StepError> {
         outcome.check_oversized_runs()?;
+        if let Some(timeout) = &outcome.timeout {
+            return Err(StepError::Temporary(timeout.clone()));
+        }
         let mut bytes = 0;
         let written = tokio::task::block_in_place(|| {
             self.expand_files(trigger, selected_run, FETCH_TIMEOUT, &mut bytes)
@@ -115,7 +118,12 @@ impl Handle {
             Err(fault) if is_rejection(&fault) => {
                 Ok(Err(explain_rejection(&selected_run.name, &fault)))
             }
-            Err(fault) => Err(StepError::Temporary(fault.to_string())),
+            Err(fault) => {
+                if fault.code().starts_with("deadline/") {
+                    outcome.timeout = Some(fault.to_string());
+                }
+                Err(StepError::Temporary(fault.to_string()))
+            }
         }
     }
 
