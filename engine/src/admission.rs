@@ -130,7 +130,7 @@ impl Engine {
                 if !has_room(group, limit) {
                     break;
                 }
-                if self.work.is_exhausted() {
+                if log.delays_runs || self.work.is_exhausted() {
                     self.change(next, now, |run, _| run.is_delayed = true);
                     break;
                 }

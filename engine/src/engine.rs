@@ -98,20 +98,20 @@ impl Engine {
     /// A run's time never goes backwards: a command with an older timestamp is applied at the
     /// latest time seen for the run.
     pub fn apply(&mut self, command: Command) -> Vec<Event> {
-        self.apply_after(CommandWork::default(), command)
+        self.apply_command(command, false)
     }
 
     /// Like [`Engine::apply`], but starts no further tasks or runs. The affected runs become due,
     /// and the next `Command::Tick` continues them. This limits the work of a batch of commands.
     pub fn apply_without_advancing(&mut self, command: Command) -> Vec<Event> {
-        self.apply_after(CommandWork::EXHAUSTED, command)
+        self.apply_command(command, true)
     }
 
-    fn apply_after(&mut self, work: CommandWork, command: Command) -> Vec<Event> {
+    fn apply_command(&mut self, command: Command, delays_runs: bool) -> Vec<Event> {
         let now = command.time().clamp_to_valid();
         let mut log = EventBuffer::starting_at(self.next_seq);
-        log.delays_runs = work.is_exhausted();
-        self.work = work;
+        log.delays_runs = delays_runs;
+        self.work = CommandWork::default();
         match command {
             Command::Submit { submission, .. } => {
                 let id = submission.run_id;

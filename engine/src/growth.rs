@@ -118,8 +118,6 @@ fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
 pub struct CommandWork(usize);
 
 impl CommandWork {
-    pub(crate) const EXHAUSTED: CommandWork = CommandWork(MAX_OPERATIONS);
-
     /// Adds the latest change of a run. Runs of older releases replay without this limit.
     pub(crate) fn add(&mut self, run: &Run, size_before: usize, was_exceeded: bool) {
         if run.header.has_generation_15_limits() && !was_exceeded {

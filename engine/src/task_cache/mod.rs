@@ -287,7 +287,7 @@ impl Engine {
             };
             let before = ticket.fingerprint.key.clone();
             let is_woken = ticket.lookup == LookupState::Waits && !searched.contains(&id);
-            if is_woken && self.work.is_exhausted() {
+            if is_woken && (log.delays_runs || self.work.is_exhausted()) {
                 self.memo.waiting.entry(before).or_default().insert((id, index));
                 self.change(id, now, |run, _| run.is_delayed = true);
                 continue;
