@@ -8,6 +8,7 @@ use tenon_engine::command::CancelMode;
 use tenon_engine::custom::Decision;
 use tenon_engine::event::Status;
 use tenon_engine::report::{ArtifactFiles, Outcome, Report, StepEnd};
+use tenon_engine::rerun::{KeptTask, Rerun};
 use tenon_engine::{Command, Engine, RunId, RunObject, Submission, Time, VerifiedOrigin, Work};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
@@ -586,6 +587,64 @@ fn the_name_of_a_sidecar_has_a_limit() {
         let outcome = sim.engine.outcome(sim.run);
         assert_eq!(outcome.is_some_and(|it| it.message.contains("limit of 253 bytes")), is_new);
     }
+}
+
+#[test]
+fn the_escape_sequences_of_results_count_towards_the_size_of_the_run() {
+    for (character, fits) in [("x", true), ("<", false), ("\u{1}", false)] {
+        let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
+        run.context.get_or_insert_default().has_warm_caches = true;
+        let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
+        sim.settle();
+        let (attempt, step_results) =
+            (sim.attempt("t"), writes(&[("r", &character.repeat(10 << 20))]));
+        sim.step_ended(
+            &attempt,
+            StepEnd { step: "s".to_owned(), step_results, ..StepEnd::default() },
+        );
+        sim.end(&attempt, Outcome::Ran);
+        assert_eq!(sim.finish().reason != "LimitExceeded", fits, "{character:?}");
+    }
+}
+
+#[test]
+fn definitions_and_earlier_results_count_even_before_a_task_uses_them() {
+    let large = vec!["a"; 2_100_000];
+    let mut with_step_action = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    let mut rerun = with_step_action.clone();
+    let step_action = json!({"metadata": {"name": "later"}, "spec": {"image": "a", "args": large}});
+    let step_action = serde_json::from_value(step_action).unwrap();
+    with_step_action.step_actions.insert("later".to_owned(), step_action);
+    let kept = KeptTask { reason: text(30_000), ..KeptTask::default() };
+    rerun.rerun = Some(Rerun { of: RUN, keep: [("t".to_owned(), kept)].into(), claims: None });
+    for mut run in [with_step_action, rerun] {
+        run.context.get_or_insert_default().has_warm_caches = true;
+        fails_alone(Sim::new(run), SIZE);
+    }
+}
+
+#[test]
+fn the_work_of_other_commands_does_not_skip_the_finally_tasks_of_a_replaced_run() {
+    let replacing = || {
+        let tasks =
+            json!({"tasks": [task("t", &[], json!({}))], "finally": [task("f", &[], json!({}))]});
+        let mut run = pipeline(tasks);
+        let annotations = &mut run.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/concurrency-key".into(), "key".into());
+        annotations.insert("tenon.dev/concurrency-policy".into(), "cancel-running".into());
+        run
+    };
+    let mut engine = Engine::new();
+    let first = submit(&mut engine, 1, super::origins::manual(), replacing());
+    let second = Submission { run_id: RunId(ulid::Ulid(2)), ..replacing() };
+    let submission = Box::new(super::origins::with(super::origins::manual(), second));
+    engine.apply_without_advancing(Command::Submit { time: Time(2), submission });
+    engine.apply(Command::Tick { time: Time(2) });
+    let work = engine.pending_work_of(first);
+    assert!(
+        matches!(&work[..], [Work::Place { attempt, .. }] if attempt.task_run == "pr-f"),
+        "{work:?}"
+    );
 }
 
 #[test]

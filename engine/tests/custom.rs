@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tenon_tekton::Object;
 use tenon_tekton::v1::CustomRun;
 
-use super::sim::{RUN, Sim, pipeline, pipeline_run, task};
+use super::sim::{RUN, Sim, pipeline, pipeline_run, task, writes};
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::{
     CustomTaskUpdate, Decision, DecisionStatus, ExecutorCall, ExecutorResponse, ExecutorState,
@@ -108,6 +108,19 @@ fn results_of_a_custom_task_are_available_to_other_tasks() {
     assert_eq!(run["status"]["conditions"][0]["reason"], "Succeeded");
     let told: Vec<String> = sim.told().into_iter().filter(|it| it.contains(" c")).collect();
     assert_eq!(told, ["task-start c", "task-message c", "task-end c succeeded"]);
+}
+
+#[test]
+fn the_results_of_a_custom_task_count_towards_the_size_of_the_run() {
+    let mut run = pipeline(json!({"tasks": [custom("a", json!({}))]}));
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let mut sim = Sim::new(run);
+    let attempt = give(&mut sim);
+    let results = writes(&[("large", &"x".repeat(30 << 20))]);
+    answer(&mut sim, &attempt, ExecutorResponse { results, ..says(Phase::Succeeded, 1) });
+    let gone = ExecutorResponse { to: Some(ExecutorCall::Finalize), ..says(Phase::Gone, 0) };
+    answer(&mut sim, &attempt, gone);
+    assert_eq!(sim.engine.outcome(RUN).unwrap().reason, "LimitExceeded");
 }
 
 #[test]

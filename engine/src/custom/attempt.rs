@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::OBJECT_SIZE;
 
 use super::{
     Decision, ExecutorCall, ExecutorResponse, ExecutorState, ExecutorStep, MAX_STATE_BYTES, Phase,
@@ -205,6 +206,13 @@ impl CustomAttempt {
             }
         }
         false
+    }
+
+    /// Returns the size in bytes of the data that the run keeps of the executor's responses. The
+    /// status and the PipelineTask repeat the texts and results.
+    pub(crate) fn size_of_responses(&self) -> usize {
+        let results = self.results.iter().map(|(name, text)| name.len() + text.len() + OBJECT_SIZE);
+        self.state.0.len() + 3 * (self.reason.len() + self.message.len() + results.sum::<usize>())
     }
 
     fn verdict_of(&self, kind: TaskRunOutcomeKind, reason: &str) -> TaskRunOutcome {

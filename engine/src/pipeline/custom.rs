@@ -162,7 +162,7 @@ impl Run {
     }
 
     /// Applies new information about an attempt of a custom task, such as a response from its
-    /// executor. Returns whether the attempt has ended.
+    /// executor. Returns whether the run must advance, as after the end of the attempt.
     fn apply_custom_update(
         &mut self,
         now: Time,
@@ -202,7 +202,17 @@ impl Run {
                 }
                 let attempt = &mut self.custom_runs[index].attempt;
                 let message = attempt.message.clone();
+                let before = attempt.size_of_responses();
                 let is_over = attempt.apply_response(now, &answer);
+                let growth = attempt.size_of_responses().saturating_sub(before);
+                let is_exceeded = self.header.has_generation_15_limits()
+                    && growth > 0
+                    && self.materials.budget.charge_size(growth).is_err();
+                if is_exceeded {
+                    // The PipelineRun fails before it uses the results.
+                    attempt.results.clear();
+                    attempt.message.clear();
+                }
                 let goes_on = matches!(attempt.stage, CustomStage::Starting | CustomStage::Running);
                 if goes_on && !attempt.message.is_empty() && attempt.message != message {
                     let said = (non_empty(&attempt.reason), Some(attempt.message.clone()));
@@ -214,7 +224,7 @@ impl Run {
                     let verdict = self.custom_runs[index].verdict();
                     self.end_custom_attempt(now, log, index, &verdict, true);
                 }
-                return is_over;
+                return is_over || is_exceeded;
             }
         }
         false

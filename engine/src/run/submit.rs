@@ -102,7 +102,13 @@ impl Run {
             context: _,
         } = submission;
         let budget = Budget::with_ceiling(ceiling);
-        let charged = budget.charge_size(ceiling.and(materials_size).unwrap_or(0));
+        let mut charged = budget.charge_size(ceiling.and(materials_size).unwrap_or(0));
+        if header.has_generation_15_limits() {
+            // The tasks keep the results of a rerun twice more.
+            charged = charged
+                .and_then(|()| budget.charge(&(&step_actions, &service_accounts, &resolved)))
+                .and_then(|()| budget.charge_copies(&rerun, 3));
+        }
         let refusal = refusal.or(charged.err().map(Rejection::from));
         let (policy, refusal) = match policy {
             Ok(policy) => (policy, refusal),
@@ -352,6 +358,10 @@ fn submit_pipeline_run(
         false => refusal.map_or(outcome, Err),
     };
     run.materials.library = ReferencedObjects::of(&state, (tasks, pipelines));
+    if run.header.has_generation_15_limits() {
+        // If this fails, the run ends before its first task.
+        let _ = run.materials.budget.charge(&run.materials.library);
+    }
     run.header.pipeline_run = Some(run.name.clone());
     run.task_runs.reserve(state.tasks.len());
     run.pipeline = Some(state);

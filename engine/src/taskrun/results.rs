@@ -55,14 +55,13 @@ pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
     if charge_artifacts(end, budget).is_err() {
         end.artifacts = None;
     }
-    if charge_results(end, budget).is_err() {
+    let has_limits = ctx.header.has_generation_15_limits();
+    if charge_results(end, budget).is_err() || (has_limits && charge_escapes(end, budget).is_err())
+    {
         end.task_results.clear();
         end.step_results.clear();
     }
-    if ctx.header.has_generation_15_limits()
-        && !end.message.is_empty()
-        && budget.charge_size(end.message.len()).is_err()
-    {
+    if has_limits && !end.message.is_empty() && budget.charge_size(end.message.len()).is_err() {
         end.message.clear();
     }
 }
@@ -73,6 +72,21 @@ fn charge_results(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
         let commas = if text.starts_with(['[', '{']) { text.matches(',').count() } else { 0 };
         budget.charge_size(name.len() + text.len() + (commas + 1) * ELEMENT_SIZE)
     })
+}
+
+/// Charges the escape sequences with which the termination message repeats the results of a step.
+fn charge_escapes(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
+    let growth = |character: char| match character {
+        '"' | '\\' | '\n' | '\t' => 3,
+        '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\x1f' => 6,
+        _ => 0,
+    };
+    let results = end.task_results.iter().chain(&end.step_results);
+    let characters = results.flat_map(|(name, text)| name.chars().chain(text.chars()));
+    match characters.map(growth).sum() {
+        0 => Ok(()),
+        bytes => budget.charge_size(bytes),
+    }
 }
 
 /// Charges the artifacts of a step, both as text and as the objects in the TaskRun's status.
