@@ -254,14 +254,12 @@ impl SaveJob {
                 format!("cannot read {}, so the workspace cannot be copied", path.display());
             return Err(Failure::new(Exit::Environment, message));
         }
-        let mut copies = self.store.copies(self.run);
+        let copies = self.store.copies(self.run);
         create_private(&copies).map_err(|error| io_failure("create", &copies, &error))?;
-        if self.sent.is_some() {
-            // The Kubernetes backend refuses links in the path of a workspace.
-            copies = copies.canonicalize().map_err(|error| io_failure("read", &copies, &error))?;
-        }
+        // The path of a workspace must not contain links.
+        let copies = copies.canonicalize().map_err(|error| io_failure("read", &copies, &error))?;
         let copy = copies.join(&bound.name);
-        restore(saved.id, &copy, packs, None, &Options { refuses_links: false, ..options })?;
+        restore(saved.id, &copy, packs, None, &options)?;
         Ok(copy)
     }
 
