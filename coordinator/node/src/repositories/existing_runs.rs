@@ -153,7 +153,10 @@ impl RepositoryWorker {
     ) -> Result<(), StepError> {
         let handle = self.handle.clone();
         let origin = blocking(move || handle.listed_origin(latest)).await?;
-        let Some(origin) = origin else { return Ok(()) };
+        // An older commit can have a lower limit than its branch has now.
+        let Some(origin) = origin.filter(|origin| origin.is_representative()) else {
+            return Ok(());
+        };
         let related_runs = RelatedRuns {
             namespace: origin.namespace.clone(),
             repository: origin.repository.clone(),
