@@ -101,6 +101,9 @@ fn parse_comment(body: &Value) -> Result<Event, String> {
     if !["", "create"].contains(&&*text(body, "object_attributes.action")) {
         return Err("only new comments can start runs".to_owned());
     }
+    if text(body, "object_attributes.note").trim_end().ends_with(STATUS_NOTE_MARK) {
+        return Err("the comment reports the result of a run".to_owned());
+    }
     if value_at(body, "merge_request").is_none() {
         return parse_commit_comment(body);
     }
@@ -116,6 +119,10 @@ fn parse_comment(body: &Value) -> Result<Event, String> {
         ..parse_merge_request(body, "merge_request")
     })
 }
+
+/// The invisible end of a comment that replaces a commit status. Such a comment must not start a
+/// run, which would write the next one.
+pub(crate) const STATUS_NOTE_MARK: &str = "<!-- tenon status -->";
 
 /// Parses a commit comment event. Such a comment can start runs for the latest commit of a branch.
 fn parse_commit_comment(body: &Value) -> Result<Event, String> {

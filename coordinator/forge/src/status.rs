@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::api::{ApiCall, RepositoryApi};
 use crate::forge::Forge;
+use crate::gitlab::STATUS_NOTE_MARK;
 use crate::webhook::hash;
 
 /// The maximum length of a check run's summary. GitHub accepts 65,535 characters.
@@ -121,7 +122,8 @@ fn build_gitlab_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec
         let text = truncate_text(text, 255).replace('@', "@\u{200b}");
         // The comment has one line, so that it cannot contain a command such as `/ok-to-test`.
         let name = title(name);
-        let body = json!({"body": format!("[{name}]({page}): **{state}**. {text}")});
+        let body =
+            json!({"body": format!("[{name}]({page}): **{state}**. {text} {STATUS_NOTE_MARK}")});
         let url = format!("{}/merge_requests/{number}/notes", api.repository_url);
         calls.push(api.build_call("POST", url, Some(body)));
     }

@@ -129,6 +129,10 @@ fn gitlab_gets_the_branch_of_a_commit_status() {
     let note = fork[2].1["body"].as_str().unwrap();
     assert!(note.contains("(https://ci/runs/1): **failed**") && !note.contains("@ann"), "{note}");
     assert_eq!(requests("main", Some(7), "42", CommitState::Running).len(), 2);
+
+    let echo = json!({"object_attributes": {"note": note}, "merge_request": {"iid": 7}});
+    let echo = crate::gitlab::parse_webhook("Note Hook", &echo);
+    assert!(matches!(echo, crate::WebhookContent::Nothing(_)), "the comment starts no run");
 }
 
 #[test]
