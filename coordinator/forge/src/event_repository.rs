@@ -17,6 +17,9 @@ pub struct EventRepository {
     pub name: String,
     /// The forge's permanent ID of the repository, if it is a number.
     pub id: Option<u64>,
+    /// The path of the web page on GitLab. A name can have any number of parts there, so the end of
+    /// a URL does not identify a repository.
+    gitlab_path: Option<String>,
 }
 
 impl EventRepository {
@@ -33,13 +36,15 @@ impl EventRepository {
                 format!("{}/{}", text(found, "project.key"), text(found, "slug"))
             }
             Forge::GitLab => match text(found, "path_with_namespace") {
-                path if path.is_empty() => last_two_segments(&text(found, "web_url")),
+                path if path.is_empty() => path_of(&text(found, "web_url")).to_owned(),
                 path => path,
             },
             Forge::Git => return None,
         };
-        (!name.trim_matches('/').is_empty())
-            .then(|| EventRepository { name, id: number(found, "id") })
+        let gitlab_path =
+            (forge == Forge::GitLab).then(|| path_of(&text(found, "web_url")).to_lowercase());
+        let id = number(found, "id");
+        (!name.trim_matches('/').is_empty()).then_some(EventRepository { name, id, gitlab_path })
     }
 
     /// Returns whether this is the stored repository. The host is ignored, because a server can have
@@ -47,13 +52,24 @@ impl EventRepository {
     pub fn is(&self, stored: &Repository) -> bool {
         let url = to_web_url(&stored.url).to_lowercase();
         let url = url.trim_end_matches('/').trim_end_matches(".git");
-        // A directory can be a mirror with any name. Its first event shows which repository it is.
-        let is_new_directory =
-            stored.forge_id.is_none() && (url.starts_with("file://") || url.starts_with('/'));
-        url.ends_with(&format!("/{}", self.name.to_lowercase()))
-            || (self.id.is_some() && self.id == stored.forge_id)
-            || is_new_directory
+        let name = self.name.to_lowercase();
+        let has_name = match &self.gitlab_path {
+            // The path of a mirror need not contain the owner.
+            _ if url.starts_with("file://") || url.starts_with('/') => {
+                url.rsplit('/').next() == name.rsplit('/').next()
+                    && stored.forge_id.is_none_or(|known| self.id.is_none_or(|id| id == known))
+            }
+            Some(page) => [&*name, page].contains(&path_of(url)),
+            None => url.ends_with(&format!("/{name}")),
+        };
+        has_name || (self.id.is_some() && self.id == stored.forge_id)
     }
+}
+
+/// Returns the part of a URL after its host.
+fn path_of(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.split_once('/').map_or("", |(_, path)| path.trim_matches('/'))
 }
 
 fn last_two_segments(url: &str) -> String {
@@ -98,14 +114,32 @@ mod tests {
     }
 
     #[test]
+    fn a_gitlab_project_is_not_one_of_a_subgroup() {
+        let project =
+            json!({"path_with_namespace": "acme/app", "web_url": "https://host/lab/acme/app"});
+        let event = EventRepository::parse(Forge::GitLab, &json!({"project": project})).unwrap();
+        for (url, expected) in [
+            ("https://host/lab/acme/app.git", true),
+            ("git@host:acme/app.git", true),
+            ("https://host/lab/acme/acme/app", false),
+            ("git@host:acme/acme/app.git", false),
+        ] {
+            let stored = Repository { url: url.to_owned(), ..Repository::default() };
+            assert_eq!(event.is(&stored), expected, "{url}");
+        }
+    }
+
+    #[test]
     fn the_id_recognises_a_renamed_repository_and_the_origin_of_a_mirror() {
-        let event = EventRepository { name: "acme/shop".to_owned(), id: Some(7) };
+        let event =
+            EventRepository { name: "acme/shop".to_owned(), id: Some(7), gitlab_path: None };
         for (url, forge_id, expected) in [
             ("https://host/acme/app", Some(7), true),
             ("https://host/acme/app", Some(8), false),
             ("https://host/acme/app", None, false),
-            ("file:///srv/mirror.git", None, true),
-            ("file:///srv/mirror.git", Some(8), false),
+            ("file:///srv/shop.git", None, true),
+            ("file:///srv/shop.git", Some(8), false),
+            ("file:///srv/app.git", None, false),
         ] {
             let stored = Repository { url: url.to_owned(), forge_id, ..Repository::default() };
             assert_eq!(event.is(&stored), expected, "{url} {forge_id:?}");

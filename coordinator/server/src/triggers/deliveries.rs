@@ -181,9 +181,9 @@ impl Api {
             && matches!(meaning, WebhookContent::Events(_))
         {
             meaning = WebhookContent::Nothing(format!(
-                "the event is about another repository, {:.200}; if this one was renamed, use: \
-                 tenon repos add NEW-URL --name {}",
-                other.name, repository.name
+                "the event is about another repository, {:.200}; to start its runs, add it with \
+                 `tenon repos add`",
+                other.name
             ));
         }
         let forge_id = named.filter(|named| named.is(&repository)).and_then(|named| named.id);
@@ -192,7 +192,8 @@ impl Api {
         let has_web_address = repository.has_web_address();
         let news = StoredRepository {
             api: repository.api.clone().or(api),
-            forge_id: repository.forge_id.or(forge_id),
+            // After a rename, another repository can take the name.
+            forge_id: forge_id.or(repository.forge_id),
             forge: repository.forge.or(sent.self_hosted_forge().filter(|_| has_web_address)),
             awaits_webhook: false,
             ..repository.clone()
@@ -243,7 +244,7 @@ impl Api {
         };
         let known = StoredRepository {
             api: known.api.clone().or_else(|| news.api.clone()),
-            forge_id: known.forge_id.or(news.forge_id),
+            forge_id: news.forge_id.or(known.forge_id),
             forge: known.forge.or(news.forge),
             awaits_webhook: false,
             ..known
