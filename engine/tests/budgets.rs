@@ -648,6 +648,16 @@ fn the_work_of_other_commands_does_not_skip_the_finally_tasks_of_a_replaced_run(
 }
 
 #[test]
+fn a_long_error_counts_for_each_task_that_it_ends() {
+    let mut sim = Sim::new(cached_matrix(&[], Vec::new()));
+    for work in sim.engine.pending_work_of(RUN) {
+        let Work::Place { attempt, .. } = work else { continue };
+        sim.apply(Command::Reject { time: sim.now, attempt, message: text(200) });
+    }
+    fails_alone(sim, SIZE);
+}
+
+#[test]
 fn the_messages_of_steps_count_towards_the_size_of_the_run() {
     let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
     run.context.get_or_insert_default().has_warm_caches = true;

@@ -135,10 +135,23 @@ fn add_stored(
     }
 }
 
+/// Fails if the description of an object's source is too large. The status of each TaskRun and step
+/// that uses the object repeats it.
+fn check_source(source: &serde_json::Value) -> std::result::Result<(), String> {
+    const MAX_BYTES: usize = 4 << 10;
+    let size = tenon_tekton::budget::Budget::new().charge_reading(source);
+    if size.is_ok_and(|size| size <= MAX_BYTES) {
+        return Ok(());
+    }
+    Err(format!("the address of the object exceeds the limit of {} KiB", MAX_BYTES >> 10))
+}
+
 fn add_answer(submission: &mut Submission, reference: &Reference, found: &FetchedReference) {
     let key = reference.key();
-    let object =
-        found.text.clone().and_then(|text| parse_object(&found.what, &text, &submission.flags));
+    let checked = check_source(&found.source);
+    let source = checked.is_ok().then(|| found.source.clone()).unwrap_or_default();
+    let text = checked.and_then(|()| found.text.clone());
+    let object = text.and_then(|text| parse_object(&found.what, &text, &submission.flags));
     let error = match (reference.kind, object) {
         ("Task", Ok(Object::Task(task))) => {
             submission.tasks.insert(key.clone(), *task);
@@ -158,7 +171,7 @@ fn add_answer(submission: &mut Submission, reference: &Reference, found: &Fetche
     };
     let resolved = ResolvedReference {
         what: found.what.clone(),
-        source: found.source.clone(),
+        source,
         error,
         start: found.start,
         duration_ms: found.duration_ms,
@@ -266,5 +279,14 @@ mod tests {
         let task = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\nspec: {}\n";
         assert!(why(task).contains("referenced object t: missing field(s)"), "{}", why(task));
         assert!(why("").contains("empty"));
+    }
+
+    #[test]
+    fn only_a_huge_source_is_refused() {
+        use serde_json::json;
+        let source =
+            |path| json!({"uri": "u".repeat(2000), "digest": {"sha1": "0"}, "entryPoint": path});
+        assert!(super::check_source(&source(json!("task/build.yaml"))).is_ok());
+        assert!(super::check_source(&source(json!(vec![0; 200]))).is_err());
     }
 }

@@ -430,7 +430,12 @@ impl Run {
         let retry = may_retry
             && state.may_retry(verdict)
             && self.materials.budget.charge(&(state.status(), verdict)).is_ok()
-            && TaskPosition::charge(position.as_ref(), &self.materials.budget).is_ok();
+            && TaskPosition::charge(position.as_ref(), &self.materials.budget).is_ok()
+            // The events of each attempt repeat the task's kind, names and matrix.
+            && (!self.header.has_generation_15_limits() || {
+                let event = self.custom_event(index, Kind::TaskRetry, now);
+                self.materials.budget.charge_copies(&event, 2).is_ok()
+            });
         let (start, begun) = (state.start, state.begun.unwrap_or(state.start));
         if let Some(printed) = state.attempt.printed {
             let mut event = self.custom_event(index, Kind::StepEnd, now);

@@ -1,7 +1,7 @@
 //! The results of attempts, which steps write to files.
 
 use serde::Serialize;
-use tenon_tekton::budget::{Budget, ELEMENT_SIZE, Exceeded};
+use tenon_tekton::budget::{Budget, ELEMENT_SIZE, Exceeded, OBJECT_SIZE};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::results::{Artifacts, StepOutput, TaskResults, task_results};
 use tenon_tekton::substitute::escape_markup;
@@ -56,7 +56,8 @@ pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
         end.artifacts = None;
     }
     let has_limits = ctx.header.has_generation_15_limits();
-    if charge_results(end, budget).is_err() || (has_limits && charge_escapes(end, budget).is_err())
+    if charge_results(end, budget).is_err()
+        || (has_limits && charge_other_forms(end, budget).is_err())
     {
         end.task_results.clear();
         end.step_results.clear();
@@ -74,16 +75,19 @@ fn charge_results(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
     })
 }
 
-/// Charges the escape sequences with which the termination message repeats the results of a step.
-fn charge_escapes(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
+/// Charges the escape sequences with which the termination message repeats the results of a step,
+/// and the entries of object results, which need more memory than the items of a list.
+fn charge_other_forms(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
     let growth = |character: char| match character {
         '"' | '\\' | '\n' | '\t' => 3,
         '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\x1f' => 6,
         _ => 0,
     };
     let results = end.task_results.iter().chain(&end.step_results);
+    let objects = results.clone().filter(|(_, text)| text.starts_with('{'));
+    let entries: usize = objects.map(|(_, text)| text.matches(',').count()).sum();
     let characters = results.flat_map(|(name, text)| name.chars().chain(text.chars()));
-    match characters.map(growth).sum() {
+    match characters.map(growth).sum::<usize>() + entries * (OBJECT_SIZE - ELEMENT_SIZE) {
         0 => Ok(()),
         bytes => budget.charge_size(bytes),
     }
