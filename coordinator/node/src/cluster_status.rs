@@ -110,6 +110,11 @@ impl Handle {
         Readiness::Ready
     }
 
+    /// Returns whether this node belongs to a cluster whose leader it does not know.
+    pub fn lacks_leader(&self) -> bool {
+        self.member().is_some_and(|member| member.standing.raft().leader.is_none())
+    }
+
     /// Returns the current values of the gauge metrics. Does not block the thread.
     pub fn gauges(&self) -> Gauges {
         let Some(member) = self.member() else { return Gauges::default() };

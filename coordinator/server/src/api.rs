@@ -438,7 +438,16 @@ impl Api {
             return Err(stopping_error());
         }
         let late = context.deadline + Duration::from_millis(50);
-        tokio::time::timeout_at(late, answer).await.unwrap_or_else(|_| Err(Fault::deadline()))
+        let Ok(answer) = tokio::time::timeout_at(late, answer).await else {
+            // On a busy machine, the operation can be too late to name this cause itself.
+            let no_quorum = tenon_replica::coordinator::RequestError::NoQuorum;
+            return Err(if self.node.lacks_leader() {
+                no_quorum.into()
+            } else {
+                Fault::deadline()
+            });
+        };
+        answer
     }
 }
 

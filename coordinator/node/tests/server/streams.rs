@@ -167,7 +167,7 @@ async fn reading_without_following_needs_a_quorum() {
     }
     let request = |stale: bool| {
         let mut request = tonic::Request::new(SubscribeRequest::default());
-        request.set_timeout(Duration::from_millis(500));
+        request.set_timeout(Duration::from_secs(1));
         if stale {
             request.metadata_mut().insert("tenon-stale", "true".parse().unwrap());
         }
