@@ -149,7 +149,7 @@ fn check_source(source: &serde_json::Value) -> std::result::Result<(), String> {
 fn add_answer(submission: &mut Submission, reference: &Reference, found: &FetchedReference) {
     let key = reference.key();
     let checked = check_source(&found.source);
-    let source = checked.is_ok().then(|| found.source.clone()).unwrap_or_default();
+    let source = if checked.is_ok() { found.source.clone() } else { serde_json::Value::Null };
     let text = checked.and_then(|()| found.text.clone());
     let object = text.and_then(|text| parse_object(&found.what, &text, &submission.flags));
     let error = match (reference.kind, object) {
