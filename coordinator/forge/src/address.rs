@@ -46,16 +46,25 @@ pub fn split_owner_and_name(url: &str) -> Option<(String, String)> {
     let path = match url.split_once("://") {
         Some(("http" | "https", rest)) => rest.split_once('/')?.1,
         // For a directory, the owner is the name of its parent directory.
-        _ => {
-            let start = url.trim_end_matches('/').rmatch_indices('/').nth(1);
-            start.map_or(url, |(at, _)| &url[at + 1..])
-        }
+        _ => last_two_segments(url),
     };
     let path = path.trim_end_matches('/').to_lowercase();
     // Bitbucket Data Center has all repositories below `/scm/`.
     let path = path.strip_prefix("scm/").filter(|rest| rest.contains('/')).unwrap_or(&path);
     let (owner, name) = path.rsplit_once('/')?;
     Some((owner.to_owned(), name.strip_suffix(".git").unwrap_or(name).to_owned()))
+}
+
+/// Returns the last two segments of a URL or path, such as `acme/app`.
+pub(crate) fn last_two_segments(url: &str) -> &str {
+    let url = url.trim_end_matches('/');
+    url.rmatch_indices('/').nth(1).map_or(url, |(at, _)| &url[at + 1..])
+}
+
+/// Returns the path of a URL, without slashes at its ends.
+pub(crate) fn path_of(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.split_once('/').map_or("", |(_, path)| path.trim_matches('/'))
 }
 
 /// Returns the URL without the user name and password, so that it can be shown in messages.

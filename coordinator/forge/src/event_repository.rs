@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use crate::address::to_web_url;
+use crate::address::{last_two_segments, path_of, to_web_url};
 use crate::forge::Forge;
 use crate::json::{number, text, value_at};
 use crate::repository::Repository;
@@ -30,8 +30,8 @@ impl EventRepository {
         let places = if forge == Forge::GitLab { &["project"] } else { &places[..] };
         let found = places.iter().find_map(|place| value_at(body, place))?;
         let name = match forge {
-            Forge::GitHub | Forge::Gitea => last_two_segments(&text(found, "html_url")),
-            Forge::Bitbucket => last_two_segments(&text(found, "links.html.href")),
+            Forge::GitHub | Forge::Gitea => last_two_segments(&text(found, "html_url")).to_owned(),
+            Forge::Bitbucket => last_two_segments(&text(found, "links.html.href")).to_owned(),
             Forge::BitbucketServer => {
                 format!("{}/{}", text(found, "project.key"), text(found, "slug"))
             }
@@ -64,17 +64,6 @@ impl EventRepository {
         };
         has_name || (self.id.is_some() && self.id == stored.forge_id)
     }
-}
-
-/// Returns the part of a URL after its host.
-fn path_of(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.split_once('/').map_or("", |(_, path)| path.trim_matches('/'))
-}
-
-fn last_two_segments(url: &str) -> String {
-    let url = url.trim_end_matches('/');
-    url.rmatch_indices('/').nth(1).map_or(url, |(at, _)| &url[at + 1..]).to_owned()
 }
 
 #[cfg(test)]

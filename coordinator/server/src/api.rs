@@ -19,6 +19,7 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_replica::command::{Cancel, Command, Decide, Release};
+use tenon_replica::coordinator::RequestError;
 use tenon_replica::metrics::Metrics;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -438,16 +439,12 @@ impl Api {
             return Err(stopping_error());
         }
         let late = context.deadline + Duration::from_millis(50);
-        let Ok(answer) = tokio::time::timeout_at(late, answer).await else {
-            // On a busy machine, the operation can be too late to name this cause itself.
-            let no_quorum = tenon_replica::coordinator::RequestError::NoQuorum;
-            return Err(if self.node.lacks_leader() {
-                no_quorum.into()
-            } else {
-                Fault::deadline()
-            });
-        };
-        answer
+        match tokio::time::timeout_at(late, answer).await {
+            Ok(answer) => answer,
+            // The operation normally reports a missing quorum itself, but is late on a busy machine.
+            Err(_) if self.node.lacks_leader() => Err(RequestError::NoQuorum.into()),
+            Err(_) => Err(Fault::deadline()),
+        }
     }
 }
 

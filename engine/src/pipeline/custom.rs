@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenon_tekton::budget::Exceeded;
 use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::pipelinerun::is_custom_task;
 use tenon_tekton::rejection::Rejection;
@@ -414,6 +415,15 @@ impl Run {
         }
     }
 
+    /// Charges the events that end an attempt and start the next one. Both contain the task's kind,
+    /// names and matrix params, which can be large.
+    fn charge_retry_events(&self, index: usize, now: Time) -> Result<(), Exceeded> {
+        if !self.header.has_generation_15_limits() {
+            return Ok(());
+        }
+        self.materials.budget.charge_copies(&self.custom_event(index, Kind::TaskRetry, now), 2)
+    }
+
     /// Ends an attempt of a CustomRun. If the task can be retried, the next attempt starts.
     /// Otherwise, the CustomRun ends.
     fn end_custom_attempt(
@@ -431,11 +441,7 @@ impl Run {
             && state.may_retry(verdict)
             && self.materials.budget.charge(&(state.status(), verdict)).is_ok()
             && TaskPosition::charge(position.as_ref(), &self.materials.budget).is_ok()
-            // The events of each attempt repeat the task's kind, names and matrix.
-            && (!self.header.has_generation_15_limits() || {
-                let event = self.custom_event(index, Kind::TaskRetry, now);
-                self.materials.budget.charge_copies(&event, 2).is_ok()
-            });
+            && self.charge_retry_events(index, now).is_ok();
         let (start, begun) = (state.start, state.begun.unwrap_or(state.start));
         if let Some(printed) = state.attempt.printed {
             let mut event = self.custom_event(index, Kind::StepEnd, now);

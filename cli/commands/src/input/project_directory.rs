@@ -32,12 +32,6 @@ impl ProjectDirectory {
         Ok(ProjectDirectory { root, handle })
     }
 
-    /// Opens a directory as the root. Fails if its absolute path contains a link.
-    pub fn open_absolute(root: &Path) -> io::Result<ProjectDirectory> {
-        let handle = ConfinedDir::open_without_links(root)?;
-        Ok(ProjectDirectory { root: root.to_owned(), handle })
-    }
-
     /// Opens the repository that contains a directory, because the projects of a repository may
     /// share files. Without a repository, opens the project or the working directory that contains
     /// it, or else the directory itself. The home directory does not count as any of these.

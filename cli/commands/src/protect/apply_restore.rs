@@ -8,16 +8,15 @@ use std::sync::Arc;
 
 use tenon_blobs::{
     Error, Filter, FoundEntry, Ignore, Inventory, LocalStore, Options, SaveResult, SnapshotId,
-    SnapshotIndex, remove, restore, restore_into, save,
+    SnapshotIndex, remove, restore, save,
 };
 use tenon_confined::ConfinedDir;
 
 use super::entry_states::EntryStates;
 use super::restore_plan::{KeptEntry, Plan};
-use super::scan::exclude_state_directory;
+use super::scan::{bound_directory_options, exclude_state_directory};
 use super::store::io_failure;
 use crate::exit::{Exit, Failure};
-use crate::input::ProjectDirectory;
 
 /// The name of the staging directory into which old file versions are restored before being moved
 /// to their final names.
@@ -60,7 +59,7 @@ impl Restoration<'_> {
         let options = Options {
             ignore: exclude_state_directory(Ignore::default(), state_dir, self.path),
             filter: Filter::new(includes),
-            ..super::scan::bound_directory_options()
+            ..bound_directory_options()
         };
         let saved = save(self.path, self.packs, index, &options)?;
         self.check_saved(&saved)?;
@@ -126,8 +125,7 @@ impl Restoration<'_> {
     pub fn apply(&self, index: Option<&SnapshotIndex>) -> Result<(), Failure> {
         self.put_former_versions()?;
         let only = self.plan.restored.clone();
-        let options =
-            Options { only_paths: Some(Arc::new(only)), ..super::scan::bound_directory_options() };
+        let options = Options { only_paths: Some(Arc::new(only)), ..bound_directory_options() };
         let is_restored = !self.plan.restored.is_empty();
         remove(self.path, &self.plan.removed)
             .and_then(|()| match is_restored {
@@ -154,8 +152,6 @@ impl Restoration<'_> {
             return Ok(());
         }
         let staging = self.path.join(STAGING_DIRECTORY);
-        let cannot_create = |error| io_failure("create", &staging, &error);
-        let directory = ProjectDirectory::open_absolute(self.path).map_err(cannot_create)?;
         let top = self.open()?;
         let remove_staging = || {
             let removed = top.remove_tree(STAGING_DIRECTORY);
@@ -165,14 +161,14 @@ impl Restoration<'_> {
         remove_staging()?;
         let all = wanted.iter().flat_map(|from| self.wanted.subtree(from)).map(|(path, _)| path);
         let all: BTreeSet<PathBuf> = all.map(Path::to_owned).collect();
-        let options = Options { only_paths: Some(Arc::new(all)), ..Options::default() };
-        let opened =
-            directory.create_directory(Path::new(STAGING_DIRECTORY)).map_err(cannot_create)?;
-        let made = restore_into(self.snapshot, &opened, &staging, self.packs, None, &options);
+        let options = Options { only_paths: Some(Arc::new(all)), ..bound_directory_options() };
+        let made = restore(self.snapshot, &staging, self.packs, None, &options);
         made.map_err(|error| explain_denied(error, self.path))?;
         let moved = self.former_versions().try_for_each(|(from, to)| {
-            let renamed = directory.rename(&Path::new(STAGING_DIRECTORY).join(from), to);
-            renamed.map_err(|error| io_failure("create", &self.path.join(to), &error))
+            let target = self.path.join(to);
+            ConfinedDir::create_without_links(target.parent().unwrap_or(self.path))
+                .and_then(|_| top.rename(Path::new(STAGING_DIRECTORY).join(from), to))
+                .map_err(|error| io_failure("create", &target, &error))
         });
         moved.and(remove_staging())
     }

@@ -23,7 +23,7 @@ use super::repositories::Repositories;
 use super::restore_output::{RestoreOutcome, print_outcomes};
 use super::restore_plan::{Plan, PlanInput, create_plan};
 use super::save_filter::SaveFilter;
-use super::scan::{ScanScope, estimate_end, exclude_state_directory};
+use super::scan::{ScanScope, bound_directory_options, estimate_end, exclude_state_directory};
 use super::store::ProtectionStore;
 use super::undo::undo_restore;
 use crate::args::RunsRestoreArgs;
@@ -342,7 +342,7 @@ fn add_new_entries(
     let options = Options {
         ignore: exclude_state_directory(Ignore::default(), context.state_dir, &directory.path),
         filter: SaveFilter::new(&directory.path).to_filter(),
-        ..super::scan::bound_directory_options()
+        ..bound_directory_options()
     };
     let present = Inventory::of_directory(&directory.path, index, &options)?;
     let is_kept = |path: &Path| {

@@ -18,7 +18,7 @@ use super::ownership::grant_access;
 use super::record::{Record, SavedDirectory};
 use super::save_filter::SaveFilter;
 use super::save_progress::run_save;
-use super::scan::exclude_state_directory;
+use super::scan::{bound_directory_options, exclude_state_directory};
 use super::store::{ProtectionStore, create_private, io_failure, usable_limit};
 use super::workspaces::{Access, BoundDirectory, bind_workspace, bound_directories};
 use crate::args::{ProtectArgs, ProtectMode};
@@ -212,7 +212,7 @@ impl SaveJob {
             max_read_bytes: packs.free()?.saturating_sub(self.limits.protect_free.0),
             progress,
             cancel: self.cancel.clone(),
-            ..super::scan::bound_directory_options()
+            ..bound_directory_options()
         };
         let saved = self.save(packs, path, &options)?;
         let (mut left_out, ignored) = filter.choices();
@@ -245,7 +245,7 @@ impl SaveJob {
             ignore: exclude_state_directory(stays, &self.state_dir, &bound.path),
             progress,
             cancel: self.cancel.clone(),
-            ..super::scan::bound_directory_options()
+            ..bound_directory_options()
         };
         let saved = self.save(packs, &bound.path, &options)?;
         if let Some(first) = saved.unreadable.first() {

@@ -79,20 +79,14 @@ pub fn check_bound_directories(submission: &Submission) -> Result<(), Failure> {
 /// Fails if the path of a bound directory now contains a link. It had none when the user bound it, so
 /// a step may have created the link through another workspace.
 pub fn check_bound_directory(path: &Path) -> Result<(), Failure> {
-    // The directory itself may be missing behind the link.
-    let Some(target) = path.ancestors().find_map(|part| {
-        Some(
-            part.read_link()
-                .ok()?
-                .join(path.strip_prefix(part).ok()?)
-                .components()
-                .collect::<PathBuf>(),
-        )
-    }) else {
+    // Each parent is checked too, because the directory may not exist in the target of a link.
+    let Some((link, target)) =
+        path.ancestors().find_map(|part| Some((part, part.read_link().ok()?)))
+    else {
         return Ok(());
     };
-    let (path, target) = (path.display(), target.display());
-    let message = format!("the workspace {path} is now a link to {target}");
+    let (path, link, target) = (path.display(), link.display(), target.display());
+    let message = format!("cannot use the workspace {path}: {link} is now a link to {target}");
     Err(Failure::new(Exit::Usage, message)
         .code(codes::WORKSPACE_LINK)
         .hint("restore the directory, or bind it again with -w NAME=DIR"))

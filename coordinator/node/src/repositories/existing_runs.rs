@@ -164,10 +164,7 @@ impl RepositoryWorker {
             source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
         };
         let all = self.handle.find_related_runs(related_runs).await?;
-        let is_main = |run: &Run| {
-            let origin = run.origin.as_ref();
-            run.main_branch && !origin.is_some_and(|it| it.submitter_params || it.outdated)
-        };
+        let is_main = |run: &Run| run.main_branch && !tenon_query::is_unrepresentative(run);
         let (main, others): (Vec<Run>, Vec<Run>) =
             all.into_iter().filter(|run| run.ended_at.is_some()).partition(is_main);
         let over = main.iter().skip(keep as usize).chain(others.iter().skip(keep as usize));
