@@ -199,7 +199,7 @@ impl Engine {
     }
 
     /// Returns the work of the latest command.
-    pub fn work(&self) -> CommandWork {
+    pub fn last_command_work(&self) -> CommandWork {
         self.work
     }
 

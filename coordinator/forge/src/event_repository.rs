@@ -49,7 +49,7 @@ impl EventRepository {
 
     /// Returns whether this is the stored repository. The host is ignored, because a server can have
     /// several names. The ID recognises a repository that was renamed.
-    pub fn is(&self, stored: &Repository) -> bool {
+    pub fn matches(&self, stored: &Repository) -> bool {
         let url = to_web_url(&stored.url).to_lowercase();
         let url = url.trim_end_matches('/').trim_end_matches(".git");
         let name = self.name.to_lowercase();
@@ -96,7 +96,7 @@ mod tests {
             for owner in ["acme", "me", "eve"] {
                 for (forge, body) in bodies(owner) {
                     let found = EventRepository::parse(forge, &body).unwrap();
-                    assert_eq!(found.is(&stored), owner == "acme", "{url} {body}");
+                    assert_eq!(found.matches(&stored), owner == "acme", "{url} {body}");
                 }
             }
         }
@@ -114,7 +114,7 @@ mod tests {
             ("git@host:acme/acme/app.git", false),
         ] {
             let stored = Repository { url: url.to_owned(), ..Repository::default() };
-            assert_eq!(event.is(&stored), expected, "{url}");
+            assert_eq!(event.matches(&stored), expected, "{url}");
         }
     }
 
@@ -131,7 +131,7 @@ mod tests {
             ("file:///srv/app.git", None, false),
         ] {
             let stored = Repository { url: url.to_owned(), forge_id, ..Repository::default() };
-            assert_eq!(event.is(&stored), expected, "{url} {forge_id:?}");
+            assert_eq!(event.matches(&stored), expected, "{url} {forge_id:?}");
         }
     }
 }

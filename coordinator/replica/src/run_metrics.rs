@@ -54,7 +54,7 @@ struct TektonResult {
     waited_ms: Option<i64>,
     /// The repository for whose alerts the result counts, or the empty text for a manual run. `None`
     /// if the run must neither cause nor silence an alert.
-    alerts_of: Option<String>,
+    alert_repository: Option<String>,
 }
 
 /// Returns whether a run shows the state of a main branch, a tag or a pipeline without a repository.
@@ -81,7 +81,9 @@ impl TektonResult {
         };
         let name = |name: Option<&str>| name.unwrap_or_default().to_owned();
         Some(TektonResult {
-            alerts_of: origin.filter(|it| counts_for_alerts(it)).map(|it| it.repository.clone()),
+            alert_repository: origin
+                .filter(|it| counts_for_alerts(it))
+                .map(|it| it.repository.clone()),
             namespace: name(event.namespace.as_deref()),
             pipeline: if is_part { name(event.pipeline_name()) } else { String::new() },
             task: match (is_run, is_part) {
@@ -185,7 +187,7 @@ impl RunMetrics {
 
     fn count_for_tekton(&self, fared: TektonResult) {
         let is_run = fared.task.is_empty();
-        if let Some(repository) = &fared.alerts_of
+        if let Some(repository) = &fared.alert_repository
             && is_run
             && fared.status != "cancelled"
         {

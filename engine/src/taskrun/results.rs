@@ -57,7 +57,7 @@ pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
     }
     let has_limits = ctx.header.has_generation_15_limits();
     if charge_results(end, budget).is_err()
-        || (has_limits && charge_other_forms(end, budget).is_err())
+        || (has_limits && charge_escapes_and_entries(end, budget).is_err())
     {
         end.task_results.clear();
         end.step_results.clear();
@@ -77,7 +77,7 @@ fn charge_results(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
 
 /// Charges the escape sequences with which the termination message repeats the results of a step,
 /// and the entries of object results, which need more memory than the items of a list.
-fn charge_other_forms(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
+fn charge_escapes_and_entries(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
     let growth = |character: char| match character {
         '"' | '\\' | '\n' | '\t' => 3,
         '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\x1f' => 6,

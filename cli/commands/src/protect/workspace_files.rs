@@ -62,8 +62,8 @@ pub fn read_files(
     copy.finish()
 }
 
-fn list_entry(from: &Path, found: &Found<'_>) -> Result<Entry, Failure> {
-    let Found { path, meta, .. } = found;
+fn list_entry(from: &Path, found: &WorkspaceEntry<'_>) -> Result<Entry, Failure> {
+    let WorkspaceEntry { path, meta, .. } = found;
     let target = meta.is_symlink().then(|| found.read_link()).transpose();
     Ok(Entry {
         path: path.to_path_buf(),
@@ -91,7 +91,7 @@ struct DirectoryWalker<'a> {
 }
 
 /// A file or directory of the workspace.
-struct Found<'a> {
+struct WorkspaceEntry<'a> {
     parent: &'a ConfinedDir,
     name: &'a OsStr,
     /// The path relative to the top directory of the workspace.
@@ -99,13 +99,13 @@ struct Found<'a> {
     meta: &'a Metadata,
 }
 
-impl Found<'_> {
+impl WorkspaceEntry<'_> {
     fn read_link(&self) -> io::Result<PathBuf> {
         fs::read_link(descriptor_path(self.parent).join(self.name))
     }
 }
 
-type Visitor<'a> = dyn FnMut(&Found<'_>) -> Result<(), Failure> + 'a;
+type Visitor<'a> = dyn FnMut(&WorkspaceEntry<'_>) -> Result<(), Failure> + 'a;
 
 impl DirectoryWalker<'_> {
     /// Visits the selected path's parent directories, then the path itself and its contents in
@@ -126,7 +126,7 @@ impl DirectoryWalker<'_> {
             if self.is_left_out(&path) || !is_last && !meta.is_dir() {
                 return Err(absent());
             }
-            each(&Found { parent, name, path: &path, meta: &meta })?;
+            each(&WorkspaceEntry { parent, name, path: &path, meta: &meta })?;
             if is_last && !meta.is_dir() {
                 return Ok(());
             }
@@ -155,7 +155,7 @@ impl DirectoryWalker<'_> {
             if meta.file_type().is_socket() {
                 continue;
             }
-            each(&Found { parent, name, path: &path, meta: &meta })?;
+            each(&WorkspaceEntry { parent, name, path: &path, meta: &meta })?;
             if meta.is_dir() {
                 self.walk_directory(&path, each)?;
             }
@@ -213,8 +213,8 @@ impl<'a> DirectoryCopy<'a> {
         })
     }
 
-    fn copy_entry(&mut self, found: &Found<'_>) -> Result<(), Failure> {
-        let Found { name, path, meta, .. } = *found;
+    fn copy_entry(&mut self, found: &WorkspaceEntry<'_>) -> Result<(), Failure> {
+        let WorkspaceEntry { name, path, meta, .. } = *found;
         let (from, shown) = (self.from.join(path), self.to.join(path));
         let parent = self.target.subdirectory(path.parent().unwrap_or(path));
         let parent = parent.map_err(io_failure_at("write", &shown))?;

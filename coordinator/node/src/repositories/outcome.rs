@@ -31,7 +31,7 @@ pub struct DeliveryOutcome {
     pub oversized_runs: usize,
     /// The error of a submission that has timed out. Further runs wait, because the result of this
     /// one is unknown.
-    pub timeout: Option<String>,
+    pub timeout_error: Option<String>,
     runs: usize,
     file_bytes: usize,
 }

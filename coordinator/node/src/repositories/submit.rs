@@ -86,7 +86,7 @@ impl Handle {
         outcome: &mut DeliveryOutcome,
     ) -> Result<Result<StartedRun, Vec<TriggerResult>>, StepError> {
         outcome.check_oversized_runs()?;
-        if let Some(timeout) = &outcome.timeout {
+        if let Some(timeout) = &outcome.timeout_error {
             return Err(StepError::Temporary(timeout.clone()));
         }
         let mut bytes = 0;
@@ -120,7 +120,7 @@ impl Handle {
             }
             Err(fault) => {
                 if fault.code().starts_with("deadline/") {
-                    outcome.timeout = Some(fault.to_string());
+                    outcome.timeout_error = Some(fault.to_string());
                 }
                 Err(StepError::Temporary(fault.to_string()))
             }

@@ -198,8 +198,8 @@ impl Replica {
             true => self.engine.apply_without_advancing(command),
             false => self.engine.apply(command),
         };
-        effects.entry_work = effects.entry_work.plus(self.engine.work());
-        effects.has_exhausted_tick |= is_tick && self.engine.work().is_exhausted();
+        effects.entry_work = effects.entry_work.plus(self.engine.last_command_work());
+        effects.has_exhausted_tick |= is_tick && self.engine.last_command_work().is_exhausted();
         if let Some(ending) = ending {
             self.end_cache_grant(ending, &events)?;
         }

@@ -177,7 +177,7 @@ impl Api {
                 }
             }
         }
-        if let Some(other) = named.as_ref().filter(|named| !named.is(&repository))
+        if let Some(other) = named.as_ref().filter(|named| !named.matches(&repository))
             && matches!(meaning, WebhookContent::Events(_))
         {
             meaning = WebhookContent::Nothing(format!(
@@ -186,7 +186,7 @@ impl Api {
                 other.name
             ));
         }
-        let forge_id = named.filter(|named| named.is(&repository)).and_then(|named| named.id);
+        let forge_id = named.filter(|named| named.matches(&repository)).and_then(|named| named.id);
         // The API receives the token, so an event must not move it to another server.
         let api = api.filter(|api| is_same_server(api, &repository.url));
         let has_web_address = repository.has_web_address();
