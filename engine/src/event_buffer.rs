@@ -13,7 +13,7 @@ use crate::{RunId, Submission, Time, TraceContext};
 pub(crate) struct EventBuffer {
     next_seq: u64,
     events: Vec<Event>,
-    /// Whether the command leaves it to the next tick to start tasks and to end runs.
+    /// If true, the current command neither starts tasks nor ends runs. The next tick does so.
     pub(crate) delays_runs: bool,
 }
 

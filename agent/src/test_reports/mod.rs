@@ -60,7 +60,7 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places)).await;
     let (tested, mut warnings) = read.unwrap_or_default();
     for warning in &warnings {
-        // The step has chosen the name of the file.
+        // The warning can contain a file name from the step, which must not add a line.
         attempt.sink.note(&format!("warning: {}", warning.replace('\n', "\\n"))).await;
     }
     warnings.truncate(MAX_WARNINGS);

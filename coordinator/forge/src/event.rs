@@ -97,8 +97,8 @@ pub struct Event {
     pub skipped: bool,
     /// Whether the event was triggered by the "Re-run" button of a GitHub check.
     pub is_rerun: bool,
-    /// Whether the event may have changed a pull request without pushing to it, for example by
-    /// marking it as ready for review.
+    /// `true` if the event does not prove a push to the pull request. For example, the pull request
+    /// was only marked as ready for review.
     pub is_edit: bool,
     /// Whether the event opens a pull request. Its author may not have pushed the commits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -17,8 +17,8 @@ pub struct EventRepository {
     pub name: String,
     /// The forge's permanent ID of the repository, if it is a number.
     pub id: Option<u64>,
-    /// The path of the web page on GitLab. A name can have any number of parts there, so the end of
-    /// a URL does not identify a repository.
+    /// The path of the project's web page, for GitLab only. GitLab has nested groups, so whole
+    /// paths must be compared.
     gitlab_path: Option<String>,
 }
 

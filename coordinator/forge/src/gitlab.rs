@@ -120,8 +120,8 @@ fn parse_comment(body: &Value) -> Result<Event, String> {
     })
 }
 
-/// The invisible end of a comment that replaces a commit status. Such a comment must not start a
-/// run, which would write the next one.
+/// The invisible suffix of the comments that Tenon writes instead of a commit status. Tenon ignores
+/// these comments, because each run that they started would write another one.
 pub(crate) const STATUS_NOTE_MARK: &str = "<!-- tenon status -->";
 
 /// Parses a commit comment event. Such a comment can start runs for the latest commit of a branch.

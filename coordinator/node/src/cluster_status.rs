@@ -110,7 +110,7 @@ impl Handle {
         Readiness::Ready
     }
 
-    /// Returns whether this node belongs to a cluster whose leader it does not know.
+    /// Returns `true` if this node is a member of a cluster and knows no leader.
     pub fn lacks_leader(&self) -> bool {
         self.member().is_some_and(|member| member.standing.raft().leader.is_none())
     }

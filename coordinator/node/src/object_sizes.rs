@@ -18,16 +18,16 @@ const OBJECT_BYTES: usize = 1 << 10;
 /// The limit of the cluster, as a multiple of the limit of a namespace.
 const FULL_NAMESPACES: usize = 16;
 
-/// For each kind, the bytes that this coordinator may add before it measures the objects of all
-/// namespaces again. This is at most the limit of one namespace, because other coordinators also
-/// add objects.
+/// For each kind, the number of bytes that this coordinator may still add before it measures all
+/// objects again. The number never exceeds the limit of one namespace, because other coordinators
+/// add objects too.
 #[derive(Default)]
 pub(crate) struct ClusterRoom(Mutex<BTreeMap<String, usize>>);
 
 impl Handle {
-    /// Returns `change`, unless it would grow the objects of its kind beyond `limit` bytes in its
-    /// namespace, or beyond the limit of the cluster. Concurrent changes are checked independently,
-    /// so together they can exceed a limit.
+    /// Checks that the objects of the changed kind stay within their size limits, and returns
+    /// `change`. `limit` is the limit of one namespace in bytes. The check does not see concurrent
+    /// changes, so the total can exceed a limit slightly.
     pub async fn check_object_sizes(
         &self,
         change: ObjectChange,
@@ -94,8 +94,8 @@ impl Handle {
         Ok(())
     }
 
-    /// Calls `visit` with the key of each object, its content if it is stored encrypted, and its
-    /// estimated memory.
+    /// Calls `visit` for each object with its key, its decrypted content and its estimated memory.
+    /// The content is `None` for objects that are not encrypted.
     fn visit_sizes(
         &self,
         kind: &str,
@@ -122,7 +122,8 @@ fn too_large(key: &ObjectKey, place: &str, size: usize, limit: usize) -> Fault {
     Fault::new(codes::TOO_LARGE_NAMESPACE, message)
 }
 
-/// Estimates the memory of an object from its stored bytes, and from its content if they are encrypted.
+/// Estimates the memory of an object in bytes. `decrypted` is the content of an encrypted object,
+/// whose structure is not visible in the `stored` bytes.
 fn object_size(stored: &[u8], decrypted: Option<&Value>) -> usize {
     OBJECT_BYTES
         + decrypted.map_or_else(

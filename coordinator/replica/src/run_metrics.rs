@@ -52,12 +52,13 @@ struct TektonResult {
     took_ms: i64,
     /// The time in milliseconds between the submission and the start of the run or task.
     waited_ms: Option<i64>,
-    /// The repository for whose alerts the result counts, or the empty text for a manual run. `None`
-    /// if the run must neither cause nor silence an alert.
+    /// The `repository` label of the alert metrics, which is empty for a manual run. `None` if the
+    /// run does not count for alerts.
     alert_repository: Option<String>,
 }
 
-/// Returns whether a run shows the state of a main branch, a tag or a pipeline without a repository.
+/// Returns whether a run's result counts for alerts. Only manual runs and representative runs of
+/// main branches and tags count.
 fn counts_for_alerts(origin: &VerifiedOrigin) -> bool {
     let is_tag = origin.git_ref.starts_with("refs/tags/");
     origin.is_representative() && (origin.is_reported_by_default() || is_tag)

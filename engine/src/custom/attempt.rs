@@ -208,8 +208,8 @@ impl CustomAttempt {
         false
     }
 
-    /// Returns the size in bytes of the data that the run keeps of the executor's responses. The
-    /// status and the PipelineTask repeat the texts and results.
+    /// Returns the bytes that the run stores for the executor's responses. The reason, message and
+    /// results count three times, because the status and the PipelineTask have copies.
     pub(crate) fn size_of_responses(&self) -> usize {
         let results = self.results.iter().map(|(name, text)| name.len() + text.len() + OBJECT_SIZE);
         self.state.0.len() + 3 * (self.reason.len() + self.message.len() + results.sum::<usize>())

@@ -163,7 +163,7 @@ impl Run {
     }
 
     /// Applies new information about an attempt of a custom task, such as a response from its
-    /// executor. Returns whether the run must advance, as after the end of the attempt.
+    /// executor. Returns `true` if the attempt has ended or the run has exceeded its budget.
     fn apply_custom_update(
         &mut self,
         now: Time,

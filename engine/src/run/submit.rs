@@ -104,7 +104,7 @@ impl Run {
         let budget = Budget::with_ceiling(ceiling);
         let mut charged = budget.charge_size(ceiling.and(materials_size).unwrap_or(0));
         if header.has_generation_15_limits() {
-            // The tasks keep the results of a rerun twice more.
+            // The results of a rerun count three times, because its tasks store two copies.
             charged = charged
                 .and_then(|()| budget.charge(&(&step_actions, &service_accounts, &resolved)))
                 .and_then(|()| budget.charge_copies(&rerun, 3));

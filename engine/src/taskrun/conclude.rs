@@ -34,8 +34,9 @@ impl TaskRunOutcome {
     }
 }
 
-/// Charges a long message, which the status and the events repeat. The error of a remote reference
-/// can end any number of TaskRuns. Short messages are covered by the size of the TaskRun.
+/// Charges the message of a verdict if it is long, and returns the verdict or `LimitExceeded`. The
+/// message counts three times, because the status and the events have copies. Short messages are
+/// included in the size of the TaskRun.
 fn charge_message(verdict: TaskRunOutcome, ctx: &Context<'_>) -> TaskRunOutcome {
     const FREE_BYTES: usize = 1 << 10;
     let length = verdict.message.len();

@@ -48,8 +48,8 @@ pub(super) fn artifacts(steps: &[StepProgress]) -> Artifacts {
     all
 }
 
-/// Charges everything that a run keeps of a step's end, and removes the parts that do not fit. The
-/// attempt then fails when it ends.
+/// Charges the artifacts, results and message of an ended step to the run's budget. Removes those
+/// that exceed the budget, in which case the attempt fails with `LimitExceeded`.
 pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
     let budget = &ctx.materials.budget;
     if charge_artifacts(end, budget).is_err() {
@@ -75,8 +75,8 @@ fn charge_results(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
     })
 }
 
-/// Charges the escape sequences with which the termination message repeats the results of a step,
-/// and the entries of object results, which need more memory than the items of a list.
+/// Charges the memory that results need beyond their length. Special characters become escape
+/// sequences in the termination message, and each entry of an object result becomes a map entry.
 fn charge_escapes_and_entries(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
     let growth = |character: char| match character {
         '"' | '\\' | '\n' | '\t' => 3,

@@ -24,7 +24,8 @@ const COMMON_FLAGS: OFlags =
 /// machine.
 const UNSAVED_XATTR: &[u8] = b"security.selinux";
 
-/// Opens the directory that is saved or changed. See [`crate::Options::refuses_links`].
+/// Opens the root directory of a save or removal. If `refuses_links` is true, `dir` must be
+/// absolute and must not contain a symbolic link.
 pub fn open_top(dir: &Path, refuses_links: bool) -> std::io::Result<OwnedFd> {
     let found = match refuses_links {
         true => tenon_confined::ConfinedDir::open_without_links(dir)?,

@@ -53,8 +53,7 @@ impl ConfinedDir {
         Ok(ConfinedDir(rustix::fs::open(path, flags, Mode::empty())?.into()))
     }
 
-    /// Opens a directory by an absolute path of which somebody else may control any part. Fails if
-    /// the path contains a link.
+    /// Opens a directory by its absolute path. Fails if any part of the path is a symbolic link.
     pub fn open_without_links(path: &Path) -> io::Result<ConfinedDir> {
         resolve::open_without_links(path, Missing::Fail)
     }

@@ -105,8 +105,8 @@ pub fn estimate_end(
     EntryStates(changed.0.into_iter().map(estimate).collect())
 }
 
-/// Returns the options for saving or restoring a bound directory. A step can have interrupted a
-/// restore there, or can replace a part of its path with a link.
+/// Returns the options for saving or restoring a bound directory. They refuse links in the
+/// directory's path, which a step may have created, and accept an interrupted restore.
 pub fn bound_directory_options() -> Options {
     Options { unfinished: true, refuses_links: true, ..Options::default() }
 }

@@ -68,7 +68,8 @@ impl Destination {
         project.create_directory(&project.resolve(existing)?.join(missing).join(subdirectory))
     }
 
-    /// Returns the project in which the path must stay, because it looks like a path in it.
+    /// Returns the project if the typed path is relative and, ignoring links, stays inside it.
+    /// Links must then not lead out of the project.
     fn project(&self) -> Option<ProjectDirectory> {
         let is_upward =
             |part: &Component<'_>| matches!(part, Component::CurDir | Component::ParentDir);
@@ -79,7 +80,7 @@ impl Destination {
         is_inside.then_some(project)
     }
 
-    /// The files of an interrupted download do not count.
+    /// Fails if the directory contains files, unless they are from an interrupted download.
     fn check_empty(&self, directory: &Path) -> Result<(), Failure> {
         match std::fs::read_dir(directory).map(|mut entries| entries.next().is_none()) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -153,7 +153,7 @@ impl RepositoryWorker {
     ) -> Result<(), StepError> {
         let handle = self.handle.clone();
         let origin = blocking(move || handle.listed_origin(latest)).await?;
-        // An older commit can have a lower limit than its branch has now.
+        // The `max-keep-runs` of an older commit must not delete the current runs of its branch.
         let Some(origin) = origin.filter(|origin| origin.is_representative()) else {
             return Ok(());
         };

@@ -8,7 +8,7 @@ use super::StepError;
 
 /// The maximum number of runs that one delivery starts.
 const MAX_RUNS: usize = 500;
-/// The number of runs that exceed their budget after which a delivery starts no further ones.
+/// A delivery stops starting runs after this many of them have exceeded their budget.
 const MAX_OVERSIZED_RUNS: usize = 2;
 /// The maximum total size of the files in `.tekton/` of all commits of one delivery, in bytes.
 const MAX_FILE_BYTES: usize = 128 << 20;
@@ -29,8 +29,8 @@ pub struct DeliveryOutcome {
     pub waiting_reason: Option<String>,
     /// The number of runs that have exceeded their budget at their start.
     pub oversized_runs: usize,
-    /// The error of a submission that has timed out. Further runs wait, because the result of this
-    /// one is unknown.
+    /// The error message of a submission that has timed out. That run may be oversized, so the
+    /// remaining runs wait until the delivery is processed again.
     pub timeout_error: Option<String>,
     runs: usize,
     file_bytes: usize,
@@ -70,7 +70,7 @@ impl DeliveryOutcome {
         })
     }
 
-    /// Fails if the delivery has used up its work on runs that have exceeded their budget.
+    /// Fails if too many runs of the delivery have exceeded their budget.
     pub fn check_oversized_runs(&self) -> Result<(), StepError> {
         if self.oversized_runs >= MAX_OVERSIZED_RUNS {
             return Err(StepError::Permanent(format!(

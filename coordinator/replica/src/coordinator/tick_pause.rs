@@ -7,7 +7,7 @@
 /// The longest pause in milliseconds. A tick can seem slow because the process was suspended.
 const MAX_PAUSE_MS: u64 = 10_000;
 
-/// All times are monotonic.
+/// The state of the pause. All times are readings of the monotonic clock in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum TickPause {
     #[default]

@@ -229,7 +229,7 @@ mod tests {
         })
     }
 
-    /// Returns the last proposal.
+    /// Returns the encoded command of the last `Output::Propose` in `outputs`.
     fn proposal(outputs: Vec<Output>) -> Option<Vec<u8>> {
         outputs.into_iter().rev().find_map(|output| match output {
             Output::Propose { proposal, .. } => Some(proposal),

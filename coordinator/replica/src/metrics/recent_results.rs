@@ -54,8 +54,8 @@ impl Pipelines {
         }
     }
 
-    /// Removes a pipeline of the owner with the most pipelines, unless that would leave it with
-    /// fewer than `newcomer`. Returns whether a pipeline was removed.
+    /// Evicts a pipeline of the owner that has the most, if that owner has at least two more than
+    /// `newcomer`. Returns whether a pipeline was evicted.
     fn make_room_for(&mut self, newcomer: &Owner) -> bool {
         let mut counts = BTreeMap::<&Owner, usize>::new();
         for (owner, _) in self.0.keys() {

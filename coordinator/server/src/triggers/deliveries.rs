@@ -192,7 +192,7 @@ impl Api {
         let has_web_address = repository.has_web_address();
         let news = StoredRepository {
             api: repository.api.clone().or(api),
-            // After a rename, another repository can take the name.
+            // The newest ID wins, because a new repository can reuse the name of a renamed one.
             forge_id: forge_id.or(repository.forge_id),
             forge: repository.forge.or(sent.self_hosted_forge().filter(|_| has_web_address)),
             awaits_webhook: false,
@@ -230,8 +230,8 @@ impl Api {
         Ok(delivery_message(name, &known))
     }
 
-    /// Records that a repository's webhook works. Fills in the repository's forge, API URL and
-    /// ID from the delivery, if they are not known yet.
+    /// Records that a repository's webhook works, and stores the repository's ID from the delivery.
+    /// Also stores the forge and API URL, if they are not known yet.
     async fn store_repository_details(
         &self,
         news: &StoredRepository,

@@ -91,8 +91,8 @@ pub fn restore(
     restore_into(id, &opened.map_err(Error::io("create", dir))?, dir, store, previous, options)
 }
 
-/// Like [`restore`], for a directory whose path somebody else can change. `dir` only names it in
-/// errors.
+/// Like [`restore`], but writes to the open directory `opened`. The path `dir` is only used in
+/// error messages.
 pub fn restore_into(
     id: SnapshotId,
     opened: &ConfinedDir,

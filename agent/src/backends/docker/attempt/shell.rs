@@ -131,8 +131,8 @@ impl InteractiveContainers for DockerContainers<'_> {
 }
 
 impl DockerBackend {
-    /// Fails if a step has replaced a file that Docker reads at the start of a container with a
-    /// named pipe or a device. The daemon would wait for it forever.
+    /// Fails if `/etc/passwd` or `/etc/group` in a container is a named pipe, a device or a socket.
+    /// Docker reads both files when it starts the container, and would block on such a file.
     async fn check_account_files(&self, container: &str) -> Result<(), Failure> {
         /// The bits of Go's `FileMode` for a device, a named pipe and a socket.
         const SPECIAL_FILES: u32 = 0b111 << 24;
