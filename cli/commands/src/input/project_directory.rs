@@ -133,7 +133,7 @@ impl ProjectDirectory {
     /// links. An existing file is an error unless `replace` is true.
     pub fn create_file(&self, relative: &Path, replace: bool) -> io::Result<File> {
         self.reject_links(relative)?;
-        let parent = self.create_parent(relative)?;
+        let parent = self.create_directory(relative.parent().unwrap_or(relative))?;
         // Unlike `ConfinedDir::create_new`, this respects the user's umask. It follows no link either.
         let name = relative.file_name().unwrap_or_default();
         match File::create_new(descriptor_path(&parent).join(name)) {
@@ -144,13 +144,6 @@ impl ProjectDirectory {
             }
             created => created,
         }
-    }
-
-    /// Moves a file or directory, and creates the parents of its new path. Both paths are relative
-    /// to the root. The new path must not lead through a link.
-    pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.create_parent(to)?;
-        self.handle.rename(from, to)
     }
 
     /// Creates and opens a directory, by its path relative to the root. Follows no links.
@@ -164,10 +157,6 @@ impl ProjectDirectory {
             return Err(io::Error::other(message));
         }
         found.into_directory()
-    }
-
-    fn create_parent(&self, relative: &Path) -> io::Result<ConfinedDir> {
-        self.create_directory(relative.parent().unwrap_or(relative))
     }
 }
 
@@ -204,7 +193,7 @@ mod tests {
         }
         for path in ["in/file", "out/file", "../file", "dangling"] {
             assert!(project.create_file(Path::new(path), true).is_err(), "{path}");
-            assert!(project.rename(Path::new("src/file"), &Path::new(path).join("x")).is_err());
+            assert!(project.create_directory(Path::new(path)).is_err());
         }
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
     }
