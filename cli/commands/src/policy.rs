@@ -78,12 +78,6 @@ pub fn create_policy(
 pub fn add_workspaces(policy: &mut Policy, state_dir: &Path, id: RunId, run: &RunObject) {
     let copies = copies_directory(state_dir, id);
     policy.grants.push(HostPermission::HostPath(copies.display().to_string()));
-    // The directory may not exist yet.
-    let real = copies.ancestors().find_map(|parent| {
-        let mut real = parent.canonicalize().ok()?;
-        real.extend(copies.strip_prefix(parent).ok()?);
-        Some(real)
-    });
-    policy.workspace_directories.extend(real);
+    policy.workspace_directories.push(copies);
     policy.workspace_directories.extend(local_directories(run).into_iter().map(Into::into));
 }

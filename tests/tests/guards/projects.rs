@@ -354,6 +354,20 @@ fn a_restore_does_not_create_a_bound_directory_behind_a_link() {
 }
 
 #[test]
+fn a_shell_opens_the_copy_of_a_workspace_if_the_state_directory_is_behind_a_link() {
+    let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "false"))]);
+    let link = checkout.0.dir().join("link");
+    fs::create_dir(checkout.0.dir().join("real")).unwrap();
+    symlink("real", &link).unwrap();
+    let tenon = |args: &[&str]| {
+        finish(checkout.command(args).env("TENON_STATE_DIR", link.join("state")).spawn().unwrap())
+    };
+    tenon(&["run", "-f", "run.yaml", "-w", "w=src:copy"]).expect(5);
+    let shell = tenon(&["shell", "latest", "--", "cat", "/w/marker"]).expect(0);
+    assert!(shell.stdout.contains("public"), "{shell:?}");
+}
+
+#[test]
 fn a_shell_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
     let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "false"))]);
     checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src"]).expect(5);

@@ -24,10 +24,15 @@ use crate::machine;
 use crate::runs::{Destination, WorkspaceFiles};
 
 /// Returns the directory that contains the workspace copies of a run. Each copy is in a
-/// subdirectory with the name of the workspace.
+/// subdirectory with the name of the workspace. The path has no links, even if it does not exist yet.
 pub fn copies_directory(state_dir: &Path, run: RunId) -> PathBuf {
     let copies = ProtectionStore::new(state_dir).copies(run);
-    copies.canonicalize().unwrap_or(copies)
+    let real = copies.ancestors().find_map(|parent| {
+        let mut real = parent.canonicalize().ok()?;
+        real.extend(copies.strip_prefix(parent).ok()?);
+        Some(real)
+    });
+    real.unwrap_or(copies)
 }
 
 /// Lists the workspace files under the path `only`. If `to` is set, copies them into that new
