@@ -124,6 +124,18 @@ fn the_results_of_a_custom_task_count_towards_the_size_of_the_run() {
 }
 
 #[test]
+fn the_events_of_custom_tasks_count_towards_the_size_of_the_run() {
+    let reference = json!({"apiVersion": "example.dev/v1", "kind": "K".repeat(500_000)});
+    let values: Vec<String> = (0..60).map(|number| number.to_string()).collect();
+    let matrix = json!({"params": [{"name": "n", "value": values}]});
+    let task = custom("c", json!({"taskRef": reference, "matrix": matrix}));
+    let mut run = pipeline(json!({"tasks": [task]}));
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let sim = Sim::new(run);
+    assert_eq!(sim.engine.outcome(RUN).unwrap().reason, "LimitExceeded");
+}
+
+#[test]
 fn a_custom_task_is_retried_unless_its_failure_is_permanent() {
     let spec = json!({"tasks": [custom("c", json!({"retries": 3}))]});
     let mut sim = Sim::with_export(pipeline(spec));

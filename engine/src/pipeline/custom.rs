@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_tekton::budget::Exceeded;
 use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::pipelinerun::is_custom_task;
 use tenon_tekton::rejection::Rejection;
@@ -95,6 +94,11 @@ impl Run {
         let mut event = self.custom_event(index, Kind::TaskStart, now);
         let kind = CustomKind::of(&self.custom_runs[index].object);
         event.message = Some(format!("custom task of the kind {kind}, which needs an executor"));
+        if self.header.has_generation_15_limits() {
+            // The kind, names and matrix params can be large, and the attempt's last event repeats
+            // them. If they exceed the budget, the run fails when it advances.
+            let _ = self.materials.budget.charge_copies(&event, 2);
+        }
         log.push(&mut self.header, event);
     }
 
@@ -415,15 +419,6 @@ impl Run {
         }
     }
 
-    /// Charges the events that end an attempt and start the next one. Both contain the task's kind,
-    /// names and matrix params, which can be large.
-    fn charge_retry_events(&self, index: usize, now: Time) -> Result<(), Exceeded> {
-        if !self.header.has_generation_15_limits() {
-            return Ok(());
-        }
-        self.materials.budget.charge_copies(&self.custom_event(index, Kind::TaskRetry, now), 2)
-    }
-
     /// Ends an attempt of a CustomRun. If the task can be retried, the next attempt starts.
     /// Otherwise, the CustomRun ends.
     fn end_custom_attempt(
@@ -440,8 +435,7 @@ impl Run {
         let retry = may_retry
             && state.may_retry(verdict)
             && self.materials.budget.charge(&(state.status(), verdict)).is_ok()
-            && TaskPosition::charge(position.as_ref(), &self.materials.budget).is_ok()
-            && self.charge_retry_events(index, now).is_ok();
+            && TaskPosition::charge(position.as_ref(), &self.materials.budget).is_ok();
         let (start, begun) = (state.start, state.begun.unwrap_or(state.start));
         if let Some(printed) = state.attempt.printed {
             let mut event = self.custom_event(index, Kind::StepEnd, now);
