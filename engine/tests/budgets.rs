@@ -590,20 +590,27 @@ fn the_name_of_a_sidecar_has_a_limit() {
 }
 
 #[test]
-fn the_escape_sequences_of_results_count_towards_the_size_of_the_run() {
-    for (character, fits) in [("x", true), ("<", false), ("\u{1}", false)] {
+fn the_escapes_and_entries_of_results_count_towards_the_size_of_the_run() {
+    let repeated = |character: &str| character.repeat(10 << 20);
+    let entries = vec!["a"; 200_000].join(",");
+    for (name, result, fits) in [
+        ("plain text", repeated("x"), true),
+        ("markup", repeated("<"), false),
+        ("control characters", repeated("\u{1}"), false),
+        ("list", format!("[{entries}]"), true),
+        ("object", format!("{{{entries}}}"), false),
+    ] {
         let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
         run.context.get_or_insert_default().has_warm_caches = true;
         let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
         sim.settle();
-        let (attempt, step_results) =
-            (sim.attempt("t"), writes(&[("r", &character.repeat(10 << 20))]));
+        let (attempt, step_results) = (sim.attempt("t"), writes(&[("r", &result)]));
         sim.step_ended(
             &attempt,
             StepEnd { step: "s".to_owned(), step_results, ..StepEnd::default() },
         );
         sim.end(&attempt, Outcome::Ran);
-        assert_eq!(sim.finish().reason != "LimitExceeded", fits, "{character:?}");
+        assert_eq!(sim.finish().reason != "LimitExceeded", fits, "{name}");
     }
 }
 

@@ -127,6 +127,32 @@ async fn a_run_with_the_params_of_a_comment_does_not_displace_a_run_of_the_main_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_rerun_of_an_older_commit_does_not_apply_its_limit_of_kept_runs() {
+    let mut team = Team::start().await;
+    team.start_agent().await;
+    let mut runs = Vec::new();
+    for keep in [1, 50, 50] {
+        let run = team.push("main", &build("", &format!("{KEY}/max-keep-runs: '{keep}'"))).await;
+        team.node().wait_for_run_status(&run, "succeeded").await;
+        runs.push(run);
+    }
+    rerun_successfully(&team, &runs[0]).await;
+
+    // The deletion for this later branch shows that the end of the rerun was processed.
+    let file = build("", &format!("{KEY}/max-keep-runs: '1'"));
+    let deleted = team.push("other", &file).await;
+    team.node().wait_for_run_status(&deleted, "succeeded").await;
+    team.push("other", &file).await;
+    let path = format!("/v1/runs/{deleted}");
+    wait_until("the deletion", async || (team.node().get(&path).await.status == 404).then_some(()))
+        .await;
+    for run in &runs {
+        assert_eq!(team.get(run).await["status"], "succeeded");
+    }
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_text_of_a_comment_needs_write_permission_and_turns_no_commit_red() {
     let mut team = Team::start().await;
     team.change_repository(json!({"params": [{"name": "level", "value": "1"}]})).await;
