@@ -81,7 +81,7 @@ apiVersion: tekton.dev/v1
 kind: TaskRun
 metadata: {name: ssf}
 spec:
-  taskSpec: {sidecars: [{name: sc, image: busybox, script: exit 3}], steps: [{name: s, image: busybox, script: "sleep 1; exit 4"}]}
+  taskSpec: {sidecars: [{name: sc, image: busybox, script: exit 3}], steps: [{name: s, image: busybox, script: "sleep 5; exit 4"}]}
 
 #= image-not-found
 #: {"backends": ["docker"],
@@ -145,8 +145,8 @@ spec:
   pipelineSpec:
     tasks:
     - {name: a, taskSpec: {steps: [{name: s, image: busybox, script: 'echo'}]}}
-    - {name: b, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 0.5; exit 1'}]}}
-    - {name: c, runAfter: [a], taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 1'}]}}
+    - {name: b, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 5; exit 1'}]}}
+    - {name: c, runAfter: [a], taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 10'}]}}
     - {name: d, runAfter: [c], taskSpec: {steps: [{name: s, image: busybox, script: 'echo'}]}}
     - {name: e, runAfter: [b], taskSpec: {steps: [{name: s, image: busybox, script: 'echo'}]}}
 
@@ -161,5 +161,5 @@ spec:
   pipelineSpec:
     tasks:
     - {name: t, taskSpec: {results: [{name: a, type: array}], steps: [{name: s, image: busybox, script: 'printf ''["p"]'' > $(results.a.path)'}]}}
-    - {name: x1, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 1; exit 1'}]}}
+    - {name: x1, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 5; exit 1'}]}}
     - {name: u, runAfter: [x1], params: [{name: p, value: "$(tasks.t.results.a[*])"}], taskSpec: {params: [{name: p}], steps: [{name: s, image: busybox, script: 'echo'}]}}

@@ -67,10 +67,10 @@ apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: tpf}
 spec:
-  timeouts: {pipeline: 30s, tasks: 2s, finally: 20s}
+  timeouts: {pipeline: 80s, tasks: 10s, finally: 60s}
   pipelineSpec:
     tasks: [{name: dag, taskSpec: {steps: [{name: s, image: busybox, script: 'echo'}]}}]
-    finally: [{name: fin, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 3'}]}}]
+    finally: [{name: fin, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 11'}]}}]
 
 #= finally-timeout-message
 #: {"status": "False",

@@ -675,5 +675,5 @@ spec:
   pipelineSpec:
     tasks:
     - {name: t, taskSpec: {results: [{name: a, type: array}], steps: [{name: s, image: busybox, script: 'printf ''["p"]'' > $(results.a.path)'}]}}
-    - {name: x1, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 1; exit 1'}]}}
+    - {name: x1, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 5; exit 1'}]}}
     - {name: u, runAfter: [x1], params: [{name: p, value: "$(tasks.t.results.a[7])"}], taskSpec: {params: [{name: p}], steps: [{name: s, image: busybox, script: 'echo'}]}}

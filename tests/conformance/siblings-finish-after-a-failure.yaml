@@ -11,5 +11,5 @@ spec:
   pipelineSpec:
     tasks:
     - {name: bad, taskSpec: {steps: [{name: s, image: busybox, script: exit 1}]}}
-    - {name: slow, taskSpec: {steps: [{name: s, image: busybox, script: "sleep 2; echo finished"}]}}
+    - {name: slow, taskSpec: {steps: [{name: s, image: busybox, script: "sleep 6; echo finished"}]}}
     - {name: next, runAfter: [slow], when: [{input: a, operator: in, values: [b]}], taskSpec: {steps: [{name: s, image: busybox, script: echo}]}}

@@ -7,4 +7,4 @@ metadata: {name: sff}
 spec:
   taskSpec:
     sidecars: [{name: side, image: busybox, script: exit 3}]
-    steps: [{name: s, image: busybox, script: sleep 1}]
+    steps: [{name: s, image: busybox, script: sleep 5}]

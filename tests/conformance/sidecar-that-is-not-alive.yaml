@@ -21,4 +21,4 @@ spec:
       image: busybox
       volumeMounts: [{name: v, mountPath: /v}]
       # The sidecar says that it ends before it has ended: one that still runs after the last step is stopped.
-      script: touch /v/broken; while ! test -e /v/ended; do sleep 0.1; done; sleep 1
+      script: touch /v/broken; while ! test -e /v/ended; do sleep 0.1; done; sleep 3

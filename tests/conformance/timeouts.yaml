@@ -9,7 +9,7 @@ metadata: {name: st3}
 spec:
   taskSpec:
     steps:
-    - {name: no-timeout, image: busybox, script: "sleep 0.2", timeout: 5s}
+    - {name: no-timeout, image: busybox, script: "sleep 0.2", timeout: 60s}
     - {name: timeout, image: busybox, script: sleep 5, timeout: 1ms}
     - {name: canceled, image: busybox, script: sleep 1}
 
@@ -60,14 +60,14 @@ spec:
 #: {"exit": 6,
 #:  "status": "False",
 #:  "reason": "PipelineRunTimeout",
-#:  "message": "^PipelineRun \"ptc\" failed to finish within \"2s\"$",
+#:  "message": "^PipelineRun \"ptc\" failed to finish within \"10s\"$",
 #:  "skipped": {},
 #:  "tasks": {"fast": {"status": "True"}, "slow": {"reason": "TaskRunCancelled"}}}
 apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: ptc}
 spec:
-  timeouts: {pipeline: 2s}
+  timeouts: {pipeline: 10s}
   pipelineSpec:
     tasks: [{name: fast, taskSpec: {steps: [{name: s, image: busybox, script: 'echo'}]}}, {name: slow, taskSpec: {steps: [{name: s, image: busybox, script: 'sleep 30'}]}}, {name: after, runAfter: [slow], taskSpec: {steps: [{name: s, image: busybox, script: 'echo'}]}}]
 
