@@ -78,7 +78,7 @@ pub const RECIPES: [Recipe; 10] = [
         excluded_packages: &[],
         tools: StandardTools::Busybox,
         config: &[PATH, "CMD [\"sh\"]"],
-        finish: |_| Ok(()),
+        finish: RootDirectory::remove_nonroot_account,
     },
     Recipe {
         name: "alpine",

@@ -20,6 +20,9 @@ const SHADOW: &str =
     "root:!:19000:0:99999:7:::\nsshd:*:19000:0:99999:7:::\nnonroot:*:19000:0:99999:7:::\n";
 const GROUP: &str =
     "root:x:0:\ndaemon:x:1:\ntty:x:5:\nshadow:x:42:\nnonroot:x:1000:\nnogroup:x:65534:\n";
+/// The path, permissions and content of each file that lists accounts.
+const ACCOUNT_FILES: [(&str, u32, &str); 3] =
+    [("etc/passwd", 0o644, PASSWD), ("etc/group", 0o644, GROUP), ("etc/shadow", 0o600, SHADOW)];
 const NSSWITCH: &str = "passwd: files\ngroup: files\nhosts: files dns\n";
 /// The directories that all images have, and their permissions.
 const DIRECTORIES: [(&str, u32); 16] = [
@@ -72,9 +75,9 @@ impl RootDirectory {
         for name in ["bin", "sbin", "lib", "lib64"] {
             root.create_link(&format!("usr/{name}"), name)?;
         }
-        root.write_file("etc/passwd", 0o644, PASSWD)?;
-        root.write_file("etc/group", 0o644, GROUP)?;
-        root.write_file("etc/shadow", 0o600, SHADOW)?;
+        for (path, mode, content) in ACCOUNT_FILES {
+            root.write_file(path, mode, content)?;
+        }
         root.write_file("etc/nsswitch.conf", 0o644, NSSWITCH)?;
         match recipe.tools {
             StandardTools::Busybox => root.link_busybox_tools()?,
@@ -150,6 +153,15 @@ impl RootDirectory {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Removes the user and the group `nonroot`, so that the ID 1000 has no name.
+    pub fn remove_nonroot_account(&self) -> Result {
+        for (path, mode, content) in ACCOUNT_FILES {
+            let others = content.split_inclusive('\n').filter(|line| !line.starts_with("nonroot:"));
+            self.write_file(path, mode, &others.collect::<String>())?;
+        }
+        Ok(())
     }
 
     /// Creates a container image from the directory, and removes the directory. All files belong to
