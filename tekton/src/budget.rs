@@ -368,6 +368,20 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_item_of_a_list_needs_at_most_three_times_its_charge() {
+        use crate::{k8s, v1};
+        for (name, size) in [
+            ("Volume", size_of::<k8s::Volume>()),
+            ("Sidecar", size_of::<v1::Sidecar>()),
+            ("Step", size_of::<v1::Step>()),
+            ("WorkspaceBinding", size_of::<v1::WorkspaceBinding>()),
+            ("PipelineTaskRunSpec", size_of::<v1::PipelineTaskRunSpec>()),
+        ] {
+            assert!(size <= 3 * OBJECT_SIZE, "{name} has {size} bytes: box its large fields");
+        }
+    }
+
+    #[test]
     fn an_exceeded_budget_refuses_everything_even_after_it_was_stored() {
         let mut budget = Budget::new();
         assert_eq!(budget.charge_size(MAX_SIZE), Ok(()));

@@ -203,11 +203,11 @@ pub fn sidecar_plan(
         rights: rights(context.pod, sidecar.security_context.as_ref())?,
         resources: resources(&sidecar.compute_resources),
         probes: Probes {
-            readiness: sidecar.readiness_probe.clone(),
-            startup: sidecar.startup_probe.clone(),
-            liveness: sidecar.liveness_probe.clone(),
+            readiness: sidecar.readiness_probe.as_deref().cloned(),
+            startup: sidecar.startup_probe.as_deref().cloned(),
+            liveness: sidecar.liveness_probe.as_deref().cloned(),
             ports,
-            lifecycle: sidecar.lifecycle.clone(),
+            lifecycle: sidecar.lifecycle.as_deref().cloned(),
         },
         spec: Spec {
             mode: Mode::Sidecar,

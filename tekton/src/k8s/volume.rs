@@ -20,7 +20,7 @@ object! {
         projected: Option<ProjectedVolumeSource>,
         csi: Option<CsiVolumeSource>,
         downward_api: Option<DownwardApiVolumeSource>,
-        ephemeral: Option<EphemeralVolumeSource>,
+        ephemeral: Option<Box<EphemeralVolumeSource>>,
         image: Value,
         nfs: Value,
         iscsi: Value,
