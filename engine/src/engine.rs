@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::Object;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
 
 use crate::custom::{Decision, DecisionStatus, ExecutorRequest, ExecutorResponse, UndecidedTask};
@@ -119,7 +120,7 @@ impl Engine {
                     let admission = self.admission(now, &mut log, &submission);
                     let ceiling = self.sizes.ceiling_of_new(&submission);
                     let run = Run::submit(now, &mut log, *submission, admission, ceiling);
-                    self.work.add(&run, 0, false);
+                    self.work.add(&run, &Budget::new());
                     self.runs.insert(id, run);
                     self.update_indexes(id);
                 }
@@ -206,11 +207,11 @@ impl Engine {
     pub(crate) fn change(&mut self, id: RunId, now: Time, change: impl FnOnce(&mut Run, Time)) {
         if let Some(run) = self.runs.get_mut(&id) {
             let now = run.clock(now);
-            let (ceiling, size) = (self.sizes.ceiling(run), run.materials.budget.size());
+            let ceiling = self.sizes.ceiling(run);
             run.materials.budget.set_ceiling(ceiling);
-            let was_exceeded = run.materials.budget.is_exceeded();
+            let before = run.materials.budget.clone();
             change(run, now);
-            self.work.add(run, size, was_exceeded);
+            self.work.add(run, &before);
             self.update_indexes(id);
         }
     }

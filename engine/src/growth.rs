@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use tenon_tekton::budget::{MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE};
+use tenon_tekton::budget::{
+    Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE,
+};
 
 use crate::run::Run;
 use crate::{RunId, Submission, VerifiedOrigin};
@@ -118,14 +120,18 @@ fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
 pub struct CommandWork(usize);
 
 impl CommandWork {
-    /// Adds the latest change of a run. Runs of older releases replay without this limit.
-    pub(crate) fn add(&mut self, run: &Run, size_before: usize, was_exceeded: bool) {
-        if run.header.has_generation_15_limits() && !was_exceeded {
+    /// Adds what a run was charged since its budget was `before`. Runs of older releases replay
+    /// without this limit.
+    pub(crate) fn add(&mut self, run: &Run, before: &Budget) {
+        if run.header.has_generation_15_limits() && !before.is_exceeded() {
             let budget = &run.materials.budget;
-            let growth = budget.size().saturating_sub(size_before);
-            // The charge that exceeds a limit is not recorded.
-            let operations =
-                if budget.is_exceeded() { MAX_OPERATIONS } else { budget.operations() };
+            let growth = budget.size().saturating_sub(before.size());
+            let operations = if budget.is_exceeded() {
+                // The charge that exceeds a limit is not recorded.
+                MAX_OPERATIONS
+            } else {
+                budget.operations().saturating_sub(before.operations())
+            };
             self.0 = self.0.saturating_add(operations + growth * OPERATIONS_PER_BYTE);
         }
     }

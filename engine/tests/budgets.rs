@@ -676,3 +676,41 @@ fn the_messages_of_steps_count_towards_the_size_of_the_run() {
     sim.end(&attempt, Outcome::Ran);
     assert_eq!(sim.finish().reason, "LimitExceeded");
 }
+
+#[test]
+fn runs_whose_cache_keys_exceed_their_budgets_share_the_work_limit_of_a_command() {
+    let in_group = |copies: usize| {
+        let mut spec = script(&"$(params.a)".repeat(copies));
+        spec["params"] = json!([{"name": "a", "type": "string", "default": text(200)}]);
+        let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": spec}]}));
+        let annotations = &mut run.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/concurrency-key".into(), "key".into());
+        annotations.insert("tenon.dev/cache".into(), "true".into());
+        run
+    };
+    let mut engine = Engine::new();
+    let first = submit(&mut engine, 1, super::origins::manual(), in_group(1));
+    let queued: Vec<RunId> = (2..5)
+        .map(|number| submit(&mut engine, number, super::origins::manual(), in_group(400)))
+        .collect();
+    let (time, mode, message) = (Time(2), CancelMode::Cancelled, String::new());
+    engine.apply(Command::Cancel { time, run: first, mode, message });
+    for expected in 1..=queued.len() {
+        assert_eq!(queued.iter().filter_map(|run| engine.outcome(*run)).count(), expected);
+        engine.apply(Command::Tick { time });
+    }
+}
+
+#[test]
+fn a_cache_lookup_that_a_busy_command_has_delayed_happens_at_the_next_tick() {
+    let mut run = task_run(json!({"taskSpec": script("true")}));
+    run.run.metadata_mut().annotations.insert("tenon.dev/cache".into(), "true".into());
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let mut engine = Engine::new();
+    engine.apply_without_advancing(Command::Submit { time: Time(1), submission: Box::new(run) });
+    assert!(engine.pending_work_of(RUN).is_empty());
+    let mut restarted = Engine::starting_at(engine.next_seq());
+    restarted.import(&engine.export(RUN).unwrap()).unwrap();
+    restarted.apply(Command::Tick { time: Time(1) });
+    assert!(matches!(restarted.pending_work_of(RUN)[..], [Work::Place { .. }]));
+}

@@ -162,9 +162,13 @@ impl TaskCache {
 
     /// Schedules the lookups for which the tasks of a delayed run are waiting.
     pub(crate) fn resume_lookups(&mut self, run: &Run) {
-        let tickets = run.task_runs.iter().filter_map(|task_run| task_run.memo.as_ref());
-        for ticket in tickets.filter(|ticket| ticket.lookup == LookupState::Waits) {
-            self.schedule_next_lookup(&ticket.fingerprint.key);
+        for (index, task_run) in run.task_runs.iter().enumerate() {
+            let Some(ticket) = &task_run.memo else { continue };
+            match ticket.lookup {
+                LookupState::Asks => self.asking.push_back((run.id(), index)),
+                LookupState::Waits => self.schedule_next_lookup(&ticket.fingerprint.key),
+                _ => {}
+            }
         }
     }
 
@@ -286,13 +290,19 @@ impl Engine {
                 continue;
             };
             let before = ticket.fingerprint.key.clone();
-            let is_woken = ticket.lookup == LookupState::Waits && !searched.contains(&id);
-            if is_woken && (log.delays_runs || self.work.is_exhausted()) {
-                self.memo.waiting.entry(before).or_default().insert((id, index));
+            let is_woken = ticket.lookup == LookupState::Waits;
+            let can_wait = is_woken || run.header.has_generation_15_limits();
+            let is_busy = log.delays_runs || self.work.is_exhausted();
+            if can_wait && is_busy && !searched.contains(&id) {
+                if is_woken {
+                    self.memo.waiting.entry(before).or_default().insert((id, index));
+                }
                 self.change(id, now, |run, _| run.is_delayed = true);
                 continue;
             }
+            let budget = run.materials.budget.clone();
             let found = run.task_fingerprint(index, &self.shared);
+            self.work.add(run, &budget);
             let asker = ((id, index), task_run.name());
             let advice = self.memo.decide_lookup(asker, ticket, found, now.max(run.latest()));
             // Runs of older releases must replay with a separate limit for each lookup.
