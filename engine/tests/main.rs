@@ -6,6 +6,7 @@
 
 mod budgets;
 mod cancel;
+mod charges;
 mod child_pipelines;
 mod claims;
 mod cluster_runs;

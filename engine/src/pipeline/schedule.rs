@@ -171,6 +171,8 @@ impl Run {
 
     /// Ends the PipelineRun because of an error. All active tasks are stopped first.
     fn halt(&mut self, now: Time, log: &mut EventBuffer, why: Rejection) {
+        let charged = self.materials.charge_message(&self.header, &why.message);
+        let why = charged.map_or_else(Rejection::from, |()| why);
         if let Some(pipeline) = &mut self.pipeline {
             pipeline.fatal = Some((why.reason.to_owned(), why.message));
         }

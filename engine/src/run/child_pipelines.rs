@@ -231,6 +231,7 @@ impl Run {
             if why.reason == "CreateRunFailed" {
                 return Err(why);
             }
+            self.materials.charge_message(&self.header, &why.message)?;
             state.forget_tasks();
             state.fatal = Some((why.reason.to_owned(), why.message));
         }

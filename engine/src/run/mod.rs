@@ -20,7 +20,7 @@ pub(crate) use submit::resolve_task_run;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use tenon_tekton::budget::Budget;
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ServiceAccount;
 use tenon_tekton::rejection::Rejection;
@@ -74,6 +74,22 @@ pub(crate) struct RunInputs {
     /// because it is part of the replicated state.
     #[serde(default)]
     pub(crate) budget: Budget,
+}
+
+impl RunInputs {
+    /// Charges the message with which a TaskRun or PipelineRun ends. It counts three times, because
+    /// the status and the events have copies. Short messages are included in the size of the object.
+    pub(crate) fn charge_message(
+        &self,
+        header: &EventHeader,
+        message: &str,
+    ) -> Result<(), Exceeded> {
+        const FREE_BYTES: usize = 1 << 10;
+        if message.len() <= FREE_BYTES || !header.has_generation_15_limits() {
+            return Ok(());
+        }
+        self.budget.charge_size(3 * message.len())
+    }
 }
 
 /// The state of a run, which is a PipelineRun with all its tasks or a single TaskRun.

@@ -106,7 +106,7 @@ impl Run {
         if header.has_generation_15_limits() {
             // The results of a rerun count three times, because its tasks store two copies.
             charged = charged
-                .and_then(|()| budget.charge(&(&step_actions, &service_accounts, &resolved)))
+                .and_then(|()| budget.charge(&(&run, &step_actions, &service_accounts, &resolved)))
                 .and_then(|()| budget.charge_copies(&rerun, 3));
         }
         let refusal = refusal.or(charged.err().map(Rejection::from));

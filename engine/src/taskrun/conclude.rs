@@ -34,19 +34,6 @@ impl TaskRunOutcome {
     }
 }
 
-/// Charges the message of a verdict if it is long, and returns the verdict or `LimitExceeded`. The
-/// message counts three times, because the status and the events have copies. Short messages are
-/// included in the size of the TaskRun.
-fn charge_message(verdict: TaskRunOutcome, ctx: &Context<'_>) -> TaskRunOutcome {
-    const FREE_BYTES: usize = 1 << 10;
-    let length = verdict.message.len();
-    if length <= FREE_BYTES || !ctx.header.has_generation_15_limits() {
-        return verdict;
-    }
-    let charged = ctx.materials.budget.charge_size(3 * length);
-    charged.map_or_else(TaskRunOutcome::limit_exceeded, |()| verdict)
-}
-
 impl TaskRunState {
     /// Takes the attempt from the queue of the run: starts its timeout and creates its Pod
     /// specification. If Tekton would reject the Pod, the attempt ends immediately.
@@ -293,7 +280,8 @@ impl TaskRunState {
         time: Time,
         verdict: TaskRunOutcome,
     ) -> AttemptChange {
-        let verdict = charge_message(verdict, ctx);
+        let charged = ctx.materials.charge_message(ctx.header, &verdict.message);
+        let verdict = charged.map_or_else(TaskRunOutcome::limit_exceeded, |()| verdict);
         // An attempt that was never on an agent has no `task-start` event yet. It is created now.
         let was_given = self.attempt.announced || self.attempt.agent.is_some();
         let began = self.attempt.agent_start.or(self.attempt.start.filter(|_| was_given));
