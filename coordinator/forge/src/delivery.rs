@@ -53,6 +53,9 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
+    /// Whether the delivery was retried after it had failed, so that newer ones can have overtaken it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_retried: bool,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling
     /// the branches.
     pub missed: bool,
@@ -267,6 +270,7 @@ impl Delivery {
         let again = self.again;
         self.repeat();
         self.again = again;
+        self.is_retried = true;
     }
 
     /// Makes the commit status that tracks the run `of` track `rerun` instead. Does nothing unless

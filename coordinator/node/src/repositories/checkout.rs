@@ -175,17 +175,28 @@ impl Checkout {
     ///
     /// A successful fetch proves neither: for `refs/tags/v1`, Git also fetches a branch of this name.
     pub async fn find_exact_ref(&self, names: &[String]) -> Result<Option<String>, StepError> {
+        match self.find_head(names).await? {
+            Some((name, commit)) if commit != self.commit => {
+                Err(StepError::Temporary(format!("{name} has changed while it was read")))
+            }
+            found => Ok(found.map(|(name, _)| name)),
+        }
+    }
+
+    /// Returns whether the branch or tag with this full name still points to the commit.
+    pub async fn is_head_of(&self, name: &str) -> Result<bool, StepError> {
+        let head = self.find_head(&[name.to_owned()]).await?;
+        Ok(head.is_some_and(|(_, commit)| commit == self.commit))
+    }
+
+    /// Returns the first of these full names that is a branch or tag, and its commit.
+    async fn find_head(&self, names: &[String]) -> Result<Option<(String, String)>, StepError> {
         // The second name selects the commit of an annotated tag.
         let patterns = names.iter().flat_map(|name| [name.clone(), format!("{name}^{{}}")]);
         let patterns: Vec<String> = patterns.collect();
         let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
-        let heads = parse_ls_remote(&self.list_remote_refs(&patterns).await?);
-        match names.iter().find_map(|name| heads.get_key_value(&parse_ref_name(name)?)) {
-            Some((name, commit)) if *commit != self.commit => {
-                Err(StepError::Temporary(format!("{name} has changed while it was read")))
-            }
-            found => Ok(found.map(|(name, _)| name.clone())),
-        }
+        let mut heads = parse_ls_remote(&self.list_remote_refs(&patterns).await?);
+        Ok(names.iter().find_map(|name| heads.remove_entry(&parse_ref_name(name)?)))
     }
 
     /// Returns the branch to which `HEAD` of the repository refers, if there is one.

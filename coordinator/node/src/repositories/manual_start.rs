@@ -103,6 +103,7 @@ impl RepositoryRevision {
             main_branch: self.main_branch.as_deref(),
             request: Some(request),
             refuses_comment_text: false,
+            is_outdated: false,
         }
     }
 

@@ -291,6 +291,9 @@ impl RepositoryWorker {
             outcome.add_message(event, remark);
         }
         let main_branch = find_main_branch(checkout, event).await?;
+        let is_repeated_push =
+            (delivery.again > 0 || delivery.is_retried) && event.kind == EventKind::Push;
+        let is_outdated = is_repeated_push && !checkout.is_head_of(&event.full_ref()).await?;
         let _slot = match slot {
             None if runs.iter().any(SelectedRun::adds_files) => {
                 Some(slots.acquire(&repository.namespace).await?)
@@ -306,6 +309,7 @@ impl RepositoryWorker {
             main_branch: main_branch.as_deref(),
             request: None,
             refuses_comment_text,
+            is_outdated,
         };
         for run in &runs {
             match self.start_run(&trigger, run, outcome).await {

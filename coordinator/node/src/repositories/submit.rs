@@ -66,6 +66,8 @@ pub struct RunTrigger<'a> {
     pub request: Option<&'a StartRequest>,
     /// Whether the event is a comment whose params and text must not reach the run.
     pub refuses_comment_text: bool,
+    /// Whether the delivery of a push is processed again after its branch or tag had moved on.
+    pub is_outdated: bool,
 }
 
 /// The YAML files of one run, after their template variables were replaced.

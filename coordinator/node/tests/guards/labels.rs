@@ -36,6 +36,15 @@ async fn rerun_successfully(team: &Team, run: &str) {
     team.node().wait_for_run_status(&text(&rerun["run"]["id"]), "succeeded").await;
 }
 
+/// Repeats the delivery that has started a run, and returns the new run after its success.
+async fn repeat_delivery(team: &Team, run: &str) -> Value {
+    let delivery = text(&team.get(run).await["labels"]["tenon.dev/delivery"]);
+    team.node().post(&format!("/v1/deliveries/{delivery}/repeat"), json!({})).await;
+    let new = started(&outcome(team.node(), "app", &delivery).await).remove("build").unwrap();
+    team.node().wait_for_run_status(&new, "succeeded").await;
+    team.get(&new).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn retest_only_skips_a_pipeline_whose_commit_status_shows_a_success() {
     let mut team = Team::start().await;
@@ -137,6 +146,8 @@ async fn the_rerun_of_an_older_commit_does_not_apply_its_limit_of_kept_runs() {
         runs.push(run);
     }
     rerun_successfully(&team, &runs[0]).await;
+    assert_eq!(repeat_delivery(&team, &runs[0]).await["origin"]["outdated"], true);
+    assert_ne!(repeat_delivery(&team, &runs[2]).await["origin"]["outdated"], true);
 
     // The deletion for this later branch shows that the end of the rerun was processed.
     let file = build("", &format!("{KEY}/max-keep-runs: '1'"));

@@ -133,8 +133,8 @@ impl Index {
         }
     }
 
-    /// Returns the newest run that is later than `run`, has the same pipeline and branch, and is not a
-    /// rerun.
+    /// Returns the newest run that is later than `run`, has the same pipeline and branch, and showed
+    /// the state of the branch without being a rerun.
     pub fn newest_start_after(&self, run: RunId) -> Option<RunId> {
         let earlier = self.rows.get(self.find(run).ok()?)?;
         let runs = &self.repositories.get(&earlier.key.repository)?.all;
@@ -142,7 +142,9 @@ impl Index {
             runs.range((Bound::Excluded(run), Bound::Unbounded)).rev().take(MAX_RECENT_RUNS);
         later
             .filter_map(|run| self.rows.get(self.find(*run).ok()?))
-            .filter(|row| row.is_from_repository && !row.is_rerun)
+            // Nested runs are compared with each other.
+            .filter(|row| row.is_from_repository == earlier.is_from_repository)
+            .filter(|row| !row.is_rerun && !row.is_unrepresentative)
             .find(|row| row.key == earlier.key && row.namespace == earlier.namespace)
             .map(|row| row.run)
     }
@@ -242,6 +244,24 @@ mod tests {
         let activity = index.repository_activity(SHOP, 10);
         let [ci] = &activity.pipelines[..] else { panic!("{activity:?}") };
         (activity.running, ci.newest_run, ci.last_result)
+    }
+
+    #[test]
+    fn the_newest_start_is_of_the_same_kind_and_never_outdated() {
+        let nested = |number, outdated| {
+            let origin = RunOrigin { kind: "parent-run".into(), outdated, ..RunOrigin::default() };
+            Run { origin: Some(origin), pipeline: "child".into(), ..push(number, "failed") }
+        };
+        let mut repeated = push(5, "succeeded");
+        repeated.origin.as_mut().unwrap().outdated = true;
+        let mut index = Index::default();
+        for run in [push(1, "succeeded"), nested(2, false), push(3, "failed"), nested(4, false)] {
+            put(&mut index, &run);
+        }
+        put(&mut index, &repeated);
+        put(&mut index, &nested(6, true));
+        assert_eq!(index.newest_start_after(id(1)), Some(id(3)));
+        assert_eq!(index.newest_start_after(id(2)), Some(id(4)));
     }
 
     #[test]
