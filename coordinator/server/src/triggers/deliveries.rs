@@ -156,15 +156,18 @@ impl Api {
             parse_webhook(headers.clone(), body.clone()).await?;
         if let Some((url, id)) = &of_app {
             match self.find_app_repository(&repository, url, *id, context).await? {
-                // The operator who knows the secret could forge events for another namespace.
+                // The operator who knows the secret could forge events for another namespace, or
+                // for a repository whose events are trusted.
                 Some(meant)
                     if repository.has_restricted_secret
-                        && meant.namespace != repository.namespace
+                        && (meant.namespace != repository.namespace
+                            || !meant.has_restricted_secret)
                         && !sent.is_proved(&meant.secret) =>
                 {
                     meaning = WebhookContent::Nothing(format!(
-                        "repository {url} belongs to another namespace; use the webhook of a \
-                         repository that an operator of the whole cluster has added"
+                        "repository {url} belongs to another namespace, or has the secret of a \
+                         cluster's operator; use the webhook of a repository that an operator of \
+                         the whole cluster has added"
                     ));
                 }
                 Some(meant) => repository = meant,
@@ -276,12 +279,8 @@ impl Api {
             return Ok(None);
         }
         self.barrier(context).await?;
-        let mut all = self.read_all::<StoredRepository>(REPOSITORY, None).await?;
-        // This also compares the private key, because the ID of an App is not secret.
-        all.retain(|it| it.app == receiver.app);
-        let has_id = |it: &&StoredRepository| id.is_some() && it.forge_id == id;
-        let found = all.iter().find(|it| has_page_url(it, url)).or_else(|| all.iter().find(has_id));
-        Ok(found.cloned())
+        let all = self.read_all::<StoredRepository>(REPOSITORY, None).await?;
+        Ok(select_app_repository(all, receiver, url, id))
     }
 
     async fn find_webhook_repository(
@@ -300,6 +299,24 @@ impl Api {
         self.barrier(context).await?;
         Ok(self.read_stored(key).await?.map(|(found, _)| found))
     }
+}
+
+/// Selects the repository with this URL, or else with this ID, among those of the receiver's App.
+fn select_app_repository(
+    mut all: Vec<StoredRepository>,
+    receiver: &StoredRepository,
+    url: &str,
+    id: Option<u64>,
+) -> Option<StoredRepository> {
+    // This also compares the private key, because the ID of an App is not secret.
+    all.retain(|it| it.app == receiver.app);
+    // The ID comes from an event, which the operator of a namespace can forge with a restricted
+    // secret. It must not attract the events that the whole cluster receives.
+    let has_id = |it: &&StoredRepository| {
+        let is_credible = !it.has_restricted_secret || receiver.has_restricted_secret;
+        is_credible && id.is_some() && it.forge_id == id
+    };
+    all.iter().find(|it| has_page_url(it, url)).or_else(|| all.iter().find(has_id)).cloned()
 }
 
 /// Returns the deliveries of repositories, beginning with the newest. Omits the oldest if the list
@@ -372,5 +389,31 @@ pub(super) fn delivery_message(repository: &str, it: &StoredDelivery) -> Deliver
                 message: report.refused.clone(),
             })
             .collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_that_a_namespace_could_forge_attracts_no_events_of_the_cluster() {
+        let repository = |name: &str, forge_id, has_restricted_secret| StoredRepository {
+            name: name.to_owned(),
+            url: format!("https://git.test/o/{name}"),
+            forge_id: Some(forge_id),
+            has_restricted_secret,
+            ..StoredRepository::default()
+        };
+        let hub = repository("hub", 1, false);
+        let all =
+            [repository("web", 9, true), repository("pay", 9, false), repository("x", 8, true)];
+        let select = |name: &str, id| {
+            let url = format!("https://git.test/o/{name}");
+            select_app_repository(all.to_vec(), &hub, &url, Some(id)).map(|found| found.name)
+        };
+        assert_eq!(select("renamed", 9).as_deref(), Some("pay"));
+        assert_eq!(select("private", 8), None);
+        assert_eq!(select("web", 7).as_deref(), Some("web"));
     }
 }

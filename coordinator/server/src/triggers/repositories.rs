@@ -106,6 +106,10 @@ impl Api {
             check_credentials_are_own(&repository, &request)?;
         }
         if is_new || request.secret.as_deref().is_some_and(|secret| !secret.trim().is_empty()) {
+            if repository.has_restricted_secret && !is_limited {
+                // The ID may come from an event that was forged with the earlier secret.
+                repository.forge_id = None;
+            }
             repository.has_restricted_secret = is_limited;
         }
         // Other changes, such as making a repository private, must work while its server is down.
