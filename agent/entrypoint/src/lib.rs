@@ -13,6 +13,7 @@
 pub mod access_list;
 pub mod breakpoint;
 pub mod cache_job;
+pub mod container_processes;
 pub mod frame;
 pub mod fs_group;
 mod image_launch;

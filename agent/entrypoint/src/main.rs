@@ -12,7 +12,7 @@
 //! - `cache` records and restores the owners and times of files in cached directories.
 //! - `fs-group` gives the files of a volume to a group.
 //! - `resolve` tests whether a host name can be resolved.
-//! - `kill-all` kills all processes of a container.
+//! - `kill-all` kills all processes of its own container, and `kill-container` those of another.
 //! - `relay`, `ask` and `connect` act for an agent that shares neither files nor a network with the
 //!   Docker daemon.
 //!
@@ -38,7 +38,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tenon_entrypoint::pinned;
+use tenon_entrypoint::{container_processes, pinned};
 
 /// The name of the PID namespace in which the processes of the host run. Its number is a constant
 /// of the kernel.
@@ -96,6 +96,7 @@ fn main() -> ExitCode {
         },
         (Some("resolve"), Some(name), None) => resolve::resolve(&name.to_string_lossy()),
         (Some("kill-all"), None, None) => kill_all(),
+        (Some("kill-container"), Some(id), None) => kill_container(&id.to_string_lossy()),
         _ => usage(),
     }
 }
@@ -106,7 +107,7 @@ fn usage() -> ExitCode {
          pin PATH... | launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
          lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
          ask HOST PORT | connect HOST PORT | share DIR NOTE | resolve NAME | \
-         take-directories DIR NOTE | cache DIR JOB"
+         take-directories DIR NOTE | cache DIR JOB | kill-container ID"
     );
     ExitCode::from(2)
 }
@@ -154,4 +155,20 @@ fn kill_all() -> ExitCode {
         0 => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
+}
+
+/// Kills every process of the container with this complete ID.
+fn kill_container(id: &str) -> ExitCode {
+    const ID_LENGTH: usize = 64;
+    // A shorter text could occur in the cgroups of other processes.
+    if id.len() != ID_LENGTH {
+        return usage();
+    }
+    let inside =
+        container_processes::all().filter(|&pid| container_processes::is_inside(pid, &[id]));
+    for pid in inside.filter_map(|pid| i32::try_from(pid).ok()) {
+        // SAFETY: kill does not access memory.
+        unsafe { libc::kill(pid, libc::SIGKILL) };
+    }
+    ExitCode::SUCCESS
 }

@@ -231,6 +231,32 @@ fn a_named_pipe_as_an_account_file_does_not_block_a_shell() {
 }
 
 #[test]
+fn a_sidecar_that_blocks_its_probe_with_a_named_pipe_still_ends() {
+    let script = "trap '' TERM; rm /etc/group; mkfifo /etc/group; touch /v/blocked; sleep 600";
+    let mounts = [json!({"name": "v", "mountPath": "/v"})];
+    let mut sidecar = step(script, &mounts);
+    sidecar["name"] = json!("side");
+    sidecar["livenessProbe"] =
+        json!({"exec": {"command": ["true"]}, "periodSeconds": 1, "failureThreshold": 1000});
+    let steps = [step("until test -e /v/blocked; do sleep 0.1; done; sleep 3", &mounts)];
+    let volumes = [json!({"name": "v", "emptyDir": {}})];
+    let spec = json!({"taskSpec": {"volumes": volumes, "sidecars": [sidecar], "steps": steps}});
+    Tenon::docker().run(&task_run(&spec), &[]).expect(0);
+}
+
+#[test]
+fn a_named_pipe_that_blocks_the_start_of_a_step_does_not_prevent_its_timeout() {
+    let tenon = Tenon::docker();
+    let directory = tenon.dir().join("etc");
+    fs::create_dir(&directory).unwrap();
+    assert!(Command::new("mkfifo").arg(directory.join("group")).status().unwrap().success());
+    let workspaces = [json!({"name": "etc", "mountPath": "/etc"})];
+    let task = json!({"workspaces": workspaces, "steps": [step("true", &[])]});
+    let run = task_run(&json!({"timeout": "5s", "taskSpec": task}));
+    tenon.run(&run, &["-w", &format!("etc={}", directory.display())]).expect(6);
+}
+
+#[test]
 fn a_restarted_agent_does_not_read_a_record_through_a_link() {
     let mut fleet = Fleet::start_on(Tenon::host(), 1, &[]);
     let outside = Outside::new(&fleet.tenon);

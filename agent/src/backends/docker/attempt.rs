@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -203,7 +204,14 @@ impl<'a> DockerContainers<'a> {
     }
 
     async fn start_one(&self, id: &str, name: &str) -> Result<(), Failure> {
-        let started = self.backend.docker.start_container(id, None::<StartContainerOptions>).await;
+        let mut start =
+            pin!(self.backend.docker.start_container(id, None::<StartContainerOptions>));
+        let started = tokio::select! {
+            started = &mut start => started,
+            () = self.attempt.cancel.stop.cancelled() => {
+                self.backend.kill_if_blocked(&[id], start).await
+            }
+        };
         started.map_err(|error| Failure::from_docker(&format!("cannot start {name}"), &error))
     }
 
@@ -365,8 +373,9 @@ impl Containers for DockerContainers<'_> {
                 let _ = self.backend.docker.kill_container(id, Some(options)).await;
             }
         };
+        let ids = [id.as_str()];
         tokio::select! {
-            () = sent => {}
+            () = self.backend.kill_if_blocked(&ids, sent) => {}
             _ = wait_until_unavailable(self.backend) => {}
         }
     }

@@ -36,8 +36,18 @@ pub struct HelperTask<'a> {
     pub env: Vec<String>,
     /// The mounts of the helper container, in addition to the entrypoint program.
     pub mounts: Vec<Mount>,
-    /// The container whose PID namespace the helper joins, or `None` for a private PID namespace.
-    pub inside: Option<&'a str>,
+    pub processes: Processes<'a>,
+}
+
+/// The processes that a helper container can see and signal.
+#[derive(Clone, Copy, Default)]
+pub enum Processes<'a> {
+    #[default]
+    Own,
+    /// Those of the container with this ID.
+    OfContainer(&'a str),
+    /// All processes of the daemon's machine. Such a helper must use Tenon's own image.
+    OfMachine,
 }
 
 /// Runs a task of the agent in a helper container, as root and without a network. Returns the exit
@@ -65,7 +75,7 @@ pub async fn run(
             test: Some(vec!["NONE".to_owned()]),
             ..HealthConfig::default()
         }),
-        host_config: Some(host_config(mounts, helper_task.inside)),
+        host_config: Some(host_config(mounts, helper_task.processes)),
         ..ContainerCreateBody::default()
     };
     let created = docker.create_container(None::<CreateContainerOptions>, body).await?;
@@ -87,18 +97,27 @@ pub async fn run(
     started.map(|()| code)
 }
 
-/// Returns the settings of a helper container. `inside` is the container whose PID namespace it
-/// joins.
-pub fn host_config(mounts: Vec<Mount>, inside: Option<&str>) -> HostConfig {
+/// Returns the settings of a helper container.
+pub fn host_config(mounts: Vec<Mount>, processes: Processes<'_>) -> HostConfig {
+    let mut security_options = vec!["no-new-privileges".to_owned()];
+    let pid_mode = match processes {
+        Processes::Own => None,
+        Processes::OfContainer(id) => Some(format!("container:{id}")),
+        Processes::OfMachine => {
+            // Docker's profile forbids signals to a container that has not started completely.
+            security_options.push("apparmor=unconfined".to_owned());
+            Some("host".to_owned())
+        }
+    };
     HostConfig {
         // The helper only has the capabilities to manage files and processes of other users.
-        security_opt: Some(vec!["no-new-privileges".to_owned()]),
+        security_opt: Some(security_options),
         cap_drop: Some(vec!["ALL".to_owned()]),
         cap_add: Some(CAPABILITIES.map(str::to_owned).to_vec()),
         network_mode: Some("none".to_owned()),
         // If the daemon maps user IDs, the helper must still be the root user of the machine.
-        userns_mode: inside.is_none().then(|| "host".to_owned()),
-        pid_mode: inside.map(|id| format!("container:{id}")),
+        userns_mode: (!matches!(processes, Processes::OfContainer(_))).then(|| "host".to_owned()),
+        pid_mode,
         mounts: Some(mounts),
         ..HostConfig::default()
     }

@@ -7,8 +7,7 @@ use std::sync::PoisonError;
 
 use bollard::models::ContainerSummary;
 use bollard::query_parameters::{
-    ListContainersOptionsBuilder, ListImagesOptions, RemoveContainerOptionsBuilder,
-    RemoveImageOptions,
+    ListContainersOptionsBuilder, ListImagesOptions, RemoveImageOptions,
 };
 
 use super::file_access::FileAccess;
@@ -103,9 +102,7 @@ impl DockerBackend {
             containers.iter().filter(|it| key_of(it).is_some_and(|key| orphans.contains(&key)))
         {
             let id = container.id.as_deref().unwrap_or_default();
-            self.kill_frozen_processes(id).await;
-            let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
-            match self.docker.remove_container(id, Some(options)).await {
+            match self.remove_container(id).await {
                 Ok(()) => removed += 1,
                 Err(error) if matches!(error::http_status(&error), Some(404 | 409)) => {}
                 Err(error) => tracing::warn!(%id, %error, "cannot remove a container"),

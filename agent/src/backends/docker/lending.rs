@@ -99,7 +99,7 @@ impl OwnershipHelper for DockerBackend {
         let args = [what, DIRECTORY_MOUNT, RECORD_MOUNT];
         let mounts = helper_mounts(&self.file_access, path, record_path);
         let env = vec![format!("{GROUP_VARIABLE}={}", self.user_mapping.daemon_group(GROUP))];
-        let helper_task = HelperTask { image, args: &args, env, mounts, inside: None };
+        let helper_task = HelperTask { image, args: &args, env, mounts, ..HelperTask::default() };
         let entrypoint_dir = self.file_access.map(&self.entrypoint_dir);
         let done =
             helper::run(&self.docker, &entrypoint_dir, &self.options.owner, helper_task).await;

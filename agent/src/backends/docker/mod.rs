@@ -16,6 +16,7 @@ mod helper;
 mod housekeeping;
 mod ignored_limits;
 mod images;
+mod kill;
 mod labels;
 mod lending;
 mod memory_volumes;
@@ -38,10 +39,7 @@ use std::sync::{Arc, Mutex};
 
 use bollard::Docker;
 use bollard::models::SystemInfo;
-use bollard::query_parameters::{
-    InspectContainerOptions, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
-    RemoveContainerOptionsBuilder,
-};
+use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::future::{BoxFuture, join_all};
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
@@ -63,7 +61,6 @@ use crate::shell::{ShellRequest, Streams};
 use attempt::DockerContainers;
 use file_access::{FileAccess, UserDirectories};
 pub use freeze::freeze_all;
-use helper::HelperTask;
 use images::Images;
 pub(crate) use lending::share_directory;
 use monitor::DaemonMonitor;
@@ -220,9 +217,7 @@ impl DockerBackend {
         // pass removes the rest.
         for _ in 0..1 + usize::from(self.is_podman) {
             let removals = ids.into_iter().map(|id| async move {
-                self.kill_frozen_processes(&id).await;
-                let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
-                let removed = self.docker.remove_container(&id, Some(options)).await;
+                let removed = self.remove_container(&id).await;
                 removed.is_err().then_some(id)
             });
             ids = join_all(removals).await.into_iter().flatten().collect();
@@ -261,53 +256,6 @@ impl DockerBackend {
             if let Err(error) = self.tree_remover.remove(tree).await {
                 tracing::warn!(path = %tree.display(), %error, "cannot remove a directory");
             }
-        }
-    }
-
-    /// Kills a container. Does nothing if the container has already ended.
-    async fn kill(&self, id: &str) {
-        self.kill_frozen_processes(id).await;
-        let options = KillContainerOptionsBuilder::default().signal("SIGKILL").build();
-        let _ = self.docker.kill_container(id, Some(options)).await;
-    }
-
-    /// Kills all processes in a frozen container, for example after the agent's lease has expired.
-    ///
-    /// Docker unfreezes a container before killing its init process. The other processes would then
-    /// run briefly, even though another agent may have taken over the attempt. To prevent this, a
-    /// helper container first sends SIGKILL to every process, which takes effect the moment they
-    /// are unfrozen.
-    async fn kill_frozen_processes(&self, id: &str) {
-        let none = None::<InspectContainerOptions>;
-        // A container that does not exist is not frozen.
-        let Ok(found) = self.docker.inspect_container(id, none).await else { return };
-        let is_frozen = found.state.and_then(|state| state.paused) == Some(true);
-        let Some(image) = found.image.filter(|_| is_frozen) else { return };
-        // The image of the task is the last resort, for example on a full disk.
-        let image = remote::image::ensure(&self.docker).await.unwrap_or(image);
-        let helper_task =
-            HelperTask { image, args: &["kill-all"], inside: Some(id), ..HelperTask::default() };
-        let owner = &self.options.owner;
-        let entrypoint_dir = match &self.remote_files {
-            None => self.file_access.map(&self.entrypoint_dir),
-            Some(remote_files) => match remote_files.helper().await {
-                Ok(helper) => remote_files
-                    .daemon_path(&helper, &self.entrypoint_dir)
-                    .unwrap_or_else(|| self.entrypoint_dir.clone()),
-                Err(error) => {
-                    return tracing::warn!(
-                        container = id, %error,
-                        "cannot start the helper, so a frozen container is killed directly"
-                    );
-                }
-            },
-        };
-        if let Err(error) = helper::run(&self.docker, &entrypoint_dir, owner, helper_task).await {
-            let error = error::error_message(&error);
-            tracing::warn!(
-                container = id, %error,
-                "cannot kill the processes of a frozen container before it resumes"
-            );
         }
     }
 }

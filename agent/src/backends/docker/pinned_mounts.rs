@@ -139,7 +139,7 @@ impl PinnedMounts {
             entrypoint: Some(vec![ENTRYPOINT.to_owned()]),
             cmd: Some(arguments),
             labels: Some(labels),
-            host_config: Some(helper::host_config(mounts, None)),
+            host_config: Some(helper::host_config(mounts, helper::Processes::Own)),
             ..ContainerCreateBody::default()
         };
         let options = CreateContainerOptionsBuilder::default().name(&self.name).build();

@@ -5,6 +5,7 @@
 use std::fs;
 
 use rustix::process::Signal;
+use tenon_entrypoint::container_processes;
 
 use crate::process::Process;
 
@@ -20,14 +21,8 @@ pub(super) fn can_see_all_processes() -> bool {
 /// Kills all processes in the containers with these IDs, without the Docker daemon. Returns the
 /// number of processes that were found. Killed processes can be found again for a short time.
 pub(super) fn kill_in_containers(ids: &[&str]) -> usize {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let found = pids.filter_map(|pid| {
-        // Docker and Podman use the container ID in the name of the container's cgroup.
-        let is_inside = || {
-            let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-            ids.iter().any(|id| groups.contains(id))
-        };
+    let found = container_processes::all().filter_map(|pid| {
+        let is_inside = || container_processes::is_inside(pid, ids);
         is_inside().then(|| Process::open_if(pid, is_inside)).flatten()
     });
     found.inspect(|process| process.signal(Signal::KILL)).count()

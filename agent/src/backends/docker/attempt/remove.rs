@@ -50,8 +50,9 @@ impl DockerContainers<'_> {
             self.pinned.remove_volumes(&backend.docker).await;
             all
         };
+        let ids: Vec<&str> = self.may_live().collect();
         let is_removed = tokio::select! {
-            removed = removed => removed,
+            removed = backend.kill_if_blocked(&ids, removed) => removed,
             _ = wait_until_unavailable(backend) => false,
         };
         if self.attempt.adopted {

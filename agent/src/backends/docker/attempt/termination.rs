@@ -64,7 +64,7 @@ impl DockerContainers<'_> {
         ids.is_empty() || sees_processes && processes::kill_in_containers(&ids) == 0
     }
 
-    fn may_live(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn may_live(&self) -> impl Iterator<Item = &str> {
         let live = self.containers.iter().filter(|it| it.may_be_running.load(Ordering::Relaxed));
         live.map(|container| container.id.as_str())
     }
