@@ -120,8 +120,8 @@ fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
 pub struct CommandWork(usize);
 
 impl CommandWork {
-    /// Adds what a run was charged since its budget was `before`. Runs of older releases replay
-    /// without this limit.
+    /// Adds the work of one change of a run. `before` is a copy of the run's budget from before the
+    /// change. Runs of older releases replay without this limit.
     pub(crate) fn add(&mut self, run: &Run, before: &Budget) {
         if run.header.has_generation_15_limits() && !before.is_exceeded() {
             let budget = &run.materials.budget;

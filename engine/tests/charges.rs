@@ -12,7 +12,8 @@ use super::sim::*;
 const PADDING: usize = 100_000;
 /// The ratio between the memory of a run and its charge that docs/reference/limits.md promises.
 const MAX_RATIO: usize = 3;
-/// The number of tasks that share a definition. It makes a copy for each task exceed the ratio.
+/// The number of tasks that share a definition. It is larger than [`MAX_RATIO`], so the test fails
+/// if each task keeps an uncharged copy of a text.
 const COPIES: usize = 8;
 
 fn metadata(name: &str) -> Value {
@@ -101,13 +102,13 @@ fn sizes(submission: &Value, pointer: &str, padding: usize) -> Option<(usize, us
 #[track_caller]
 fn every_text_is_charged(tasks: Vec<Value>) {
     let submission = submission_with(tasks);
-    // The coordinator chooses the other texts, or limits their length.
+    // Users control the texts in these fields. The coordinator sets or limits all others.
     let of_user = ["/run/", "/tasks/", "/pipelines/", "/step_actions/", "/resolved/"];
     let mut pointers = texts(&submission, "");
     pointers.retain(|it| of_user.iter().any(|at| it.starts_with(at)) && !is_validated_name(it));
     let (mut tried, mut faults) = (0, Vec::new());
     for pointer in pointers {
-        // A changed name can make a task fail, so the smaller run has a changed text too.
+        // Both runs get padding, because any change of a name can make a task fail.
         let [small, large] = [1, PADDING].map(|padding| sizes(&submission, &pointer, padding));
         let (Some(small), Some(large)) = (small, large) else { continue };
         let copies =
@@ -122,7 +123,7 @@ fn every_text_is_charged(tasks: Vec<Value>) {
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
 }
 
-/// Returns whether this is the name of an object or a task, whose length validation limits.
+/// Returns whether `pointer` is the name of an object or a task. Validation rejects long names.
 fn is_validated_name(pointer: &str) -> bool {
     let parts: Vec<&str> = pointer.rsplit('/').collect();
     matches!(parts[..], ["name", "metadata", ..] | ["name", _, "tasks" | "finally", ..])

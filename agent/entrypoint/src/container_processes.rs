@@ -8,8 +8,9 @@ pub fn all() -> impl Iterator<Item = u32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// Returns whether a process belongs to one of the containers with these IDs. Docker and Podman use
-/// the ID in the name of the container's cgroup.
+/// Returns whether a process belongs to one of the containers in `ids`.
+///
+/// Docker and Podman name each container's cgroup after the container's ID.
 #[must_use]
 pub fn is_inside(pid: u32, ids: &[&str]) -> bool {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();

@@ -157,10 +157,10 @@ fn kill_all() -> ExitCode {
     }
 }
 
-/// Kills every process of the container with this complete ID.
+/// Kills every process of a container. `id` must be the full container ID, not its short form.
 fn kill_container(id: &str) -> ExitCode {
     const ID_LENGTH: usize = 64;
-    // A shorter text could occur in the cgroups of other processes.
+    // A short ID could also match the cgroup of an unrelated process.
     if id.len() != ID_LENGTH {
         return usage();
     }

@@ -53,7 +53,7 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// Whether the delivery was retried after it had failed, so that newer ones can have overtaken it.
+    /// Whether the delivery failed and was retried. Newer deliveries may have started runs meanwhile.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_retried: bool,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling

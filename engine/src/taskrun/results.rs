@@ -48,8 +48,9 @@ pub(super) fn artifacts(steps: &[StepProgress]) -> Artifacts {
     all
 }
 
-/// Charges the artifacts, results and message of an ended step to the run's budget. Removes those
-/// that exceed the budget, in which case the attempt fails with `LimitExceeded`.
+/// Charges the artifacts, results and message of an ended step to the run's budget.
+///
+/// Data that exceeds the budget is removed from `end`. The attempt then fails with `LimitExceeded`.
 pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
     let budget = &ctx.materials.budget;
     if charge_artifacts(end, budget).is_err() {

@@ -24,8 +24,9 @@ const COMMON_FLAGS: OFlags =
 /// machine.
 const UNSAVED_XATTR: &[u8] = b"security.selinux";
 
-/// Opens the root directory of a save or removal. If `refuses_links` is true, `dir` must be
-/// absolute and must not contain a symbolic link.
+/// Opens the directory that is saved, or from which entries are removed.
+///
+/// With `refuses_links`, `dir` must be an absolute path without symbolic links.
 pub fn open_top(dir: &Path, refuses_links: bool) -> std::io::Result<OwnedFd> {
     let found = match refuses_links {
         true => tenon_confined::ConfinedDir::open_without_links(dir)?,

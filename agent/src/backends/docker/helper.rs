@@ -36,15 +36,17 @@ pub struct HelperTask<'a> {
     pub env: Vec<String>,
     /// The mounts of the helper container, in addition to the entrypoint program.
     pub mounts: Vec<Mount>,
+    /// The processes that the helper can see and signal.
     pub processes: Processes<'a>,
 }
 
 /// The processes that a helper container can see and signal.
 #[derive(Clone, Copy, Default)]
 pub enum Processes<'a> {
+    /// Only the helper's own processes.
     #[default]
     Own,
-    /// Those of the container with this ID.
+    /// The processes of the container with this ID.
     OfContainer(&'a str),
     /// All processes of the daemon's machine. Such a helper must use Tenon's own image.
     OfMachine,
@@ -104,7 +106,7 @@ pub fn host_config(mounts: Vec<Mount>, processes: Processes<'_>) -> HostConfig {
         Processes::Own => None,
         Processes::OfContainer(id) => Some(format!("container:{id}")),
         Processes::OfMachine => {
-            // Docker's profile forbids signals to a container that has not started completely.
+            // Docker's default AppArmor profile denies signals to a container that is starting.
             security_options.push("apparmor=unconfined".to_owned());
             Some("host".to_owned())
         }

@@ -11,7 +11,7 @@ use bollard::query_parameters::{
 use super::helper::{self, HelperTask, Processes};
 use super::{DockerBackend, error, remote};
 
-/// The time after which a request that ends a container counts as blocked.
+/// How long the agent waits for Docker before it kills the processes of a container with a helper.
 const BLOCKED_AFTER: Duration = Duration::from_secs(20);
 
 impl DockerBackend {
@@ -34,10 +34,9 @@ impl DockerBackend {
 
     /// Kills all processes in a frozen container, for example after the agent's lease has expired.
     ///
-    /// Docker unfreezes a container before killing its init process. The other processes would then
-    /// run briefly, even though another agent may have taken over the attempt. To prevent this, a
-    /// helper container first sends SIGKILL to every process, which takes effect the moment they
-    /// are unfrozen.
+    /// Docker unfreezes a container before it kills the init process, so the other processes would
+    /// run briefly. By then, another agent may have taken over the attempt. A helper container
+    /// therefore sends SIGKILL to every process first. The processes die as soon as they resume.
     async fn kill_frozen_processes(&self, id: &str) {
         let none = None::<InspectContainerOptions>;
         // A container that does not exist is not frozen.
@@ -56,10 +55,11 @@ impl DockerBackend {
         }
     }
 
-    /// Waits for a request about containers that must end. If it is blocked, kills their processes.
+    /// Returns Docker's response to `request`. Whenever [`BLOCKED_AFTER`] passes without a response,
+    /// kills all processes of the containers in `ids`. Use it only for containers that must stop.
     ///
-    /// While Docker starts a process in a container, it answers no other request about that
-    /// container. A task can block this start, for example with a named pipe as `/etc/group`.
+    /// Docker locks a container while it starts a process there, such as a probe. A task can make
+    /// that start hang, for example with a named pipe as `/etc/group`. `docker kill` then hangs too.
     pub(super) async fn kill_if_blocked<T>(
         &self,
         ids: &[&str],
@@ -81,11 +81,11 @@ impl DockerBackend {
                     }
                 }
             });
-            // The request must continue meanwhile, because it can hold a lock that the helper needs.
+            // Keep polling the request, because it may hold a lock that the helper needs.
             tokio::select! {
                 () = &mut killing => {}
                 response = &mut request => {
-                    // The helper must remove its own container.
+                    // Cancelling `killing` would leave the helper container behind.
                     killing.await;
                     return response;
                 }
@@ -93,6 +93,7 @@ impl DockerBackend {
         }
     }
 
+    /// Kills the processes of a container without sending Docker any request about that container.
     async fn kill_from_outside(&self, id: &str) -> Result<(), String> {
         let image = remote::image::ensure(&self.docker).await.map_err(|error| error.message)?;
         let (args, processes) = (&["kill-container", id], Processes::OfMachine);

@@ -24,7 +24,9 @@ use crate::machine;
 use crate::runs::{Destination, WorkspaceFiles};
 
 /// Returns the directory that contains the workspace copies of a run. Each copy is in a
-/// subdirectory with the name of the workspace. The path has no links, even if it does not exist yet.
+/// subdirectory with the name of the workspace.
+///
+/// Symbolic links in the returned path are resolved, even if the directory does not exist yet.
 pub fn copies_directory(state_dir: &Path, run: RunId) -> PathBuf {
     let copies = ProtectionStore::new(state_dir).copies(run);
     let real = copies.ancestors().find_map(|parent| {

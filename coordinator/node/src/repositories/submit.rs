@@ -66,7 +66,7 @@ pub struct RunTrigger<'a> {
     pub request: Option<&'a StartRequest>,
     /// Whether the event is a comment whose params and text must not reach the run.
     pub refuses_comment_text: bool,
-    /// Whether the delivery of a push is processed again after its branch or tag had moved on.
+    /// Whether this is a repeated push event whose branch or tag no longer points to the commit.
     pub is_outdated: bool,
 }
 

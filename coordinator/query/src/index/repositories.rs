@@ -133,8 +133,8 @@ impl Index {
         }
     }
 
-    /// Returns the newest run that is later than `run`, has the same pipeline and branch, and showed
-    /// the state of the branch without being a rerun.
+    /// Returns the newest run that is later than `run` and has the same pipeline and branch.
+    /// Ignores reruns, outdated runs and runs with a submitter's params.
     pub fn newest_start_after(&self, run: RunId) -> Option<RunId> {
         let earlier = self.rows.get(self.find(run).ok()?)?;
         let runs = &self.repositories.get(&earlier.key.repository)?.all;
@@ -142,7 +142,7 @@ impl Index {
             runs.range((Bound::Excluded(run), Bound::Unbounded)).rev().take(MAX_RECENT_RUNS);
         later
             .filter_map(|run| self.rows.get(self.find(*run).ok()?))
-            // Nested runs are compared with each other.
+            // A nested run is only compared with other nested runs.
             .filter(|row| row.is_from_repository == earlier.is_from_repository)
             .filter(|row| !row.is_rerun && !row.is_unrepresentative)
             .find(|row| row.key == earlier.key && row.namespace == earlier.namespace)

@@ -156,8 +156,8 @@ impl Api {
             parse_webhook(headers.clone(), body.clone()).await?;
         if let Some((url, id)) = &of_app {
             match self.find_app_repository(&repository, url, *id, context).await? {
-                // The operator who knows the secret could forge events for another namespace, or
-                // for a repository whose events are trusted.
+                // A namespace's operator knows a restricted secret. It must not authenticate events
+                // for another namespace, or for a repository whose secret is not restricted.
                 Some(meant)
                     if repository.has_restricted_secret
                         && (meant.namespace != repository.namespace
@@ -310,8 +310,8 @@ fn select_app_repository(
 ) -> Option<StoredRepository> {
     // This also compares the private key, because the ID of an App is not secret.
     all.retain(|it| it.app == receiver.app);
-    // The ID comes from an event, which the operator of a namespace can forge with a restricted
-    // secret. It must not attract the events that the whole cluster receives.
+    // If a repository's secret is restricted, its namespace's operator can forge its stored ID.
+    // Such an ID is therefore ignored for events that arrive with an unrestricted secret.
     let has_id = |it: &&StoredRepository| {
         let is_credible = !it.has_restricted_secret || receiver.has_restricted_secret;
         is_credible && id.is_some() && it.forge_id == id

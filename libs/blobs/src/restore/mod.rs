@@ -91,8 +91,9 @@ pub fn restore(
     restore_into(id, &opened.map_err(Error::io("create", dir))?, dir, store, previous, options)
 }
 
-/// Like [`restore`], but writes to the open directory `opened`. The path `dir` is only used in
-/// error messages.
+/// Restores a snapshot into a directory that the caller has already opened.
+///
+/// `dir` is the path of `opened`, and only appears in error messages.
 pub fn restore_into(
     id: SnapshotId,
     opened: &ConfinedDir,
