@@ -26,6 +26,9 @@ async function runBuild(annotations, script, text = '', namespace = 'web') {
     kind: 'PipelineRun',
     metadata: { generateName: 'shop-', namespace },
     spec: {
+      // A container with its own network adds an interface to this machine. Every Chromium then aborts its requests,
+      // also in the test files that run at the same time.
+      taskRunTemplate: { podTemplate: { hostNetwork: true } },
       workspaces: [{ name: 'source', volumeClaimTemplate: { spec: { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '1Gi' } } } } }],
       pipelineSpec: {
         workspaces: [{ name: 'source' }],

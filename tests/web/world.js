@@ -116,7 +116,7 @@ export class World {
     world.children = [];
     const state = world.state = { XDG_STATE_HOME: world.dir };
     const [{ child, line }, browser] = await Promise.all([
-      startTenon(['dev', 'up', '--coordinators', '1', '--agents', '1', '--backend', backend, '--dir', path.join(world.dir, 'fleet'), '-o', 'json'], state),
+      startTenon(['dev', 'up', '--coordinators', '1', '--agents', '1', '--backend', backend, '--allow-host-network', '--dir', path.join(world.dir, 'fleet'), '-o', 'json'], state),
       World.launchBrowser(),
     ]);
     world.children.push(child);
@@ -261,7 +261,7 @@ async function describeOpenPages() {
   return Promise.all([...openPages].map(async (page) => `${page.url()} shows:\n${(await text(page)).slice(0, 1000)}`));
 }
 
-/** Opens a URL. Chromium aborts requests when a container on this machine starts or stops, so this may reload the page. */
+/** Opens a URL. Chromium aborts requests when the network of this machine changes, so this may reload the page. */
 export async function loadPage(page, url) {
   await page.goto(url);
   const isRendered = () => page.evaluate(() => Boolean(document.querySelector('#page > main')) || !document.querySelector('#page'));
