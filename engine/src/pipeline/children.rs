@@ -261,17 +261,17 @@ fn artifacts<'b>(
 ) -> Replacements<'b> {
     let mut variables = Replacements::new(budget);
     for state in pipeline.tasks.iter().filter(|state| state.finish.is_some()) {
-        let mut all = Artifacts::default();
+        let mut parts = Vec::new();
         for child in &state.children {
             if let Child::TaskRun(index) = child {
                 let length = task_runs[*index].artifacts_length();
                 if budget.charge_operations(length * OPERATIONS_PER_ARTIFACT_BYTE).is_err() {
                     return variables;
                 }
-                all.merge(task_runs[*index].artifacts());
+                parts.push(task_runs[*index].artifacts());
             }
         }
-        all.variables(&state.task.name, &mut variables);
+        Artifacts::merge(parts).variables(&state.task.name, &mut variables);
     }
     variables
 }

@@ -33,19 +33,10 @@ fn output_of(name: &str, step: &StepProgress) -> StepOutput {
 
 /// Returns the artifacts that these steps have declared.
 pub(super) fn artifacts(steps: &[StepProgress]) -> Artifacts {
-    let mut declared = Artifacts::default();
     let ends = steps.iter().filter_map(|step| step.end.as_ref());
-    for files in ends.filter_map(|(_, end)| end.artifacts.as_ref()) {
-        for file in [&files.task, &files.step] {
-            let Artifacts { inputs, outputs, .. } = Artifacts::read(file);
-            declared.inputs.extend(inputs);
-            declared.outputs.extend(outputs);
-        }
-    }
-    // Each merge indexes all known artifacts, so there is only one.
-    let mut all = Artifacts::default();
-    all.merge(declared);
-    all
+    let files = ends.filter_map(|(_, end)| end.artifacts.as_ref());
+    let texts = files.flat_map(|files| [&files.task, &files.step]);
+    Artifacts::merge(texts.map(|text| Artifacts::read(text)))
 }
 
 /// Charges the artifacts, results and message of an ended step to the run's budget.

@@ -38,11 +38,17 @@ impl Artifacts {
         serde_json::from_str(text).unwrap_or_default()
     }
 
-    /// Adds the artifacts of another step or TaskRun. Artifacts with the same name are combined,
-    /// without duplicates.
-    pub fn merge(&mut self, other: Artifacts) {
-        merge_list(&mut self.inputs, other.inputs);
-        merge_list(&mut self.outputs, other.outputs);
+    /// Combines the artifacts of several steps or TaskRuns. Artifacts with the same name become one,
+    /// without duplicate values.
+    pub fn merge(parts: impl IntoIterator<Item = Artifacts>) -> Artifacts {
+        let (mut inputs, mut outputs) = (Vec::new(), Vec::new());
+        for part in parts {
+            inputs.extend(part.inputs);
+            outputs.extend(part.outputs);
+        }
+        let mut all = Artifacts::default();
+        (all.inputs, all.outputs) = (merge_list(inputs), merge_list(outputs));
+        all
     }
 
     /// Adds substitutions for references to these artifacts, such as `$(tasks.T.outputs.A)`, where
@@ -61,20 +67,15 @@ impl Artifacts {
     }
 }
 
-fn merge_list(own: &mut Vec<Artifact>, others: Vec<Artifact>) {
-    if others.is_empty() {
-        return;
-    }
+fn merge_list(artifacts: Vec<Artifact>) -> Vec<Artifact> {
     let key = |value: &ArtifactValue| (value.uri.clone(), value.digest.clone());
-    // In reverse order, the first artifact with a name replaces later ones.
-    let names = own.iter().enumerate().rev().map(|(at, artifact)| (artifact.name.clone(), at));
+    let mut merged: Vec<Artifact> = Vec::new();
     let mut positions: BTreeMap<String, usize> = BTreeMap::new();
-    positions.extend(names);
     let mut values: BTreeMap<usize, BTreeSet<_>> = BTreeMap::new();
-    for artifact in others {
-        let at = *positions.entry(artifact.name.clone()).or_insert(own.len());
-        let Some(known) = own.get_mut(at) else {
-            own.push(artifact);
+    for artifact in artifacts {
+        let at = *positions.entry(artifact.name.clone()).or_insert(merged.len());
+        let Some(known) = merged.get_mut(at) else {
+            merged.push(artifact);
             continue;
         };
         known.build_output |= artifact.build_output;
@@ -84,6 +85,7 @@ fn merge_list(own: &mut Vec<Artifact>, others: Vec<Artifact>) {
         seen.extend(new.iter().map(key));
         known.values.extend(new);
     }
+    merged
 }
 
 #[cfg(test)]
@@ -97,10 +99,9 @@ mod tests {
                 r#"{{"outputs": [{{"name": "image", {more} "values": [{{"uri": "pkg:oci/a&b", "digest": {{"sha256": "{digest}"}}}}]}}]}}"#
             )
         };
-        let mut all = Artifacts::read(&image("1", ""));
-        all.merge(Artifacts::read(&image("1", r#""buildOutput": true,"#)));
-        all.merge(Artifacts::read(&image("2", "")));
-        all.merge(Artifacts::read("no JSON"));
+        let files =
+            [&image("1", ""), &image("1", r#""buildOutput": true,"#), &image("2", ""), "no JSON"];
+        let all = Artifacts::merge(files.map(Artifacts::read));
         assert!(all.outputs[0].build_output);
         let budget = crate::budget::Budget::new();
         let mut variables = Replacements::new(&budget);
