@@ -5,6 +5,7 @@
 //! is not available, the parts stay on the disks.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,7 +13,10 @@ use bytes::Bytes;
 use tenon_blobs::ObjectStore;
 use tenon_consensus::Role;
 use tenon_fault::{Fault, Result, codes};
-use tenon_replica::archive::{Archive, ArchiveFolder, ArchivePart, RECORDS, name};
+use tenon_replica::archive::{
+    Archive, ArchiveFolder, ArchivePart, RECORDS, SEGMENT_BYTES, boundaries_name, name,
+    segment_name,
+};
 use tenon_replica::command::{Command, Retain, RetentionChange};
 use tenon_replica::wall_clock::now;
 
@@ -20,9 +24,9 @@ use super::membership::stopping_error;
 use super::{EventSource, Handle, MemberNode};
 use crate::blocking;
 
-/// The number of archived parts of the event log that are cached in memory. Readers of old events
-/// usually need the same part several times.
-const MAX_CACHED_PARTS: usize = 4;
+/// The number of archived parts, segments and lists of segments that are cached in memory. Readers of
+/// old events usually need the same one several times.
+const MAX_CACHED_PARTS: usize = 6;
 /// The maximum number of parts of the event log that are deleted from the archive at once.
 const MAX_DELETED_PARTS: u64 = 1000;
 /// The approximate number of bytes that are read from the event log at a time.
@@ -30,9 +34,16 @@ const READ_BYTES: usize = 1 << 20;
 /// The timeout, in milliseconds, for recording the archive's progress in the replicated state.
 const CHANGE_TIMEOUT_MS: i64 = 10_000;
 
-/// A cache slot for an archived part of the event log. It holds `None` while the part is being
-/// fetched.
-type CachedPart = Arc<Mutex<Option<Arc<ArchivePart>>>>;
+/// A cache slot for an object of the archive. It holds `None` while the object is being fetched.
+type CachedPart = Arc<Mutex<Option<StoredPart>>>;
+
+/// What the archive holds under the name of a part or segment.
+#[derive(Clone)]
+enum StoredPart {
+    Records(Arc<ArchivePart>),
+    /// The first index of each segment of a large part, followed by the end of the last one.
+    Boundaries(Vec<u64>),
+}
 
 /// The object store that holds the archived event log, with a cache of recently read parts.
 pub(crate) struct EventArchive {
@@ -56,7 +67,75 @@ impl EventArchive {
         })
     }
 
-    /// Uploads a part of the event log to the archive and verifies it by reading it back.
+    /// Copies the records `first..end` from the event log to the archive, as the part `name`.
+    fn store_part(&self, name: &str, events: &EventSource, first: u64, end: u64) -> Result<()> {
+        let (mut boundaries, mut next) = (vec![first], first);
+        loop {
+            let segment = read_segment(events, next, end)?;
+            let encoded = segment.encode().map_err(Fault::internal)?.into();
+            if (segment.first, segment.end()) == (first, end) {
+                return self.store(name, &encoded);
+            }
+            next = segment.end();
+            self.store(&segment_name(name, segment.first, next), &encoded)?;
+            boundaries.push(next);
+            if next >= end {
+                let list = serde_json::to_vec(&boundaries).map_err(Fault::internal)?;
+                return self.store(&boundaries_name(name), &list.into());
+            }
+        }
+    }
+
+    /// Deletes parts with all their segments.
+    fn remove_parts(&self, mut names: Vec<String>) -> Result<(), String> {
+        let mut segments = Vec::new();
+        for name in names.clone() {
+            if let Some(boundaries) = self.fetch_boundaries(&name)? {
+                let ranges = boundaries.iter().zip(boundaries.iter().skip(1));
+                segments.extend(ranges.map(|(first, end)| segment_name(&name, *first, *end)));
+                names.push(boundaries_name(&name));
+            }
+        }
+        // The lists are deleted last, so that another attempt can still find the segments.
+        for names in [segments, names].iter().filter(|names| !names.is_empty()) {
+            self.objects.remove_files(names).map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the boundaries of a part's segments, or `None` if it has no list of segments.
+    fn fetch_boundaries(&self, part: &str) -> Result<Option<Vec<u64>>, String> {
+        let name = boundaries_name(part);
+        let stored = self.objects.get_file(&name).map_err(|error| error.to_string())?;
+        let boundaries = stored.map(|stored| serde_json::from_slice(&stored)).transpose();
+        boundaries.map_err(|why| self.describe_damage(&name, why))
+    }
+
+    /// Returns a part or segment from the cache, or else from the object store.
+    fn fetch(&self, name: &str) -> Result<StoredPart, String> {
+        let cache_entry = self.cache_entry(name);
+        let mut cache_entry = cache_entry.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(part) = &*cache_entry {
+            return Ok(part.clone());
+        }
+        let part = match self.objects.get_file(name).map_err(|error| error.to_string())? {
+            Some(stored) => {
+                let part = ArchivePart::decode(&stored);
+                StoredPart::Records(Arc::new(part.map_err(|why| self.describe_damage(name, why))?))
+            }
+            None => {
+                let missing = || format!("{} does not contain {name}", self.objects.address());
+                StoredPart::Boundaries(self.fetch_boundaries(name)?.ok_or_else(missing)?)
+            }
+        };
+        Ok(cache_entry.insert(part).clone())
+    }
+
+    fn describe_damage(&self, name: &str, why: impl Display) -> String {
+        format!("cannot read {name} in {}: {why}", self.objects.address())
+    }
+
+    /// Uploads an object to the archive and verifies it by reading it back.
     /// Verification matters because the nodes then delete their local copies.
     fn store(&self, name: &str, part: &Bytes) -> Result<()> {
         let back =
@@ -90,19 +169,21 @@ impl EventArchive {
 }
 
 impl Archive for EventArchive {
-    fn part(&self, shelf: &str, number: u64) -> Result<Arc<ArchivePart>, String> {
-        let name = name(shelf, number);
-        let cache_entry = self.cache_entry(&name);
-        let mut cache_entry = cache_entry.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(part) = &*cache_entry {
-            return Ok(part.clone());
+    fn part_containing(&self, shelf: &str, index: u64) -> Result<Arc<ArchivePart>, String> {
+        let name = name(shelf, index / RECORDS);
+        let boundaries = match self.fetch(&name)? {
+            StoredPart::Records(part) => return Ok(part),
+            StoredPart::Boundaries(boundaries) => boundaries,
+        };
+        let mut ranges = boundaries.iter().zip(boundaries.iter().skip(1));
+        let range = ranges.find(|(_, end)| index < **end);
+        match range
+            .map(|(first, end)| self.fetch(&segment_name(&name, *first, *end)))
+            .transpose()?
+        {
+            Some(StoredPart::Records(segment)) => Ok(segment),
+            _ => Err(self.describe_damage(&name, format!("no segment holds the record {index}"))),
         }
-        let stored = self.objects.get_file(&name).map_err(|error| error.to_string())?;
-        let stored =
-            stored.ok_or_else(|| format!("{} does not contain {name}", self.objects.address()))?;
-        let part = ArchivePart::decode(&stored)
-            .map_err(|why| format!("cannot read {name} in {}: {why}", self.objects.address()))?;
-        Ok(cache_entry.insert(Arc::new(part)).clone())
     }
 }
 
@@ -151,11 +232,8 @@ impl Handle {
             let shelf = member.identity.cluster.clone();
             let (events, store) = (member.event_source(), archive.clone());
             let name = name(&shelf, part);
-            blocking(move || {
-                let part = read_part(&events, (part * RECORDS).max(1).max(needed), end)?;
-                store.store(&name, &part.encode().map_err(Fault::internal)?.into())
-            })
-            .await?;
+            let first = (part * RECORDS).max(1).max(needed);
+            blocking(move || store.store_part(&name, &events, first, end)).await?;
             let shelf = ArchiveFolder { name: shelf, until: end };
             let time = now();
             let command = Command::from(Retain { time, change: RetentionChange::Shelved(shelf) });
@@ -216,8 +294,8 @@ impl Handle {
         }
         let names: Vec<String> = (kept.cleared..end).map(|part| name(own, part)).collect();
         let removed = blocking(move || {
-            let removed = archive.objects.remove_files(&names);
-            removed.map_err(|error| Fault::new(codes::UNAVAILABLE_ARCHIVE, error.to_string()))
+            let removed = archive.remove_parts(names);
+            removed.map_err(|why| Fault::new(codes::UNAVAILABLE_ARCHIVE, why))
         })
         .await;
         if let Err(fault) = removed {
@@ -231,20 +309,24 @@ impl Handle {
     }
 }
 
-/// Reads the records of a part from this node's event log.
-fn read_part(events: &EventSource, first: u64, end: u64) -> Result<ArchivePart> {
-    let mut records = Vec::new();
-    let mut next = first;
-    while next < end {
+/// Reads the records `first..end` from this node's event log, but stops after [`SEGMENT_BYTES`].
+fn read_segment(events: &EventSource, first: u64, end: u64) -> Result<ArchivePart> {
+    let mut segment = ArchivePart { first, records: Vec::new() };
+    let mut bytes = 0;
+    while segment.end() < end {
+        let next = segment.end();
         let found = events.read(next, READ_BYTES)?;
         if found.first().is_none_or(|(index, _)| *index != next) {
             let message = format!("the event log of this node does not contain record {next}");
             return Err(Fault::new(codes::UNAVAILABLE_ARCHIVE, message));
         }
-        for (index, record) in found.into_iter().take_while(|(index, _)| *index < end) {
-            next = index + 1;
-            records.push(record);
+        for (_, record) in found.into_iter().take_while(|(index, _)| *index < end) {
+            bytes += record.len();
+            segment.records.push(record);
+            if bytes >= SEGMENT_BYTES {
+                return Ok(segment);
+            }
         }
     }
-    Ok(ArchivePart { first, records })
+    Ok(segment)
 }

@@ -8,7 +8,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use tenon_blobs::ChunkId;
 use tenon_node::NodeOptions;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_replica::PersistPoints;
@@ -169,6 +170,47 @@ async fn archived_events_can_be_read() {
     node.wait_for_run_status(&other, "cancelled").await;
     fs::rename(&away, &shelf).unwrap();
     assert_eq!(line(node, &run, 7).await, Ok("line 7".to_owned()));
+    stop(&mut nodes).await;
+}
+
+/// Returns the names of all objects in the node's archive.
+fn archived_names(node: &TestNode) -> Vec<String> {
+    let shelves = fs::read_dir(node.dir.path().join("shelf/events")).into_iter().flatten();
+    let files = shelves.flatten().flat_map(|shelf| fs::read_dir(shelf.path())).flatten();
+    files.flatten().map(|file| file.file_name().into_string().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_part_is_archived_in_segments_and_deleted_with_them() {
+    let mut nodes = cluster_with(1, short_intervals).await;
+    let node = &nodes[0];
+    let mut runs = Vec::new();
+    for seed in 0..9_u8 {
+        // Hashes make a text that cannot be compressed much.
+        let hashes = (0..55_000_u32).map(|at| ChunkId::of(format!("{seed} {at}").as_bytes()));
+        let description: String = hashes.map(|hash| hash.to_string()).collect();
+        let task = json!({"name": "t", "when": [{"input": "a", "operator": "in", "values": ["b"]}],
+            "taskSpec": {"steps": [{"name": "s", "image": "a"}]}});
+        let manifest = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun",
+            "metadata": {"generateName": "large-"},
+            "spec": {"pipelineSpec": {"description": description, "tasks": [task]}}});
+        let submitted = node.post("/v1/runs", json!({"manifest": manifest.to_string()})).await;
+        let run = text(&submitted.json()["run"]["id"]);
+        node.wait_for_run_status(&run, "succeeded").await;
+        runs.push((run, description));
+    }
+    let last = execute_run_with_output(node).await;
+    assert_events_readable(node, &last).await;
+    let segments = || archived_names(node).into_iter().filter(|name| name.contains('.')).count();
+    assert!(segments() >= 3, "{:?}", archived_names(node));
+    for (run, description) in &runs {
+        assert!(node.get(&format!("/v1/runs/{run}/objects")).await.text().contains(description));
+    }
+
+    for run in runs.iter().map(|(run, _)| run).chain([&last]) {
+        assert_eq!(node.ask("DELETE", &format!("/v1/runs/{run}"), &Value::Null).await.status, 200);
+    }
+    wait_until("the deletion of the segments", async || (segments() == 0).then_some(())).await;
     stop(&mut nodes).await;
 }
 

@@ -5,6 +5,9 @@
 //! index is a multiple of this number. If two coordinators archive the same part, they therefore
 //! write the same bytes to the same name.
 //!
+//! A part above [`SEGMENT_BYTES`] is stored as several *segments*, so that it is never in memory as a
+//! whole. Segments have the same format as parts. A separate object lists their boundaries.
+//!
 //! A *shelf* is a folder of the archive. A cluster that was restored from a backup writes to a new
 //! shelf, and also reads the shelves of the original cluster.
 
@@ -14,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// Number of event log records in each archived part.
 pub const RECORDS: u64 = 1024;
+/// The size in bytes after which the records of a part continue in another segment.
+pub const SEGMENT_BYTES: usize = 16 << 20;
 /// The first bytes of each archived part, which identify the file format.
 const MAGIC: &[u8; 8] = b"TNNPART1";
 /// Maximum size in bytes of an archived part after it was decompressed. Valid parts are always
@@ -33,12 +38,12 @@ pub struct ArchiveFolder {
 
 /// Blocking read access to the archived parts of the event log.
 pub trait Archive: Send + Sync {
-    /// Returns the part with this number from a folder of the archive. If the part is missing or
-    /// damaged, returns a description of the error.
-    fn part(&self, shelf: &str, number: u64) -> Result<Arc<ArchivePart>, String>;
+    /// Returns the part or segment that holds the record `index` in a folder of the archive. If it is
+    /// missing or damaged, returns a description of the error.
+    fn part_containing(&self, shelf: &str, index: u64) -> Result<Arc<ArchivePart>, String>;
 }
 
-/// A part of the event log in the archive, which consists of consecutive records.
+/// A part of the event log in the archive, or a segment of it, which consists of consecutive records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivePart {
     /// The index of the part's first record in the event log.
@@ -52,7 +57,23 @@ pub fn name(shelf: &str, number: u64) -> String {
     format!("events/{shelf}/{number:016}")
 }
 
+/// Returns the name of the object that lists the segments of the part named `part`. It contains a JSON
+/// array with the first index of each segment, followed by the end of the last one.
+pub fn boundaries_name(part: &str) -> String {
+    format!("{part}.segments")
+}
+
+/// Returns the name of the segment with the records `first..end` of the part named `part`.
+pub fn segment_name(part: &str, first: u64, end: u64) -> String {
+    format!("{part}.{first}-{end}")
+}
+
 impl ArchivePart {
+    /// Returns the index after the last record.
+    pub fn end(&self) -> u64 {
+        self.first + self.records.len() as u64
+    }
+
     /// Encodes the part for storage in the archive: a header, followed by the compressed records.
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
         // The first index is part of the compressed data, because only this data has a checksum.

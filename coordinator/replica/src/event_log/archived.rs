@@ -40,12 +40,12 @@ impl ArchivedRecords {
     }
 
     /// Reads archived records starting at index `from`, without crossing into the next archive
-    /// part. The result is empty if that record is not archived.
+    /// part or segment. The result is empty if that record is not archived.
     fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
         let Some(archive) = self.archive.get() else { return Ok(Vec::new()) };
         let shelf = lock(&self.shelves).iter().find(|shelf| from < shelf.until).cloned();
         let Some(shelf) = shelf else { return Ok(Vec::new()) };
-        let part = archive.part(&shelf.name, from / RECORDS).map_err(Error::Archive)?;
+        let part = archive.part_containing(&shelf.name, from).map_err(Error::Archive)?;
         let Some(skip) = from.checked_sub(part.first) else { return Ok(Vec::new()) };
         let mut bytes = 0;
         let mut records = Vec::new();
@@ -109,18 +109,19 @@ impl EventLogReader {
     /// Returns true if the records in `first..end` are identical on disk and in the archive. The
     /// range must lie within one archive part.
     fn is_archived(&self, first: u64, end: u64) -> Result<bool> {
-        let mut shelved = self.read_shelved(first, usize::MAX)?.into_iter();
         let mut at = first;
         while at < end {
             let before = at;
-            for (index, record) in self.journal.read_range(at, COMPARISON_BYTES)? {
+            let shelved = self.read_shelved(at, COMPARISON_BYTES)?;
+            let local = self.journal.read_range(at, COMPARISON_BYTES)?;
+            for ((index, record), (same, copy)) in local.into_iter().zip(shelved) {
                 if index >= end {
                     break;
                 }
                 // If a run was removed, its output may have been deleted in only one of the two
                 // copies.
-                let is_same = |it: &[u8]| *it == *record || is_removed(it) || is_removed(&record);
-                if !shelved.next().is_some_and(|(same, it)| same == index && is_same(&it)) {
+                let is_same = *copy == *record || is_removed(&copy) || is_removed(&record);
+                if same != index || !is_same {
                     return Ok(false);
                 }
                 at = index + 1;
@@ -176,7 +177,8 @@ mod tests {
     struct MemoryArchive(Mutex<Vec<ArchivePart>>);
 
     impl Archive for MemoryArchive {
-        fn part(&self, _: &str, number: u64) -> Result<Arc<ArchivePart>, String> {
+        fn part_containing(&self, _: &str, index: u64) -> Result<Arc<ArchivePart>, String> {
+            let number = index / RECORDS;
             let part = lock(&self.0).get(usize::try_from(number).unwrap()).cloned();
             part.map(Arc::new).ok_or_else(|| format!("there is no part {number}"))
         }
