@@ -36,22 +36,44 @@ pub struct TaskOutcome {
 
 /// Returns the outcomes of a run's tasks, in the order in which the tasks started or were skipped.
 pub fn task_outcomes(events: &[Event]) -> Vec<TaskOutcome> {
-    let mut outcomes = Vec::new();
-    // The position in `outcomes` and the time of the first event, by task and TaskRun.
-    let mut first_events = HashMap::new();
-    let is_task_event =
-        |event: &&Event| matches!(event.kind, Kind::TaskStart | Kind::TaskEnd | Kind::TaskSkip);
-    for event in events.iter().filter(is_task_event) {
-        let key = (&event.task, &event.task_run, event.matrix.as_ref().map(|cell| cell.index));
-        let (position, started) = *first_events.entry(key).or_insert_with(|| {
-            outcomes.push(TaskOutcome::running(event));
-            (outcomes.len() - 1, event.time.0)
+    let mut collector = OutcomeCollector::default();
+    events.iter().for_each(|event| collector.add(event));
+    collector.finish()
+}
+
+/// A task, its TaskRun, and the number of its matrix combination.
+type TaskKey = (Option<String>, Option<String>, Option<u32>);
+
+/// Computes the same result as [`task_outcomes`] from one event at a time. The events of a large run
+/// do not fit in memory together.
+#[derive(Default)]
+pub struct OutcomeCollector {
+    outcomes: Vec<TaskOutcome>,
+    /// The position in `outcomes` and the time of the first event, for each task.
+    first_events: HashMap<TaskKey, (usize, i64)>,
+}
+
+impl OutcomeCollector {
+    /// Adds the next event of the run.
+    pub fn add(&mut self, event: &Event) {
+        if !matches!(event.kind, Kind::TaskStart | Kind::TaskEnd | Kind::TaskSkip) {
+            return;
+        }
+        let combination = event.matrix.as_ref().map(|cell| cell.index);
+        let key = (event.task.clone(), event.task_run.clone(), combination);
+        let (position, started) = *self.first_events.entry(key).or_insert_with(|| {
+            self.outcomes.push(TaskOutcome::running(event));
+            (self.outcomes.len() - 1, event.time.0)
         });
         if event.kind != Kind::TaskStart {
-            outcomes[position].finish(event, started);
+            self.outcomes[position].finish(event, started);
         }
     }
-    outcomes
+
+    /// Returns the outcomes of all tasks.
+    pub fn finish(self) -> Vec<TaskOutcome> {
+        self.outcomes
+    }
 }
 
 impl TaskOutcome {

@@ -88,7 +88,9 @@ impl WeeklyRuns {
     }
 
     /// Adds the task outcomes of a run that [`WeeklyRuns::choose_samples`] returned.
-    pub fn add_sample(&mut self, run: &EndedRun, tasks: Vec<TaskOutcome>) {
+    pub fn add_sample(&mut self, run: &EndedRun, mut tasks: Vec<TaskOutcome>) {
+        // Trends do not use results, which can be large.
+        tasks.iter_mut().for_each(|task| task.results.clear());
         let wait_ms = (run.started - created(run.id).0).max(0) + total_wait_ms(&tasks);
         if let Some(week) = self.week_of(run.id) {
             week.samples.push(SampledRun { id: run.id, wait_ms, tasks });

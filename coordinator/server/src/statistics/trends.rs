@@ -1,13 +1,13 @@
 //! API operations that analyse earlier runs: the weekly trends of a pipeline, and the comparison of
 //! two runs.
 
-use tenon_engine::{Event, PipelineKey, RunId, Time};
+use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_fault::{Result, codes};
 use tenon_proto::control::v1::{
     GetRunRequest, GetTrendsRequest, PipelineSelector, PipelineTrends, Run, SubscribeRequest,
 };
 use tenon_query::comparison::{BaselineSearch, RunComparison, RunDetails, compare_runs};
-use tenon_query::task_outcomes::{TASK_EVENT_KINDS, TaskOutcome, task_outcomes};
+use tenon_query::task_outcomes::{OutcomeCollector, TASK_EVENT_KINDS, TaskOutcome};
 use tenon_query::trends::{WeeklyRuns, choose_pipeline, to_selector};
 use tenon_query::{fields, pipeline_key};
 use tokio::time::Instant;
@@ -122,12 +122,12 @@ impl Api {
             ..SubscribeRequest::default()
         };
         let mut stream = self.subscribe::<DecodedEvents>(request, context).await?;
-        let mut events: Vec<Event> = Vec::new();
+        let mut outcomes = OutcomeCollector::default();
         loop {
             match self.before_deadline(context, stream.next()).await? {
-                StreamItem::Batch(batch) => events.extend(batch.into_iter().map(|it| it.event)),
+                StreamItem::Batch(batch) => batch.iter().for_each(|it| outcomes.add(&it.event)),
                 StreamItem::Idle(_) => {}
-                StreamItem::End => return Ok(task_outcomes(&events)),
+                StreamItem::End => return Ok(outcomes.finish()),
             }
         }
     }
