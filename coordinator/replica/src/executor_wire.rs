@@ -81,6 +81,7 @@ pub(crate) fn answer_from_wire(
     known_lines: u64,
     now: Time,
 ) -> ExecutorResponse {
+    let answer = fail_if_results_are_too_large(answer);
     let phase = match answer.phase() {
         proto::Phase::Unspecified => None,
         proto::Phase::NotReady => Some(Phase::NotReady),
@@ -90,14 +91,13 @@ pub(crate) fn answer_from_wire(
         proto::Phase::FailedForGood => Some(Phase::FailedForGood),
         proto::Phase::Gone => Some(Phase::Gone),
     };
-    let results = answer.results.iter().map(|(name, value)| name.len() + value.len());
     let wrong = if answer.system_failure {
         None
     } else if phase.is_none() {
         Some("the answer has no phase, or one that this release does not support".to_owned())
     } else if answer.state.len() > MAX_STATE_BYTES {
         Some(format!("the state in the answer has more than {MAX_STATE_BYTES} bytes"))
-    } else if results.sum::<usize>() > MAX_RESULTS_BYTES {
+    } else if results_bytes(&answer) > MAX_RESULTS_BYTES {
         Some(format!("the results in the answer have more than {MAX_RESULTS_BYTES} bytes"))
     } else {
         None
@@ -139,6 +139,27 @@ pub(crate) fn answer_from_wire(
         output: answer.output.and_then(|output| pack_new_lines(&output, known_lines, now)),
         system_failure: false,
     }
+}
+
+/// Turns the final answer of a task into a permanent failure if its results exceed the limit. Asking
+/// the executor again would return the same results.
+fn fail_if_results_are_too_large(mut answer: proto::Answer) -> proto::Answer {
+    use proto::Phase::{Failed, FailedForGood, Succeeded};
+    let has_ended = matches!(answer.phase(), Succeeded | Failed | FailedForGood);
+    if has_ended && results_bytes(&answer) > MAX_RESULTS_BYTES {
+        answer.set_phase(FailedForGood);
+        answer.results.clear();
+        "LimitExceeded".clone_into(&mut answer.reason);
+        answer.message = format!(
+            "the results of this custom task exceed the limit of {} KiB; return fewer or smaller results",
+            MAX_RESULTS_BYTES >> 10
+        );
+    }
+    answer
+}
+
+fn results_bytes(answer: &proto::Answer) -> usize {
+    answer.results.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
 fn truncate_text(text: &mut String, most: usize) {
@@ -198,6 +219,15 @@ mod tests {
             answer_to_check(proto::Answer { message, ..running() }).message.len(),
             MAX_TEXT_BYTES.1
         );
+    }
+
+    #[test]
+    fn too_many_results_fail_a_task_without_a_retry() {
+        let results = [("r".to_owned(), "x".repeat(MAX_RESULTS_BYTES))].into();
+        let phase = proto::Phase::Succeeded.into();
+        let response = answer_to_check(proto::Answer { phase, results, ..Default::default() });
+        assert_eq!((response.phase, &*response.reason), (Phase::FailedForGood, "LimitExceeded"));
+        assert!(!response.system_failure && response.results.is_empty());
     }
 
     #[test]
