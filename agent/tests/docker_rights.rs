@@ -43,7 +43,7 @@ async fn default_permissions_are_minimal() {
 }
 
 #[tokio::test]
-async fn the_pause_container_has_limits() {
+async fn the_pause_container_has_limits_and_does_not_use_the_image_of_the_task() {
     let machine = Machine::with(Policy { pids_limit: 100, ..Policy::default() }).await;
     let (name, cancel) = (format!("limited-{}", std::process::id()), Cancel::default());
     let pod = json!({
@@ -54,13 +54,14 @@ async fn the_pause_container_has_limits() {
     let inspect = async {
         machine.printed.notified().await;
         let ids = docker(&["ps", "-q", "--filter", "label=tenon.container=pause"]);
-        let format = "{{.Config.Hostname}} {{.HostConfig.PidsLimit}} {{.HostConfig.Memory}}";
+        let format = "{{.Config.Hostname}} {{.HostConfig.PidsLimit}} {{.HostConfig.Memory}} {{.Config.Image}}";
         let limits: Vec<_> = ids.lines().map(|id| docker(&["inspect", "-f", format, id])).collect();
         cancel.stop.cancel();
         limits
     };
     let (_, limits) = tokio::join!(machine.run_with(pod, vec![], vec![], &cancel), inspect);
-    assert!(limits.contains(&format!("{name} 100 {}", 128 << 20)), "{limits:?}");
+    let expected = format!("{name} 100 {} tenon-entrypoint:", 128 << 20);
+    assert!(limits.iter().any(|found| found.starts_with(&expected)), "{limits:?}");
 }
 
 #[tokio::test]

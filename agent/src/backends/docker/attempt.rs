@@ -19,6 +19,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::images::Image;
+use super::kill::kill_if_blocked;
 use super::memory_volumes::MemoryVolumes;
 use super::pinned_mounts::PinnedMounts;
 use super::remote::RelayConnection;
@@ -209,7 +210,7 @@ impl<'a> DockerContainers<'a> {
         let started = tokio::select! {
             started = &mut start => started,
             () = self.attempt.cancel.stop.cancelled() => {
-                self.backend.kill_if_blocked(&[id], start).await
+                kill_if_blocked(&self.backend.docker, &[id], start).await
             }
         };
         started.map_err(|error| Failure::from_docker(&format!("cannot start {name}"), &error))
@@ -375,7 +376,7 @@ impl Containers for DockerContainers<'_> {
         };
         let ids = [id.as_str()];
         tokio::select! {
-            () = self.backend.kill_if_blocked(&ids, sent) => {}
+            () = kill_if_blocked(&self.backend.docker, &ids, sent) => {}
             _ = wait_until_unavailable(self.backend) => {}
         }
     }

@@ -75,16 +75,12 @@ pub fn step_container(
 pub fn pause_container(
     pod: &PodPlan,
     image: &str,
-    entrypoint_dir: &str,
-    network: &Network,
     labels: HashMap<String, String>,
 ) -> ContainerCreateBody {
-    let mut body = base(pod, image, network, labels, &[ENTRYPOINT, "pause"]);
+    let mut body = base(pod, image, &Network::Own, labels, &[ENTRYPOINT, "pause"]);
     body.user = Some("0".to_owned());
     body.working_dir = Some("/".to_owned());
-    let host = body.host_config.get_or_insert_default();
-    apply_permissions(host, &no_permissions());
-    host.mounts = Some(vec![bind(entrypoint_dir, "/tekton/bin", true)]);
+    apply_permissions(body.host_config.get_or_insert_default(), &no_permissions());
     body
 }
 

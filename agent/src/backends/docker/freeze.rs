@@ -10,6 +10,7 @@ use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVe
 use bollard::query_parameters::{KillContainerOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::future::join_all;
 
+use super::kill::kill_if_blocked;
 use super::{error, labels};
 use crate::codes;
 use crate::error::BackendError;
@@ -29,7 +30,7 @@ pub fn can_freeze(machine: &SystemInfo) -> bool {
 pub async fn freeze_all(docker: &Docker, owner: &str, kill: bool) -> Result<usize, BackendError> {
     let labels = vec![format!("{}={owner}", labels::OWNER), labels::KEY.to_owned()];
     let ids = list(docker, "running", labels).await?;
-    let frozen = ids.iter().map(|id| async move {
+    let freeze = async |id: &String| {
         if !kill {
             match docker.pause_container(id).await {
                 Err(error) if !is_done(&error) => {
@@ -43,7 +44,9 @@ pub async fn freeze_all(docker: &Docker, owner: &str, kill: bool) -> Result<usiz
         }
         let options = KillContainerOptionsBuilder::default().signal("SIGKILL").build();
         docker.kill_container(id, Some(options)).await
-    });
+    };
+    let frozen =
+        ids.iter().map(|id| async { kill_if_blocked(docker, &[id.as_str()], freeze(id)).await });
     each("freezing", join_all(frozen).await)?;
     Ok(ids.len())
 }
@@ -51,7 +54,10 @@ pub async fn freeze_all(docker: &Docker, owner: &str, kill: bool) -> Result<usiz
 /// Resumes the containers of an attempt that were paused. `key` identifies the attempt.
 pub async fn thaw(docker: &Docker, key: &str) -> Result<(), BackendError> {
     let ids = list(docker, "paused", vec![format!("{}={key}", labels::KEY)]).await?;
-    each("resuming", join_all(ids.iter().map(|id| docker.unpause_container(id))).await)
+    let resumed = ids.iter().map(|id| async {
+        kill_if_blocked(docker, &[id.as_str()], docker.unpause_container(id)).await
+    });
+    each("resuming", join_all(resumed).await)
 }
 
 async fn list(

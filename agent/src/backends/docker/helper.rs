@@ -58,10 +58,18 @@ pub async fn run(
     docker: &Docker,
     entrypoint_dir: &Path,
     owner: &Owner,
+    mut helper_task: HelperTask<'_>,
+) -> Result<i64, Error> {
+    helper_task.mounts.insert(0, bind(entrypoint_dir, "/tekton/bin", true));
+    run_program_of_image(docker, owner, helper_task).await
+}
+
+/// Like [`run`], but does not mount the entrypoint program. The task must use Tenon's own image.
+pub async fn run_program_of_image(
+    docker: &Docker,
+    owner: &Owner,
     helper_task: HelperTask<'_>,
 ) -> Result<i64, Error> {
-    let mut mounts = vec![bind(entrypoint_dir, "/tekton/bin", true)];
-    mounts.extend(helper_task.mounts);
     let body = ContainerCreateBody {
         image: Some(helper_task.image),
         user: Some("0".to_owned()),
@@ -77,7 +85,7 @@ pub async fn run(
             test: Some(vec!["NONE".to_owned()]),
             ..HealthConfig::default()
         }),
-        host_config: Some(host_config(mounts, helper_task.processes)),
+        host_config: Some(host_config(helper_task.mounts, helper_task.processes)),
         ..ContainerCreateBody::default()
     };
     let created = docker.create_container(None::<CreateContainerOptions>, body).await?;

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use bollard::Docker;
 use bollard::errors::Error;
 use bollard::query_parameters::{
     InspectContainerOptions, KillContainerOptionsBuilder, RemoveContainerOptionsBuilder,
@@ -10,6 +11,7 @@ use bollard::query_parameters::{
 
 use super::helper::{self, HelperTask, Processes};
 use super::{DockerBackend, error, remote};
+use crate::owner::Owner;
 
 /// How long the agent waits for Docker before it kills the processes of a container with a helper.
 const BLOCKED_AFTER: Duration = Duration::from_secs(20);
@@ -29,7 +31,7 @@ impl DockerBackend {
             let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
             self.docker.remove_container(id, Some(options)).await
         };
-        self.kill_if_blocked(&[id], remove).await
+        kill_if_blocked(&self.docker, &[id], remove).await
     }
 
     /// Kills all processes in a frozen container, for example after the agent's lease has expired.
@@ -55,51 +57,6 @@ impl DockerBackend {
         }
     }
 
-    /// Returns Docker's response to `request`. Whenever [`BLOCKED_AFTER`] passes without a response,
-    /// kills all processes of the containers in `ids`. Use it only for containers that must stop.
-    ///
-    /// Docker locks a container while it starts a process there, such as a probe. A task can make
-    /// that start hang, for example with a named pipe as `/etc/group`. `docker kill` then hangs too.
-    pub(super) async fn kill_if_blocked<T>(
-        &self,
-        ids: &[&str],
-        request: impl Future<Output = T>,
-    ) -> T {
-        let mut request = pin!(request);
-        loop {
-            if let Ok(response) = tokio::time::timeout(BLOCKED_AFTER, &mut request).await {
-                return response;
-            }
-            let mut killing = pin!(async {
-                for id in ids {
-                    tracing::warn!(
-                        container = id,
-                        "Docker does not respond: killing the container"
-                    );
-                    if let Err(error) = self.kill_from_outside(id).await {
-                        tracing::warn!(container = id, %error, "cannot kill a blocked container");
-                    }
-                }
-            });
-            // Keep polling the request, because it may hold a lock that the helper needs.
-            tokio::select! {
-                () = &mut killing => {}
-                response = &mut request => {
-                    // Cancelling `killing` would leave the helper container behind.
-                    killing.await;
-                    return response;
-                }
-            }
-        }
-    }
-
-    /// Kills the processes of a container without sending Docker any request about that container.
-    async fn kill_from_outside(&self, id: &str) -> Result<(), String> {
-        let image = remote::image::ensure(&self.docker).await.map_err(|error| error.message)?;
-        let (args, processes) = (&["kill-container", id], Processes::OfMachine);
-        self.run_kill_helper(HelperTask { image, args, processes, ..HelperTask::default() }).await
-    }
-
     async fn run_kill_helper(&self, task: HelperTask<'_>) -> Result<(), String> {
         let entrypoint_dir = match &self.remote_files {
             None => self.file_access.map(&self.entrypoint_dir),
@@ -111,5 +68,52 @@ impl DockerBackend {
         };
         let ran = helper::run(&self.docker, &entrypoint_dir, &self.options.owner, task).await;
         ran.map(drop).map_err(|error| error::error_message(&error))
+    }
+}
+
+/// Returns Docker's response to `request`. Whenever [`BLOCKED_AFTER`] passes without a response,
+/// kills all processes of the containers in `ids`. Use it only for containers that must stop.
+///
+/// Docker locks a container while it starts a process there, such as a probe. A task can make
+/// that start hang, for example with a named pipe as `/etc/group`. `docker kill` then hangs too.
+pub(super) async fn kill_if_blocked<T>(
+    docker: &Docker,
+    ids: &[&str],
+    request: impl Future<Output = T>,
+) -> T {
+    let mut request = pin!(request);
+    loop {
+        if let Ok(response) = tokio::time::timeout(BLOCKED_AFTER, &mut request).await {
+            return response;
+        }
+        let mut killing = pin!(async {
+            for id in ids {
+                tracing::warn!(container = id, "Docker does not respond: killing the container");
+                if let Err(error) = kill_from_outside(docker, id).await {
+                    tracing::warn!(container = id, %error, "cannot kill a blocked container");
+                }
+            }
+        });
+        // Keep polling the request, because it may hold a lock that the helper needs.
+        tokio::select! {
+            () = &mut killing => {}
+            response = &mut request => {
+                // Cancelling `killing` would leave the helper container behind.
+                killing.await;
+                return response;
+            }
+        }
+    }
+}
+
+/// Kills the processes of a container without sending Docker any request about that container.
+async fn kill_from_outside(docker: &Docker, id: &str) -> Result<(), String> {
+    let image = remote::image::ensure(docker).await.map_err(|error| error.message)?;
+    let (args, processes) = (&["kill-container", id], Processes::OfMachine);
+    let task = HelperTask { image, args, processes, ..HelperTask::default() };
+    match helper::run_program_of_image(docker, &Owner::Process, task).await {
+        Ok(0) => Ok(()),
+        Ok(code) => Err(format!("the helper container exited with code {code}")),
+        Err(error) => Err(error::error_message(&error)),
     }
 }

@@ -164,7 +164,9 @@ impl DockerContainers<'_> {
         self.attempt.sink.progress("creating containers", 0, 0);
         self.created = true;
         self.choose_network(plan);
-        let Some(first_image) = images.first() else { return Ok(()) };
+        if images.is_empty() {
+            return Ok(());
+        }
         let labels = self.labels(MEMORY_VOLUMES);
         self.memory_volumes
             .create(&self.backend.docker, self.backend.is_podman, plan, &labels)
@@ -174,14 +176,11 @@ impl DockerContainers<'_> {
         self.pinned.pin_directories(&self.backend.docker, labels, daemon_path).await?;
         let uses_host_users = self.backend.must_use_host_users(plan);
         if let Some(pause) = &self.pause {
-            let entrypoint_dir = self.daemon_path(helper, &self.backend.entrypoint_dir);
-            let mut body = create::pause_container(
-                plan,
-                &first_image.reference,
-                &entrypoint_dir.to_string_lossy(),
-                &Network::Own,
-                self.labels(PAUSE_CONTAINER),
-            );
+            // The image of a task could block the start of this container.
+            let image = remote::image::ensure(&self.backend.docker).await;
+            let image = image
+                .map_err(|error| Failure::Infra { reason: error.code, message: error.message })?;
+            let mut body = create::pause_container(plan, &image, self.labels(PAUSE_CONTAINER));
             self.memory_volumes.names().for_each(|name| create::hold_volume(&mut body, name));
             create::share_ipc(&mut body, None);
             create::limit_processes(&mut body, self.attempt.options.policy.pids_limit);

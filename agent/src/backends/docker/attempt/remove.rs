@@ -4,6 +4,7 @@ use bollard::query_parameters::{KillContainerOptionsBuilder, RemoveContainerOpti
 use futures_util::future::join_all;
 
 use super::{DockerContainers, wait_until_unavailable};
+use crate::backends::docker::kill::kill_if_blocked;
 use crate::backends::docker::{error, labels};
 use crate::pod::PodPlan;
 
@@ -52,7 +53,7 @@ impl DockerContainers<'_> {
         };
         let ids: Vec<&str> = self.may_live().collect();
         let is_removed = tokio::select! {
-            removed = backend.kill_if_blocked(&ids, removed) => removed,
+            removed = kill_if_blocked(&backend.docker, &ids, removed) => removed,
             _ = wait_until_unavailable(backend) => false,
         };
         if self.attempt.adopted {
