@@ -7,6 +7,7 @@
 
 mod harmless_keys;
 mod project_trust;
+mod step_inputs;
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
@@ -29,6 +30,7 @@ use crate::input::{self, ProjectDirectory, project_config};
 use project_trust::ProjectTrust;
 
 pub use project_trust::{execute_trust, require_trust};
+pub use step_inputs::check_step_inputs;
 
 /// The text that `tenon help-config` prints.
 pub const HELP: &str = "\
@@ -127,17 +129,17 @@ impl ConfigFile {
         }
     }
 
-    /// Returns the position in this file at which a key is set, either at the top level or in the
-    /// table of a command. Returns `None` if the file does not set the key.
-    fn find_key(&self, table: Option<&str>, key: &str) -> Option<String> {
+    /// Returns the position in this file at which a key is set, or `None` if the file does not set
+    /// it. `command` contains the names of the tables, and is empty for global options.
+    fn find_key(&self, command: &[impl AsRef<str>], key: &str) -> Option<String> {
         let top = DeTable::parse(&self.source.text).ok()?;
-        let found = match table {
-            Some(table) => match top.get_ref().get(table)?.get_ref() {
-                DeValue::Table(inner) => inner.get(key)?.span(),
-                _ => return None,
-            },
-            None => top.get_ref().get(key)?.span(),
-        };
+        let table = command.iter().try_fold(top.get_ref(), |table, name| {
+            match table.get(name.as_ref())?.get_ref() {
+                DeValue::Table(inner) => Some(inner),
+                _ => None,
+            }
+        })?;
+        let found = table.get(key)?.span();
         let before = self.source.text.get(..found.start)?;
         Some(format!("{}:{}", self.source.name, before.matches('\n').count() + 1))
     }
@@ -247,7 +249,7 @@ fn describe_option(
         _ => values,
     };
     let variable = format!("{prefix}_{}", long.to_uppercase().replace('-', "_"));
-    let in_file = || files.iter().find_map(|file| file.find_key(table, long));
+    let in_file = || files.iter().find_map(|file| file.find_key(table.as_slice(), long));
     let from = match matches.value_source(arg.get_id().as_str()) {
         Some(ValueSource::CommandLine) => format!("--{long}"),
         Some(ValueSource::EnvVariable) => variable,
@@ -327,7 +329,7 @@ fn check_keys(command: &Command, table: &DeTable<'_>, source: &Arc<Source>) -> R
             let commands = command.get_subcommands().map(Command::get_name);
             let names: Vec<&str> = configurable_flags(command).chain(commands).collect();
             let help = did_you_mean(name, &names);
-            return Err(failure_at(source, key.span(), &format!("unknown key \"{name}\""), help));
+            return Err(failure_at(source, key.span(), &format!("unknown key {name:?}"), help));
         };
         let fits = match (flag.get_action(), value.get_ref()) {
             (ArgAction::SetTrue, value) => matches!(value, DeValue::Boolean(_)),
@@ -382,7 +384,7 @@ fn check_value(
                 false => Some(format!("possible values: {}", possible.join(", "))),
             };
             let name = flag.get_long().unwrap_or_default();
-            Err(failure_at(source, span, &format!("invalid value \"{text}\" for \"{name}\""), help))
+            Err(failure_at(source, span, &format!("invalid value {text:?} for \"{name}\""), help))
         }
         _ => Ok(()),
     }

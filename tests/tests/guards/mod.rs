@@ -3,6 +3,7 @@
 mod budgets;
 mod cached_files;
 mod isolation;
+mod project_inputs;
 mod projects;
 mod step_files;
 mod step_limits;

@@ -12,10 +12,10 @@ const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: show
     steps: [{name: s, image: busybox, script: 'cat $(workspaces.source.path)/marker'}]\n";
 
 /// A project in the directory `clone`, next to the directory `outside` with the file `marker`.
-struct Checkout(Tenon);
+pub struct Checkout(pub Tenon);
 
 impl Checkout {
-    fn new(files: &[(&str, &str)]) -> Checkout {
+    pub fn new(files: &[(&str, &str)]) -> Checkout {
         let tenon = Tenon::host();
         tenon.file("outside/marker", "private\n");
         tenon.file("clone/src/marker", "public\n");
@@ -26,25 +26,25 @@ impl Checkout {
     }
 
     /// Creates or replaces a link in the project.
-    fn link(&self, name: &str, target: &str) {
+    pub fn link(&self, name: &str, target: &str) {
         let path = self.0.dir().join("clone").join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         let _ = fs::remove_file(&path);
         symlink(target, path).unwrap();
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.0.command(args);
         command.current_dir(self.0.dir().join("clone"));
         command
     }
 
-    fn tenon(&self, args: &[&str]) -> CommandOutput {
+    pub fn tenon(&self, args: &[&str]) -> CommandOutput {
         finish(self.command(args).spawn().unwrap())
     }
 
     #[track_caller]
-    fn assert_needs_trust(&self) {
+    pub fn assert_needs_trust(&self) {
         let error = self.tenon(&["run"]).expect(2).stderr;
         assert!(error.contains("[config/untrusted]") && error.contains("`tenon trust`"), "{error}");
     }

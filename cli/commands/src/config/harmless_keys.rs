@@ -9,7 +9,7 @@ use clap::Arg;
 use tenon_intake::{directory, is_directory};
 use tenon_reporter::pretty::is_terminal_control;
 
-use crate::input::ProjectDirectory;
+use crate::input::{ProjectDirectory, is_special_file};
 
 /// The commands that read the pipeline files of a project.
 const FILE_COMMANDS: [&str; 4] = ["run", "validate", "list", "graph"];
@@ -18,7 +18,7 @@ const FILE_COMMANDS: [&str; 4] = ["run", "validate", "list", "graph"];
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect<'a> {
     Harmless,
-    /// The value is harmless if this path is inside the project.
+    /// The value is harmless if this path is inside the project, and reading it cannot block.
     UsesPath(&'a str),
     NeedsTrust,
 }
@@ -28,7 +28,10 @@ impl Effect<'_> {
     pub fn is_harmless(&self, project: &ProjectDirectory) -> bool {
         match self {
             Effect::Harmless => true,
-            Effect::UsesPath(path) => !path.starts_with('~') && project.contains(Path::new(path)),
+            Effect::UsesPath(path) => {
+                let file = Path::new(path);
+                !path.starts_with('~') && project.contains(file) && !is_special_file(file)
+            }
             Effect::NeedsTrust => false,
         }
     }

@@ -22,8 +22,9 @@ use super::{
 };
 use crate::args::TrustProjectArgs;
 use crate::exit::{Exit, Failure};
-use crate::input::ProjectDirectory;
 use crate::input::confirmation::confirm;
+use crate::input::project_config::path_in_value;
+use crate::input::{ProjectDirectory, target_outside_project};
 use crate::{codes, terminal};
 
 /// The commands that connect to no cluster and change no stored runs. They ignore untrusted global
@@ -176,28 +177,22 @@ fn find_keys(
             continue;
         };
         let values = format_values(value.get_ref());
-        let effects = values.iter().map(|value| effect_of(names, option, value));
-        let effects: Vec<Effect<'_>> =
-            effects.filter(|effect| !effect.is_harmless(project)).collect();
+        let is_harmless = |value: &String| effect_of(names, option, value).is_harmless(project);
         // An empty list replaces the user's own list, such as that of the allowed images.
         let is_cleared = values.is_empty() && effect_of(names, option, "") == Effect::NeedsTrust;
-        if effects.is_empty() && !is_cleared {
+        if values.iter().all(is_harmless) && !is_cleared {
             continue;
         }
-        let link_targets = effects.iter().filter_map(link_target).collect();
+        let paths = values.iter().filter_map(|value| path_in_value(option, value));
+        let link_targets = paths
+            .filter_map(|path| target_outside_project(&path, &[project.root().to_owned()]))
+            .collect();
         let line = text.get(..key.span().start).unwrap_or_default().matches('\n').count() + 1;
         let id = option.get_id().to_string();
         keys.push(RestrictedKey { command: names.to_vec(), name, id, values, line, link_targets });
     }
     keys.sort_by_key(|key| key.line);
     keys
-}
-
-/// Returns the real path of a value, if it is reached through a link.
-fn link_target(effect: &Effect<'_>) -> Option<PathBuf> {
-    let Effect::UsesPath(path) = effect else { return None };
-    let path = Path::new(path);
-    path.canonicalize().ok().filter(|_| path.ancestors().any(Path::is_symlink))
 }
 
 /// Returns the path of the record with which the user trusts a config file.

@@ -1,11 +1,12 @@
 //! Finds the pipeline files of the current project if the user has not selected any.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
-use super::ProjectDirectory;
 use super::pipeline_directories::find_pipeline_directories;
 use super::project_config::directories_up_to_root;
 use super::source_files::contains_text;
+use super::{ProjectDirectory, is_special_file};
 use crate::exit::{Exit, Failure};
 
 /// The default locations of pipeline files, in search order. They are used whenever they exist,
@@ -21,7 +22,12 @@ pub fn default_paths() -> Result<Vec<PathBuf>, Failure> {
     let paths = find_in_project().ok_or_else(missing_files_failure)?;
     for path in &paths {
         let project = ProjectDirectory::containing(Path::new("."));
-        project.and_then(|project| project.resolve(path)).map_err(|error| {
+        let found = if is_special_file(path) {
+            Err(io::Error::other("it is not a regular file"))
+        } else {
+            project.and_then(|project| project.resolve(path))
+        };
+        found.map_err(|error| {
             let path = path.display();
             Failure::new(Exit::Usage, format!("cannot read {path}: {error}"))
                 .hint(format!("to read it anyway, select it with -f {path}"))

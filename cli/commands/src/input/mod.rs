@@ -10,6 +10,7 @@ pub mod project_config;
 mod project_directory;
 pub mod secrets;
 mod source_files;
+pub mod stored_paths;
 mod text_file;
 
 use tenon_intake::{LoadedDocuments, check};
@@ -20,7 +21,9 @@ use crate::exit::{Exit, Failure};
 use crate::{pipelines_as_code, terminal};
 
 pub use default_paths::{default_paths, may_define};
-pub use project_directory::{ProjectDirectory, stays_below};
+pub use project_directory::{
+    ProjectDirectory, is_special_file, stays_below, target_outside_project,
+};
 pub use source_files::read_sources;
 pub use text_file::{decode_text, expand_home, read_text};
 

@@ -6,8 +6,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use clap::Command;
-use tenon_intake::is_directory;
+use clap::{Arg, Command};
+use tenon_intake::{directory, is_directory};
 use toml::de::{DeTable, DeValue};
 
 use crate::runs::Project;
@@ -61,8 +61,7 @@ fn adjust_table(command: &Command, table: &mut DeTable<'_>, root: &Path) {
             (Some(subcommand), DeValue::Table(inner)) => adjust_table(subcommand, inner, root),
             (_, value) => {
                 let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name));
-                let syntax = flag.and_then(|flag| flag.get_value_names()?.first());
-                let syntax = syntax.map_or("", |syntax| syntax.as_str());
+                let syntax = flag.map_or("", syntax_of);
                 adjust_value(value, &|text| adjust_option(name, syntax, text, root));
             }
         }
@@ -88,27 +87,47 @@ fn adjust_value(value: &mut DeValue<'_>, adjust: &dyn Fn(&str) -> String) {
 }
 
 /// Prepends `root` to the relative path in the value of an option, if the value contains one.
-/// `syntax` is the name of the value in the help text, such as `FILE`.
 fn adjust_option(option: &str, syntax: &str, value: &str, root: &Path) -> String {
-    let join = |path: &str| match path {
-        "." => root.display().to_string(),
-        _ if path.is_empty() || path == "-" || path.starts_with('~') => path.to_owned(),
-        _ => root.join(path).display().to_string(),
+    let Some(path) = path_and_rest(option, syntax, value) else { return value.to_owned() };
+    let prefix = value.strip_suffix(path).unwrap_or_default();
+    match path {
+        "." => format!("{prefix}{}", root.display()),
+        _ if path.is_empty() || path == "-" || path.starts_with('~') => value.to_owned(),
+        _ => format!("{prefix}{}", root.join(path).display()),
+    }
+}
+
+/// Returns the path in the value of an option, if it contains one.
+pub fn path_in_value(option: &Arg, value: &str) -> Option<PathBuf> {
+    let name = option.get_long()?;
+    let syntax = syntax_of(option);
+    // Values such as `FILE|URL` or `NAME|@FILE` may be paths.
+    let has_path_syntax =
+        syntax.contains('|') && (syntax.contains("FILE") || syntax.contains("DIR"));
+    let possible_path = has_path_syntax.then(|| value.trim_start_matches('@'));
+    let text = path_and_rest(name, syntax, value).or(possible_path)?;
+    let path = match name {
+        "workspace" => directory(text).0,
+        "resolver" => text.split(' ').next()?,
+        _ => text,
     };
+    Some(super::expand_home(path).into())
+}
+
+/// Returns the name of an option's value in the help text, such as `FILE`.
+fn syntax_of(option: &Arg) -> &str {
+    option.get_value_names().and_then(<[_]>::first).map_or("", |syntax| syntax.as_str())
+}
+
+/// Returns the end of an option's value from where its path begins, or `None` if it has no path.
+fn path_and_rest<'a>(option: &str, syntax: &str, value: &'a str) -> Option<&'a str> {
     match (option, value.split_once('=')) {
-        _ if matches!(syntax, "FILE" | "DIR" | "PATH") => join(value),
-        ("feature-flag", None) => join(value),
-        ("workspace", Some((name, source))) if is_directory(source) => {
-            format!("{name}={}", join(source))
-        }
-        ("resolver", Some((name, command))) if is_relative_program(command) => {
-            format!("{name}={}", join(command))
-        }
-        ("secret", Some((name, source))) => match source.strip_prefix('@') {
-            Some(file) => format!("{name}=@{}", join(file)),
-            None => value.to_owned(),
-        },
-        _ => value.to_owned(),
+        _ if matches!(syntax, "FILE" | "DIR" | "PATH") => Some(value),
+        ("feature-flag", None) => Some(value),
+        ("workspace", Some((_, source))) if is_directory(source) => Some(source),
+        ("resolver", Some((_, command))) if is_relative_program(command) => Some(command),
+        ("secret", Some((_, source))) => source.strip_prefix('@'),
+        _ => None,
     }
 }
 

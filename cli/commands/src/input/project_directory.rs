@@ -37,17 +37,7 @@ impl ProjectDirectory {
     /// it, or else the directory itself. The home directory does not count as any of these.
     pub fn containing(directory: &Path) -> io::Result<ProjectDirectory> {
         let directory = Path::new(".").join(directory).canonicalize()?;
-        let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
-        let is_repository =
-            |parent: &&Path| REPOSITORY_ENTRIES.iter().any(|name| parent.join(name).exists());
-        let project = Project::containing(&directory);
-        let current = std::env::current_dir().ok().filter(|current| directory.starts_with(current));
-        let roots =
-            [directory.ancestors().find(is_repository), project.marked_root(), current.as_deref()];
-        let root = roots.into_iter().flatten().find(|root| {
-            root.parent().is_some() && home.as_ref().is_none_or(|home| !home.starts_with(root))
-        });
-        ProjectDirectory::open(root.unwrap_or(&directory))
+        ProjectDirectory::open(&find_root(&directory).unwrap_or(directory))
     }
 
     /// Returns the absolute path of the root directory.
@@ -158,6 +148,49 @@ impl ProjectDirectory {
         }
         found.into_directory()
     }
+}
+
+/// Returns the root of the repository, project or working directory that contains a directory.
+/// `directory` must be an absolute path without links.
+fn find_root(directory: &Path) -> Option<PathBuf> {
+    let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
+    let is_repository =
+        |parent: &&Path| REPOSITORY_ENTRIES.iter().any(|name| parent.join(name).exists());
+    let project = Project::containing(directory);
+    let contains_home = |root: &Path| home.as_ref().is_some_and(|home| home.starts_with(root));
+    let current = std::env::current_dir().ok();
+    let current =
+        current.filter(|current| directory.starts_with(current) && !contains_home(current));
+    let roots =
+        [directory.ancestors().find(is_repository), project.marked_root(), current.as_deref()];
+    let mut roots = roots.into_iter().flatten();
+    roots.find(|root| root.parent().is_some() && home.as_deref() != Some(root)).map(Path::to_owned)
+}
+
+/// Returns the target of a path if it passes through a link that is in a project and leads out of
+/// it. A step or the author of a cloned repository could have made such a link.
+///
+/// The real paths in `workspaces` count as projects too, because steps can remove the entries that
+/// mark a project.
+pub fn target_outside_project(path: &Path, workspaces: &[PathBuf]) -> Option<PathBuf> {
+    // This also removes a slash at the end, which would hide a link.
+    let path: PathBuf = std::path::absolute(path).ok()?.components().collect();
+    let project_of = |link: &Path| {
+        let directory = link.parent()?.canonicalize().ok()?;
+        let workspace =
+            || workspaces.iter().filter(|root| directory.starts_with(root)).min().cloned();
+        ProjectDirectory::open(&find_root(&directory).or_else(workspace)?).ok()
+    };
+    let mut links = path.ancestors().filter(|part| part.is_symlink());
+    let link =
+        links.find(|link| project_of(link).is_some_and(|project| !project.contains(link)))?;
+    let target = path.canonicalize().or_else(|_| link.canonicalize()).or_else(|_| link.read_link());
+    Some(target.unwrap_or_else(|_| link.to_owned()))
+}
+
+/// Returns whether a path is a named pipe, a socket or a device. Reading these can block forever.
+pub fn is_special_file(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
 }
 
 /// Returns whether a path is relative and contains no `..`.

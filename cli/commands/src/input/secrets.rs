@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
@@ -16,11 +17,15 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Document, Source, load, remove_objects};
 use tenon_tekton::names::is_subdomain;
 
+use super::stored_paths::{check_stored_path, path_to_store};
+use super::text_file::read_limited;
 use crate::args::SecretArgs;
 use crate::exit::{Exit, Failure};
 
 /// The prefix of the synthetic file names given to Secrets created with `--secret`.
 const FLAG_PREFIX: &str = "--secret ";
+/// The text between two flags in such a name.
+const SEPARATOR: &str = " --secret ";
 
 /// A key of a Secret, and the environment variable or file that contains its value.
 struct SecretKey<'t> {
@@ -66,7 +71,12 @@ pub fn is_secret_flag(source: &str) -> bool {
 /// Secret values are never stored, so they are read again.
 pub fn add_stored_secrets(sources: Vec<Source>, source: &str) -> Result<Vec<Source>, Failure> {
     let flags =
-        source.strip_prefix(FLAG_PREFIX).into_iter().flat_map(|flags| flags.split(" --secret "));
+        source.strip_prefix(FLAG_PREFIX).into_iter().flat_map(|flags| flags.split(SEPARATOR));
+    for flag in flags.clone() {
+        if let ValueSource::File(path) = parse_flag(flag)?.from {
+            check_stored_path(Path::new(path), "--secret")?;
+        }
+    }
     Ok(replace_secrets(sources, create_secrets(flags, read_environment)?))
 }
 
@@ -88,12 +98,18 @@ fn create_secrets<'t>(
             }
             ValueSource::File(path) => {
                 let path = &*super::expand_home(path);
-                let value = std::fs::read(path).map_err(|error| {
+                let value = File::open(path).and_then(read_limited).map_err(|error| {
                     Failure::new(Exit::Usage, format!("{shown}: cannot read {path}: {error}"))
                 })?;
                 // The path is absolute because `tenon runs rerun` may start in another directory.
-                let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
-                (value, format!("@{}", path.display()))
+                let path = path_to_store(Path::new(path)).display().to_string();
+                if path.contains(SEPARATOR) {
+                    let message = format!("{shown}: the path {path:?} contains {SEPARATOR:?}");
+                    return Err(
+                        Failure::new(Exit::Usage, message).hint("rename the file or directory")
+                    );
+                }
+                (value, format!("@{path}"))
             }
         };
         let (flags, data) = secrets.entry(name).or_default();
@@ -188,7 +204,7 @@ mod tests {
         assert_eq!(deploy["data"], json!({"TOKEN": "aHVudGVyMg==", "config": "/wo="}));
         assert_eq!(sources[1].name, "--secret other:pass.word=TOKEN");
         // The name of a source contains everything that is needed to create it again.
-        let flags = sources[0].name.strip_prefix(FLAG_PREFIX).unwrap().split(" --secret ");
+        let flags = sources[0].name.strip_prefix(FLAG_PREFIX).unwrap().split(SEPARATOR);
         assert_eq!(create(&flags.collect::<Vec<_>>()).unwrap()[0], sources[0]);
     }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, holds_objects, load};
 
+use super::secrets::is_secret_flag;
 use super::{ProjectDirectory, default_paths, expand_home};
 use crate::exit::{Exit, Failure};
 use crate::{codes, input, terminal};
@@ -28,6 +29,9 @@ pub fn read_sources(paths: &[PathBuf]) -> Result<Vec<Source>, Failure> {
     let mut sources = Vec::new();
     for path in paths {
         let path = &path.to_str().map_or_else(|| path.clone(), |text| expand_home(text).into());
+        // Only the Secrets from `--secret` may have names that look like this flag.
+        let is_like_flag = is_secret_flag(&path.to_string_lossy());
+        let path = &if is_like_flag { Path::new(".").join(path) } else { path.clone() };
         if path.as_os_str() == "-" {
             if io::stdin().is_terminal() {
                 terminal::note("reading from the terminal; press Ctrl-D at the end of the input");

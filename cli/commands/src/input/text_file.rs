@@ -7,6 +7,9 @@ use std::path::Path;
 
 use tenon_tekton::load::Source;
 
+/// The maximum size in bytes of a file that an option names, except for pipeline files.
+const MAX_INPUT_BYTES: u64 = 32 << 20;
+
 /// Replaces `~` at the beginning of a path with the home directory. This is needed because the
 /// shell does not do it in quotes and after `=`.
 pub fn expand_home(path: &str) -> String {
@@ -21,12 +24,22 @@ pub fn expand_home(path: &str) -> String {
 /// Reads a text file, or stdin if the path is `-`. The text can be in UTF-8, UTF-16 or UTF-32. A
 /// byte order mark is removed.
 pub fn read_text(path: &Path) -> io::Result<String> {
+    let is_stdin = path.as_os_str() == "-";
+    decode_file(&if is_stdin {
+        read_limited(io::stdin())?
+    } else {
+        read_limited(fs::File::open(path)?)?
+    })
+}
+
+/// Reads all bytes. Fails if there are more than [`MAX_INPUT_BYTES`].
+pub(super) fn read_limited(input: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    match path.as_os_str() == "-" {
-        true => io::stdin().lock().read_to_end(&mut bytes).map(drop)?,
-        false => bytes = fs::read(path)?,
+    input.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_INPUT_BYTES {
+        return Err(io::Error::other(format!("it is larger than {} MiB", MAX_INPUT_BYTES >> 20)));
     }
-    decode_file(&bytes)
+    Ok(bytes)
 }
 
 /// Converts the content of a text file to text, or fails with a suggestion.

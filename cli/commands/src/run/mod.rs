@@ -86,6 +86,7 @@ pub fn execute_command(
             remote::submit_runs(&remote, &settings, std::slice::from_ref(&request)).await
         });
     }
+    let selected: BTreeSet<String> = sources.iter().map(|source| source.name.clone()).collect();
     let RunFiles { files, given, mut failures } =
         pipelines_as_code::prepare_files(&args, &flags, &state_dir, sources)?;
     if files.is_empty() && failures.is_empty() {
@@ -118,7 +119,7 @@ pub fn execute_command(
         failures.extend(ready.add(request, &settings, server.is_some()).err());
     }
     let rejected = report_invalid_runs(failures, &settings.args, &ready)?;
-    let exit = execute_requests(settings, server, ready, &given)?;
+    let exit = execute_requests(settings, server, ready, &given, &selected)?;
     Ok(rejected.filter(|_| exit == Exit::Success).unwrap_or(exit))
 }
 
@@ -141,11 +142,13 @@ fn report_invalid_runs(
 }
 
 /// Executes the runs of all requests, either on the cluster at `server` or on this machine.
+/// `selected` contains the names of the files that the user has selected.
 fn execute_requests(
     mut settings: RunSettings,
     server: Option<&str>,
     ready: PreparedRequests,
     given: &BTreeSet<String>,
+    selected: &BTreeSet<String>,
 ) -> Result<Exit, Failure> {
     let PreparedRequests { requests, runs: prepared, .. } = ready;
     let Some(PreparedRequest { request, .. }) = requests.first() else { return Ok(Exit::Success) };
@@ -183,7 +186,9 @@ fn execute_requests(
                 claims::create_if_missing(&settings.state_dir, namespace, claim)?;
             }
             if prepared.iter().any(|run| !run.materials.secrets.is_empty()) {
-                let secrets = requests.iter().map(|it| prepare::find_secrets(&it.request));
+                let is_selected = |name: &str| selected.contains(name);
+                let secrets =
+                    requests.iter().map(|it| prepare::locate_secrets(&it.request, is_selected));
                 settings.secrets = secrets.flatten().collect();
             }
             execute(&settings, prepared)

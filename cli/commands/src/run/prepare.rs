@@ -2,6 +2,7 @@
 //! implements the conversion; this module prints its warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use tenon_engine::command::RunObject;
 use tenon_intake::{
@@ -15,9 +16,13 @@ use super::{RunSettings, unused_secrets};
 use crate::args::CommandLineOptions;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::is_secret_flag;
+use crate::input::stored_paths::path_to_store;
 use crate::protect::{Access, workspace_access};
 use crate::references::RemarkPrinter;
 use crate::{references, terminal};
+
+/// The stored location of a Secret whose file was not selected by the user, but by a reference.
+pub const REFERENCED_FILE: &str = "<referenced file>";
 
 /// All requests of a `tenon run` command after their files have been checked, and the runs that
 /// they start.
@@ -144,14 +149,25 @@ fn check_unused_inputs(
 /// Returns the names of all Secrets in the pipeline files, and for each one the file that contains
 /// it.
 pub fn find_secrets(request: &RunRequest) -> BTreeMap<String, String> {
+    locate_secrets(request, |_| true)
+}
+
+/// Like [`find_secrets`], but gives the location [`REFERENCED_FILE`] to the Secrets of a file unless
+/// `is_selected` accepts its name.
+///
+/// A rerun reads its Secrets from these locations. They must therefore never come from an
+/// annotation, which can give a file any name.
+pub fn locate_secrets(
+    request: &RunRequest,
+    is_selected: impl Fn(&str) -> bool,
+) -> BTreeMap<String, String> {
     let bundle = intake::check(&request.sources, &request.flags).bundle;
-    let file = |document: &Document| match std::path::absolute(&document.source.name) {
-        Ok(path) if document.source.name != "<stdin>" && !is_secret_flag(&document.source.name) => {
-            path.display().to_string()
-        }
-        _ => document.source.name.clone(),
+    let location = |document: &Document| match document.source.name.as_str() {
+        name if !is_selected(name) => REFERENCED_FILE.to_owned(),
+        name if name == "<stdin>" || is_secret_flag(name) => name.to_owned(),
+        name => path_to_store(Path::new(name)).display().to_string(),
     };
-    bundle.of_kind("Secret").map(|it| (it.name().to_owned(), file(it))).collect()
+    bundle.of_kind("Secret").map(|it| (it.name().to_owned(), location(it))).collect()
 }
 
 /// Creates a request to start runs from the arguments of `tenon run` and the pipeline files.

@@ -256,9 +256,11 @@ fn find_secrets(
     mut asked: intake::RunRequest,
 ) -> Result<LoadedSecrets, Failure> {
     let is_named = !asked.sources.is_empty();
-    let mut paths: Vec<_> = known.values().map(PathBuf::from).filter(|it| it.is_file()).collect();
+    let paths = known.values().map(PathBuf::from);
+    let mut paths: Vec<_> = paths.filter(|path| path.is_absolute() && path.is_file()).collect();
     paths.dedup();
     if !is_named && !paths.is_empty() {
+        paths.iter().try_for_each(|path| input::stored_paths::check_stored_path(path, "-f"))?;
         asked.sources = input::read_sources(&paths)?;
     }
     let given = prepare::find_secrets(&asked);
@@ -282,6 +284,7 @@ fn find_secrets(
     };
     let place = match (is_named, file.as_str()) {
         (false, "<stdin>") => "this one was read from stdin".to_owned(),
+        (false, prepare::REFERENCED_FILE) => "this one came from a referenced file".to_owned(),
         (false, file) => format!("it is no longer in {file}"),
         (true, _) => "the given files do not contain it".to_owned(),
     };

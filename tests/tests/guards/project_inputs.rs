@@ -1,0 +1,152 @@
+//! Links and file names in a project cannot pass other files of the machine to a step.
+
+use std::process::Command;
+
+use tenon_tests::finish;
+
+use super::projects::Checkout;
+
+/// Prints the key `k` of the Secret `dev`. The text is reversed, so that Tenon does not mask it.
+const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: show}\nspec:\n  \
+    workspaces: [{name: source, optional: true}]\n  \
+    steps: [{name: s, image: busybox, envFrom: [{secretRef: {name: dev}}], script: 'echo $k | rev'}]\n";
+const PUBLIC: &str = "cilbup";
+const PRIVATE: &str = "etavirp";
+
+fn secret(value: &str) -> String {
+    format!(
+        "{{apiVersion: v1, kind: Secret, metadata: {{name: dev}}, stringData: {{k: {value}}}}}\n"
+    )
+}
+
+#[track_caller]
+fn assert_prints(checkout: &Checkout, args: &[&str], text: &str) {
+    let run = checkout.tenon(args).expect(0);
+    assert!(run.stdout.contains(text), "{run:?}");
+}
+
+#[track_caller]
+fn assert_refuses_link(checkout: &Checkout, args: &[&str]) {
+    let error = checkout.tenon(args).expect(2).stderr;
+    assert!(error.contains("[project/outside]") && error.contains("/outside"), "{error}");
+}
+
+#[test]
+fn a_path_for_a_step_follows_no_link_out_of_the_project() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
+    checkout.link("inside", "src");
+    checkout.link("data", "../outside");
+    assert_prints(&checkout, &["run", "--secret", "dev:k=@inside/marker"], PUBLIC);
+    assert_prints(&checkout, &["run", "--secret", "dev:k=@../outside/marker"], PRIVATE);
+    for options in [
+        &["--secret", "dev:k=@data/marker"][..],
+        &["-w", "source=data"],
+        &["-w", "source=data/"],
+        &["-w", "source=inside/../data:copy"],
+        &["--event", "push", "--payload", "data/marker"],
+    ] {
+        assert_refuses_link(&checkout, &[&["run"], options].concat());
+    }
+    assert_refuses_link(&checkout, &["runs", "rerun", "latest", "-w", "source=data"]);
+}
+
+#[test]
+fn the_check_of_links_depends_neither_on_the_source_of_an_option_nor_on_project_markers() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
+    checkout.link("value", "../outside/marker");
+    let (clone, secret) = (checkout.0.dir().join("clone"), "dev:k=@value");
+    let assert_refused = |command: &mut Command| {
+        let error = finish(command.spawn().unwrap()).expect(2).stderr;
+        assert!(error.contains("[project/outside]"), "{error}");
+    };
+    assert_refused(checkout.command(&["run"]).env("TENON_SECRET", secret));
+    checkout.0.file("personal/tenon/config.toml", &format!("run.secret = '{secret}'"));
+    let personal = checkout.0.dir().join("personal");
+    assert_refused(checkout.command(&["run"]).env("XDG_CONFIG_HOME", personal));
+
+    // Without a marker, only the bound directory shows that a step could have made the link.
+    let from_below =
+        ["run", "-f", "../pipeline.yaml", "-w", "source=..", "--secret", "dev:k=@../value"];
+    assert_refused(checkout.command(&from_below).current_dir(clone.join("src")));
+
+    checkout.0.file("clone/.git/HEAD", "");
+    assert_refused(checkout.command(&["run", "--secret", secret]).env("HOME", clone.join("src")));
+}
+
+#[test]
+fn a_rerun_does_not_read_a_secret_through_a_new_link() {
+    let files = [("task.yaml", TASK), ("value", "public"), ("secret.yaml", &secret("public"))];
+    let checkout = Checkout::new(&files);
+    checkout.0.file("outside/value", "private");
+    checkout.0.file("outside/secret.yaml", &secret("private"));
+    for (file, option, value) in
+        [("value", "--secret", "dev:k=@value"), ("secret.yaml", "-f", "secret.yaml")]
+    {
+        assert_prints(&checkout, &["run", "-f", "task.yaml", option, value], PUBLIC);
+        assert_prints(&checkout, &["runs", "rerun", "latest"], PUBLIC);
+        checkout.link(file, &format!("../outside/{file}"));
+        let error = checkout.tenon(&["runs", "rerun", "latest"]).expect(2).stderr;
+        assert!(error.contains("[project/link]") && error.contains(option), "{error}");
+    }
+}
+
+#[test]
+fn trust_covers_the_links_in_every_kind_of_path() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
+    let host_path = format!("run.allow-host-path = '{}/clone/data'", checkout.0.dir().display());
+    for config in [
+        host_path.as_str(),
+        "run.image-map = 'data/marker'",
+        "run.resolver = {own = 'data/resolve --all'}",
+        "run.secret = 'dev:k=@data/marker'",
+    ] {
+        checkout.0.file("clone/tenon.toml", config);
+        checkout.link("data", "src");
+        checkout.tenon(&["trust"]).expect(0);
+        checkout.link("data", "../outside");
+        checkout.assert_needs_trust();
+    }
+    assert!(checkout.tenon(&["trust"]).expect(0).stderr.contains("link to "));
+    assert_prints(&checkout, &["run"], PRIVATE);
+    assert_prints(&checkout, &["runs", "rerun", "latest"], PRIVATE);
+}
+
+#[test]
+fn a_file_whose_name_looks_like_a_flag_stays_a_file_in_a_rerun() {
+    let name = "--secret dev:k=HOME";
+    let config = format!("run.file = ['task.yaml', '{name}']");
+    let files = [("task.yaml", TASK), (name, &secret("public")), ("tenon.toml", &config)];
+    let checkout = Checkout::new(&files);
+    assert_prints(&checkout, &["run"], PUBLIC);
+    assert_prints(&checkout, &["runs", "rerun", "latest"], PUBLIC);
+}
+
+#[test]
+fn an_annotation_cannot_choose_the_file_from_which_a_rerun_reads_a_secret() {
+    let checkout = Checkout::new(&[]);
+    checkout.0.file("outside/secret.yaml", &secret("private"));
+    let outside = checkout.0.dir().join("outside/secret.yaml").display().to_string();
+    for name in [outside.as_str(), "--secret dev:k=@../outside/marker"] {
+        let run = format!(
+            "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata:\n  name: r\n  \
+             annotations: {{pipelinesascode.tekton.dev/task: '[{name}]'}}\n\
+             spec: {{pipelineSpec: {{tasks: [{{name: a, taskRef: {{name: show}}}}]}}}}\n"
+        );
+        checkout.0.file("clone/.tekton/run.yaml", &run);
+        checkout.0.file(&format!("clone/{name}"), &format!("{TASK}---\n{}", secret("public")));
+        assert_prints(&checkout, &["run"], PUBLIC);
+        let error = checkout.tenon(&["runs", "rerun", "latest"]).expect(2).stderr;
+        assert!(error.contains("came from a referenced file"), "{error}");
+    }
+}
+
+#[test]
+fn named_pipes_in_a_project_block_no_command() {
+    let checkout = Checkout::new(&[("tenon.toml", "run.feature-flag = 'flags'")]);
+    let mut mkfifo = Command::new("mkfifo");
+    mkfifo.args(["flags", "pipeline.yaml"]).current_dir(checkout.0.dir().join("clone"));
+    assert!(mkfifo.status().unwrap().success());
+    checkout.tenon(&["version"]).expect(0);
+    checkout.assert_needs_trust();
+    assert!(checkout.tenon(&["list"]).expect(2).stderr.contains("not a regular file"));
+}
