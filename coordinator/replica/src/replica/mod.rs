@@ -45,6 +45,7 @@ mod retain_tests;
 mod run_number_tests;
 mod run_numbers;
 pub mod snapshot;
+mod state_dump;
 mod suspects;
 #[cfg(test)]
 mod tests;

@@ -9,20 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tenon_journal::Journal;
 use tenon_journal::disk::Disk;
 use tenon_proto::raft::v1::{Chunk, FetchRequest, History, StateDump, fetch_request::What};
-use tenon_store::Batch;
 
+use super::state_dump::{self, DumpReader};
 use super::{Configuration, Replica, keys};
 use crate::error::{Error, Result};
 
 /// Approximate size in bytes of the chunks in which a snapshot is transferred. Chunks are small, so
 /// that they do not delay heartbeats.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Number of key-value pairs of a snapshot that are written to the store at once.
-const PAIRS_PER_BATCH: usize = 1000;
 
 /// The metadata of a Raft snapshot. It is sent to other coordinators inside a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,22 +124,10 @@ impl Replica {
     pub fn make_snapshot(&mut self, disk: &dyn Disk, dir: &Path) -> Result<SnapshotDescriptor> {
         self.persist()?;
         disk.create_dir_all(dir).map_err(Error::io("create", dir))?;
-        let mut dump = Vec::new();
-        let everything = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
-        self.store.scan(everything, false, &mut |key, value| {
-            for part in [key, value] {
-                dump.extend_from_slice(
-                    &u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes(),
-                );
-                dump.extend_from_slice(part);
-            }
-            std::ops::ControlFlow::Continue(())
-        })?;
-        let sha256 = to_hex(&Sha256::digest(&dump));
         let id = format!("{:x}-{:x}", self.meta.term, self.meta.applied);
         let name = file_name(&id)?;
         let path = dir.join(&name);
-        disk.write_atomically(&path, &dump).map_err(Error::io("write", &path))?;
+        let (bytes, sha256) = state_dump::write(&*self.store, disk, dir, &name)?;
         for other in disk.read_dir(dir).map_err(Error::io("read", dir))? {
             if other != path {
                 disk.remove_file(&other).map_err(Error::io("remove", &other))?;
@@ -155,7 +140,7 @@ impl Replica {
             index: self.meta.applied,
             term: self.meta.term,
             configuration: self.meta.configuration.clone(),
-            bytes: dump.len() as u64,
+            bytes,
             sha256,
             first_record,
             next_record: self.meta.next_record,
@@ -166,23 +151,11 @@ impl Replica {
     pub fn install(&mut self, fetched: &SnapshotFetch) -> Result<()> {
         // Finish this write first. Otherwise, it could overwrite parts of the new state.
         self.finish_persist()?;
-        let dump = fetched.dump()?;
+        let mut dump = fetched.open_dump()?;
         let mut replacement = self.store.begin_replacement()?;
-        let mut batch = Batch::default();
-        let mut rest = dump.as_slice();
-        let mut part = || -> Option<Vec<u8>> {
-            let (length, tail) = rest.split_first_chunk::<4>()?;
-            let (part, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            rest = tail;
-            Some(part.to_vec())
-        };
-        while let (Some(key), Some(value)) = (part(), part()) {
-            batch.put(key, value);
-            if batch.len() >= PAIRS_PER_BATCH {
-                replacement.write(std::mem::take(&mut batch))?;
-            }
+        while let Some(batch) = dump.next_batch().map_err(Error::io("read", &fetched.path))? {
+            replacement.write(batch)?;
         }
-        replacement.write(batch)?;
         if let Some(log) = self.recorder.log() {
             log.reach(fetched.descriptor.next_record)?;
             log.sync()?;
@@ -308,22 +281,19 @@ impl SnapshotFetch {
     /// Returns true if the downloaded state dump has the expected hash. A corrupt dump is deleted,
     /// so the next download starts from scratch.
     pub fn is_sound(&self) -> Result<bool> {
-        let sound = to_hex(&Sha256::digest(&self.dump()?)) == self.descriptor.sha256;
+        let hash = self.open_dump()?.hash().map_err(Error::io("read", &self.path))?;
+        let sound = hash == self.descriptor.sha256;
         if !sound {
             self.remove()?;
         }
         Ok(sound)
     }
 
-    fn dump(&self) -> Result<Vec<u8>> {
-        self.disk.read(&self.path).map_err(Error::io("read", &self.path))
+    fn open_dump(&self) -> Result<DumpReader> {
+        DumpReader::open(&*self.disk, &self.path).map_err(Error::io("read", &self.path))
     }
 
     fn remove(&self) -> Result<()> {
         self.disk.remove_file(&self.path).map_err(Error::io("remove", &self.path))
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

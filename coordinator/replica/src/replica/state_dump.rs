@@ -1,0 +1,140 @@
+//! The state dump of a Raft snapshot: a file with all keys and values of the store, each after its
+//! length as a little-endian `u32`.
+//!
+//! The state can be larger than the memory, so the file is only written and read in blocks.
+
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::ops::{Bound, ControlFlow};
+use std::path::Path;
+
+use sha2::{Digest, Sha256};
+use tenon_journal::disk::{Disk, DiskFile};
+use tenon_store::{Batch, Store};
+
+use crate::error::{Error, Result};
+
+/// The approximate number of bytes that are written or read at once.
+const BLOCK_BYTES: usize = 1 << 20;
+/// The maximum number of keys in a batch.
+const KEYS_PER_BATCH: usize = 1000;
+
+/// Writes the dump of a store atomically, and syncs it. Returns its size and its SHA-256 hash.
+pub fn write(store: &dyn Store, disk: &dyn Disk, dir: &Path, name: &str) -> Result<(u64, String)> {
+    let (path, temporary) = (dir.join(name), dir.join(format!("{name}.tmp")));
+    let complete = || {
+        let file = disk.create(&temporary).map_err(Error::io("write", &path))?;
+        let written = write_content(store, &*file, &path)?;
+        file.sync_data().map_err(Error::io("write", &path))?;
+        drop(file);
+        disk.rename(&temporary, &path).map_err(Error::io("write", &path))?;
+        Ok(written)
+    };
+    let written: Result<_> = complete();
+    let written = written.inspect_err(|_| drop(disk.remove_file(&temporary)))?;
+    disk.sync_dir(dir).map_err(Error::io("write", &path))?;
+    Ok(written)
+}
+
+fn write_content(store: &dyn Store, file: &dyn DiskFile, path: &Path) -> Result<(u64, String)> {
+    let (mut hash, mut length) = (Sha256::new(), 0);
+    let mut append = |block: Vec<u8>| {
+        hash.update(&block);
+        let offset = length;
+        length += block.len() as u64;
+        file.write_all_at(&block, offset)
+    };
+    let (mut block, mut written) = (Vec::new(), Ok(()));
+    store.scan((Bound::Unbounded, Bound::Unbounded), false, &mut |key, value| {
+        for field in [key, value] {
+            block.extend_from_slice(&u32::try_from(field.len()).unwrap_or(u32::MAX).to_le_bytes());
+            block.extend_from_slice(field);
+        }
+        if block.len() >= BLOCK_BYTES {
+            written = append(std::mem::take(&mut block));
+        }
+        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    written.and_then(|()| append(block)).map_err(Error::io("write", path))?;
+    Ok((length, format!("{:x}", hash.finalize())))
+}
+
+/// Reads a state dump from its beginning.
+pub struct DumpReader(BufReader<SequentialFile>);
+
+impl DumpReader {
+    pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<DumpReader> {
+        let file = SequentialFile { file: disk.open_read(path)?, offset: 0 };
+        Ok(DumpReader(BufReader::with_capacity(BLOCK_BYTES, file)))
+    }
+
+    /// Returns the SHA-256 hash of the file.
+    pub fn hash(mut self) -> io::Result<String> {
+        let mut hash = Sha256::new();
+        io::copy(&mut self.0, &mut hash)?;
+        Ok(format!("{:x}", hash.finalize()))
+    }
+
+    /// Returns the next keys and values, or `None` at the end of the file.
+    pub fn next_batch(&mut self) -> io::Result<Option<Batch>> {
+        let (mut batch, mut bytes) = (Batch::default(), 0);
+        while batch.len() < KEYS_PER_BATCH && bytes < BLOCK_BYTES && !self.0.fill_buf()?.is_empty()
+        {
+            let (key, value) = (self.read_field()?, self.read_field()?);
+            bytes += key.len() + value.len();
+            batch.put(key, value);
+        }
+        Ok((!batch.is_empty()).then_some(batch))
+    }
+
+    fn read_field(&mut self) -> io::Result<Vec<u8>> {
+        let mut length = [0; 4];
+        self.0.read_exact(&mut length)?;
+        let length = u64::from(u32::from_le_bytes(length));
+        let mut field = Vec::new();
+        if (self.0.by_ref().take(length).read_to_end(&mut field)? as u64) < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(field)
+    }
+}
+
+/// An open file and the position of the next read.
+struct SequentialFile {
+    file: Box<dyn DiskFile>,
+    offset: u64,
+}
+
+impl Read for SequentialFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_full_at(buffer, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_store::MemoryStore;
+
+    use super::*;
+
+    #[test]
+    fn a_large_state_is_read_back_in_several_batches() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), tenon_journal::disk::real());
+        let (original, copy) = (MemoryStore::default(), MemoryStore::default());
+        let mut batch = Batch::default();
+        (0..5_u8).for_each(|key| batch.put(vec![key], vec![key; BLOCK_BYTES / 2]));
+        original.write(batch).unwrap();
+        let written = write(&original, &*disk, dir.path(), "first").unwrap();
+
+        let open = || DumpReader::open(&*disk, &dir.path().join("first")).unwrap();
+        assert_eq!(open().hash().unwrap(), written.1);
+        let (mut reader, mut sizes) = (open(), Vec::new());
+        while let Some(batch) = reader.next_batch().unwrap() {
+            sizes.push(batch.len());
+            copy.write(batch).unwrap();
+        }
+        assert_eq!(sizes, [2, 2, 1]);
+        assert_eq!(write(&copy, &*disk, dir.path(), "second").unwrap(), written);
+    }
+}
