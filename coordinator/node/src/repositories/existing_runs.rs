@@ -184,7 +184,8 @@ impl RepositoryWorker {
 }
 
 impl Handle {
-    /// Returns the runs that match a filter, beginning with the latest.
+    /// Returns the runs that match a filter, beginning with the latest. They lack all fields that can
+    /// be large, such as their labels.
     async fn find_related_runs(&self, related_runs: RelatedRuns) -> Result<Vec<Run>> {
         let handle = self.clone();
         let visit = move || {
@@ -192,7 +193,19 @@ impl Handle {
             handle.visit_runs(None, &mut |run| {
                 seen += 1;
                 if related_runs.matches(&run) {
-                    found.push(run);
+                    let Run { id, commit, status, origin, rerun_of, main_branch, ended_at, .. } =
+                        run;
+                    let empty = Run::default();
+                    found.push(Run {
+                        id,
+                        commit,
+                        status,
+                        origin,
+                        rerun_of,
+                        main_branch,
+                        ended_at,
+                        ..empty
+                    });
                 }
                 if seen < MAX_SEARCHED_RUNS {
                     ControlFlow::Continue(())

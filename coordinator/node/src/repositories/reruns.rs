@@ -50,32 +50,34 @@ impl RepositoryWorker {
         runs: Option<Vec<RunId>>,
     ) -> Result<()> {
         let handle = self.handle.clone();
-        let find = move || -> Result<Vec<Run>> {
+        let find = move || -> Result<Vec<_>> {
             let (mut found, mut visited) = (Vec::new(), 0);
-            let is_rerun = |run: &Run| run.rerun_of.is_some();
+            // Other fields, such as the labels, can be large.
+            let if_rerun = |Run { id, rerun_of, repository, namespace, .. }| {
+                Some((id, rerun_of?, repository, namespace))
+            };
             match runs {
                 Some(runs) => {
                     for run in runs {
-                        found.extend(handle.get_run(run)?.filter(is_rerun));
+                        found.extend(handle.get_run(run)?.and_then(if_rerun));
                     }
                 }
                 None => handle.visit_runs(None, &mut |run| {
-                    found.extend(Some(run).filter(is_rerun));
+                    found.extend(if_rerun(run));
                     visited += 1;
                     let is_enough = visited >= LATEST_RUNS;
                     if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?,
             }
             // A rerun can repeat another rerun, so the older one has to be reported first.
-            found.sort_by(|one, other| one.id.cmp(&other.id));
+            found.sort();
             Ok(found)
         };
-        for Run { id, rerun_of, repository, namespace, .. } in blocking(find).await? {
+        for (id, of, repository, namespace) in blocking(find).await? {
             // A rerun with other files has no repository, and a repository can move to another
             // namespace.
             let known = cache.repositories.get(&repository);
-            let is_own = known.is_some_and(|known| known.namespace == namespace);
-            if let Some(of) = rerun_of.filter(|_| is_own) {
+            if known.is_some_and(|known| known.namespace == namespace) {
                 cache.reruns.entry(repository).or_default().push(Rerun { of, id });
             }
         }

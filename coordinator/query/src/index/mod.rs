@@ -26,6 +26,8 @@ use texts::InternedTexts;
 const OWN_RESULT: u32 = u32::MAX;
 /// The sentinel value of `Row::children` for a run whose child objects are unknown.
 const UNKNOWN_CHILDREN: u32 = u32::MAX;
+/// Maximum length in bytes of a name in the index. Labels and annotations can supply longer ones.
+const MAX_NAME_BYTES: usize = 1024;
 /// Maximum total size, in bytes, of the labels that the index stores for one run. If a run exceeds
 /// it, the index stores none of its labels, and a search must read them from disk.
 const MAX_LABELS_BYTES: usize = 8 << 10;
@@ -74,6 +76,11 @@ struct Row {
     is_removed: bool,
 }
 
+/// Cuts a name off after [`MAX_NAME_BYTES`].
+fn shorten(name: &str) -> &str {
+    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
+}
+
 impl Index {
     /// The number of runs in the index.
     pub fn len(&self) -> usize {
@@ -120,8 +127,11 @@ impl Index {
 
     fn row(&mut self, facts: &RunFacts) -> Row {
         let texts = &mut self.texts;
-        let result =
-            if facts.result == facts.uid { OWN_RESULT } else { texts.intern(&facts.result) };
+        let result = if facts.result == facts.uid {
+            OWN_RESULT
+        } else {
+            texts.intern(shorten(&facts.result))
+        };
         let are_labels_known = facts.label_bytes() <= MAX_LABELS_BYTES;
         let labels = facts.labels.iter().filter(|_| are_labels_known);
         let labels = labels.map(|(key, value)| (texts.intern(key), texts.intern(value)));
@@ -135,9 +145,9 @@ impl Index {
             name: facts.name.as_str().into(),
             labels: labels.collect(),
             namespace: texts.intern(&facts.namespace),
-            pipeline: texts.intern(&facts.pipeline),
-            key: PipelineColumns::new(&facts.key, |text| texts.intern(text)),
-            reason: texts.intern(&facts.reason),
+            pipeline: texts.intern(shorten(&facts.pipeline)),
+            key: PipelineColumns::new(&facts.key, |text| texts.intern(shorten(text))),
+            reason: texts.intern(shorten(&facts.reason)),
             children: facts
                 .children
                 .as_ref()

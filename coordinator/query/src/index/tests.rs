@@ -117,6 +117,15 @@ fn large_labels_are_left_to_the_documents() {
 }
 
 #[test]
+fn long_names_are_not_kept_in_memory() {
+    let (mut index, long) = (index(1..3), "x".repeat(2 * MAX_NAME_BYTES));
+    let mut run = RunFacts { result: long.clone(), pipeline: long.clone(), ..facts(3) };
+    (run.key.branch, run.key.repository) = (long.clone(), long.clone());
+    index.put(&run);
+    assert_eq!(index.texts.find(&long), None);
+}
+
+#[test]
 fn rows_and_documents_have_the_same_result() {
     let index = index(0..60);
     for filter in [
