@@ -53,9 +53,10 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// Whether the delivery failed and was retried. Newer deliveries may have started runs meanwhile.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_retried: bool,
+    /// The repository's namespace when the delivery arrived, if the operators of that namespace knew
+    /// the webhook secret. They could have forged the delivery, so it starts no runs elsewhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only_for_namespace: Option<String>,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling
     /// the branches.
     pub missed: bool,
@@ -270,7 +271,6 @@ impl Delivery {
         let again = self.again;
         self.repeat();
         self.again = again;
-        self.is_retried = true;
     }
 
     /// Makes the commit status that tracks the run `of` track `rerun` instead. Does nothing unless

@@ -10,6 +10,9 @@ use crate::forge::Forge;
 use crate::json::{number, text, value_at};
 use crate::repository::Repository;
 
+/// The maximum length in bytes of a repository's new name, which is stored.
+const MAX_NAME_BYTES: usize = 512;
+
 /// The repository that the body of a webhook request names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventRepository {
@@ -50,10 +53,20 @@ impl EventRepository {
     /// Returns whether this is the stored repository. The host is ignored, because a server can have
     /// several names. The ID recognises a repository that was renamed.
     pub fn matches(&self, stored: &Repository) -> bool {
+        self.has_name_of(stored) || (self.id.is_some() && self.id == stored.forge_id)
+    }
+
+    /// Returns the name in the event if it shows that the stored repository was renamed.
+    pub fn new_name_of(&self, stored: &Repository) -> Option<String> {
+        let is_renamed = self.matches(stored) && !self.has_name_of(stored);
+        (is_renamed && self.name.len() <= MAX_NAME_BYTES).then(|| self.name.to_lowercase())
+    }
+
+    fn has_name_of(&self, stored: &Repository) -> bool {
         let url = to_web_url(&stored.url).to_lowercase();
         let url = url.trim_end_matches('/').trim_end_matches(".git");
         let name = self.name.to_lowercase();
-        let has_name = match &self.gitlab_path {
+        match &self.gitlab_path {
             // The path of a mirror need not contain the owner.
             _ if url.starts_with("file://") || url.starts_with('/') => {
                 url.rsplit('/').next() == name.rsplit('/').next()
@@ -61,8 +74,7 @@ impl EventRepository {
             }
             Some(page) => [&*name, page].contains(&path_of(url)),
             None => url.ends_with(&format!("/{name}")),
-        };
-        has_name || (self.id.is_some() && self.id == stored.forge_id)
+        }
     }
 }
 

@@ -29,6 +29,9 @@ pub struct Repository {
     /// transferred. `None` until the first event.
     #[serde(rename = "githubId")]
     pub forge_id: Option<u64>,
+    /// The full name in the newest event, such as `acme/shop`, if it differs from that in `url`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub new_name: Option<String>,
     /// The shared secret that authenticates webhook requests.
     pub secret: String,
     /// The access token for Git and for the forge's API.
@@ -80,6 +83,14 @@ const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(300);
 const POLL_INTERVAL_WITHOUT_WEBHOOK: Duration = Duration::from_secs(15);
 
 impl Repository {
+    /// Returns whether the events of the repository have shown that it was renamed to this URL.
+    pub fn was_renamed_to(&self, url: &str) -> bool {
+        let page = to_web_url(url).to_lowercase();
+        let path = page.trim_end_matches('/').trim_end_matches(".git");
+        is_same_server(url, &self.url)
+            && self.new_name.as_ref().is_some_and(|name| path.ends_with(&format!("/{name}")))
+    }
+
     /// Returns the interval between checks for pushes that the webhook did not report. `None` if
     /// the check is turned off.
     pub fn poll_interval(&self) -> Option<Duration> {

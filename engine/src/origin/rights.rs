@@ -31,6 +31,9 @@ impl VerifiedOrigin {
 
     /// Returns whether this run may cancel `other` to take its place in a concurrency group.
     pub(crate) fn may_replace(&self, other: &VerifiedOrigin) -> bool {
+        if self.is_outdated && !other.is_outdated {
+            return false;
+        }
         if self.is_proposal() || self.has_params_of_submitter {
             return self.has_same_source(other)
                 && self.has_params_of_submitter == other.has_params_of_submitter;
@@ -114,6 +117,14 @@ mod tests {
         assert_eq!(select(|origin| origin.cache_scope() == main.cache_scope()), ["main"]);
         let writers = select(|origin| origin.claim_access(true) == ClaimAccess::Shared);
         assert_eq!(writers, ["main", "branch"]);
+    }
+
+    #[test]
+    fn the_run_of_an_older_commit_does_not_replace_a_current_one() {
+        let [(_, main), ..] = origins();
+        let outdated = VerifiedOrigin { is_outdated: true, ..main.clone() };
+        assert!(!outdated.may_replace(&main));
+        assert!(main.may_replace(&outdated) && outdated.may_replace(&outdated));
     }
 
     #[test]

@@ -180,7 +180,16 @@ fn events_of_another_repository(world: &World) {
     assert!(ignored["message"].as_str().unwrap().contains("another repository, o/sandbox"));
     assert_eq!(names(&renamed_to("target", 1)), [NAME]);
     assert!(names(&renamed_to("sandbox", 2)).is_empty());
+
+    // The URL can only change to the one that an event with the repository's ID has named.
+    let change_url = |name: &str| {
+        let url = format!("{}/o/{name}.git", world.forge.url);
+        world.fleet.ask(&["repos", "add", &url, "--name", "target"])
+    };
+    assert!(change_url("new-name").stderr.contains("conflict/repository-exists"));
     assert!(!renamed_to("new-name", 1).to_string().contains("another repository"));
+    assert!(change_url("sandbox").stderr.contains("conflict/repository-exists"));
+    assert!(change_url("new-name").expect(0).stdout.contains("/o/new-name.git"));
 }
 
 /// Anyone who can read a Gitea repository may push to `refs/for/main`.

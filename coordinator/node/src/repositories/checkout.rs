@@ -183,10 +183,9 @@ impl Checkout {
         }
     }
 
-    /// Returns whether the branch or tag with this full name still points to the commit.
-    pub async fn is_head_of(&self, name: &str) -> Result<bool, StepError> {
-        let head = self.find_head(&[name.to_owned()]).await?;
-        Ok(head.is_some_and(|(_, commit)| commit == self.commit))
+    /// Returns the current commit of the branch or tag with this full name, if it exists.
+    pub async fn find_commit_of(&self, name: &str) -> Result<Option<String>, StepError> {
+        Ok(self.find_head(&[name.to_owned()]).await?.map(|(_, commit)| commit))
     }
 
     /// Returns the first of these full names that is a branch or tag, and its commit.

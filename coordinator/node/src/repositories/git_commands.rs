@@ -16,6 +16,8 @@ const MAX_GIT_FILE_BYTES: u64 = 2 << 30;
 const MAX_GIT_OBJECT_BYTES: u64 = 512 << 20;
 /// The maximum size of a Git command's output, in bytes.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
+/// The text in Git's error for a redirect that it has not followed.
+const REDIRECT_ERROR: &str = "returned error: 30";
 
 /// Returns the protocols, limits and credentials for a repository. [`Handle::configure_git`] adds
 /// the restrictions for its address.
@@ -73,7 +75,7 @@ pub async fn run_with_credentials(
 ) -> Result<ProgramOutput, StepError> {
     let mut output = run_git(git, dir, args, "").await?;
     // With restricted addresses, Git follows no redirects. GitLab redirects to the URL with `.git`.
-    if output.stderr.contains("returned error: 30") && !git.url.ends_with(".git") {
+    if output.stderr.contains(REDIRECT_ERROR) && !git.url.ends_with(".git") {
         git.settings.push((format!("url.{}.git.insteadOf", git.url), git.url.clone()));
         git.url.push_str(".git");
         output = run_git(git, dir, args, "").await?;
@@ -121,6 +123,10 @@ pub fn git_error(git: &GitConfig, output: &ProgramOutput) -> StepError {
         )),
         true => StepError::Permanent(format!(
             "{message}; check that the coordinators have permission to read it"
+        )),
+        false if output.stderr.contains(REDIRECT_ERROR) => StepError::Temporary(format!(
+            "{message}; if the repository was renamed, run `tenon repos add` with its new URL, its \
+             token and its current --name"
         )),
         false => StepError::Temporary(message),
     }

@@ -32,6 +32,7 @@ pub mod limited_secrets;
 mod main_statuses;
 mod manual_start;
 mod outcome;
+mod outdated_pushes;
 mod path_filters;
 mod pipeline_params;
 mod reruns;

@@ -33,6 +33,8 @@ use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
 /// The message for a run whose files contain the params or text of a comment on a commit.
 const HAS_PARAMS: &str = "uses the params or text of the comment, so it sets no commit status and gets no Secrets that are limited to a branch or tag";
+/// The message for a delivery that the operators of the repository's former namespace could have forged.
+const ARRIVED_BEFORE_MOVE: &str = "the event arrived before the repository moved to this namespace; push again, or comment on the pull request";
 /// The message for a commit without pipeline files.
 const NO_PIPELINE_FILES: &str = "this commit has no directory .tekton, which must contain the PipelineRuns; `tenon init` creates it";
 
@@ -43,6 +45,9 @@ impl RepositoryWorker {
         repository: &Repository,
         delivery: &mut Delivery,
     ) -> Result<(), StepError> {
+        if delivery.only_for_namespace.as_ref().is_some_and(|name| *name != repository.namespace) {
+            return Err(StepError::Permanent(ARRIVED_BEFORE_MOVE.to_owned()));
+        }
         let repository = &*self.with_token(repository, MAX_TOKEN_AGE).await?;
         let mut outcome = DeliveryOutcome::default();
         let mut events = delivery.events.clone();
@@ -291,9 +296,7 @@ impl RepositoryWorker {
             outcome.add_message(event, remark);
         }
         let main_branch = find_main_branch(checkout, event).await?;
-        let is_repeated_push =
-            (delivery.again > 0 || delivery.is_retried) && event.kind == EventKind::Push;
-        let is_outdated = is_repeated_push && !checkout.is_head_of(&event.full_ref()).await?;
+        let is_outdated = self.is_outdated_push(repository, delivery, event, checkout).await?;
         let _slot = match slot {
             None if runs.iter().any(SelectedRun::adds_files) => {
                 Some(slots.acquire(&repository.namespace).await?)

@@ -66,7 +66,7 @@ pub struct RunTrigger<'a> {
     pub request: Option<&'a StartRequest>,
     /// Whether the event is a comment whose params and text must not reach the run.
     pub refuses_comment_text: bool,
-    /// Whether this is a repeated push event whose branch or tag no longer points to the commit.
+    /// Whether the event is a late or repeated push of a commit that its branch or tag has left.
     pub is_outdated: bool,
 }
 

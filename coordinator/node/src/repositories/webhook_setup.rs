@@ -42,8 +42,8 @@ impl Handle {
         let forge_url = forge_url.unwrap_or_else(|| tenon_forge::to_web_url(&repository.url));
         if !may_reach(&forge_url, &url, self.has_public_url()) {
             return Err(failure(&format!(
-                "the forge may be unable to reach {}; set the cluster's address in \
-                 TENON_COORDINATOR_PUBLIC_URL on the coordinators",
+                "the forge may be unable to reach {}; set TENON_COORDINATOR_PUBLIC_URL on the \
+                 coordinators to an address that other machines can reach",
                 self.public_url()
             )));
         }

@@ -240,6 +240,59 @@ async fn a_new_repository_does_not_inherit_the_id_tokens_for_forks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repository_in_a_new_namespace_loses_the_access_that_former_operators_have_set_up() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    let approval = json!({"repository": "app", "number": 7, "commit": commit,
+        "approved": true, "always": true});
+    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
+    project.configure(json!({"allowForkSecrets": ["*"]})).await;
+    project.workers.shutdown().await;
+    for field in ["hasRestrictedSecret", "hasRestrictedAddresses"] {
+        project.set_field(repository_key("app"), field, true.into()).await;
+    }
+    let contributors =
+        async || project.node.get("/v1/contributors").await.json()["contributors"].take();
+
+    let unchanged = project.configure(json!({"namespace": "default"})).await;
+    assert_eq!(unchanged["repository"]["forkSecrets"], json!(["*"]));
+    assert_eq!((&unchanged["secret"], contributors().await[0].is_object()), (&json!(""), true));
+
+    let forged = push("refs/heads/main", "", &commit);
+    assert_eq!(tell(&project.node.url, "app", "before", &forged).await.status, 202);
+    let moved = project.configure(json!({"namespace": "other"})).await;
+    assert!(!text(&moved["secret"]).is_empty(), "{moved:#}");
+    assert_eq!(moved["repository"]["forkSecrets"], json!([]));
+    assert_eq!(moved["repository"]["api"], "");
+    assert_eq!(contributors().await, json!([]));
+    assert_eq!(tell(&project.node.url, "app", "after", &forged).await.status, 404);
+    project = project.process();
+    let refused = outcome(&project.node, "app", "before").await;
+    assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_push_that_a_newer_one_has_overtaken_is_outdated() {
+    let file = run("build", &ON_PUSH);
+    let mut project = Project::add(&[(".tekton/build.yaml", &file)]).await.process();
+    let commit = |number: u8| project.repository.commit(&[("number", &number.to_string())]);
+    let commits: Vec<String> = (0..8).map(commit).collect();
+    // The branch is already at the last commit. The pushes 3 to 5 arrive late, and push 6 never.
+    let deliveries = [(1, false), (2, false), (7, false), (3, true), (4, true), (5, true)];
+    for (number, is_outdated) in deliveries {
+        let event = push("refs/heads/main", &commits[number - 1], &commits[number]);
+        let id = started(&project.deliver(&commits[number], event).await).remove("build").unwrap();
+        let run = project.node.get(&format!("/v1/runs/{id}")).await.json();
+        assert_eq!(run["origin"]["outdated"] == true, is_outdated, "push {number}");
+    }
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restricted_repository_cannot_connect_to_a_private_address() {
     let mut project = Project::add(&[]).await;
     let commit = project.repository.commit(&[]);

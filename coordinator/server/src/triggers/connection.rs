@@ -85,7 +85,8 @@ impl Api {
             Some(push) => Some(self.deliver_push(&repository, push, &context).await?),
             None => None,
         };
-        let has_webhook = activity.has_webhook_delivery || repository.webhook_id.is_some();
+        let has_webhook = (activity.has_webhook_delivery && !repository.awaits_webhook)
+            || repository.webhook_id.is_some();
         let mut checks = inspection.checks;
         checks.extend(has_webhooks.then_some(webhook_check));
         Ok(ConnectRepositoryResponse {
@@ -310,7 +311,7 @@ fn create_webhook_check(good: bool, message: String) -> RepositoryCheck {
 
 /// Checks whether the webhook of a repository is known to work.
 fn check_deliveries(repository: &Repository, activity: &Activity) -> RepositoryCheck {
-    if activity.has_webhook_delivery {
+    if activity.has_webhook_delivery && !repository.awaits_webhook {
         return create_webhook_check(true, "the webhook has delivered events".to_owned());
     }
     let help = match repository.webhook_id {

@@ -189,7 +189,12 @@ impl Api {
                 other.name
             ));
         }
-        let forge_id = named.filter(|named| named.matches(&repository)).and_then(|named| named.id);
+        let named = named.filter(|named| named.matches(&repository));
+        let new_name = match &named {
+            Some(named) => named.new_name_of(&repository),
+            None => repository.new_name.clone(),
+        };
+        let forge_id = named.and_then(|named| named.id);
         // The API receives the token, so an event must not move it to another server.
         let api = api.filter(|api| is_same_server(api, &repository.url));
         let has_web_address = repository.has_web_address();
@@ -197,6 +202,7 @@ impl Api {
             api: repository.api.clone().or(api),
             // The newest ID wins, because a new repository can reuse the name of a renamed one.
             forge_id: forge_id.or(repository.forge_id),
+            new_name,
             forge: repository.forge.or(sent.self_hosted_forge().filter(|_| has_web_address)),
             awaits_webhook: false,
             ..repository.clone()
@@ -206,7 +212,12 @@ impl Api {
         }
         let name = &*repository.name;
         let is_test = matches!(&meaning, WebhookContent::Nothing(_));
-        let new = StoredDelivery::from_request(&sent, meaning, now());
+        let new = StoredDelivery {
+            only_for_namespace: repository
+                .has_restricted_secret
+                .then(|| repository.namespace.clone()),
+            ..StoredDelivery::from_request(&sent, meaning, now())
+        };
         if is_test && sent.is_echo() {
             return Ok(delivery_message(name, &new));
         }
@@ -248,6 +259,7 @@ impl Api {
         let known = StoredRepository {
             api: known.api.clone().or_else(|| news.api.clone()),
             forge_id: news.forge_id.or(known.forge_id),
+            new_name: news.new_name.clone(),
             forge: known.forge.or(news.forge),
             awaits_webhook: false,
             ..known

@@ -4,5 +4,6 @@ mod connection;
 pub(crate) mod deliveries;
 mod manual_start;
 pub(crate) mod repositories;
+mod repository_settings;
 pub(crate) mod reviews;
 pub(crate) mod schedules;

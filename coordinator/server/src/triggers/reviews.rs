@@ -207,6 +207,21 @@ impl Api {
         self.change_object(change, &context).await?;
         Ok(contributor)
     }
+
+    /// Withdraws the approvals of all contributors of a repository.
+    pub(super) async fn withdraw_all_contributors(
+        &self,
+        repository: &str,
+        context: &RequestContext,
+    ) -> Result<()> {
+        let scope = Some(repository_scope(repository));
+        for contributor in self.read_all::<StoredContributor>(CONTRIBUTOR, scope).await? {
+            let key = contributor_key(repository, &contributor.id);
+            let change = ObjectChange { key, content: None, expected: None };
+            self.change_object(change, context).await?;
+        }
+        Ok(())
+    }
 }
 
 fn check_decision(request: &DecidePullRequestRequest) -> Result<()> {
