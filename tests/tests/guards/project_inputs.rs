@@ -1,5 +1,6 @@
 //! Links and file names in a project cannot pass other files of the machine to a step.
 
+use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use tenon_tests::finish;
@@ -69,7 +70,13 @@ fn the_check_of_links_depends_neither_on_the_source_of_an_option_nor_on_project_
         ["run", "-f", "../pipeline.yaml", "-w", "source=..", "--secret", "dev:k=@../value"];
     assert_refused(checkout.command(&from_below).current_dir(clone.join("src")));
 
+    let from_above = ["run", "-f", "clone", "-w", "source=clone", "--secret", "dev:k=@clone/value"];
+    let home = checkout.0.dir().with_extension("home");
+    assert_refused(checkout.0.command(&from_above).env("HOME", home));
+
     checkout.0.file("clone/.git/HEAD", "");
+    symlink("../clone/value", checkout.0.dir().join("outside/own-link")).unwrap();
+    assert_refused(&mut checkout.command(&["run", "--secret", "dev:k=@../outside/own-link"]));
     assert_refused(checkout.command(&["run", "--secret", secret]).env("HOME", clone.join("src")));
 }
 

@@ -126,6 +126,11 @@ fn trust_ends_when_the_file_its_place_or_a_link_changes() {
     checkout.0.file("clone/tenon.toml", config);
     checkout.tenon(&["trust", "--revoke"]).expect(0);
     checkout.assert_needs_trust();
+
+    // A file that the user selects needs no trust, so nothing records the targets of its links.
+    let error = checkout.tenon(&["run", "--config", "tenon.toml"]).expect(2).stderr;
+    assert!(error.contains("[project/outside]"), "{error}");
+    checkout.0.file("clone/tenon.toml", "run.workspace = {source = '../outside'}");
     checkout.tenon(&["run", "--config", "tenon.toml"]).expect(0);
 }
 

@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use tenon_reporter::pretty::escape_controls;
 
-use super::{ConfigFile, explicit_config_file, variable_name};
+use super::{ConfigFile, variable_name};
 use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::input::project_config::path_in_value;
@@ -20,8 +20,8 @@ const OPTIONS: [&str; 4] = ["workspace", "secret", "payload", "from-file"];
 
 /// Fails if a link leads one of these paths out of a project or a bound directory.
 ///
-/// Values from the project's config file or from `--config` are exempt, because the user trusts that
-/// file together with its links.
+/// Values from the project's config file are exempt, because the user's trust in that file covers the
+/// targets of its links.
 pub fn check_step_inputs(
     mut command: &Command,
     mut matches: &ArgMatches,
@@ -38,8 +38,7 @@ pub fn check_step_inputs(
     let bound =
         find_option("workspace").map(|option| paths_of(option, matches)).unwrap_or_default();
     let bound: Vec<PathBuf> = bound.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let trusted =
-        files.first().filter(|file| file.project.is_some() || explicit_config_file().is_some());
+    let trusted = files.iter().find(|file| file.project.is_some());
     for name in OPTIONS {
         let Some(option) = find_option(name) else { continue };
         let is_overridden = matches.value_source(option.get_id().as_str())

@@ -171,21 +171,40 @@ fn find_root(directory: &Path) -> Option<PathBuf> {
 /// it. A step or the author of a cloned repository could have made such a link.
 ///
 /// The real paths in `workspaces` count as projects too, because steps can remove the entries that
-/// mark a project.
+/// mark a project. The innermost project of a link applies.
 pub fn target_outside_project(path: &Path, workspaces: &[PathBuf]) -> Option<PathBuf> {
-    // This also removes a slash at the end, which would hide a link.
-    let path: PathBuf = std::path::absolute(path).ok()?.components().collect();
     let project_of = |link: &Path| {
         let directory = link.parent()?.canonicalize().ok()?;
-        let workspace =
-            || workspaces.iter().filter(|root| directory.starts_with(root)).min().cloned();
-        ProjectDirectory::open(&find_root(&directory).or_else(workspace)?).ok()
+        let roots = workspaces.iter().filter(|root| directory.starts_with(root)).cloned();
+        ProjectDirectory::open(&roots.chain(find_root(&directory)).max()?).ok()
     };
-    let mut links = path.ancestors().filter(|part| part.is_symlink());
+    let mut links = find_links(&std::path::absolute(path).ok()?).into_iter();
     let link =
         links.find(|link| project_of(link).is_some_and(|project| !project.contains(link)))?;
     let target = path.canonicalize().or_else(|_| link.canonicalize()).or_else(|_| link.read_link());
-    Some(target.unwrap_or_else(|_| link.to_owned()))
+    Some(target.unwrap_or(link))
+}
+
+/// Returns the links in an absolute path, and those in their targets.
+fn find_links(path: &Path) -> Vec<PathBuf> {
+    /// Linux refuses a path that passes through more links.
+    const MAX_LINKS: usize = 40;
+    let links_in = |path: &Path| {
+        // This also removes a slash at the end, which would hide a link.
+        let path: PathBuf = path.components().collect();
+        path.ancestors().filter(|part| part.is_symlink()).map(Path::to_owned).collect::<Vec<_>>()
+    };
+    let mut links = links_in(path);
+    for position in 0..MAX_LINKS {
+        let Some(link) = links.get(position) else { break };
+        let Ok(target) = link.read_link() else { continue };
+        for next in links_in(&link.with_file_name(target)) {
+            if !links.contains(&next) {
+                links.push(next);
+            }
+        }
+    }
+    links
 }
 
 /// Returns whether a path is a named pipe, a socket or a device. Reading these can block forever.

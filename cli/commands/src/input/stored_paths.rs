@@ -18,7 +18,8 @@ pub fn path_to_store(path: &Path) -> PathBuf {
 /// Fails if a stored path now passes through a link. `option` is the flag with which the user can
 /// select the file anyway.
 pub fn check_stored_path(path: &Path, option: &str) -> Result<(), Failure> {
-    let Some(link) = path.ancestors().find(|part| part.is_symlink()) else { return Ok(()) };
+    let is_suspect = |part: &&Path| part.is_symlink() && *part != Path::new("/dev/stdin");
+    let Some(link) = path.ancestors().find(is_suspect) else { return Ok(()) };
     let link = link.to_string_lossy();
     let message =
         format!("cannot read a Secret again: {} is a symbolic link", escape_controls(&link));
