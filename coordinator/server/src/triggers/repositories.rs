@@ -101,7 +101,8 @@ impl Api {
             context.caller.add_audit_detail(if is_public { "public" } else { "private" });
         }
         let is_limited = !context.caller.can_access_all();
-        if is_limited && (has_new_url || repository.api != previous.api) {
+        let has_new_api = repository.api.is_some() && repository.api != previous.api;
+        if is_limited && (has_new_url || has_new_api) {
             self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;
             check_credentials_are_own(&repository, &request)?;
             repository.has_restricted_addresses = true;
