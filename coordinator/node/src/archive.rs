@@ -37,7 +37,7 @@ const CHANGE_TIMEOUT_MS: i64 = 10_000;
 /// A cache slot for an object of the archive. It holds `None` while the object is being fetched.
 type CachedPart = Arc<Mutex<Option<StoredPart>>>;
 
-/// What the archive holds under the name of a part or segment.
+/// An archived object: records, or a list of segment boundaries.
 #[derive(Clone)]
 enum StoredPart {
     Records(Arc<ArchivePart>),
@@ -105,10 +105,10 @@ impl EventArchive {
 
     /// Returns the boundaries of a part's segments, or `None` if it has no list of segments.
     fn fetch_boundaries(&self, part: &str) -> Result<Option<Vec<u64>>, String> {
-        let name = boundaries_name(part);
-        let stored = self.objects.get_file(&name).map_err(|error| error.to_string())?;
-        let boundaries = stored.map(|stored| serde_json::from_slice(&stored)).transpose();
-        boundaries.map_err(|why| self.describe_damage(&name, why))
+        let stored =
+            self.objects.get_file(&boundaries_name(part)).map_err(|error| error.to_string())?;
+        // A damaged list counts as empty. Reading its part then fails, but deleting it does not.
+        Ok(stored.map(|stored| serde_json::from_slice(&stored).unwrap_or_default()))
     }
 
     /// Returns a part or segment from the cache, or else from the object store.
