@@ -126,9 +126,8 @@ pub fn build(
     let mut warnings = Vec::new();
     if !dir.private_in_memory() {
         warnings.push(
-            "no memory file system found in which this user owns the directory tenon-UID (/dev/shm, \
-             $XDG_RUNTIME_DIR): while this task runs, the values of Secrets are in a private \
-             directory on the disk"
+            "cannot use a private directory in /dev/shm or $XDG_RUNTIME_DIR: while this task runs, the \
+             values of Secrets are in a private directory on the disk"
                 .to_owned(),
         );
     }

@@ -52,6 +52,8 @@ pub async fn freeze_all(docker: &Docker, owner: &str, kill: bool) -> Result<usiz
 }
 
 /// Resumes the containers of an attempt that were paused. `key` identifies the attempt.
+///
+/// A blocked container is killed, because the agent cannot renew its lease while it waits here.
 pub async fn thaw(docker: &Docker, key: &str) -> Result<(), BackendError> {
     let ids = list(docker, "paused", vec![format!("{}={key}", labels::KEY)]).await?;
     let resumed = ids.iter().map(|id| async {

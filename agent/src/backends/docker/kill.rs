@@ -72,7 +72,7 @@ impl DockerBackend {
 }
 
 /// Returns Docker's response to `request`. Whenever [`BLOCKED_AFTER`] passes without a response,
-/// kills all processes of the containers in `ids`. Use it only for containers that must stop.
+/// kills all processes of the containers in `ids`. Use it only if waiting is worse than losing them.
 ///
 /// Docker locks a container while it starts a process there, such as a probe. A task can make
 /// that start hang, for example with a named pipe as `/etc/group`. `docker kill` then hangs too.

@@ -8,8 +8,8 @@ use super::checkout::Checkout;
 use super::{RepositoryWorker, StepError};
 
 impl RepositoryWorker {
-    /// Returns whether `event` is the push of a commit that its branch or tag has left, and either a
-    /// user has repeated it or a newer push was processed first.
+    /// Returns whether `event` pushes a commit that is no longer the head of its branch or tag, and
+    /// either a user has repeated it or a newer push was processed first.
     ///
     /// Pushes in quick succession are not outdated if they are processed in order.
     pub(super) async fn is_outdated_push(

@@ -148,8 +148,8 @@ pub fn find_withheld_credentials(
     let references = find_unresolved_references(files, &[]);
     if let Some(withheld) = references.iter().find(|reference| !access.allows(&reference.name)) {
         remarks.push(format!(
-            "{} needs the Secret {}. Forks never get the Secrets of a repository, and those of the \
-             namespace only after {command} --allow-fork-secret NAME",
+            "{} needs the Secret {}. Forks never get the Secrets of a repository. To allow one of the \
+             namespace, run {command} --allow-fork-secret NAME",
             withheld.location, withheld.name
         ));
     }

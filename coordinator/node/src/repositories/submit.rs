@@ -66,7 +66,7 @@ pub struct RunTrigger<'a> {
     pub request: Option<&'a StartRequest>,
     /// Whether the event is a comment whose params and text must not reach the run.
     pub refuses_comment_text: bool,
-    /// Whether the event is a late or repeated push of a commit that its branch or tag has left.
+    /// Whether the event is a late or repeated push of a commit that is no longer the head.
     pub is_outdated: bool,
 }
 
