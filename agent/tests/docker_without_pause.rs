@@ -14,8 +14,8 @@ const DAEMON: &str = "/var/run/docker.sock";
 const REFUSAL: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Type: application/json\r\n\
     Content-Length: 30\r\nConnection: close\r\n\r\n{\"message\":\"no freezer there\"}";
 
-/// Forwards a request to the Docker daemon, except a request that pauses the container `id`. That
-/// one gets `response`, or else waits until the container has ended.
+/// Forwards a request to the Docker daemon. A request to pause a container gets `response` instead.
+/// If that is `None`, the request is delayed until the container `id` has ended.
 async fn pass_on(mut here: UnixStream, id: String, response: Option<&[u8]>) {
     let mut request = vec![0; 4096];
     let length = here.read(&mut request).await.unwrap();

@@ -53,8 +53,8 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// The repository's namespace when the delivery arrived, if the operators of that namespace knew
-    /// the webhook secret. They could have forged the delivery, so it starts no runs elsewhere.
+    /// The only namespace in which the delivery may start runs. It is set if that namespace's operators
+    /// knew the webhook secret, because they could have forged the delivery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only_for_namespace: Option<String>,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling

@@ -60,8 +60,8 @@ pub struct VerifiedOrigin {
     /// tag. Params can reach scripts, and their author may have no right to push there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_params_of_submitter: bool,
-    /// Whether the run is a repeated or late one for a commit that its branch or tag had already left.
-    /// Its result says nothing about the current state of the branch.
+    /// Whether a rerun or a late push started this run for a commit that was no longer the head of its
+    /// branch or tag. Its result says nothing about the current state of the branch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
     /// The login name of the user who triggered the Git event. Empty if it is unknown.

@@ -72,7 +72,8 @@ impl DockerBackend {
 }
 
 /// Returns Docker's response to `request`. Whenever [`BLOCKED_AFTER`] passes without a response,
-/// kills all processes of the containers in `ids`. Use it only if waiting is worse than losing them.
+/// kills all processes of the containers in `ids`. Use it only for containers that must stop, or
+/// if the agent cannot continue without the response.
 ///
 /// Docker locks a container while it starts a process there, such as a probe. A task can make
 /// that start hang, for example with a named pipe as `/etc/group`. `docker kill` then hangs too.

@@ -119,7 +119,7 @@ fn syntax_of(option: &Arg) -> &str {
     option.get_value_names().and_then(<[_]>::first).map_or("", |syntax| syntax.as_str())
 }
 
-/// Returns the end of an option's value from where its path begins, or `None` if it has no path.
+/// Returns the path in an option's value together with any text after it, such as `:copy`.
 fn path_and_rest<'a>(option: &str, syntax: &str, value: &'a str) -> Option<&'a str> {
     match (option, value.split_once('=')) {
         _ if matches!(syntax, "FILE" | "DIR" | "PATH") => Some(value),

@@ -171,7 +171,7 @@ fn find_root(directory: &Path) -> Option<PathBuf> {
 /// it. A step or the author of a cloned repository could have made such a link.
 ///
 /// The real paths in `workspaces` count as projects too, because steps can remove the entries that
-/// mark a project. The innermost project of a link applies.
+/// mark a project. If several projects contain a link, it must stay inside the innermost one.
 pub fn target_outside_project(path: &Path, workspaces: &[PathBuf]) -> Option<PathBuf> {
     let project_of = |link: &Path| {
         let directory = link.parent()?.canonicalize().ok()?;

@@ -24,7 +24,7 @@ use crate::exit::{Exit, Failure};
 
 /// The prefix of the synthetic file names given to Secrets created with `--secret`.
 const FLAG_PREFIX: &str = "--secret ";
-/// The text between two flags in such a name.
+/// The text between two flags in a synthetic file name.
 const SEPARATOR: &str = " --secret ";
 
 /// A key of a Secret, and the environment variable or file that contains its value.

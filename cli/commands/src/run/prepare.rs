@@ -152,11 +152,11 @@ pub fn find_secrets(request: &RunRequest) -> BTreeMap<String, String> {
     locate_secrets(request, |_| true)
 }
 
-/// Like [`find_secrets`], but gives the location [`REFERENCED_FILE`] to the Secrets of a file unless
-/// `is_selected` accepts its name.
+/// Like [`find_secrets`], but only names the files that `is_selected` accepts. Secrets from other
+/// files get the location [`REFERENCED_FILE`].
 ///
-/// A rerun reads its Secrets from these locations. They must therefore never come from an
-/// annotation, which can give a file any name.
+/// A rerun reads its Secrets from these locations. An annotation can give a referenced file any name,
+/// so it could otherwise make a rerun read any file of the machine.
 pub fn locate_secrets(
     request: &RunRequest,
     is_selected: impl Fn(&str) -> bool,

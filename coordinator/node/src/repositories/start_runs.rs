@@ -33,7 +33,7 @@ use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
 /// The message for a run whose files contain the params or text of a comment on a commit.
 const HAS_PARAMS: &str = "uses the params or text of the comment, so it sets no commit status and gets no Secrets that are limited to a branch or tag";
-/// The message for a delivery that the operators of the repository's former namespace could have forged.
+/// The message for a delivery that is limited to the repository's former namespace.
 const ARRIVED_BEFORE_MOVE: &str = "the event arrived before the repository moved to this namespace; push again, or comment on the pull request";
 /// The message for a commit without pipeline files.
 const NO_PIPELINE_FILES: &str = "this commit has no directory .tekton, which must contain the PipelineRuns; `tenon init` creates it";

@@ -112,7 +112,7 @@ impl Api {
         let sets_secret = request.secret.as_deref().is_some_and(|secret| !secret.trim().is_empty());
         if sets_secret || repository.secret.is_empty() {
             if repository.has_restricted_secret && (is_moved || !is_limited) {
-                // These may come from an event that was forged with the earlier secret.
+                // The ID and the name may come from an event that was forged with the earlier secret.
                 (repository.forge_id, repository.new_name) = (None, None);
             }
             repository.has_restricted_secret = is_limited;
