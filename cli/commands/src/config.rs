@@ -129,8 +129,8 @@ impl ConfigFile {
         }
     }
 
-    /// Returns the position in this file at which a key is set, or `None` if the file does not set
-    /// it. `command` contains the names of the tables, and is empty for global options.
+    /// Returns the position of a key as `FILE:LINE`, or `None` if this file does not set the key.
+    /// `command` selects the TOML table, such as `["runs", "prune"]`. It is empty for global options.
     fn find_key(&self, command: &[impl AsRef<str>], key: &str) -> Option<String> {
         let top = DeTable::parse(&self.source.text).ok()?;
         let table = command.iter().try_fold(top.get_ref(), |table, name| {

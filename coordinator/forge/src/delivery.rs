@@ -53,8 +53,9 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// The only namespace in which the delivery may start runs. It is set if that namespace's operators
-    /// knew the webhook secret, because they could have forged the delivery.
+    /// The only namespace in which the delivery may start runs, or `None` for no restriction.
+    /// Operators of a namespace can forge deliveries if they know the webhook secret. This field keeps
+    /// such a delivery from starting runs after the repository has moved to another namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only_for_namespace: Option<String>,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling

@@ -34,7 +34,7 @@ const READ_BYTES: usize = 1 << 20;
 /// The timeout, in milliseconds, for recording the archive's progress in the replicated state.
 const CHANGE_TIMEOUT_MS: i64 = 10_000;
 
-/// A cache slot for an object of the archive. It holds `None` while the object is being fetched.
+/// The in-memory copy of an archived object. It is `None` until the first download has finished.
 type CachedPart = Arc<Mutex<Option<StoredPart>>>;
 
 /// An archived object: records, or a list of segment boundaries.
@@ -96,7 +96,7 @@ impl EventArchive {
                 names.push(boundaries_name(&name));
             }
         }
-        // The lists are deleted last, so that another attempt can still find the segments.
+        // Segments are deleted before their lists, so that a retry after a failure still finds them.
         for names in [segments, names].iter().filter(|names| !names.is_empty()) {
             self.objects.remove_files(names).map_err(|error| error.to_string())?;
         }
@@ -107,7 +107,7 @@ impl EventArchive {
     fn fetch_boundaries(&self, part: &str) -> Result<Option<Vec<u64>>, String> {
         let stored =
             self.objects.get_file(&boundaries_name(part)).map_err(|error| error.to_string())?;
-        // A damaged list counts as empty. Reading its part then fails, but deleting it does not.
+        // A damaged list is treated as empty, so that it cannot block the deletion of old parts.
         Ok(stored.map(|stored| serde_json::from_slice(&stored).unwrap_or_default()))
     }
 

@@ -44,8 +44,8 @@ pub fn task_outcomes(events: &[Event]) -> Vec<TaskOutcome> {
 /// A task, its TaskRun, and the number of its matrix combination.
 type TaskKey = (Option<String>, Option<String>, Option<u32>);
 
-/// Computes the same result as [`task_outcomes`] from one event at a time. The events of a large run
-/// do not fit in memory together.
+/// Computes the outcomes of a run's tasks from one event at a time, so that the caller does not need
+/// to keep all events in memory.
 #[derive(Default)]
 pub struct OutcomeCollector {
     outcomes: Vec<TaskOutcome>,

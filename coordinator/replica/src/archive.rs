@@ -5,8 +5,8 @@
 //! index is a multiple of this number. If two coordinators archive the same part, they therefore
 //! write the same bytes to the same name.
 //!
-//! A part above [`SEGMENT_BYTES`] is stored as several *segments*, so that it is never in memory as a
-//! whole. Segments have the same format as parts. A separate object lists their boundaries.
+//! To limit memory use, a part larger than [`SEGMENT_BYTES`] is split into several objects, called
+//! *segments*. They have the same format as parts. Another object lists the range of each segment.
 //!
 //! A *shelf* is a folder of the archive. A cluster that was restored from a backup writes to a new
 //! shelf, and also reads the shelves of the original cluster.

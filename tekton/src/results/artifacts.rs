@@ -38,8 +38,8 @@ impl Artifacts {
         serde_json::from_str(text).unwrap_or_default()
     }
 
-    /// Combines the artifacts of several steps or TaskRuns. Artifacts with the same name become one,
-    /// without duplicate values.
+    /// Combines the artifacts of several steps or TaskRuns. If an artifact's name occurs again, its
+    /// new values are added to the first artifact with that name.
     pub fn merge(parts: impl IntoIterator<Item = Artifacts>) -> Artifacts {
         let (mut inputs, mut outputs) = (Vec::new(), Vec::new());
         for part in parts {

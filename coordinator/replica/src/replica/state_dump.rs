@@ -1,7 +1,8 @@
 //! The state dump of a Raft snapshot: a file with all keys and values of the store, each after its
 //! length as a little-endian `u32`.
 //!
-//! The state can be larger than the memory, so the file is only written and read in blocks.
+//! A coordinator's stored state may not fit in memory, so this module writes and reads the file in
+//! blocks.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::ops::{Bound, ControlFlow};
@@ -15,7 +16,7 @@ use crate::error::{Error, Result};
 
 /// The approximate number of bytes that are written or read at once.
 const BLOCK_BYTES: usize = 1 << 20;
-/// The maximum number of keys in a batch.
+/// The maximum number of keys that [`DumpReader::next_batch`] returns at once.
 const KEYS_PER_BATCH: usize = 1000;
 
 /// Writes the dump of a store atomically, and syncs it. Returns its size and its SHA-256 hash.
@@ -98,7 +99,7 @@ impl DumpReader {
     }
 }
 
-/// An open file and the position of the next read.
+/// Implements [`Read`] for a [`DiskFile`], which can only read at explicit offsets.
 struct SequentialFile {
     file: Box<dyn DiskFile>,
     offset: u64,

@@ -29,8 +29,7 @@ pub(super) fn reset_for_new_namespace(repository: &mut StoredRepository) {
     }
 }
 
-/// Applies the settings present in the request to a repository, leaving all other settings
-/// unchanged.
+/// Copies the settings in a request to a repository. Omitted settings keep their values.
 pub(super) fn apply_settings(
     repository: &mut StoredRepository,
     request: &AddRepositoryRequest,
