@@ -27,7 +27,7 @@ pub(super) fn run<T: Send + 'static>(
         // Nobody waits for the result after the limit was exceeded.
         let _ = sender.send(work(&|| progress.store(true, Ordering::Relaxed)));
     })?;
-    let mut at_last_step = Duration::ZERO;
+    let mut step = CurrentStep::default();
     loop {
         match result.recv_timeout(CHECK_INTERVAL) {
             Ok(value) => return Ok(Some(value)),
@@ -37,11 +37,30 @@ pub(super) fn run<T: Send + 'static>(
             Err(mpsc::RecvTimeoutError::Timeout) => {}
         }
         let Some(used) = cpu_time(&thread) else { continue };
-        if has_progressed.swap(false, Ordering::Relaxed) {
-            at_last_step = used;
-        } else if used.saturating_sub(at_last_step) > limit {
+        if step.measure(used, has_progressed.swap(false, Ordering::Relaxed)) > limit {
             return Ok(None);
         }
+    }
+}
+
+/// Measures the CPU time of the current step from periodic checks.
+#[derive(Default)]
+struct CurrentStep {
+    /// The thread's CPU time at the first check that found no progress.
+    first_seen: Option<Duration>,
+}
+
+impl CurrentStep {
+    /// Returns the CPU time that the current step has used at least.
+    ///
+    /// `used` is read before `has_progressed`, and the thread can finish many steps in between. A
+    /// check that finds progress therefore cannot serve as the start of a step.
+    fn measure(&mut self, used: Duration, has_progressed: bool) -> Duration {
+        if has_progressed {
+            self.first_seen = None;
+            return Duration::ZERO;
+        }
+        used.saturating_sub(*self.first_seen.get_or_insert(used))
     }
 }
 
@@ -65,12 +84,10 @@ fn cpu_time(thread: &JoinHandle<()>) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(50);
-
     #[test]
     fn endless_loop_is_detected() {
         static HAS_TEST_ENDED: AtomicBool = AtomicBool::new(false);
-        let result = run(LIMIT, |_| {
+        let result = run(Duration::from_millis(50), |_| {
             while !HAS_TEST_ENDED.load(Ordering::Relaxed) {
                 std::hint::spin_loop();
             }
@@ -82,18 +99,24 @@ mod tests {
     #[test]
     fn waiting_does_not_count_towards_the_limit() {
         let (_sender, silent) = mpsc::channel::<()>();
-        let result = run(LIMIT, move |_| silent.recv_timeout(4 * CHECK_INTERVAL).is_err());
-        assert_eq!(result.unwrap(), Some(true));
+        let wait = move |_: &dyn Fn()| silent.recv_timeout(8 * CHECK_INTERVAL).is_err();
+        assert_eq!(run(4 * CHECK_INTERVAL, wait).unwrap(), Some(true));
+    }
+
+    /// Returns the measured seconds after each check, which consists of CPU seconds and progress.
+    fn measure<const N: usize>(checks: [(u64, bool); N]) -> [u64; N] {
+        let mut step = CurrentStep::default();
+        checks.map(|(used, progress)| step.measure(Duration::from_secs(used), progress).as_secs())
     }
 
     #[test]
     fn limit_applies_to_each_step_separately() {
-        let result = run(LIMIT, |finish_step| {
-            let began = std::time::Instant::now();
-            while began.elapsed() < 4 * CHECK_INTERVAL {
-                finish_step();
-            }
-        });
-        assert_eq!(result.unwrap(), Some(()));
+        let checks = [(1, false), (4, false), (5, true), (6, false), (8, false)];
+        assert_eq!(measure(checks), [0, 3, 0, 0, 2]);
+    }
+
+    #[test]
+    fn steps_that_end_during_a_delayed_check_do_not_count_towards_the_next_step() {
+        assert_eq!(measure([(1, true), (60, false), (61, false)]), [0, 0, 1]);
     }
 }
