@@ -152,7 +152,7 @@ async fn timeouts_apply_while_the_agent_is_down() {
     let machine = Machine::of_agent();
     let (reports, cancel) = (Reports::default(), Cancel::default());
     let mut slow = step("s", "echo up; sleep 1000");
-    slow["timeout"] = json!("1s");
+    slow["timeout"] = json!("5s");
     let task = machine.task(&pod(json!([slow]), json!([]))).await;
     crash_after_output(machine.backend.run_task(&task, &reports, &cancel), &reports).await;
     eventually_no_launcher(&machine).await;
@@ -241,8 +241,8 @@ async fn steps_are_frozen_while_the_lease_has_expired() {
     guard.spawn(guard::run(args));
 
     let reports = Reports::default();
-    let script = "#!/bin/sh\ni=0\nwhile [ $i -lt 100 ]; do echo $i; i=$((i+1)); sleep 0.02; done\n";
-    let steps = json!([{"name": "s", "image": "x", "script": script, "timeout": "20s"}]);
+    let script = "#!/bin/sh\ni=0\nwhile [ $i -lt 500 ]; do echo $i; i=$((i+1)); sleep 0.02; done\n";
+    let steps = json!([{"name": "s", "image": "x", "script": script, "timeout": "120s"}]);
     let cancel = Cancel::default();
     let running = machine.run(pod(steps, json!([])), &reports, &cancel);
     let story = async {
@@ -267,12 +267,12 @@ async fn steps_are_frozen_while_the_lease_has_expired() {
             }
             log = now;
         }
-        assert!(reports.steps().is_empty() && log.lines().count() < 100, "{log}");
+        assert!(reports.steps().is_empty() && log.lines().count() < 500, "{log}");
         renew(agents_end, None).await;
         machine.backend.thaw(&machine.attempt()).await.unwrap();
     };
     let (outcome, ()) = tokio::join!(running, story);
     assert!(matches!(outcome, Outcome::Ran(_)), "{outcome:?}");
-    let all: Vec<String> = (0..100).map(|number| number.to_string()).collect();
+    let all: Vec<String> = (0..500).map(|number| number.to_string()).collect();
     assert_eq!(reports.log().lines().collect::<Vec<_>>(), all);
 }

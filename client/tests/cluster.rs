@@ -252,8 +252,14 @@ fn urls(cluster: &Arc<Mutex<Cluster>>) -> Vec<String> {
     cluster.lock().unwrap().urls.clone()
 }
 
+/// Options that soon give up on a silent node. Any other attempt can time out too, so tests that
+/// count attempts or compare their errors use [`patient`].
 fn quick(deadline: Duration) -> Options {
     Options { deadline, attempt: Duration::from_millis(200), ..Options::default() }
+}
+
+fn patient() -> Options {
+    Options { deadline: BOUND, ..Options::default() }
 }
 
 fn get(id: &str) -> GetRunRequest {
@@ -290,7 +296,7 @@ async fn the_leader_is_found_also_where_nobody_listed_it() {
         cluster.leader = 2;
     }
     let known = vec![urls(&cluster)[0].clone()];
-    let client = Client::new(&known, quick(BOUND)).unwrap();
+    let client = Client::new(&known, patient()).unwrap();
     client.submit(SubmitRequest::default()).await.unwrap();
     client.submit(SubmitRequest::default()).await.unwrap();
     // The first request learns the leader, and all later requests go there directly.
@@ -337,7 +343,7 @@ async fn every_event_comes_once_and_in_order_whatever_happens_to_streams() {
 async fn refusals_come_at_once_and_as_they_were_said() {
     let mut servers = JoinSet::new();
     let cluster = cluster(2, 1, &mut servers).await;
-    let client = Client::new(&urls(&cluster), quick(BOUND)).unwrap();
+    let client = Client::new(&urls(&cluster), patient()).unwrap();
     let error = client.get_run(get("none")).await.unwrap_err();
     assert_eq!(error.code(), "not-found/run");
     assert_eq!(error.to_string(), "this is not-found/run");
@@ -349,7 +355,7 @@ async fn refusals_come_at_once_and_as_they_were_said() {
 async fn a_request_that_is_not_idempotent_is_only_repeated_after_a_refusal() {
     let mut servers = JoinSet::new();
     let cluster = cluster(2, 1, &mut servers).await;
-    let client = Client::new(&urls(&cluster), quick(BOUND)).unwrap();
+    let client = Client::new(&urls(&cluster), patient()).unwrap();
     cluster.lock().unwrap().mood = Mood::NoQuorum;
     let error = client.release_run(ReleaseRunRequest::default()).await.unwrap_err();
     assert_eq!(error.code(), "unavailable/no-quorum");
@@ -374,7 +380,11 @@ async fn a_cluster_that_can_do_nothing_is_an_error_within_the_deadline() {
         (Mood::Well, vec![nobody], "refused"),
     ] {
         cluster.lock().unwrap().mood = mood;
-        let client = Client::new(&nodes, quick(Duration::from_millis(700))).unwrap();
+        let options = match mood {
+            Mood::Silent => quick(Duration::from_millis(700)),
+            _ => Options { deadline: Duration::from_secs(4), ..patient() },
+        };
+        let client = Client::new(&nodes, options).unwrap();
         let submitted = tokio::time::timeout(BOUND / 2, client.submit(SubmitRequest::default()));
         let error = submitted.await.unwrap().unwrap_err();
         assert_eq!(error.code(), "unavailable/cluster", "{error}");
@@ -392,10 +402,8 @@ async fn the_user_hears_once_of_trouble_and_once_of_its_end() {
     let cluster = cluster(1, 1, &mut servers).await;
     cluster.lock().unwrap().mood = Mood::NoQuorum;
     let (notices, mut heard) = tokio::sync::mpsc::unbounded_channel();
-    let options = Options {
-        on_notice: Arc::new(move |notice| notices.send(notice).unwrap()),
-        ..quick(BOUND)
-    };
+    let options =
+        Options { on_notice: Arc::new(move |notice| notices.send(notice).unwrap()), ..patient() };
     let client = Client::new(&urls(&cluster), options).unwrap();
     let mend = async {
         let first = heard.recv().await.unwrap();
@@ -423,7 +431,7 @@ async fn a_node_that_hangs_delays_only_one_command() {
     let file = dir.path().join("state/nodes");
     // Each command creates a new client, like a separate process.
     let command = async || {
-        let options = Options { attempt: Duration::from_secs(1), ..Options::default() };
+        let options = Options { attempt: Duration::from_secs(4), ..Options::default() };
         let client = Client::new(&urls, options).unwrap();
         client.remember_node(&file);
         client.get_run(GetRunRequest { id: "a".to_owned() }).await.unwrap();

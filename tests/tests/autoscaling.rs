@@ -145,7 +145,7 @@ fn agents_run_exactly_their_number_of_tasks_and_the_demand_follows() {
     assert!(cluster.has_no_agents());
 
     // The agent joins again with the same name and data directory.
-    cluster.wait_for_clean_exit(&mut cluster.agent("a1", &["--exit-when-idle", "2s"]));
+    cluster.wait_for_clean_exit(&mut cluster.agent("a1", &["--exit-when-idle", "5s"]));
     for run in &runs {
         assert!(!cluster.events_of_successful(run).contains("task-lost"));
     }

@@ -225,12 +225,15 @@ fn nodes_are_restarted_one_after_the_other_and_no_request_fails() {
     });
 }
 
+/// A script that only ends after its task has moved to another agent.
+const ENDS_ON_SECOND_AGENT: &str =
+    "echo began; test $TENON_FENCING_TOKEN != 1000001 || sleep 600; echo ended";
+
 #[test]
 fn an_agent_that_is_stopped_leaves_nothing_and_another_one_goes_on() {
     let mut fleet = Fleet::start(1);
-    let (child, out) =
-        fleet.start_run(&pipeline(&task("slow", "echo started; sleep 3; echo ended")), &[]);
-    wait_until("the step to print", || fs::read_to_string(&out).unwrap().contains("started"));
+    let (child, out) = fleet.start_run(&pipeline(&task("slow", ENDS_ON_SECOND_AGENT)), &[]);
+    wait_until("the step to print", || fs::read_to_string(&out).unwrap().contains("began"));
     let mut agent = fleet.agent.take().unwrap();
     fleet.agent = Some(fleet.agent("a2"));
     signal(agent.child.id(), Signal::TERM);
@@ -331,7 +334,7 @@ fn annotated(name: &str, annotations: &str, script: &str) -> String {
 
 #[test]
 fn an_agent_is_cordoned_drained_and_removed() {
-    let args = ["--lease-ms", "2000", "--lease-margin-ms", "1000"];
+    let args = ["--lease-ms", "6000", "--lease-margin-ms", "1000"];
     let mut fleet = Fleet::start_on(Tenon::host(), 3, &args);
     let servers = fleet.servers();
     for command in [["agents", "list"], ["cluster", "status"]] {
@@ -369,7 +372,7 @@ fn an_agent_is_cordoned_drained_and_removed() {
 
     // A task that still runs at the deadline of a drain moves to another agent, and does not use a
     // retry.
-    let slow = pipeline(&task("slow", "echo began; sleep 4; echo ended"));
+    let slow = pipeline(&task("slow", ENDS_ON_SECOND_AGENT));
     let (child, out) = fleet.start_run(&slow, &[]);
     wait_until("the step to print", || fs::read_to_string(&out).unwrap().contains("began"));
     let refused = fleet.ask(&["agents", "remove", "a1"]).expect(2);

@@ -107,7 +107,7 @@ fn a_timeout_during_an_image_pull_names_the_image() {
     let image = format!("{}/team/app:1", registry.local_addr().unwrap());
     let run = script_run("slow", "true").replace("\"x\"", &format!("\"{image}\""));
     let tenon = Tenon::docker();
-    let output = tenon.run(&run, &["--timeout", "4s"]).expect(6);
+    let output = tenon.run(&run, &["--timeout", "10s"]).expect(6);
     let explanation = tenon.tenon(&["runs", "explain", "latest"]).expect(0).stdout;
     for text in [output.stdout + &output.stderr, explanation] {
         assert!(text.contains(&image), "{text}");

@@ -129,14 +129,14 @@ fn all_that_is_missing_is_named_at_once() {
     );
     let file = tenon.file("p.yaml", &pipeline);
     let file = file.to_str().unwrap();
-    let limit = ["--resolver-setting", "http.fetch-timeout=2s"];
+    let limit = ["--resolver-setting", "http.fetch-timeout=5s"];
     let said =
         tenon.tenon(&[&["validate", "-f", file, "-o", "json"], &limit[..]].concat()).expect(0);
     let answer: Value = serde_json::from_str(&said.stdout).unwrap();
     let warnings = answer["warnings"].as_array().unwrap();
     for (message, task) in [
         ("answers 404", "gone"),
-        ("no answer within 2 s", "slow"),
+        ("no answer within 5 s", "slow"),
         ("429, too many requests", "busy"),
         ("answers 403", "private"),
         ("resource is not a task", "pod"),

@@ -263,7 +263,9 @@ async fn wait_for_agent_status(node: &TestNode, name: &str, state: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_disconnected_agent_can_be_removed() {
-    let mut nodes = cluster_with(3, short_leases).await;
+    // The agent sends no heartbeats, so its first lease must outlast the requests below.
+    const LEASES: LeaseTimes = LeaseTimes { lease_ms: 5_000, margin_ms: 200, heartbeat_ms: 100 };
+    let mut nodes = cluster_with(3, |options| options.leases = LEASES).await;
     let leads = find_leader(&nodes).await;
     let (node, other) = (&nodes[leads], &nodes[index_of_other_node(leads)]);
     let offer = Hello { cpu_millis: 4000, software: "test".to_owned(), ..hello("a1", "x") };

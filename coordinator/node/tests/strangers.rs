@@ -29,7 +29,8 @@ fn batch(messages: &[&[u8]]) -> PeerMessage {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn raft_messages_from_unknown_nodes_are_rejected() {
-    let mut nodes = cluster(3).await;
+    // A busy machine must not cause an election, because the test compares terms.
+    let mut nodes = support::cluster_with(3, |options| options.election_ticks = 100..120).await;
     let status = nodes[0].get("/v1/cluster").await.json();
     let cluster_id = status["clusterId"].as_str().unwrap();
     let term = status["term"].clone();

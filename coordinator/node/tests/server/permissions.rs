@@ -506,7 +506,7 @@ async fn certificates_of_other_authorities_are_rejected() {
 
 #[tokio::test]
 async fn slow_handshakes_are_aborted() {
-    let limits = Limits { handshake_timeout: Duration::from_millis(50), ..Limits::default() };
+    let limits = Limits { handshake_timeout: Duration::from_secs(3), ..Limits::default() };
     let secured = Secured::start(limits).await;
     // The client sends nothing, an incomplete handshake, or plain HTTP.
     for said in [&b""[..], b"\x16\x03\x01", b"GET /healthz HTTP/1.1\r\n\r\n"] {

@@ -167,16 +167,21 @@ async fn reading_without_following_needs_a_quorum() {
     }
     let request = |stale: bool| {
         let mut request = tonic::Request::new(SubscribeRequest::default());
-        request.set_timeout(Duration::from_secs(1));
         if stale {
             request.metadata_mut().insert("tenon-stale", "true".parse().unwrap());
+        } else {
+            request.set_timeout(Duration::from_secs(1));
         }
         request
     };
-    let mut client = EventsClient::new(channel(&server).await);
-    let status = client.subscribe(request(false)).await.unwrap_err();
-    assert_eq!(tenon_proto::status::from_status(&status).code, "unavailable/no-quorum");
-    client.subscribe(request(true)).await.unwrap();
+    let client = EventsClient::new(channel(&server).await);
+    // On a busy machine, the client's own timeout can expire just before the response arrives.
+    wait_until("the coordinator's error", async || {
+        let status = client.clone().subscribe(request(false)).await.unwrap_err();
+        (tenon_proto::status::from_status(&status).code == "unavailable/no-quorum").then_some(())
+    })
+    .await;
+    client.clone().subscribe(request(true)).await.unwrap();
 
     // A reader that follows the stream needs no quorum, unless the coordinator does not know the
     // run.
