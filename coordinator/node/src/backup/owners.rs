@@ -12,7 +12,8 @@ use tenon_replica::artifacts::ArtifactFilter;
 use tenon_replica::event_log::EventLog;
 use tenon_replica::recorder::Recorder;
 use tenon_replica::replica::Replica;
-use tenon_store::{Batch, MemoryStore, Store};
+use tenon_replica::replica::snapshot::DumpReader;
+use tenon_store::{MemoryStore, Store};
 
 use super::error::{BackupError, Result};
 use crate::blobs::snapshots_of;
@@ -123,15 +124,16 @@ fn parse(snapshot: Option<&str>) -> Option<SnapshotId> {
 
 /// Loads the dump of a state into memory, and calls `inspect` with it. The event log is empty.
 pub(super) fn inspect_state<T>(
-    mut dump: &[u8],
+    dump: &[u8],
     inspect: impl FnOnce(&Replica) -> Result<T>,
 ) -> Result<T> {
-    let mut batch = Batch::default();
-    while let (Some(key), Some(value)) = (take_field(&mut dump), take_field(&mut dump)) {
-        batch.put(key, value);
-    }
     let store = Arc::new(MemoryStore::default());
-    store.write(batch).map_err(tenon_replica::Error::from)?;
+    let mut dump = DumpReader::new(dump);
+    let damaged =
+        |_| BackupError::damaged("the last value of the state in the backup is incomplete");
+    while let Some(batch) = dump.next_batch().map_err(damaged)? {
+        store.write(batch).map_err(tenon_replica::Error::from)?;
+    }
     let events = tempfile::tempdir()
         .map_err(|error| BackupError::io("create", "a temporary directory", &error))?;
     let open_events = |_| EventLog::open(disk::real(), events.path(), 1).map(Recorder::Log);
@@ -143,11 +145,4 @@ pub(super) fn inspect_state<T>(
         BackupError::Storage(fault.hint("use the same release of tenon as the cluster"))
     })?;
     inspect(&replica)
-}
-
-fn take_field(dump: &mut &[u8]) -> Option<Vec<u8>> {
-    let (length, rest) = dump.split_first_chunk::<4>()?;
-    let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-    *dump = rest;
-    Some(field.to_vec())
 }

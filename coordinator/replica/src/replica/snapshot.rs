@@ -13,7 +13,8 @@ use tenon_journal::Journal;
 use tenon_journal::disk::Disk;
 use tenon_proto::raft::v1::{Chunk, FetchRequest, History, StateDump, fetch_request::What};
 
-use super::state_dump::{self, DumpReader};
+use super::state_dump;
+pub use super::state_dump::DumpReader;
 use super::{Configuration, Replica, keys};
 use crate::error::{Error, Result};
 
@@ -125,9 +126,8 @@ impl Replica {
         self.persist()?;
         disk.create_dir_all(dir).map_err(Error::io("create", dir))?;
         let id = format!("{:x}-{:x}", self.meta.term, self.meta.applied);
-        let name = file_name(&id)?;
-        let path = dir.join(&name);
-        let (bytes, sha256) = state_dump::write(&*self.store, disk, dir, &name)?;
+        let path = dir.join(file_name(&id)?);
+        let (bytes, sha256) = state_dump::write(&*self.store, disk, &path)?;
         for other in disk.read_dir(dir).map_err(Error::io("read", dir))? {
             if other != path {
                 disk.remove_file(&other).map_err(Error::io("remove", &other))?;
@@ -289,7 +289,7 @@ impl SnapshotFetch {
         Ok(sound)
     }
 
-    fn open_dump(&self) -> Result<DumpReader> {
+    fn open_dump(&self) -> Result<DumpReader<'static>> {
         DumpReader::open(&*self.disk, &self.path).map_err(Error::io("read", &self.path))
     }
 

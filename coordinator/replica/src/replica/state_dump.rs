@@ -20,23 +20,21 @@ const BLOCK_BYTES: usize = 1 << 20;
 const KEYS_PER_BATCH: usize = 1000;
 
 /// Writes the dump of a store atomically, and syncs it. Returns its size and its SHA-256 hash.
-pub fn write(store: &dyn Store, disk: &dyn Disk, dir: &Path, name: &str) -> Result<(u64, String)> {
-    let (path, temporary) = (dir.join(name), dir.join(format!("{name}.tmp")));
-    let complete = || {
-        let file = disk.create(&temporary).map_err(Error::io("write", &path))?;
-        let written = write_content(store, &*file, &path)?;
-        file.sync_data().map_err(Error::io("write", &path))?;
-        drop(file);
-        disk.rename(&temporary, &path).map_err(Error::io("write", &path))?;
-        Ok(written)
-    };
-    let written: Result<_> = complete();
-    let written = written.inspect_err(|_| drop(disk.remove_file(&temporary)))?;
-    disk.sync_dir(dir).map_err(Error::io("write", &path))?;
-    Ok(written)
+pub fn write(store: &dyn Store, disk: &dyn Disk, path: &Path) -> Result<(u64, String)> {
+    let mut summary = Default::default();
+    let written = disk.fill_atomically(path, &mut |file| {
+        summary = write_content(store, file)?;
+        Ok(())
+    });
+    written.map_err(|error| match error.downcast::<tenon_store::Error>() {
+        Ok(error) => error.into(),
+        Err(error) => Error::io("write", path)(error),
+    })?;
+    Ok(summary)
 }
 
-fn write_content(store: &dyn Store, file: &dyn DiskFile, path: &Path) -> Result<(u64, String)> {
+/// Returns the size and the hash of the content. An error of the store is wrapped in the I/O error.
+fn write_content(store: &dyn Store, file: &dyn DiskFile) -> io::Result<(u64, String)> {
     let (mut hash, mut length) = (Sha256::new(), 0);
     let mut append = |block: Vec<u8>| {
         hash.update(&block);
@@ -45,31 +43,39 @@ fn write_content(store: &dyn Store, file: &dyn DiskFile, path: &Path) -> Result<
         file.write_all_at(&block, offset)
     };
     let (mut block, mut written) = (Vec::new(), Ok(()));
-    store.scan((Bound::Unbounded, Bound::Unbounded), false, &mut |key, value| {
-        for field in [key, value] {
-            block.extend_from_slice(&u32::try_from(field.len()).unwrap_or(u32::MAX).to_le_bytes());
-            block.extend_from_slice(field);
-        }
-        if block.len() >= BLOCK_BYTES {
-            written = append(std::mem::take(&mut block));
-        }
-        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    written.and_then(|()| append(block)).map_err(Error::io("write", path))?;
+    store
+        .scan((Bound::Unbounded, Bound::Unbounded), false, &mut |key, value| {
+            for field in [key, value] {
+                block.extend_from_slice(
+                    &u32::try_from(field.len()).unwrap_or(u32::MAX).to_le_bytes(),
+                );
+                block.extend_from_slice(field);
+            }
+            if block.len() >= BLOCK_BYTES {
+                written = append(std::mem::take(&mut block));
+            }
+            if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })
+        .map_err(io::Error::other)?;
+    written.and_then(|()| append(block))?;
     Ok((length, format!("{:x}", hash.finalize())))
 }
 
 /// Reads a state dump from its beginning.
-pub struct DumpReader(BufReader<SequentialFile>);
+pub struct DumpReader<'a>(BufReader<Box<dyn Read + 'a>>);
 
-impl DumpReader {
-    pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<DumpReader> {
-        let file = SequentialFile { file: disk.open_read(path)?, offset: 0 };
-        Ok(DumpReader(BufReader::with_capacity(BLOCK_BYTES, file)))
+impl<'a> DumpReader<'a> {
+    /// Reads the dump from `input`.
+    pub fn new(input: impl Read + 'a) -> DumpReader<'a> {
+        DumpReader(BufReader::with_capacity(BLOCK_BYTES, Box::new(input)))
+    }
+
+    pub(super) fn open(disk: &dyn Disk, path: &Path) -> io::Result<DumpReader<'a>> {
+        Ok(DumpReader::new(SequentialFile { file: disk.open_read(path)?, offset: 0 }))
     }
 
     /// Returns the SHA-256 hash of the file.
-    pub fn hash(mut self) -> io::Result<String> {
+    pub(super) fn hash(mut self) -> io::Result<String> {
         let mut hash = Sha256::new();
         io::copy(&mut self.0, &mut hash)?;
         Ok(format!("{:x}", hash.finalize()))
@@ -126,7 +132,7 @@ mod tests {
         let mut batch = Batch::default();
         (0..5_u8).for_each(|key| batch.put(vec![key], vec![key; BLOCK_BYTES / 2]));
         original.write(batch).unwrap();
-        let written = write(&original, &*disk, dir.path(), "first").unwrap();
+        let written = write(&original, &*disk, &dir.path().join("first")).unwrap();
 
         let open = || DumpReader::open(&*disk, &dir.path().join("first")).unwrap();
         assert_eq!(open().hash().unwrap(), written.1);
@@ -136,6 +142,6 @@ mod tests {
             copy.write(batch).unwrap();
         }
         assert_eq!(sizes, [2, 2, 1]);
-        assert_eq!(write(&copy, &*disk, dir.path(), "second").unwrap(), written);
+        assert_eq!(write(&copy, &*disk, &dir.path().join("second")).unwrap(), written);
     }
 }

@@ -74,12 +74,21 @@ pub trait Disk: Send + Sync + Debug {
     /// the old or the new content. The new content is first written to a temporary file with the
     /// suffix `.tmp`.
     fn write_atomically(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        self.fill_atomically(path, &mut |file| file.write_all_at(bytes, 0))
+    }
+
+    /// Like [`Disk::write_atomically`], but calls `fill` to write the content to an empty file.
+    fn fill_atomically(
+        &self,
+        path: &Path,
+        fill: &mut dyn FnMut(&dyn DiskFile) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(".tmp");
         let temporary = path.with_file_name(name);
-        let complete = || {
+        let mut complete = || {
             let file = self.create(&temporary)?;
-            file.write_all_at(bytes, 0)?;
+            fill(&*file)?;
             file.sync_data()?;
             drop(file);
             self.rename(&temporary, path)
