@@ -185,9 +185,11 @@ impl EventLog {
         self.next
     }
 
-    /// Appends an event to the log and returns the index of its record.
-    pub fn append_event(&mut self, event: &Event) -> Result<u64> {
-        self.append(history::encode(event))
+    /// Appends an event to the log. Returns the index of its record, and the size in bytes.
+    pub fn append_event(&mut self, event: &Event) -> Result<(u64, u64)> {
+        let record = history::encode(event);
+        let bytes = record.len() as u64;
+        Ok((self.append(record)?, bytes))
     }
 
     /// Appends a document about a run to the log and returns the index of its record.

@@ -72,6 +72,8 @@ pub fn labels_of(submission: &Submission) -> BTreeMap<String, String> {
 /// Returns the Git branch for which Pipelines-as-Code started the run, or `None` if it is unknown.
 /// For a pull request, this is the source branch.
 pub fn branch_of(submission: &Submission) -> Option<String> {
+    /// Submitters can set the annotations to any text, and the record of a run must stay small.
+    const MAX_BRANCH_BYTES: usize = 1024;
     let metadata = match &submission.run {
         RunObject::PipelineRun(run) => &run.metadata,
         RunObject::TaskRun(run) => &run.metadata,
@@ -79,7 +81,8 @@ pub fn branch_of(submission: &Submission) -> Option<String> {
     let mut keys = ["source-branch", "branch"].into_iter();
     keys.find_map(|key| {
         let branch = metadata.annotations.get(&format!("pipelinesascode.tekton.dev/{key}"))?;
-        Some(branch.strip_prefix("refs/heads/").unwrap_or(branch).to_owned())
+        let branch = branch.strip_prefix("refs/heads/").unwrap_or(branch);
+        Some(branch[..branch.floor_char_boundary(MAX_BRANCH_BYTES)].to_owned())
     })
 }
 

@@ -47,11 +47,11 @@ impl Recorder {
         }
     }
 
-    /// Stores an event of a run.
-    pub(crate) fn event(&mut self, event: &Event) -> Result<u64> {
+    /// Stores an event of a run. Returns its index and its size in the event log, if there is one.
+    pub(crate) fn event(&mut self, event: &Event) -> Result<(u64, u64)> {
         match self {
             Recorder::Log(log) => log.append_event(event),
-            Recorder::Directories(runs) => runs.event(event).map(|()| 0),
+            Recorder::Directories(runs) => runs.event(event).map(|()| (0, 0)),
         }
     }
 

@@ -81,7 +81,7 @@ mod tests {
             let mut log = open(&dir);
             log.receive(first_received, &[history::encode(&event(1)).into()]).unwrap();
             log.discard_unapplied().unwrap();
-            assert_eq!(log.append_event(&event(2)).unwrap(), 1);
+            assert_eq!(log.append_event(&event(2)).unwrap().0, 1);
             assert_eq!(log.last_index(), 1);
         }
     }

@@ -211,7 +211,7 @@ impl Replica {
         let now = self.engine.take_changed();
         for run in now.iter().filter(|_| is_seen) {
             if let Some(recent) = self.index.recent().get_mut(run) {
-                recent.record.changed = index;
+                recent.record_mut().changed = index;
             }
             self.noted.push(ChangedSubject::Run(*run));
         }
@@ -234,7 +234,7 @@ impl Replica {
     ) -> Result<()> {
         for mut event in events {
             masking::mask_event(&mut event);
-            let at = self.recorder.event(&event)?;
+            let (at, bytes) = self.recorder.event(&event)?;
             effects.events += 1;
             let ended = event.run_id.filter(|_| event.kind == tenon_engine::Kind::RunEnd);
             let origin = ended
@@ -245,14 +245,15 @@ impl Replica {
                 continue;
             };
             if let Some(recent) = self.index.recent().get_mut(&run) {
-                recent.record.summary.observe(&event);
-                recent.record.last_seq = last_seq(&event);
+                let record = recent.record_mut();
+                record.summary.observe(&event);
+                record.last_seq = last_seq(&event);
+                record.bytes +=
+                    event.output.as_ref().map_or(bytes, |output| event_bytes(output.chunk.len()));
                 recent.ranges.push(at);
                 if event.output.is_none() {
                     recent.milestones.push_with_gap(at, MAX_GAP_RECORDS);
                 }
-                let chunk = event.output.as_ref().map_or(0, |output| output.chunk.len());
-                recent.record.bytes += event_bytes(chunk);
             }
         }
         self.meta.next_seq = self.engine.next_seq();
@@ -278,17 +279,17 @@ impl Replica {
         let at = self.recorder.finish(run, &outcome, &objects)?;
         self.recorder.remember(self.engine.cached_results(), self.meta.last_time);
         if let Some(recent) = self.index.recent().get_mut(&run) {
-            recent.record.objects = Some(at);
+            let record = recent.record_mut();
+            record.objects = Some(at);
             let own = objects.len().min(1);
-            recent.record.children =
-                Some(Children::new(&recent.record.summary.name, &objects[own..]));
+            record.children = Some(Children::new(&record.summary.name, &objects[own..]));
             // The run may have received further labels from its Pipeline after the submission.
             if let Some(metadata) = objects.first().and_then(Object::metadata) {
-                recent.record.labels.clone_from(&metadata.labels);
+                record.labels.clone_from(&metadata.labels);
             }
-            recent.record.homes = homes;
+            record.homes = homes;
             if outcome.rejected {
-                recent.record.summary.exit_code = Some(4);
+                record.summary.exit_code = Some(4);
             }
             recent.over = true;
         }
@@ -327,8 +328,8 @@ fn log_cluster_event(event: &Event) {
     }
 }
 
-/// Returns the approximate size in bytes that an event has in the event log. `chunk` is the size of
-/// its step output.
+/// Returns the approximate size in bytes that an event with step output has in the event log.
+/// `chunk` is the size of the output.
 pub(crate) fn event_bytes(chunk: usize) -> u64 {
     const HEADER: u64 = 400;
     HEADER + chunk as u64

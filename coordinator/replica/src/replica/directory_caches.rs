@@ -93,7 +93,7 @@ impl Replica {
             return self.directory_caches.agents_for_task(&task);
         }
         let recent = self.index.recent();
-        let record = recent.get(&attempt.run).map(|recent| &recent.record).filter(|_| uses_claims);
+        let record = recent.get(&attempt.run).map(|recent| &*recent.record).filter(|_| uses_claims);
         let Some(record) = record else { return Vec::new() };
         let origin = record.stored_origin.as_deref().filter(|origin| !origin.from_fork);
         let Some(origin) = origin else { return Vec::new() };

@@ -228,3 +228,22 @@ fn commands_can_be_applied_again_during_a_snapshot() {
     let submission = member.replica.index().get(id(2)).unwrap().unwrap().submission;
     assert_eq!(submission, last + 50);
 }
+
+#[test]
+fn the_size_of_a_run_includes_the_text_of_its_events() {
+    let mut member = TestMember::new();
+    let (run, time, message) = (id(1), Time(10), "word ".repeat(2000));
+    member.apply(&submit(run, 10, None));
+    let mode = CancelMode::Cancelled;
+    member.apply(&Cancel { time, run, mode, message, now: true, forget: false }.into());
+    let bytes = member.replica.index().get(run).unwrap().unwrap().bytes;
+    assert!(bytes > 10_000, "{bytes}");
+}
+
+#[test]
+fn an_annotation_cannot_give_a_run_a_branch_of_any_length() {
+    let mut submission = submission(id(1));
+    let annotations = &mut submission.run.metadata_mut().annotations;
+    annotations.insert("pipelinesascode.tekton.dev/branch".to_owned(), "€".repeat(10_000));
+    assert_eq!(crate::history::branch_of(&submission), Some("€".repeat(341)));
+}

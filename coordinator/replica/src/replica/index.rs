@@ -20,7 +20,8 @@ pub(super) const MAX_GAP_RECORDS: u64 = 16;
 /// An in-memory run whose latest changes have not been written to the store yet.
 #[derive(Clone, Debug)]
 pub(super) struct RecentRun {
-    pub record: RunRecord,
+    /// Shared with readers, so that a list of runs does not copy all records at once.
+    pub record: Arc<RunRecord>,
     pub ranges: Ranges,
     /// The event log positions of the run's events, excluding step output. Nearby positions are
     /// merged to keep the number of ranges small.
@@ -33,6 +34,11 @@ pub(super) struct RecentRun {
 }
 
 impl RecentRun {
+    /// Returns the record for a change. Current readers keep the earlier version.
+    pub fn record_mut(&mut self) -> &mut RunRecord {
+        Arc::make_mut(&mut self.record)
+    }
+
     /// Returns the event log positions of the run's events, excluding step output. Returns `None`
     /// if the run has too little output for a separate list to be worthwhile.
     pub fn milestones_apart(&self) -> Option<&Ranges> {
@@ -71,7 +77,7 @@ impl RunIndex {
     /// Returns the record of a run, or `None` if it does not exist.
     pub fn get(&self, run: RunId) -> Result<Option<RunRecord>> {
         if let Some(recent) = self.recent().get(&run) {
-            return Ok(Some(recent.record.clone()));
+            return Ok(Some(RunRecord::clone(&recent.record)));
         }
         if self.is_forgotten(run) {
             return Ok(None);
@@ -141,11 +147,11 @@ impl RunIndex {
         let below = |run: &RunId| before.is_none_or(|before| *run < before);
         // Memory must be read before the store. A run that is persisted at the same moment is then
         // found twice instead of never.
-        let mut recent: Vec<RunRecord> = self
+        let mut recent: Vec<Arc<RunRecord>> = self
             .recent()
             .iter()
             .filter(|(run, _)| below(run))
-            .map(|(_, recent)| recent.record.clone())
+            .map(|(_, recent)| Arc::clone(&recent.record))
             .collect();
         let forgotten = self.forgotten().in_range(..);
         let end = before.map_or_else(|| b"run0".to_vec(), keys::run);
@@ -159,12 +165,12 @@ impl RunIndex {
             }
             while recent.last().is_some_and(|record| record.summary.id > run) {
                 let Some(record) = recent.pop() else { break };
-                if visit(record).is_break() {
+                if visit(Arc::unwrap_or_clone(record)).is_break() {
                     stopped = true;
                     return ControlFlow::Break(());
                 }
             }
-            let newer = recent.pop_if(|record| record.summary.id == run);
+            let newer = recent.pop_if(|record| record.summary.id == run).map(Arc::unwrap_or_clone);
             let record = match newer.map_or_else(|| decode_record(value), Ok) {
                 Ok(record) => record,
                 Err(error) => {
@@ -181,7 +187,7 @@ impl RunIndex {
         }
         while !stopped {
             let Some(record) = recent.pop() else { break };
-            stopped = visit(record).is_break();
+            stopped = visit(Arc::unwrap_or_clone(record)).is_break();
         }
         Ok(())
     }

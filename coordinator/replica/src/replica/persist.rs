@@ -65,7 +65,13 @@ impl Replica {
             None => ranges.clone(),
         };
         let sealed = self.store.get(&keys::materials(run))?.unwrap_or_default();
-        let recent = RecentRun { record, ranges, milestones, sealed: sealed.into(), over: true };
+        let recent = RecentRun {
+            record: record.into(),
+            ranges,
+            milestones,
+            sealed: sealed.into(),
+            over: true,
+        };
         self.index.recent().insert(run, recent);
         Ok(true)
     }

@@ -152,7 +152,7 @@ impl StateChanges {
 impl ChangedRun {
     fn add_to_batch(self, batch: &mut Batch) {
         let ChangedRun { run, state, engine } = self;
-        batch.put(keys::run(run), json(&state.record));
+        batch.put(keys::run(run), json(&*state.record));
         batch.put(keys::ranges(run), state.ranges.encode());
         match state.milestones_apart() {
             Some(milestones) => batch.put(keys::milestones(run), milestones.encode()),

@@ -82,7 +82,7 @@ impl ReplicatedCommand for Cancel {
         if forget
             && let Some(recent) = replica.index.recent().get_mut(&run).filter(|recent| !recent.over)
         {
-            recent.record.unwanted.get_or_insert(time);
+            recent.record_mut().unwanted.get_or_insert(time);
         }
         let cancel = tenon_engine::Command::Cancel { time, run, mode, message };
         replica.apply_to_engine(index, cancel, effects)?;

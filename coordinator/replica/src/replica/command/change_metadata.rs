@@ -173,7 +173,7 @@ impl Replica {
         self.objects.put(&key, &record);
         self.update_labels(run)?;
         if let Some(recent) = self.index.recent().get_mut(&run) {
-            recent.record.changed = index;
+            recent.record_mut().changed = index;
         }
         self.dirty.insert(run);
         self.noted.push(ChangedSubject::Run(run));
@@ -183,7 +183,7 @@ impl Replica {
     /// Updates the labels in the summary of a run after its metadata has changed.
     pub(in crate::replica) fn update_labels(&mut self, run: RunId) -> Result<()> {
         if let Some(recent) = self.index.recent().get_mut(&run) {
-            let record = &mut recent.record;
+            let record = recent.record_mut();
             let own = stored_key(run, &record.summary.kind, &record.summary.name);
             if let Some(change) = self.objects.metadata_change(&own)? {
                 // New labels must not change an origin that is estimated from labels.

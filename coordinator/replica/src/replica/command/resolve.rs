@@ -55,9 +55,9 @@ impl ReplicatedCommand for Resolve {
             let at = replica.recorder.resolved(&submission, &sealed)?;
             if let Some(recent) = replica.index.recent().get_mut(&run) {
                 if is_numbered_now {
-                    recent.record.stored_origin.clone_from(&submission.origin);
+                    recent.record_mut().stored_origin.clone_from(&submission.origin);
                 }
-                recent.record.resolved = at;
+                recent.record_mut().resolved = at;
                 recent.sealed = sealed.into();
             }
             effects.resolved.push(run);

@@ -205,7 +205,7 @@ impl Submit {
         replica.names.add(&record);
         let sealed = sealed.into();
         let (ranges, milestones) = <(Ranges, Ranges)>::default();
-        let recent = RecentRun { record, ranges, milestones, sealed, over: false };
+        let recent = RecentRun { record: record.into(), ranges, milestones, sealed, over: false };
         replica.index.recent().insert(run, recent);
         submission.origin.take_if(|_| bugs::is_on(bugs::Bug::IgnoreOrigin));
         replica.apply_to_engine(
