@@ -157,3 +157,42 @@ fn named_pipes_in_a_project_block_no_command() {
     checkout.assert_needs_trust();
     assert!(checkout.tenon(&["list"]).expect(2).stderr.contains("not a regular file"));
 }
+
+#[test]
+fn trust_does_not_cover_a_new_link_in_a_bound_directory() {
+    for (bound, target) in [("src", "../other"), ("../shared", "../outside/marker")] {
+        let config = format!("run.workspace = 'source={bound}'\nrun.secret = 'dev:k=@{bound}/key'");
+        let files = [("pipeline.yaml", TASK), ("tenon.toml", &config), ("other", "private")];
+        let checkout = Checkout::new(&files);
+        checkout.0.file(&format!("clone/{bound}/key"), "public");
+        checkout.tenon(&["trust"]).expect(0);
+        assert_prints(&checkout, &["run"], PUBLIC);
+        checkout.link(&format!("{bound}/key"), target);
+        checkout.assert_needs_trust();
+    }
+}
+
+#[test]
+fn a_trusted_link_cannot_move_to_another_value() {
+    let config = "run.workspace = ['data=data:copy', 'source=out']";
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK), ("tenon.toml", config)]);
+    checkout.link("data", "../outside");
+    checkout.tenon(&["trust"]).expect(0);
+    checkout.link("data", "src");
+    checkout.link("out", "../outside");
+    checkout.assert_needs_trust();
+}
+
+#[test]
+fn names_in_a_project_do_not_change_the_meaning_of_a_tilde() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK), ("~/key", "private")]);
+    checkout.0.file("key", "public");
+    let tenon = |args: &[&str]| {
+        finish(checkout.command(args).env("HOME", checkout.0.dir()).spawn().unwrap())
+    };
+    assert!(tenon(&["run", "--secret", "dev:k=@~/key"]).expect(0).stdout.contains(PUBLIC));
+
+    checkout.link("src:copy", ".");
+    let error = tenon(&["run", "-w", "source=~/clone/src:copy"]).expect(2).stderr;
+    assert!(error.contains("a symbolic link has the name"), "{error}");
+}

@@ -195,6 +195,7 @@ pub struct RunArgs {
 /// equivalent option.
 pub fn workspace(text: &str) -> Result<String, String> {
     let Some((name, source)) = text.split_once('=') else { return Ok(text.to_owned()) };
+    let source = &input::expand_home(source);
     // A directory with such a name would take precedence over the claim or the copy.
     let is_special = source == "claim" || source.starts_with("claim:") || source.ends_with(":copy");
     if is_special && Path::new(source).is_symlink() {
@@ -202,7 +203,7 @@ pub fn workspace(text: &str) -> Result<String, String> {
     }
     match other_tools::convert_tkn_workspace(text).filter(|_| !Path::new(source).exists()) {
         Some(option) => Err(format!("this is the syntax of `tkn`; use {option} instead")),
-        None => Ok(format!("{name}={}", input::expand_home(source))),
+        None => Ok(format!("{name}={source}")),
     }
 }
 

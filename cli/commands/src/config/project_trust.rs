@@ -4,6 +4,7 @@
 //! For each trusted file, the user's config directory contains a hash of its content. The name of
 //! this record is the hash of the file's path.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -51,8 +52,23 @@ pub struct RestrictedKey {
     id: String,
     values: Vec<String>,
     line: usize,
-    /// The targets of the links through which the values lead out of the project.
-    link_targets: Vec<PathBuf>,
+    /// The paths that a link leads out of the project or a bound directory, by the position of their
+    /// value.
+    links: BTreeMap<usize, LinkedPath>,
+}
+
+/// A path that passes through a symbolic link.
+#[derive(PartialEq, Eq)]
+pub struct LinkedPath {
+    pub path: PathBuf,
+    pub target: PathBuf,
+}
+
+impl LinkedPath {
+    /// Returns `None` unless a link leads `path` out of a project or one of the directories `bound`.
+    pub fn find(path: PathBuf, bound: &[PathBuf]) -> Option<LinkedPath> {
+        target_outside_project(&path, bound).map(|target| LinkedPath { path, target })
+    }
 }
 
 /// The keys of a project's config file that need trust, and the user's decision about them.
@@ -73,9 +89,11 @@ impl ProjectTrust {
         let keys = find_keys(command, &[], &parse_file(command, file)?, project, text);
         let mut hash = Sha256::new_with_prefix(text.as_bytes());
         // A link can change the meaning of an unchanged file.
-        for target in keys.iter().flat_map(|key| &key.link_targets) {
-            hash.update([0]);
-            hash.update(target.as_os_str().as_encoded_bytes());
+        for key in &keys {
+            for (position, link) in &key.links {
+                hash.update(format!("\0{}\0{position}\0", key.full_name()));
+                hash.update(link.target.as_os_str().as_encoded_bytes());
+            }
         }
         let fingerprint = format!("{:x}\n", hash.finalize());
         let path =
@@ -83,6 +101,12 @@ impl ProjectTrust {
         let recorded = record_path(&path).and_then(fs::read_to_string);
         let is_trusted = recorded.is_ok_and(|recorded| recorded == fingerprint);
         Ok(Some(ProjectTrust { path, fingerprint, keys, is_trusted }))
+    }
+
+    /// Returns whether the user has trusted this link, with its current target, for an option.
+    pub fn covers(&self, option: &str, link: &LinkedPath) -> bool {
+        let keys = self.keys.iter().filter(|key| key.name == option);
+        self.is_trusted && keys.flat_map(|key| key.links.values()).any(|known| known == link)
     }
 
     fn untrusted_keys(&self) -> &[RestrictedKey] {
@@ -112,7 +136,7 @@ impl ProjectTrust {
                 "proxy" => hide_password(value),
                 _ => value.clone(),
             });
-            let links = key.link_targets.iter().map(|path| format!("link to {}", path.display()));
+            let links = key.links.values().map(|link| format!("link to {}", link.target.display()));
             let values = values.chain(links).collect::<Vec<_>>().join(", ");
             format!("\n  line {}: {} = {}", key.line, key.full_name(), escape_controls(&values))
         };
@@ -163,6 +187,7 @@ fn find_keys(
     text: &str,
 ) -> Vec<RestrictedKey> {
     let mut keys = Vec::new();
+    let bound = bound_directories(command, table, project);
     for (key, value) in table {
         let name = key.get_ref().to_string();
         if let DeValue::Table(inner) = value.get_ref()
@@ -180,19 +205,34 @@ fn find_keys(
         let is_harmless = |value: &String| effect_of(names, option, value).is_harmless(project);
         // An empty list replaces the user's own list, such as that of the allowed images.
         let is_cleared = values.is_empty() && effect_of(names, option, "") == Effect::NeedsTrust;
-        if values.iter().all(is_harmless) && !is_cleared {
+        let link_in = |value: &str| LinkedPath::find(path_in_value(option, value)?, &bound);
+        let links: BTreeMap<usize, LinkedPath> = values
+            .iter()
+            .enumerate()
+            .filter_map(|(position, value)| Some((position, link_in(value)?)))
+            .collect();
+        if values.iter().all(is_harmless) && !is_cleared && links.is_empty() {
             continue;
         }
-        let paths = values.iter().filter_map(|value| path_in_value(option, value));
-        let link_targets = paths
-            .filter_map(|path| target_outside_project(&path, &[project.root().to_owned()]))
-            .collect();
         let line = text.get(..key.span().start).unwrap_or_default().matches('\n').count() + 1;
         let id = option.get_id().to_string();
-        keys.push(RestrictedKey { command: names.to_vec(), name, id, values, line, link_targets });
+        keys.push(RestrictedKey { command: names.to_vec(), name, id, values, line, links });
     }
     keys.sort_by_key(|key| key.line);
     keys
+}
+
+/// Returns the real paths of the project and of the workspaces that a table binds. Steps can create
+/// links in all of them.
+fn bound_directories(
+    command: &Command,
+    table: &DeTable<'_>,
+    project: &ProjectDirectory,
+) -> Vec<PathBuf> {
+    let option = command.get_arguments().find(|option| option.get_long() == Some("workspace"));
+    let values = table.get("workspace").map(|value| format_values(value.get_ref()));
+    let paths = values.iter().flatten().filter_map(|value| path_in_value(option?, value));
+    paths.filter_map(|path| path.canonicalize().ok()).chain([project.root().to_owned()]).collect()
 }
 
 /// Returns the path of the record with which the user trusts a config file.
@@ -208,7 +248,7 @@ fn record_failure(error: &io::Error) -> Failure {
         .hint("set HOME or XDG_CONFIG_HOME to a writable directory, or use --config tenon.toml")
 }
 
-fn examine_project(
+pub(super) fn examine_project(
     command: &Command,
     files: &[ConfigFile],
 ) -> Result<Option<ProjectTrust>, Failure> {

@@ -25,7 +25,7 @@ pub use project_directory::{
     ProjectDirectory, is_special_file, stays_below, target_outside_project,
 };
 pub use source_files::read_sources;
-pub use text_file::{decode_text, expand_home, read_text};
+pub use text_file::{decode_text, expand_home, read_limited, read_text};
 
 /// Reads and validates the pipeline files that the user has selected. The result also contains
 /// their errors.

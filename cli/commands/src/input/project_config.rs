@@ -105,13 +105,13 @@ pub fn path_in_value(option: &Arg, value: &str) -> Option<PathBuf> {
     let has_path_syntax =
         syntax.contains('|') && (syntax.contains("FILE") || syntax.contains("DIR"));
     let possible_path = has_path_syntax.then(|| value.trim_start_matches('@'));
-    let text = path_and_rest(name, syntax, value).or(possible_path)?;
+    let text = &super::expand_home(path_and_rest(name, syntax, value).or(possible_path)?);
     let path = match name {
         "workspace" => directory(text).0,
         "resolver" => text.split(' ').next()?,
         _ => text,
     };
-    Some(super::expand_home(path).into())
+    Some(path.into())
 }
 
 /// Returns the name of an option's value in the help text, such as `FILE`.

@@ -4,7 +4,7 @@
 //! of a project and explains refusals to the user, while [`ConfinedDir`] confines all access.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
 use tenon_confined::{ConfinedDir, descriptor_path};
@@ -74,15 +74,7 @@ impl ProjectDirectory {
 
     /// Reads a small regular file. Only follows links that stay inside the project.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        self.open_file(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > MAX_FILE_BYTES {
-            return Err(io::Error::other(format!(
-                "it is larger than {} MiB",
-                MAX_FILE_BYTES >> 20
-            )));
-        }
-        Ok(bytes)
+        super::read_limited(self.open_file(path)?, MAX_FILE_BYTES)
     }
 
     /// Reads a small text file, like [`super::read_text`].

@@ -18,7 +18,7 @@ use tenon_tekton::load::{Document, Source, load, remove_objects};
 use tenon_tekton::names::is_subdomain;
 
 use super::stored_paths::{check_stored_path, path_to_store};
-use super::text_file::read_limited;
+use super::text_file::{MAX_INPUT_BYTES, read_limited};
 use crate::args::SecretArgs;
 use crate::exit::{Exit, Failure};
 
@@ -98,7 +98,8 @@ fn create_secrets<'t>(
             }
             ValueSource::File(path) => {
                 let path = &*super::expand_home(path);
-                let value = File::open(path).and_then(read_limited).map_err(|error| {
+                let value = File::open(path).and_then(|file| read_limited(file, MAX_INPUT_BYTES));
+                let value = value.map_err(|error| {
                     Failure::new(Exit::Usage, format!("{shown}: cannot read {path}: {error}"))
                 })?;
                 // The path is absolute because `tenon runs rerun` may start in another directory.

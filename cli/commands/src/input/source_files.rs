@@ -9,7 +9,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, holds_objects, load};
 
 use super::secrets::is_secret_flag;
-use super::{ProjectDirectory, default_paths, expand_home};
+use super::{ProjectDirectory, default_paths, expand_home, read_limited};
 use crate::exit::{Exit, Failure};
 use crate::{codes, input, terminal};
 
@@ -163,13 +163,13 @@ impl DirectoryContent {
     /// only an error if the file appears to contain Tekton objects.
     fn read_file(&mut self, project: &ProjectDirectory, path: &Path) {
         let name = path.display().to_string();
-        let bytes = match project.open_file(path).and_then(read_bytes) {
-            Ok(bytes) => bytes,
-            Err(error) => return self.unread.push(format!("{name} ({error})")),
-        };
+        let bytes =
+            match project.open_file(path).and_then(|file| read_limited(file, MAX_FILE_BYTES)) {
+                Ok(bytes) => bytes,
+                Err(error) => return self.unread.push(format!("{name} ({error})")),
+            };
         match Source::from_bytes(&name, &bytes) {
-            Ok(source) if bytes.len() as u64 <= MAX_FILE_BYTES => self.sources.push(source),
-            Ok(_) => self.unread.push(format!("{name} (too large)")),
+            Ok(source) => self.sources.push(source),
             Err(fault) if holds_objects(&String::from_utf8_lossy(&bytes)) => {
                 self.fault.get_or_insert_with(|| input::diagnostics_failure(&[*fault]));
             }
@@ -184,20 +184,14 @@ fn read_file(path: &Path) -> Result<Source, Failure> {
 }
 
 fn read_from(name: &str, input: impl Read) -> Result<Source, Failure> {
-    let bytes = read_bytes(input).map_err(|error| cannot_read(Path::new(name), &error))?;
-    if bytes.len() as u64 > MAX_FILE_BYTES {
-        let message = format!("{name} is larger than {} MiB", MAX_FILE_BYTES >> 20);
-        return Err(Failure::new(Exit::Validation, message));
-    }
+    let bytes = read_limited(input, MAX_FILE_BYTES).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => Failure::new(
+            Exit::Validation,
+            format!("{name} is larger than {} MiB", MAX_FILE_BYTES >> 20),
+        ),
+        _ => cannot_read(Path::new(name), &error),
+    })?;
     Source::from_bytes(name, &bytes).map_err(|fault| input::diagnostics_failure(&[*fault]))
-}
-
-/// Reads at most the size limit plus one byte. The extra byte lets the caller detect an oversized
-/// file.
-fn read_bytes(input: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    input.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    Ok(bytes)
 }
 
 fn cannot_read(path: &Path, error: &io::Error) -> Failure {

@@ -8,14 +8,15 @@ use std::path::Path;
 use tenon_tekton::load::Source;
 
 /// The maximum size in bytes of a file that an option names, except for pipeline files.
-const MAX_INPUT_BYTES: u64 = 32 << 20;
+pub(super) const MAX_INPUT_BYTES: u64 = 32 << 20;
 
 /// Replaces `~` at the beginning of a path with the home directory. This is needed because the
-/// shell does not do it in quotes and after `=`.
+/// shell does not do it in quotes and after `=`. A directory with the name `~` makes no difference,
+/// because a cloned repository can contain one.
 pub fn expand_home(path: &str) -> String {
     let home = std::env::var("HOME").unwrap_or_default();
     let below = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
-    match below.filter(|_| !home.is_empty() && !Path::new(path).exists()) {
+    match below.filter(|_| !home.is_empty()) {
         Some(below) => home + below,
         None => path.to_owned(),
     }
@@ -26,18 +27,20 @@ pub fn expand_home(path: &str) -> String {
 pub fn read_text(path: &Path) -> io::Result<String> {
     let is_stdin = path.as_os_str() == "-";
     decode_file(&if is_stdin {
-        read_limited(io::stdin())?
+        read_limited(io::stdin(), MAX_INPUT_BYTES)?
     } else {
-        read_limited(fs::File::open(path)?)?
+        read_limited(fs::File::open(path)?, MAX_INPUT_BYTES)?
     })
 }
 
-/// Reads all bytes. Fails if there are more than [`MAX_INPUT_BYTES`].
-pub(super) fn read_limited(input: impl Read) -> io::Result<Vec<u8>> {
+/// Reads all bytes. Fails with [`io::ErrorKind::FileTooLarge`] if there are more than `max_bytes`,
+/// which must be a whole number of MiB.
+pub fn read_limited(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    input.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_INPUT_BYTES {
-        return Err(io::Error::other(format!("it is larger than {} MiB", MAX_INPUT_BYTES >> 20)));
+    input.take(max_bytes + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max_bytes {
+        let message = format!("it is larger than {} MiB", max_bytes >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
     Ok(bytes)
 }

@@ -8,10 +8,11 @@ use rustix::termios::{QueueSelector, tcflush};
 
 use crate::args::SecretsSetArgs;
 use crate::exit::{Exit, Failure};
+use crate::input::read_limited;
 use crate::shell::RawMode;
 
 /// The maximum size of a value that the cluster accepts, in bytes.
-const MAX_VALUE_BYTES: usize = 1 << 20;
+const MAX_VALUE_BYTES: u64 = 1 << 20;
 
 const CTRL_C: u8 = 0x03;
 const CTRL_D: u8 = 0x04;
@@ -23,12 +24,12 @@ const DELETE: u8 = 0x7f;
 /// variables, because the user may have passed the value in their place.
 pub fn read_value(args: &SecretsSetArgs) -> Result<Vec<u8>, Failure> {
     let (source, value) = match (&args.from_file, &args.from_env) {
-        (Some(file), _) => ("--from-file", File::open(file).and_then(read_limited)),
+        (Some(file), _) => ("--from-file", File::open(file).and_then(read_bytes)),
         (None, Some(variable)) => ("--from-env", read_variable(variable)),
         (None, None) if io::stdin().is_terminal() => ("the terminal", prompt(&args.secret)),
-        (None, None) => ("stdin", read_limited(io::stdin()).map(trim_single_line)),
+        (None, None) => ("stdin", read_bytes(io::stdin()).map(trim_single_line)),
     };
-    value.and_then(check_size).map_err(|error| {
+    value.and_then(|value| read_bytes(value.as_slice())).map_err(|error| {
         Failure::new(Exit::Usage, format!("cannot read the value from {source}: {error}"))
     })
 }
@@ -39,17 +40,8 @@ fn read_variable(name: &str) -> io::Result<Vec<u8>> {
     Ok(value.into_vec())
 }
 
-fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
-    let mut value = Vec::new();
-    source.take(MAX_VALUE_BYTES as u64 + 1).read_to_end(&mut value)?;
-    check_size(value)
-}
-
-fn check_size(value: Vec<u8>) -> io::Result<Vec<u8>> {
-    if value.len() > MAX_VALUE_BYTES {
-        return Err(io::Error::other("the value is larger than 1 MiB"));
-    }
-    Ok(value)
+fn read_bytes(source: impl Read) -> io::Result<Vec<u8>> {
+    read_limited(source, MAX_VALUE_BYTES)
 }
 
 /// Removes the line break after a single line of text. Values with several lines, such as private
