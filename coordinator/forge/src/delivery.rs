@@ -225,6 +225,11 @@ impl Delivery {
             .with_initial_stage()
     }
 
+    /// Returns whether the delivery can be believed while its repository is in this namespace.
+    pub fn is_valid_in(&self, namespace: &str) -> bool {
+        self.only_for_namespace.as_ref().is_none_or(|only| only == namespace)
+    }
+
     /// Returns whether the push was found by comparing branches, not reported by a webhook.
     pub fn is_from_comparison(&self) -> bool {
         self.id.starts_with(COMPARISON_ID_PREFIX)
@@ -253,17 +258,16 @@ impl Delivery {
 
     /// Resets the delivery, so that it is processed again.
     pub fn repeat(&mut self) {
-        let Delivery { id, received_ms, forge, events, payload, again, missed, .. } =
-            std::mem::take(self);
         *self = Delivery {
-            id,
-            received_ms,
-            forge,
-            events,
-            payload,
-            again: again + 1,
-            missed,
-            ..Delivery::default()
+            again: self.again + 1,
+            stage: Stage::Waiting,
+            tries: 0,
+            begun_by: Vec::new(),
+            next_ms: 0,
+            message: String::new(),
+            findings: Vec::new(),
+            reports: Vec::new(),
+            ..std::mem::take(self)
         };
     }
 

@@ -22,6 +22,9 @@ pub struct PullRequestHistory {
     commits: Vec<KnownCommit>,
     /// Whether older commits were removed from the list.
     is_truncated: bool,
+    /// The namespace of the repository when the commits were reported. Empty in older data.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    namespace: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +42,16 @@ struct KnownCommit {
 }
 
 impl PullRequestHistory {
+    /// Forgets the commits if the repository has moved to `namespace` since they were reported. The
+    /// operators of the former namespace may have forged or approved them.
+    pub fn move_to(&mut self, namespace: &str) {
+        if !self.namespace.is_empty() && self.namespace != namespace {
+            self.commits.clear();
+            self.is_truncated = true;
+        }
+        namespace.clone_into(&mut self.namespace);
+    }
+
     /// Adds the commit of a pull request event, and the commit that it has replaced.
     pub fn add_event(&mut self, event: &Event, received_ms: i64) {
         self.add_commit(&event.before, received_ms);
@@ -101,7 +114,8 @@ impl PullRequestHistory {
     /// Returns whether `commit` is the only commit that the pull request has ever had, and was
     /// reported no later than `time_ms`.
     pub fn has_only(&self, commit: &str, time_ms: i64) -> bool {
-        matches!(&self.commits[..], [only]
+        !self.is_truncated
+            && matches!(&self.commits[..], [only]
             if only.id == commit && only.pusher.is_some() && only.reported_ms <= time_ms)
     }
 

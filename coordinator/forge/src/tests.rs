@@ -470,6 +470,15 @@ fn stored_payloads_contain_no_secrets() {
 }
 
 #[test]
+fn a_sender_cannot_choose_the_id_of_a_push_that_tenon_has_found() {
+    let found = Delivery::from_comparison(Event::default(), 0, 0);
+    let headers = headers(&[("x-github-delivery", &found.id)]);
+    let sent = WebhookRequest { headers: &headers, body: b"{}" };
+    let delivery = Delivery::from_request(&sent, WebhookContent::Events(found.events), 0);
+    assert!(!delivery.is_from_comparison(), "{}", delivery.id);
+}
+
+#[test]
 fn events_contain_the_path_of_a_gitlab_server() {
     let api = |page: &str, path: &str| {
         let headers = headers(&[("x-gitlab-event", "Push Hook")]);

@@ -6,6 +6,7 @@ use hmac::{Hmac, Mac};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::duplicates::COMPARISON_ID_PREFIX;
 use crate::event::Event;
 use crate::event_repository::EventRepository;
 use crate::forge::Forge;
@@ -93,7 +94,10 @@ impl<'a> WebhookRequest<'a> {
         ];
         let is_valid_id = |id: &&str| {
             let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-            id.len() <= MAX_DELIVERY_ID_LENGTH && id.bytes().all(is_plain)
+            // A sender must not occupy the ID of a delivery that Tenon creates.
+            id.len() <= MAX_DELIVERY_ID_LENGTH
+                && id.bytes().all(is_plain)
+                && !id.starts_with(COMPARISON_ID_PREFIX)
         };
         let id = names.iter().find_map(|name| self.header(name))?;
         Some(if is_valid_id(&id) { id.to_owned() } else { hash(id.as_bytes()) })

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use serde::Deserialize as _;
 use tenon_fault::Result;
-use tenon_forge::{Delivery, Stage};
+use tenon_forge::{Delivery, Repository, Stage};
 use tenon_replica::wall_clock::now;
 
 use super::{RepositoryWorker, change_deadline, is_conflict};
@@ -51,6 +51,17 @@ impl RepositoryWorker {
             Ok(all)
         })
         .await
+    }
+
+    /// Like [`Self::deliveries_of`], without those that the operators of a former namespace may have
+    /// forged. Decisions about runs and approvals must use this list.
+    pub(super) async fn valid_deliveries_of(
+        &self,
+        repository: &Repository,
+    ) -> Result<Vec<Delivery>> {
+        let mut all = self.deliveries_of(&repository.name).await?;
+        all.retain(|delivery| delivery.is_valid_in(&repository.namespace));
+        Ok(all)
     }
 
     /// Deletes a repository's oldest processed deliveries that exceed the limits on age, number or

@@ -23,7 +23,7 @@ impl RepositoryWorker {
             return Ok(false);
         }
         let full_ref = event.full_ref();
-        let deliveries = self.deliveries_of(&repository.name).await?;
+        let deliveries = self.valid_deliveries_of(repository).await?;
         // The processed pushes to the same branch or tag, each with the time of its arrival.
         let processed: Vec<(i64, &Event)> = deliveries
             .iter()

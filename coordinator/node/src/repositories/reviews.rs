@@ -90,7 +90,7 @@ impl RepositoryWorker {
             let refs: Vec<String> = refs.flat_map(|name| [format!("{name}^{{}}"), name]).collect();
             let refs: Vec<&str> = refs.iter().map(String::as_str).collect();
             let heads = parse_ls_remote(&checkout.list_remote_refs(&refs).await?);
-            event.verify_rerun(&heads, &self.deliveries_of(&repository.name).await?);
+            event.verify_rerun(&heads, &self.valid_deliveries_of(repository).await?);
         }
         let event = &*event;
         let users = self.check_users(repository, delivery, event, checkout).await?;
@@ -160,7 +160,8 @@ impl RepositoryWorker {
         let key = history_key(&repository.name, number);
         loop {
             let stored = self.read::<PullRequestHistory>(key.clone()).await?;
-            let (known, version) = stored.unwrap_or_default();
+            let (mut known, version) = stored.unwrap_or_default();
+            known.move_to(&repository.namespace);
             let mut history = known.clone();
             change(&mut history);
             if history == known {
@@ -206,7 +207,7 @@ impl RepositoryWorker {
         if !CommentCommand::approves_contributor(&comment.comment) || delivery.again > 0 {
             return Ok(None);
         }
-        let all = self.deliveries_of(&repository.name).await?;
+        let all = self.valid_deliveries_of(repository).await?;
         let earlier = all.iter().filter(|other| other.received_ms <= delivery.received_ms);
         let request = earlier.flat_map(|other| &other.events).rfind(|event| {
             event.kind == EventKind::Request && !event.is_rerun && event.number == comment.number

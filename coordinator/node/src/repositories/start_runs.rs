@@ -45,7 +45,7 @@ impl RepositoryWorker {
         repository: &Repository,
         delivery: &mut Delivery,
     ) -> Result<(), StepError> {
-        if delivery.only_for_namespace.as_ref().is_some_and(|name| *name != repository.namespace) {
+        if !delivery.is_valid_in(&repository.namespace) {
             return Err(StepError::Permanent(ARRIVED_BEFORE_MOVE.to_owned()));
         }
         let repository = &*self.with_token(repository, MAX_TOKEN_AGE).await?;
@@ -68,7 +68,7 @@ impl RepositoryWorker {
         if outcome.reports.iter().any(|report| report.run.is_none()) {
             // If several deliveries report the same commit, an error in its files is sent to the
             // forge only once.
-            let others = self.deliveries_of(&repository.name).await?;
+            let others = self.valid_deliveries_of(repository).await?;
             let others = others.iter().filter(|it| it.id != delivery.id);
             let reported: Vec<&StatusReport> = others.flat_map(|it| &it.reports).collect();
             let is_same = |one: &StatusReport, other: &StatusReport| {
@@ -131,7 +131,7 @@ impl RepositoryWorker {
             return Ok(());
         }
         if event.first.is_empty() && !event.anew {
-            let all = self.deliveries_of(&repository.name).await?;
+            let all = self.valid_deliveries_of(repository).await?;
             event.first = find_first_delivery(delivery, event, &all);
         }
         if event.title.is_empty() {

@@ -65,7 +65,7 @@ impl RepositoryWorker {
         let listed = checkout.list_remote_refs(&patterns).await?;
         Ok(match age_from_refs(event, &names, &listed) {
             Some(age) => age,
-            None => age_from_deliveries(event, &self.deliveries_of(&repository.name).await?),
+            None => age_from_deliveries(event, &self.valid_deliveries_of(repository).await?),
         })
     }
 }

@@ -271,6 +271,36 @@ async fn a_repository_in_a_new_namespace_loses_the_access_that_former_operators_
     project = project.process();
     let refused = outcome(&project.node, "app", "before").await;
     assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
+    let repeated =
+        project.node.post("/v1/deliveries/before/repeat", json!({"repository": "app"})).await;
+    assert_eq!(repeated.status, 200, "{repeated:?}");
+    let refused = outcome(&project.node, "app", "before").await;
+    assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_from_before_a_move_approve_no_commit_and_name_no_author() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    project.set_field(repository_key("app"), "hasRestrictedSecret", true.into()).await;
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
+    project.deliver("other", request(&commit, 8, "open", true)).await;
+    // The test keeps the secret and the API, which the move would otherwise reset.
+    project.set_field(repository_key("app"), "hasRestrictedSecret", false.into()).await;
+    project.configure(json!({"namespace": "other"})).await;
+
+    let retest = project.deliver("retest", maintainer_comment(&commit, "/test check")).await;
+    assert!(text(&retest["message"]).contains("not approved"), "{retest:#}");
+    let always = maintainer_comment(&commit, &format!("/ok-to-test {commit} always"));
+    assert!(started(&project.deliver("always", always).await).contains_key("check"));
+    let approval = json!({"repository": "app", "number": 8, "commit": commit,
+        "approved": true, "always": true});
+    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 409);
+    assert_eq!(project.node.get("/v1/contributors").await.json()["contributors"], json!([]));
+    project.workers.shutdown().await;
     project.node.stop().await;
 }
 

@@ -113,7 +113,9 @@ impl Api {
                 .field("commit"));
         }
         let key = history_key(&repository.name, *number);
-        let (history, _) = self.read_stored::<PullRequestHistory>(key).await?.unwrap_or_default();
+        let (mut history, _) =
+            self.read_stored::<PullRequestHistory>(key).await?.unwrap_or_default();
+        history.move_to(&repository.namespace);
         if !commit.is_empty() && !history.identifies(commit, &held.event.commit) {
             let message =
                 format!("{commit} may also be the beginning of an earlier commit of {subject}");
@@ -131,7 +133,14 @@ impl Api {
         review: &Review,
         context: &RequestContext,
     ) -> Result<()> {
-        let contributor = StoredContributor::from_author(&held.event, review).ok_or_else(|| {
+        let mut author = StoredContributor::from_author(&held.event, review);
+        if let Some(first) = held.deliveries.first() {
+            let source =
+                self.read_stored::<Delivery>(delivery_key(&repository.name, first)).await?;
+            author
+                .take_if(|_| source.is_some_and(|(it, _)| !it.is_valid_in(&repository.namespace)));
+        }
+        let contributor = author.ok_or_else(|| {
             let message = "the forge has not reported the author of this pull request";
             Fault::new(codes::CONFLICT_AUTHOR_UNKNOWN, message).hint("approve only this commit")
         })?;
