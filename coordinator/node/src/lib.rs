@@ -75,6 +75,7 @@ pub use cluster_change::ClusterChange;
 pub use cluster_status::Readiness;
 pub use event_source::EventSource;
 pub use node::{Handle, MemberNode, Node, ResultStream};
+pub use object_sizes::FULL_NAMESPACES;
 pub use objects::ObjectChange;
 pub use options::NodeOptions;
 pub use run_objects::RunObjects;

@@ -16,7 +16,7 @@ use crate::{Handle, ObjectChange, blocking, json_size};
 /// The estimated memory, in bytes, of an object without its content.
 const OBJECT_BYTES: usize = 1 << 10;
 /// The limit of the cluster, as a multiple of the limit of a namespace.
-const FULL_NAMESPACES: usize = 16;
+pub const FULL_NAMESPACES: usize = 16;
 
 /// For each kind, the number of bytes that this coordinator may still add before it measures all
 /// objects again. The number never exceeds the limit of one namespace, because other coordinators

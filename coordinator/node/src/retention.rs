@@ -141,9 +141,13 @@ impl Handle {
         self.query(|it| it.replica().owners_of_used_claims()).await.ok_or_else(stopping_error)
     }
 
-    /// Returns the runs that the given retention rules would delete, newest first. Each run comes
-    /// with the reason for its deletion. No run is deleted.
-    pub async fn expired_runs(&self, rules: Vec<Rule>) -> Result<Vec<(Run, String)>> {
+    /// Returns the number of runs that the given retention rules would delete, and the newest `limit`
+    /// of them. Each run comes with the reason for its deletion. No run is deleted.
+    pub async fn expired_runs(
+        &self,
+        rules: Vec<Rule>,
+        limit: usize,
+    ) -> Result<(u64, Vec<(Run, String)>)> {
         let member = self.require_member()?;
         let agreed = RetentionSettings { rules, ..self.agreed_retention().await? };
         let (policy, in_use) = (self.shared.options.keep, self.runs_in_use().await?);
@@ -158,13 +162,13 @@ impl Handle {
                 clock,
                 0,
             )?;
-            let mut past = Vec::new();
-            for (run, why) in found.past.into_iter().zip(found.why) {
+            let (count, mut past) = (found.past.len() as u64, Vec::new());
+            for (run, why) in found.past.into_iter().zip(found.why).take(limit) {
                 past.extend(
                     member.index.get(run)?.map(|record| (api_types::to_api_run(&record), why)),
                 );
             }
-            Ok(past)
+            Ok((count, past))
         })
         .await
     }

@@ -441,6 +441,28 @@ async fn patches_cannot_grow_the_labels_of_a_run_without_a_limit() {
 }
 
 #[tokio::test]
+async fn the_active_runs_of_a_namespace_share_a_limit_for_large_annotations() {
+    let server =
+        Server::start(Limits { namespace_object_bytes: 100_000, ..Limits::default() }).await;
+    for name in ["a", "b"] {
+        assert_eq!(server.post(RUNS, &run(name)).await.status, 201);
+    }
+    let annotate = async |name: &str, bytes: usize| {
+        let patch = json!({"metadata": {"annotations": {"note": "x".repeat(bytes)}}});
+        let content_type = "content-type: application/merge-patch+json\r\n";
+        server.ask("PATCH", &format!("{RUNS}/{name}"), content_type, &patch.to_string()).await
+    };
+    assert_eq!(annotate("a", 95_000).await.status, 200);
+    let (code, _, message) = status(&annotate("b", 60_000).await);
+    assert!(code == 413 && message.contains("limit of 100000 bytes"), "{code} {message}");
+    assert_eq!(annotate("b", 10_000).await.status, 200);
+
+    assert_eq!(annotate("a", 20_000).await.status, 200);
+    assert_eq!(annotate("b", 60_000).await.status, 200);
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_full_namespace_only_accepts_changes_that_do_not_grow_it() {
     let server =
         Server::start(Limits { namespace_object_bytes: 38_000, ..Limits::default() }).await;

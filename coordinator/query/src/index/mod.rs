@@ -34,11 +34,16 @@ const MAX_LABELS_BYTES: usize = 8 << 10;
 /// Minimum number of removed rows before the index is compacted.
 const MIN_REMOVED_ROWS: usize = 1024;
 
+/// Minimum number of new texts before the index is compacted. Changed labels leave unused texts.
+const MIN_NEW_TEXTS: usize = 4096;
+
 /// An index of runs, with one row for each run in the order of their IDs.
 #[derive(Debug, Default)]
 pub struct Index {
     rows: Vec<Row>,
     texts: InternedTexts,
+    /// The number of texts after the index was last loaded or compacted.
+    used_texts: usize,
     removed: usize,
     /// The runs of each repository, by its interned name.
     repositories: HashMap<u32, RepositoryRuns>,
@@ -104,6 +109,7 @@ impl Index {
         self.rows.sort_by_key(|row| row.run);
         self.rows.dedup_by_key(|row| row.run);
         self.rows.shrink_to_fit();
+        self.used_texts = self.texts.count();
         self.rebuild_repositories();
     }
 
@@ -123,6 +129,9 @@ impl Index {
             }
         };
         self.add_to_repository(at);
+        if self.texts.count() > MIN_NEW_TEXTS + 2 * self.used_texts {
+            self.compact();
+        }
     }
 
     fn row(&mut self, facts: &RunFacts) -> Row {
@@ -218,6 +227,7 @@ impl Index {
             }
         }
         self.removed = 0;
+        self.used_texts = self.texts.count();
         self.rebuild_repositories();
     }
 }

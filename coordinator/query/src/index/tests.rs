@@ -426,3 +426,14 @@ fn texts_of_removed_runs_are_deleted() {
     );
     assert_eq!(found.first(), Some(&(4999, false)));
 }
+
+#[test]
+fn the_texts_of_replaced_labels_are_freed() {
+    let mut index = Index::default();
+    for number in 0..3 * MIN_NEW_TEXTS {
+        index.put(&RunFacts { labels: [("a".to_owned(), number.to_string())].into(), ..facts(1) });
+    }
+    assert!(index.texts.count() < MIN_NEW_TEXTS + 100, "{}", index.texts.count());
+    let (_, value) = index.rows[0].labels[0];
+    assert_eq!(index.texts.get(value), (3 * MIN_NEW_TEXTS - 1).to_string());
+}

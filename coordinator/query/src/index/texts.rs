@@ -24,6 +24,10 @@ impl InternedTexts {
         number
     }
 
+    pub fn count(&self) -> usize {
+        self.all.len()
+    }
+
     pub fn find(&self, text: &str) -> Option<u32> {
         self.numbers.get(text).copied()
     }

@@ -8,13 +8,14 @@ use tenon_engine::Time;
 use tenon_fault::{Fault, codes};
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{Status, write};
-use tenon_node::blocking;
+use tenon_node::{FULL_NAMESPACES, blocking};
 use tenon_proto::control::v1::{CancelRunRequest, ReleaseRunRequest, Run, SubmitRequest};
 use tenon_query::fields;
 use tenon_replica::command::{CancelTask, ChangeMetadata, MetadataChange};
 use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
 
+use super::cache::object::large_metadata_bytes;
 use super::errors::{KubernetesError, Result};
 use super::{KubernetesCall, settings};
 use crate::access::now;
@@ -140,6 +141,9 @@ pub async fn update(
     if was != is && (has_ended || run.ended_at.is_some()) {
         return Err(over());
     }
+    if run.ended_at.is_none() {
+        check_room_for_metadata(call, at, change)?;
+    }
     let metadata = change.metadata();
     if dry_run {
         let mut value = call.get(at).await?.value.clone();
@@ -186,6 +190,38 @@ pub async fn update(
     }
     call.state.cache.catch_up().await?;
     Ok(call.get(at).await?.value.clone())
+}
+
+/// Fails if a change would let the metadata of active runs exceed the limits for stored objects. The
+/// watch cache holds this metadata, and the limits for the size of runs do not include its changes.
+fn check_room_for_metadata(
+    call: &KubernetesCall,
+    at: &ObjectPath,
+    change: &RunUpdate<'_>,
+) -> Result<()> {
+    let growth =
+        large_metadata_bytes(change.new).saturating_sub(large_metadata_bytes(change.before));
+    if growth == 0 {
+        return Ok(());
+    }
+    let (kind, per_namespace) = (at.kind.kind, call.state.api.limits.namespace_object_bytes);
+    for (namespace, place, limit) in [
+        (&*at.namespace, "this namespace", per_namespace),
+        ("", "the cluster", per_namespace.saturating_mul(FULL_NAMESPACES)),
+    ] {
+        if call.state.cache.read(|cache| cache.large_metadata_bytes(kind, namespace))? + growth
+            > limit
+        {
+            let message = format!(
+                "the labels and annotations of the active {kind}s in {place} would exceed the limit of {limit} bytes"
+            );
+            let fault = Fault::new(codes::TOO_LARGE_OBJECT, message);
+            return Err(fault
+                .hint("use smaller annotations, or wait until runs have ended")
+                .into());
+        }
+    }
+    Ok(())
 }
 
 async fn change_metadata(

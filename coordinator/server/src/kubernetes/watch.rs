@@ -294,6 +294,8 @@ impl Watcher {
 fn line(event: &serde_json::Value) -> Bytes {
     let mut text = event.to_string();
     text.push('\n');
+    // The watch cache keeps the text, and does not count its spare capacity.
+    text.shrink_to_fit();
     text.into()
 }
 

@@ -115,10 +115,9 @@ impl Api {
             true => self.node.retention().await?.0.rules,
             false => given,
         };
-        let past = self.before_deadline(&context, self.node.expired_runs(rules)).await?;
-        let count = past.len() as u64;
-        let past = past.into_iter().take(MAX_LISTED_RUNS);
-        let past = past.map(|(run, why)| PastRun { run: Some(run), why }).collect();
+        let expired = self.node.expired_runs(rules, MAX_LISTED_RUNS);
+        let (count, past) = self.before_deadline(&context, expired).await?;
+        let past = past.into_iter().map(|(run, why)| PastRun { run: Some(run), why }).collect();
         Ok(TestRetentionResponse { past, count, stay: Vec::new() })
     }
 

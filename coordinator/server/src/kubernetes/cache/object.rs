@@ -9,6 +9,10 @@ use tenon_kubernetes::watch::WatchEventType;
 use tenon_kubernetes::{ResourceKind, ResourceVersion};
 use tenon_replica::replica::ObjectKey;
 
+/// The maximum total size of an object's cached event texts, as a multiple of the object's size. The
+/// limits of the watch cache only count the objects.
+const MAX_TEXT_FACTOR: usize = 2;
+
 /// A Kubernetes object in the watch cache, with its `resourceVersion`. It is kept in its storage
 /// API version.
 #[derive(Debug)]
@@ -54,15 +58,19 @@ impl CachedObject {
             })
     }
 
-    /// Returns the serialized watch event for this object. It is produced by `write` on first use
-    /// and then cached under `key`.
+    /// Returns the serialized watch event for this object. It is produced by `write` on first use,
+    /// and cached under `key` if there is room.
     pub fn event_text(&self, key: EventTextKey, write: impl FnOnce() -> Bytes) -> Bytes {
         let lines = || self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, line)) = lines().iter().find(|(known, _)| *known == key) {
             return line.clone();
         }
         let line = write();
-        lines().push((key, line.clone()));
+        let mut lines = lines();
+        let cached: usize = lines.iter().map(|(_, line)| line.len()).sum();
+        if cached + line.len() <= MAX_TEXT_FACTOR * self.size {
+            lines.push((key, line.clone()));
+        }
         line
     }
 }
@@ -85,6 +93,15 @@ pub fn estimate_size(value: &Value) -> usize {
         }
         _ => 0,
     }
+}
+
+/// The size up to which the metadata of an object counts towards no limit.
+pub(super) const SMALL_METADATA_BYTES: usize = 16 << 10;
+
+/// Estimates the memory usage of an object's metadata in bytes. Returns 0 if it is small.
+pub fn large_metadata_bytes(object: &Value) -> usize {
+    let bytes = estimate_size(&object["metadata"]);
+    if bytes > SMALL_METADATA_BYTES { bytes } else { 0 }
 }
 
 /// Returns the kind, namespace and name of a Kubernetes object.

@@ -16,7 +16,9 @@ use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
 use tenon_replica::replica::ObjectKey;
 
-use super::object::{CachedObject, estimate_size, key_of, uid_of};
+use super::object::{
+    CachedObject, SMALL_METADATA_BYTES, estimate_size, key_of, large_metadata_bytes, uid_of,
+};
 
 /// Maximum number of recent changes kept in the watch cache. An interrupted watch can only be
 /// resumed while all the changes that it missed are still cached.
@@ -328,6 +330,18 @@ impl CacheState {
         };
         let objects = range.take_while(move |(key, _)| is_meant(key));
         objects.map(|(_, object)| (&object.shown, &object.source))
+    }
+
+    /// Returns the total size of the large metadata in the objects of active runs, for one kind. An
+    /// empty namespace means all namespaces.
+    pub fn large_metadata_bytes(&self, kind: &str, namespace: &str) -> usize {
+        let has_ended = |source: &ObjectSource| {
+            self.ended_runs.iter().any(|(run, _)| *source == ObjectSource::Run(*run))
+        };
+        self.list(kind, namespace)
+            .filter(|(object, source)| object.size > SMALL_METADATA_BYTES && !has_ended(source))
+            .map(|(object, _)| large_metadata_bytes(&object.value))
+            .sum()
     }
 
     /// Returns the runs whose objects are in the cache.

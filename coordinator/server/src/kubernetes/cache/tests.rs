@@ -3,8 +3,11 @@
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
+use tenon_kubernetes::accept::ResponseFormat;
+use tenon_kubernetes::watch::WatchEventType;
 use tenon_replica::replica::ObjectKey;
 
+use super::CachedObject;
 use super::state::{CacheChange, CacheState, ObjectSource, SourceObjects};
 
 fn run(number: u128) -> ObjectSource {
@@ -137,4 +140,20 @@ fn large_ended_runs_are_evicted_early() {
         state.remove_old_runs();
     }
     assert_eq!(state.runs().map(ObjectSource::Run).collect::<Vec<_>>(), [run(2), run(3), run(4)]);
+}
+
+#[test]
+fn an_event_text_that_is_much_larger_than_its_object_is_not_cached() {
+    for (content, expected_writes) in [("x", 1), ("\u{1}", 2)] {
+        let value = object("TaskRun", "a", "1", &content.repeat(10_000));
+        let cached = CachedObject::new(value, ResourceVersion::complete(1));
+        let mut writes = 0;
+        for _ in 0..2 {
+            cached.event_text((WatchEventType::Added, "v1", ResponseFormat::Json), || {
+                writes += 1;
+                cached.value.to_string().into()
+            });
+        }
+        assert_eq!(writes, expected_writes, "{content:?}");
+    }
 }
