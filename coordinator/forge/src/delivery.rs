@@ -225,7 +225,8 @@ impl Delivery {
             .with_initial_stage()
     }
 
-    /// Returns whether the delivery can be believed while its repository is in this namespace.
+    /// Returns whether the delivery may affect runs and approvals in this namespace. See
+    /// [`Delivery::only_for_namespace`].
     pub fn is_valid_in(&self, namespace: &str) -> bool {
         self.only_for_namespace.as_ref().is_none_or(|only| only == namespace)
     }

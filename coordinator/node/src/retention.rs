@@ -141,8 +141,8 @@ impl Handle {
         self.query(|it| it.replica().owners_of_used_claims()).await.ok_or_else(stopping_error)
     }
 
-    /// Returns the number of runs that the given retention rules would delete, and the newest `limit`
-    /// of them. Each run comes with the reason for its deletion. No run is deleted.
+    /// Returns the number of runs that the given retention rules would delete, and the newest
+    /// `limit` of them. Each run comes with the reason for its deletion. No run is deleted.
     pub async fn expired_runs(
         &self,
         rules: Vec<Rule>,

@@ -52,8 +52,8 @@ pub struct RestrictedKey {
     id: String,
     values: Vec<String>,
     line: usize,
-    /// The paths that a link leads out of the project or a bound directory, by the position of their
-    /// value.
+    /// The links through which values leave the project or a workspace. The key is the index in
+    /// `values`.
     links: BTreeMap<usize, LinkedPath>,
 }
 
@@ -65,7 +65,7 @@ pub struct LinkedPath {
 }
 
 impl LinkedPath {
-    /// Returns `None` unless a link leads `path` out of a project or one of the directories `bound`.
+    /// Resolves `path` if it leaves a project, or one of the directories in `bound`, through a link.
     pub fn find(path: PathBuf, bound: &[PathBuf]) -> Option<LinkedPath> {
         target_outside_project(&path, bound).map(|target| LinkedPath { path, target })
     }

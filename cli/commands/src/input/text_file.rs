@@ -11,7 +11,7 @@ use tenon_tekton::load::Source;
 pub(super) const MAX_INPUT_BYTES: u64 = 32 << 20;
 
 /// Replaces `~` at the beginning of a path with the home directory. This is needed because the
-/// shell does not do it in quotes and after `=`. A directory with the name `~` makes no difference,
+/// shell does not do it in quotes and after `=`. This happens even if a directory named `~` exists,
 /// because a cloned repository can contain one.
 pub fn expand_home(path: &str) -> String {
     let home = std::env::var("HOME").unwrap_or_default();

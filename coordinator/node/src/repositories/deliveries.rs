@@ -53,8 +53,8 @@ impl RepositoryWorker {
         .await
     }
 
-    /// Like [`Self::deliveries_of`], without those that the operators of a former namespace may have
-    /// forged. Decisions about runs and approvals must use this list.
+    /// Like [`Self::deliveries_of`], but omits deliveries that the operators of a former namespace
+    /// may have forged. Decisions about runs and approvals must use this list.
     pub(super) async fn valid_deliveries_of(
         &self,
         repository: &Repository,

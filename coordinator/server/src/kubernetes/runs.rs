@@ -192,8 +192,8 @@ pub async fn update(
     Ok(call.get(at).await?.value.clone())
 }
 
-/// Fails if a change would let the metadata of active runs exceed the limits for stored objects. The
-/// watch cache holds this metadata, and the limits for the size of runs do not include its changes.
+/// Fails if a change would let the metadata of active runs exceed the limits for stored objects.
+/// The watch cache keeps this metadata in memory, and the size limits of runs ignore later changes.
 fn check_room_for_metadata(
     call: &KubernetesCall,
     at: &ObjectPath,

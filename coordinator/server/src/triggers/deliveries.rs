@@ -197,7 +197,8 @@ impl Api {
         let forge_id = named.and_then(|named| named.id);
         // The API receives the token, so an event must not move it to another server.
         let api = api.filter(|api| is_same_server(api, &repository.url));
-        // It also decides who may approve, so a forgeable event must not choose an arbitrary path.
+        // The API also decides who may approve. If a namespace's operator could have forged the
+        // event, only accept a path prefix that the repository's URL has too.
         let api = api.filter(|api| {
             let root = api.strip_suffix("api/v4").unwrap_or(api);
             !repository.has_restricted_secret || repository.url.starts_with(root)

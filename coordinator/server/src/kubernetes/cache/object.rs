@@ -9,8 +9,8 @@ use tenon_kubernetes::watch::WatchEventType;
 use tenon_kubernetes::{ResourceKind, ResourceVersion};
 use tenon_replica::replica::ObjectKey;
 
-/// The maximum total size of an object's cached event texts, as a multiple of the object's size. The
-/// limits of the watch cache only count the objects.
+/// The maximum total size of an object's cached event texts, as a multiple of the object's size.
+/// The watch cache counts only objects towards its limits, so the texts need their own limit.
 const MAX_TEXT_FACTOR: usize = 2;
 
 /// A Kubernetes object in the watch cache, with its `resourceVersion`. It is kept in its storage
@@ -95,7 +95,7 @@ pub fn estimate_size(value: &Value) -> usize {
     }
 }
 
-/// The size up to which the metadata of an object counts towards no limit.
+/// Metadata up to this size, in bytes, is exempt from the limit for the metadata of active runs.
 pub(super) const SMALL_METADATA_BYTES: usize = 16 << 10;
 
 /// Estimates the memory usage of an object's metadata in bytes. Returns 0 if it is small.
