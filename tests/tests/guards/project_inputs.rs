@@ -196,3 +196,12 @@ fn names_in_a_project_do_not_change_the_meaning_of_a_tilde() {
     let error = tenon(&["run", "-w", "source=~/clone/src:copy"]).expect(2).stderr;
     assert!(error.contains("a symbolic link has the name"), "{error}");
 }
+
+#[test]
+fn a_pipeline_file_in_a_workspace_can_link_into_the_project_without_trust() {
+    let config = "run.workspace = 'source=src'\nrun.file = 'src/pipeline.yaml'";
+    let text = format!("{TASK}---\n{}", secret("public"));
+    let checkout = Checkout::new(&[("ci/pipeline.yaml", &text), ("tenon.toml", config)]);
+    checkout.link("src/pipeline.yaml", "../ci/pipeline.yaml");
+    assert_prints(&checkout, &["run"], PUBLIC);
+}

@@ -18,8 +18,8 @@ use toml::de::{DeTable, DeValue};
 
 use super::harmless_keys::{Effect, effect_of};
 use super::{
-    ConfigFile, format_values, is_configurable, parse_file, replace_private_file, user_config_dir,
-    variable_name,
+    ConfigFile, format_values, is_configurable, parse_file, replace_private_file, step_inputs,
+    user_config_dir, variable_name,
 };
 use crate::args::TrustProjectArgs;
 use crate::exit::{Exit, Failure};
@@ -211,7 +211,8 @@ fn find_keys(
             .enumerate()
             .filter_map(|(position, value)| Some((position, link_in(value)?)))
             .collect();
-        if values.iter().all(is_harmless) && !is_cleared && links.is_empty() {
+        let exposes_target = !links.is_empty() && step_inputs::OPTIONS.contains(&name.as_str());
+        if values.iter().all(is_harmless) && !is_cleared && !exposes_target {
             continue;
         }
         let line = text.get(..key.span().start).unwrap_or_default().matches('\n').count() + 1;

@@ -15,7 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::input::project_config::path_in_value;
 
 /// The options that pass a file or directory to steps.
-const OPTIONS: [&str; 4] = ["workspace", "secret", "payload", "from-file"];
+pub(super) const OPTIONS: [&str; 4] = ["workspace", "secret", "payload", "from-file"];
 
 /// Fails if a link leads one of these paths out of a project or a bound directory.
 ///

@@ -15,7 +15,8 @@ pub(super) const MAX_INPUT_BYTES: u64 = 32 << 20;
 /// because a cloned repository can contain one.
 pub fn expand_home(path: &str) -> String {
     let home = std::env::var("HOME").unwrap_or_default();
-    let below = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
+    let below =
+        path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with(['/', ':']));
     match below.filter(|_| !home.is_empty()) {
         Some(below) => home + below,
         None => path.to_owned(),
@@ -80,6 +81,7 @@ mod tests {
         let home_dir = std::env::var("HOME").expect("this test needs HOME");
         assert_eq!(expand_home("~/ci"), format!("{home_dir}/ci"));
         assert_eq!(expand_home("~"), home_dir);
+        assert_eq!(expand_home("~:copy"), format!("{home_dir}:copy"));
         for plain in [".", "~other/ci", "a~/b", "/x"] {
             assert_eq!(expand_home(plain), plain);
         }
