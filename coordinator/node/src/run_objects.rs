@@ -117,6 +117,12 @@ impl Handle {
         Ok(Some(to_run_objects(&record, objects)))
     }
 
+    /// Returns the size in bytes of the changes that clients have made to the metadata of one object
+    /// of a run. Blocks the thread.
+    pub fn metadata_change_bytes(&self, run: RunId, kind: &str, name: &str) -> Result<usize> {
+        Ok(self.require_member()?.objects.metadata_change_bytes(run, kind, name)?)
+    }
+
     /// Finds the run to which a PipelineRun, TaskRun, CustomRun or Pod belongs. If several runs
     /// have an object with this name, returns the newest one. Blocks the thread.
     pub fn find_run_of_object(&self, key: &ObjectKey) -> Result<Option<RunId>> {

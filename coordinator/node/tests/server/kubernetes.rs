@@ -456,6 +456,7 @@ async fn the_active_runs_of_a_namespace_share_a_limit_for_large_annotations() {
     let (code, _, message) = status(&annotate("b", 60_000).await);
     assert!(code == 413 && message.contains("limit of 100000 bytes"), "{code} {message}");
     assert_eq!(annotate("b", 10_000).await.status, 200);
+    assert_eq!(annotate("b", 20_000).await.status, 413);
 
     assert_eq!(annotate("a", 20_000).await.status, 200);
     assert_eq!(annotate("b", 60_000).await.status, 200);

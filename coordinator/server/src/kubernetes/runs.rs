@@ -15,7 +15,7 @@ use tenon_replica::command::{CancelTask, ChangeMetadata, MetadataChange};
 use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
 
-use super::cache::object::large_metadata_bytes;
+use super::cache::object::{SMALL_METADATA_BYTES, estimate_size};
 use super::errors::{KubernetesError, Result};
 use super::{KubernetesCall, settings};
 use crate::access::now;
@@ -142,7 +142,7 @@ pub async fn update(
         return Err(over());
     }
     if run.ended_at.is_none() {
-        check_room_for_metadata(call, at, change)?;
+        check_room_for_metadata(call, at, &run, change).await?;
     }
     let metadata = change.metadata();
     if dry_run {
@@ -194,17 +194,25 @@ pub async fn update(
 
 /// Fails if a change would let the metadata of active runs exceed the limits for stored objects.
 /// The watch cache keeps this metadata in memory, and the size limits of runs ignore later changes.
-fn check_room_for_metadata(
+async fn check_room_for_metadata(
     call: &KubernetesCall,
     at: &ObjectPath,
+    run: &Run,
     change: &RunUpdate<'_>,
 ) -> Result<()> {
-    let growth =
-        large_metadata_bytes(change.new).saturating_sub(large_metadata_bytes(change.before));
+    let [before, after] = [change.before, change.new].map(|it| estimate_size(&it["metadata"]));
+    let growth = after.saturating_sub(before);
     if growth == 0 {
         return Ok(());
     }
-    let (kind, per_namespace) = (at.kind.kind, call.state.api.limits.namespace_object_bytes);
+    // Small changes, such as those of Tekton Chains, must work even if runs inherit much metadata.
+    let (node, kind, name) = (call.state.api.node.clone(), at.kind.kind, at.name.clone());
+    let run = fields::run_id(&run.id)?;
+    let earlier = blocking(move || node.metadata_change_bytes(run, kind, &name)).await?;
+    if earlier + growth <= SMALL_METADATA_BYTES {
+        return Ok(());
+    }
+    let per_namespace = call.state.api.limits.namespace_object_bytes;
     for (namespace, place, limit) in [
         (&*at.namespace, "this namespace", per_namespace),
         ("", "the cluster", per_namespace.saturating_mul(FULL_NAMESPACES)),

@@ -118,6 +118,11 @@ impl Objects {
         failure.map_or(Ok(changes), Err)
     }
 
+    /// Returns the size in bytes of the stored metadata changes of one object of a run.
+    pub fn metadata_change_bytes(&self, run: RunId, kind: &str, name: &str) -> Result<usize> {
+        Ok(self.get(&stored_key(run, kind, name))?.map_or(0, |record| record.content.len()))
+    }
+
     fn metadata_change(&self, key: &ObjectKey) -> Result<Option<MetadataChange>> {
         let change = self.get(key)?.map(|record| serde_json::from_slice(&record.content));
         change.transpose().map_err(|error| Error::Record(error.to_string()))

@@ -12,6 +12,8 @@ use tenon_replica::replica::ObjectKey;
 /// The maximum total size of an object's cached event texts, as a multiple of the object's size.
 /// The watch cache counts only objects towards its limits, so the texts need their own limit.
 const MAX_TEXT_FACTOR: usize = 2;
+/// Metadata up to this size, in bytes, is exempt from the limit for the metadata of active runs.
+pub const SMALL_METADATA_BYTES: usize = 16 << 10;
 
 /// A Kubernetes object in the watch cache, with its `resourceVersion`. It is kept in its storage
 /// API version.
@@ -93,15 +95,6 @@ pub fn estimate_size(value: &Value) -> usize {
         }
         _ => 0,
     }
-}
-
-/// Metadata up to this size, in bytes, is exempt from the limit for the metadata of active runs.
-pub(super) const SMALL_METADATA_BYTES: usize = 16 << 10;
-
-/// Estimates the memory usage of an object's metadata in bytes. Returns 0 if it is small.
-pub fn large_metadata_bytes(object: &Value) -> usize {
-    let bytes = estimate_size(&object["metadata"]);
-    if bytes > SMALL_METADATA_BYTES { bytes } else { 0 }
 }
 
 /// Returns the kind, namespace and name of a Kubernetes object.

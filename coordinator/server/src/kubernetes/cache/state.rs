@@ -16,9 +16,7 @@ use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
 use tenon_replica::replica::ObjectKey;
 
-use super::object::{
-    CachedObject, SMALL_METADATA_BYTES, estimate_size, key_of, large_metadata_bytes, uid_of,
-};
+use super::object::{CachedObject, SMALL_METADATA_BYTES, estimate_size, key_of, uid_of};
 
 /// Maximum number of recent changes kept in the watch cache. An interrupted watch can only be
 /// resumed while all the changes that it missed are still cached.
@@ -340,7 +338,8 @@ impl CacheState {
         };
         self.list(kind, namespace)
             .filter(|(object, source)| object.size > SMALL_METADATA_BYTES && !has_ended(source))
-            .map(|(object, _)| large_metadata_bytes(&object.value))
+            .map(|(object, _)| estimate_size(&object.value["metadata"]))
+            .filter(|bytes| *bytes > SMALL_METADATA_BYTES)
             .sum()
     }
 
