@@ -54,8 +54,8 @@ pub struct Delivery {
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
     /// The only namespace in which the delivery may start runs, or `None` for no restriction.
-    /// Operators of a namespace can forge deliveries if they know the webhook secret. This field keeps
-    /// such a delivery from starting runs after the repository has moved to another namespace.
+    /// Users of a namespace can approve deliveries, and forge them if they know the webhook secret.
+    /// Such a delivery must not start runs after the repository has moved to another namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only_for_namespace: Option<String>,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling

@@ -142,8 +142,15 @@ impl RepositoryWorker {
                 // Only the runs record this approval. If the delivery stored it, a repetition of
                 // the delivery would ignore that the approval of a contributor was withdrawn.
                 let event = &Event { review, ..event.clone() };
-                self.accept_approval(repository, delivery, event, outcome).await?;
+                let approved = self.accept_approval(repository, delivery, event, outcome).await?;
                 self.start_admitted_event(repository, delivery, event, &checkout, outcome).await?;
+                // The green status of the approval is sent last and replaces no error. The commit
+                // would otherwise look green before it was tested.
+                let approved = approved.filter(|approved| {
+                    let mut others = outcome.reports.iter();
+                    !others.any(|it| it.commit == approved.commit && it.name == approved.name)
+                });
+                outcome.reports.extend(approved);
             }
             Admission::Cancel(name) => {
                 let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
@@ -167,14 +174,15 @@ impl RepositoryWorker {
         Ok(())
     }
 
-    /// Ends the wait for an approval after an event was admitted.
+    /// Ends the wait for an approval after an event was admitted. Returns the commit status that
+    /// reports this, if one is needed.
     async fn accept_approval(
         &self,
         repository: &Repository,
         delivery: &Delivery,
         event: &Event,
         outcome: &mut DeliveryOutcome,
-    ) -> Result<(), StepError> {
+    ) -> Result<Option<StatusReport>, StepError> {
         let starts_usual_runs = match CommentCommand::parse(&event.comment) {
             Some(_) => true,
             None => !event.is_comment() && !event.adds_label(),
@@ -185,15 +193,14 @@ impl RepositoryWorker {
             None if starts_usual_runs && self.is_held(repository, event).await? => {
                 Review { by: event.sender.clone(), approved: true, ..Review::default() }
             }
-            None => return Ok(()),
+            None => return Ok(None),
         };
         if event.review.is_some()
             && let Some(remark) = self.approve_author(repository, delivery, event, &review).await?
         {
             outcome.add_message(event, remark);
         }
-        outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
-        Ok(())
+        Ok(self.conclude_review(repository, event, &review).await?)
     }
 
     /// Starts the runs of an admitted event, and reports its errors.

@@ -140,6 +140,25 @@ async fn only_an_approval_of_the_commit_starts_the_code_of_a_fork() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_approved_commit_never_looks_green_before_its_runs_have_ended() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    project.wait_for_description("/ok-to-test").await;
+    project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
+    project.wait_for_description("approved by").await;
+
+    let heard = project.forge.heard.lock().unwrap().clone();
+    let statuses = heard.iter().map(|(_, _, body)| body);
+    let mut before_green = statuses.take_while(|body| body["state"] != "success");
+    let is_of_run = |body: &Value| body["name"].as_str().is_some_and(|it| it.ends_with("check"));
+    assert!(before_green.any(is_of_run), "{heard:#?}");
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_fork_gets_only_the_credentials_that_an_operator_allows() {
     let mut project = Project::add(&[(".tekton/check.yaml", WITH_SECRETS)]).await.process();
     for name in ["deploy", "registry", "account"] {
@@ -264,6 +283,9 @@ async fn a_repository_in_a_new_namespace_loses_the_access_that_former_operators_
     assert_eq!(tell(&project.node.url, "app", "before", &forged).await.status, 202);
     let moved = project.configure(json!({"namespace": "other"})).await;
     assert!(!text(&moved["secret"]).is_empty(), "{moved:#}");
+    // Otherwise, Tenon would refuse to send the new secret to the forge.
+    let stored = block_in_place(|| project.node.handle().stored_object(&repository_key("app")));
+    assert_eq!(stored.unwrap().unwrap().content["hasRestrictedSecret"], true);
     assert_eq!(moved["repository"]["forkSecrets"], json!([]));
     assert_eq!(moved["repository"]["api"], "");
     assert_eq!(contributors().await, json!([]));
@@ -300,6 +322,24 @@ async fn events_from_before_a_move_approve_no_commit_and_name_no_author() {
         "approved": true, "always": true});
     assert_eq!(project.node.post("/v1/reviews", approval).await.status, 409);
     assert_eq!(project.node.get("/v1/contributors").await.json()["contributors"], json!([]));
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_approval_in_the_former_namespace_cannot_be_repeated_after_a_move() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    let approval = json!({"repository": "app", "number": 7, "commit": commit, "approved": true});
+    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
+    assert!(started(&outcome(&project.node, "app", "open").await).contains_key("check"));
+    project.configure(json!({"namespace": "other"})).await;
+
+    assert_eq!(project.node.post("/v1/deliveries/open/repeat", Value::Null).await.status, 200);
+    let refused = outcome(&project.node, "app", "open").await;
+    assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
     project.workers.shutdown().await;
     project.node.stop().await;
 }

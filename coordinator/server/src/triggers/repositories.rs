@@ -115,7 +115,10 @@ impl Api {
                 // The ID and the name may come from an event that was forged with the earlier secret.
                 (repository.forge_id, repository.new_name) = (None, None);
             }
-            repository.has_restricted_secret = is_limited;
+            // A generated secret serves only this repository, so it may be sent to an address that
+            // a namespace's operator has chosen.
+            repository.has_restricted_secret =
+                is_limited || !sets_secret && repository.has_restricted_addresses;
         }
         // Other changes, such as making a repository private, must work while its server is down.
         if request.require_access && (has_new_url || !has_same_access(&repository, &previous)) {

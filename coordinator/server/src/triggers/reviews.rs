@@ -161,6 +161,7 @@ impl Api {
         let key = delivery_key(&repository.name, id);
         while let Some((mut delivery, version)) = self.read_stored::<Delivery>(key.clone()).await? {
             delivery.add_review(review);
+            delivery.only_for_namespace.get_or_insert_with(|| repository.namespace.clone());
             match self.write_stored(key.clone(), &delivery, version, context).await {
                 Err(fault) if fault.code() == codes::CONFLICT_OBJECT_CHANGED => {}
                 stored => return stored,
