@@ -258,6 +258,7 @@ fn quick(deadline: Duration) -> Options {
     Options { deadline, attempt: Duration::from_millis(200), ..Options::default() }
 }
 
+/// Options with the default timeout for each attempt, which a busy machine does not reach.
 fn patient() -> Options {
     Options { deadline: BOUND, ..Options::default() }
 }

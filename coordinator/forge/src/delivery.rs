@@ -225,8 +225,8 @@ impl Delivery {
             .with_initial_stage()
     }
 
-    /// Returns whether the delivery may affect runs and approvals in this namespace. See
-    /// [`Delivery::only_for_namespace`].
+    /// Returns whether the delivery may affect runs and approvals in `namespace`. It may not if the
+    /// users of another namespace have approved it or could have forged it.
     pub fn is_valid_in(&self, namespace: &str) -> bool {
         self.only_for_namespace.as_ref().is_none_or(|only| only == namespace)
     }

@@ -185,7 +185,7 @@ impl EventLog {
         self.next
     }
 
-    /// Appends an event to the log. Returns the index of its record, and the size in bytes.
+    /// Appends an event to the log. Returns the index of its record, and the record's size in bytes.
     pub fn append_event(&mut self, event: &Event) -> Result<(u64, u64)> {
         let record = history::encode(event);
         let bytes = record.len() as u64;

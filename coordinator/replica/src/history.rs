@@ -72,7 +72,8 @@ pub fn labels_of(submission: &Submission) -> BTreeMap<String, String> {
 /// Returns the Git branch for which Pipelines-as-Code started the run, or `None` if it is unknown.
 /// For a pull request, this is the source branch.
 pub fn branch_of(submission: &Submission) -> Option<String> {
-    /// Submitters can set the annotations to any text, and the record of a run must stay small.
+    /// Longer branch names are cut off. The name comes from an annotation that the submitter
+    /// controls, and would otherwise add megabytes to the run's record.
     const MAX_BRANCH_BYTES: usize = 1024;
     let metadata = match &submission.run {
         RunObject::PipelineRun(run) => &run.metadata,

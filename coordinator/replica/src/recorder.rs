@@ -47,7 +47,8 @@ impl Recorder {
         }
     }
 
-    /// Stores an event of a run. Returns its index and its size in the event log, if there is one.
+    /// Stores an event of a run. Returns the index of its record in the event log, and the size of
+    /// that record in bytes. Both are 0 for local runs, which have no event log.
     pub(crate) fn event(&mut self, event: &Event) -> Result<(u64, u64)> {
         match self {
             Recorder::Log(log) => log.append_event(event),

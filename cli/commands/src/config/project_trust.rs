@@ -223,8 +223,8 @@ fn find_keys(
     keys
 }
 
-/// Returns the real paths of the project and of the workspaces that a table binds. Steps can create
-/// links in all of them.
+/// Returns the directories in which steps can create links: the project, and the workspaces that a
+/// table of the config file sets. The returned paths contain no links.
 fn bound_directories(
     command: &Command,
     table: &DeTable<'_>,

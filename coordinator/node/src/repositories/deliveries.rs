@@ -53,8 +53,9 @@ impl RepositoryWorker {
         .await
     }
 
-    /// Like [`Self::deliveries_of`], but omits deliveries that the operators of a former namespace
-    /// may have forged. Decisions about runs and approvals must use this list.
+    /// Returns the stored deliveries that are valid in the repository's current namespace, sorted by
+    /// time and without payloads. Decisions about runs and approvals must use this list, because
+    /// the operators of a former namespace may have forged the other deliveries.
     pub(super) async fn valid_deliveries_of(
         &self,
         repository: &Repository,

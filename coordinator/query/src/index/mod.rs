@@ -34,7 +34,8 @@ const MAX_LABELS_BYTES: usize = 8 << 10;
 /// Minimum number of removed rows before the index is compacted.
 const MIN_REMOVED_ROWS: usize = 1024;
 
-/// Minimum number of new texts before the index is compacted. Changed labels leave unused texts.
+/// Minimum number of newly interned texts before the index is compacted. Compaction frees the texts
+/// that no row uses any more, such as the old values of changed labels.
 const MIN_NEW_TEXTS: usize = 4096;
 
 /// An index of runs, with one row for each run in the order of their IDs.
@@ -42,7 +43,8 @@ const MIN_NEW_TEXTS: usize = 4096;
 pub struct Index {
     rows: Vec<Row>,
     texts: InternedTexts,
-    /// The number of texts after the index was last loaded or compacted.
+    /// The number of interned texts directly after the last load or compaction. The index is
+    /// compacted again when the number has grown to about twice this value.
     used_texts: usize,
     removed: usize,
     /// The runs of each repository, by its interned name.

@@ -65,7 +65,7 @@ fn write_content(store: &dyn Store, file: &dyn DiskFile) -> io::Result<(u64, Str
 pub struct DumpReader<'a>(BufReader<Box<dyn Read + 'a>>);
 
 impl<'a> DumpReader<'a> {
-    /// Reads the dump from `input`.
+    /// Creates a reader for a state dump that is not a file on disk, such as one in a backup.
     pub fn new(input: impl Read + 'a) -> DumpReader<'a> {
         DumpReader(BufReader::with_capacity(BLOCK_BYTES, Box::new(input)))
     }

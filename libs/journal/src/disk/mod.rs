@@ -77,7 +77,8 @@ pub trait Disk: Send + Sync + Debug {
         self.fill_atomically(path, &mut |file| file.write_all_at(bytes, 0))
     }
 
-    /// Like [`Disk::write_atomically`], but calls `fill` to write the content to an empty file.
+    /// Replaces the content of a file atomically and syncs it. `fill` writes the new content to an
+    /// empty temporary file, so the content does not have to fit in memory.
     fn fill_atomically(
         &self,
         path: &Path,

@@ -51,10 +51,12 @@ struct CurrentStep {
 }
 
 impl CurrentStep {
-    /// Returns the CPU time that the current step has used at least.
+    /// Records a check, and returns a lower bound for the CPU time of the current step. `used` is
+    /// the thread's total CPU time, and `has_progressed` is true if a step has ended since the
+    /// previous check.
     ///
-    /// `used` is read before `has_progressed`, and the thread can finish many steps in between. A
-    /// check that finds progress therefore cannot serve as the start of a step.
+    /// The measurement starts at the first check without progress. If it started at a check with
+    /// progress, it could include steps that ended just after `used` was read.
     fn measure(&mut self, used: Duration, has_progressed: bool) -> Duration {
         if has_progressed {
             self.first_seen = None;
@@ -103,7 +105,8 @@ mod tests {
         assert_eq!(run(4 * CHECK_INTERVAL, wait).unwrap(), Some(true));
     }
 
-    /// Returns the measured seconds after each check, which consists of CPU seconds and progress.
+    /// Returns the measured seconds after each check. A check is the thread's total CPU time in
+    /// seconds, and whether a step has ended.
     fn measure<const N: usize>(checks: [(u64, bool); N]) -> [u64; N] {
         let mut step = CurrentStep::default();
         checks.map(|(used, progress)| step.measure(Duration::from_secs(used), progress).as_secs())

@@ -12,7 +12,8 @@ use tenon_replica::replica::ObjectKey;
 /// The maximum total size of an object's cached event texts, as a multiple of the object's size.
 /// The watch cache counts only objects towards its limits, so the texts need their own limit.
 const MAX_TEXT_FACTOR: usize = 2;
-/// Metadata up to this size, in bytes, is exempt from the limit for the metadata of active runs.
+/// The size in bytes up to which an object's labels and annotations are small. The active runs of
+/// a namespace share a limit for their metadata, and small metadata does not count towards it.
 pub const SMALL_METADATA_BYTES: usize = 16 << 10;
 
 /// A Kubernetes object in the watch cache, with its `resourceVersion`. It is kept in its storage
