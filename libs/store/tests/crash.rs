@@ -40,7 +40,7 @@ fn key(number: u64) -> Vec<u8> {
 }
 
 fn value(number: u64) -> Vec<u8> {
-    // Some values are so large that sled writes them to separate files.
+    // Some values are so large that they are stored outside sled.
     let length = match number % 13 {
         7 => 70_000,
         8 => 200_000,

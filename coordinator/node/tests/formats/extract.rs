@@ -129,10 +129,10 @@ impl Records {
         }
     }
 
-    /// Searches the database file for compressed states of runs. Unlike a scan of the store, this
+    /// Searches the database files for compressed states of runs. Unlike a scan of the store, this
     /// also finds the states of runs that have ended since.
     fn add_active_runs(&mut self, folder: &Path) {
-        let databases = list(folder).into_iter().map(|folder| folder.join("db"));
+        let databases = list(folder).into_iter().flat_map(|it| [it.join("db"), it.join("values")]);
         for database in databases.filter(|database| database.exists()) {
             let bytes = fs::read(&database).unwrap();
             for (offset, _) in (0..).zip(bytes.windows(4)).filter(|(_, head)| *head == ZSTD_MAGIC) {

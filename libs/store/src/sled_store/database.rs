@@ -4,7 +4,9 @@
 //! This module works around these problems of sled 0.34:
 //! - `flush` calls `sync_file_range`, which does not protect data from a power failure. Therefore,
 //!   the database file is synced afterwards.
-//! - Values of more than a quarter of a segment (128 KiB) are written to separate files in
+//! - Sled does not enforce the size limit of its cache. Therefore, large values are stored in a
+//!   separate file ([`value_file`]).
+//! - Pages of more than a quarter of a segment (128 KiB) are written to separate files in
 //!   `blobs/`, which sled never syncs. Therefore, they are synced before the log can refer to them.
 //!   After a power failure, sled would otherwise skip missing blobs, and lose keys or damage the
 //!   tree.
@@ -22,11 +24,12 @@ use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use tenon_journal::disk::Disk;
 
+use super::value_file::{self, ValueFile};
 use super::{io_error, watchdog};
 use crate::{Batch, Error, Range, Result, Visit};
 
@@ -43,7 +46,10 @@ const MAX_CPU_TIME_PER_KEY: Duration = Duration::from_secs(10);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// The internal key that stores the number of the latest batch. It cannot collide with user keys,
 /// which start with [`USER_PREFIX`].
-const BATCH_NUMBER_KEY: &[u8] = b"\0batch";
+const BATCH_NUMBER_KEY: &[u8] = b"\0batch-2";
+/// The key of the batch number in versions without a [`ValueFile`]. The first write removes it, so
+/// that these versions refuse the database instead of reading references as values.
+const OLD_BATCH_NUMBER_KEY: &[u8] = b"\0batch";
 const USER_PREFIX: u8 = 1;
 
 /// An open sled database directory.
@@ -52,6 +58,7 @@ pub(super) struct Database {
     config: sled::Config,
     db: Option<sled::Db>,
     file: File,
+    values: Arc<ValueFile>,
     /// The number of the latest batch.
     batch: Mutex<u64>,
     /// The number of the latest synced file in `blobs/`. Sled numbers the files in the order of
@@ -69,7 +76,7 @@ impl Database {
             disk.remove_dir_all(path).map_err(io_error("remove the directory", path))?;
         }
         disk.create_dir_all(path).map_err(io_error("create the directory", path))?;
-        let database = Database::open_sled(path)?;
+        let database = Database::open_sled(disk, path)?;
         database
             .call("write to the store", |db| db.insert(BATCH_NUMBER_KEY, &0u64.to_be_bytes()))?;
         database.sync()?;
@@ -83,17 +90,19 @@ impl Database {
     }
 
     /// Opens an existing database and reads all of it.
-    pub fn open(path: &Path) -> Result<Database> {
-        let mut database = Database::open_sled(path)?;
+    pub fn open(disk: &dyn Disk, path: &Path) -> Result<Database> {
+        let mut database = Database::open_sled(disk, path)?;
         database.verify()?;
-        let batch = database.call("read the store", |db| db.get(BATCH_NUMBER_KEY))?;
+        let batch = database.call("read the store", |db| {
+            Ok(db.get(BATCH_NUMBER_KEY)?.or(db.get(OLD_BATCH_NUMBER_KEY)?))
+        })?;
         let batch = batch.and_then(|bytes| Some(u64::from_be_bytes(*bytes.first_chunk()?)));
         let missing = || database.damaged("the number of the last batch is missing");
         database.batch = Mutex::new(batch.ok_or_else(missing)?);
         Ok(database)
     }
 
-    fn open_sled(path: &Path) -> Result<Database> {
+    fn open_sled(disk: &dyn Disk, path: &Path) -> Result<Database> {
         let config = sled::Config::new().path(path).cache_capacity(CACHE_SIZE).flush_every_ms(None);
         let began = Instant::now();
         let db = loop {
@@ -111,11 +120,13 @@ impl Database {
             }
         };
         let file = File::open(path.join("db")).map_err(io_error("open the store", path))?;
+        let values = ValueFile::open(disk, path).map_err(io_error("open the store", path))?;
         Ok(Database {
             path: path.to_owned(),
             config,
             db: Some(db),
             file,
+            values: Arc::new(values),
             batch: Mutex::new(0),
             synced_blob: Mutex::new(None),
             failed: AtomicBool::new(false),
@@ -135,8 +146,9 @@ impl Database {
     fn verify(&self) -> Result<()> {
         let db = self.call("read the store", |db| Ok(db.clone()))?;
         let path = self.path.clone();
+        let values = Arc::clone(&self.values);
         let verified = watchdog::run(MAX_CPU_TIME_PER_KEY, move |finish_step| {
-            call_sled(&path, "read the store", move || read_all_keys(&db, finish_step))
+            call_sled(&path, "read the store", move || read_all(&db, &values, finish_step))
         });
         verified.map_err(io_error("read the store", &self.path))?.unwrap_or_else(|| {
             self.failed.store(true, Ordering::Relaxed);
@@ -146,7 +158,10 @@ impl Database {
 
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let key = user_key(key);
-        self.call("read the store", |db| Ok(db.get(key)?.map(|value| value.to_vec())))
+        self.call("read the store", |db| {
+            let Some(stored) = db.get(key)? else { return Ok(None) };
+            Ok(Some(self.values.resolve(&stored)?.into_owned()))
+        })
     }
 
     pub fn scan(&self, (start, end): Range, reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
@@ -162,9 +177,10 @@ impl Database {
         );
         let mut entries = self.call("read the store", |db| Ok(db.range(range)))?;
         // Only calls to sled are guarded. A panic in `visit` is passed on to the caller.
-        while let Some((key, value)) = call_sled(&self.path, "read the store", || {
+        while let Some((key, stored)) = call_sled(&self.path, "read the store", || {
             if reverse { entries.next_back().transpose() } else { entries.next().transpose() }
         })? {
+            let value = self.call("read the store", |_| Ok(self.values.resolve(&stored)?))?;
             if visit(&key[1..], &value).is_break() {
                 break;
             }
@@ -172,10 +188,18 @@ impl Database {
         Ok(())
     }
 
-    pub fn write(&self, batch: Batch, disk: &dyn Disk) -> Result<()> {
+    /// Applies a batch. Returns the size of the large values that it has replaced or deleted, in
+    /// bytes.
+    pub fn write(&self, batch: Batch, disk: &dyn Disk) -> Result<u64> {
+        let mut batch = batch.into_changes();
+        let moved = self.values.move_large_values(&mut batch);
+        moved.map_err(io_error("write to the store", &self.path))?;
         let mut changes = sled::Batch::default();
-        for (key, value) in batch.into_changes() {
+        let mut obsolete_bytes = 0;
+        for (key, value) in batch {
             let key = user_key(&key);
+            let previous = self.call("read the store", |db| db.get(&key))?;
+            obsolete_bytes += previous.map_or(0, |stored| value_file::referenced_bytes(&stored));
             match value {
                 Some(value) => changes.insert(key, value),
                 None => changes.remove(key),
@@ -183,6 +207,7 @@ impl Database {
         }
         let mut number = self.batch.lock().unwrap_or_else(PoisonError::into_inner);
         changes.insert(BATCH_NUMBER_KEY, &(*number + 1).to_be_bytes());
+        changes.remove(OLD_BATCH_NUMBER_KEY);
         self.watch_errors(|| {
             self.call("write to the store", |db| db.apply_batch(changes))?;
             // The blobs are synced now, because the next batch may complete the log entry of this
@@ -190,7 +215,7 @@ impl Database {
             self.sync_blobs(disk)
         })?;
         *number += 1;
-        Ok(())
+        Ok(obsolete_bytes)
     }
 
     /// Syncs all earlier batches and returns the number of the last one.
@@ -272,7 +297,7 @@ impl Database {
     pub fn close(self) {}
 
     /// Marks the database directory for deletion once its last reader is done. Deleting it earlier
-    /// would break reads, because sled opens the files of large values lazily. If the deletion
+    /// would break reads, because sled opens the files of large pages lazily. If the deletion
     /// fails, the next process cleans up.
     pub fn remove_when_closed(&self) {
         self.is_obsolete.store(true, Ordering::Relaxed);
@@ -308,11 +333,12 @@ impl Database {
     }
 }
 
-/// Reads the whole database, and checks the order of its keys.
-fn read_all_keys(db: &sled::Db, after_each_key: &dyn Fn()) -> sled::Result<()> {
+/// Reads the whole database, and checks the order of its keys and the checksums of large values.
+fn read_all(db: &sled::Db, values: &ValueFile, after_each_key: &dyn Fn()) -> sled::Result<()> {
     let mut last: Option<sled::IVec> = None;
     for entry in db.iter() {
-        let (key, _) = entry?;
+        let (key, stored) = entry?;
+        values.resolve(&stored)?;
         if last.is_some_and(|last| last >= key) {
             return Err(sled::Error::ReportableBug("keys are out of order".to_owned()));
         }

@@ -1,7 +1,7 @@
 //! A store on disk, based on the embedded database sled.
 //!
 //! The directory of a store contains:
-//! - `state-<number>/`, a sled database
+//! - `state-<number>/`, a sled database and a file with its large values ([`value_file`])
 //! - `current`, which contains the name of the valid database directory
 //! - `synced`, which contains the number of the last synced batch ([`sync_file`])
 //!
@@ -16,6 +16,7 @@
 mod current_file;
 mod database;
 mod sync_file;
+mod value_file;
 mod watchdog;
 
 use std::ops::{Bound, ControlFlow};
@@ -52,10 +53,17 @@ struct Inner {
 /// The thresholds that trigger the next check for reclaimable disk space. The check reads all data,
 /// so it only runs after many changes.
 struct SpaceCheck {
-    /// The number of changes remaining until the next check for reclaimable space.
+    /// The amount of data that must still change before the next check, in the unit of
+    /// [`count_units`].
     changes_left: u64,
     /// The disk usage in bytes below which the check for reclaimable space is skipped.
     min_bytes: u64,
+}
+
+/// Combines a number of keys and a size into one amount, in which a large value counts like many
+/// small ones.
+fn count_units(keys: u64, bytes: u64) -> u64 {
+    keys + bytes / value_file::MAX_INLINE_BYTES as u64
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -89,7 +97,7 @@ impl SledStore {
             return Err(Error::Damaged { dir, reason });
         }
         let (sync_file, synced) = SyncFile::open(&*disk, &dir, at)?;
-        let database = Database::open(&path)?;
+        let database = Database::open(&*disk, &path)?;
         if database.batch() < synced {
             let reason =
                 format!("its latest batch is {}, but batch {synced} was synced", database.batch());
@@ -182,7 +190,7 @@ const MIN_BYTES_TO_CHECK: u64 = 16 << 20;
 /// and values.
 const MAX_DISK_USAGE_RATIO: u64 = 4;
 /// Batch size for copying all data, in bytes.
-const COPY_BATCH_SIZE: usize = 256 << 10;
+const COPY_BATCH_SIZE: usize = 2 << 20;
 /// Additional disk space that a write may need, in bytes. Sled extends its file in segments of 512
 /// KiB, and a small batch may need two.
 const SLED_OVERHEAD: u64 = 1 << 20;
@@ -226,11 +234,13 @@ impl Store for SledStore {
             // free before the write.
             reserve.ensure_free(2 * batch.bytes() as u64 + SLED_OVERHEAD);
         }
-        let mut next_check = lock(&self.inner.next_check);
-        next_check.changes_left = next_check.changes_left.saturating_sub(batch.len() as u64);
-        drop(next_check);
+        let keys = batch.len() as u64;
         let database = self.inner.database();
-        self.inner.run_change(|| database.write(batch, &*self.inner.disk))
+        let obsolete_bytes = self.inner.run_change(|| database.write(batch, &*self.inner.disk))?;
+        let changed = count_units(keys, obsolete_bytes);
+        let mut next_check = lock(&self.inner.next_check);
+        next_check.changes_left = next_check.changes_left.saturating_sub(changed);
+        Ok(())
     }
 
     fn sync(&self) -> Result<()> {
@@ -269,16 +279,18 @@ impl Store for SledStore {
             return Ok(0);
         }
         let (keys, bytes) = self.measure_content()?;
-        lock(&self.inner.next_check).changes_left = keys / 2;
+        lock(&self.inner.next_check).changes_left = count_units(keys, bytes) / 2;
         // The copy needs space too, so nothing is copied if the disk is nearly full.
-        let has_space = Space::for_path(&self.inner.dir).is_ok_and(|space| space.free > before);
+        let needed = MAX_DISK_USAGE_RATIO * bytes + SLED_OVERHEAD;
+        let has_space = Space::for_path(&self.inner.dir).is_ok_and(|space| space.free > needed);
         if before / MAX_DISK_USAGE_RATIO <= bytes || !has_space {
             return Ok(0);
         }
         self.copy_to_new_directory()?;
         let after = self.disk_bytes();
         // If sled needs much space for this data, another copy would need as much.
-        lock(&self.inner.next_check).min_bytes = MIN_BYTES_TO_CHECK.max(2 * after);
+        let overhead = after.saturating_sub(bytes);
+        lock(&self.inner.next_check).min_bytes = MIN_BYTES_TO_CHECK.max(2 * overhead);
         Ok(before.saturating_sub(after))
     }
 
@@ -305,7 +317,7 @@ impl SledReplacement {
 
 impl Replacement for SledReplacement {
     fn write(&mut self, batch: Batch) -> Result<()> {
-        self.database()?.write(batch, &*self.inner.disk)
+        self.database()?.write(batch, &*self.inner.disk).map(drop)
     }
 
     fn commit(mut self: Box<Self>) -> Result<()> {

@@ -214,7 +214,7 @@ fn readers_continue_when_the_content_is_replaced() {
     let mut sled = Sled::new();
     for value in 0..VALUES {
         let mut batch = Batch::new();
-        // These values are larger than sled's cache, and in separate files.
+        // These values are stored outside sled, so the scan reads each one from the disk.
         batch.put(vec![value], vec![value; 1 << 20]);
         sled.store.as_ref().unwrap().write(batch).unwrap();
     }
