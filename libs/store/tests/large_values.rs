@@ -121,4 +121,11 @@ fn an_older_database_opens_and_keeps_its_format_until_the_first_write() {
     let store = SledStore::open(dir.path()).unwrap();
     assert!(store.get(b"old").unwrap() == old);
     assert!(store.get(b"new").unwrap() == Some(vec![2; 200_000]));
+
+    // Once the store is large enough to be copied, the copy moves the old value out of sled.
+    put(&store, "filler", vec![3; 16 << 20]);
+    store.free_unused_space().unwrap();
+    let values = fs::metadata(dir.path().join("state-000002/values")).unwrap();
+    assert_eq!(values.len(), 400_000 + (16 << 20));
+    assert!(store.get(b"old").unwrap() == old);
 }

@@ -59,6 +59,8 @@ pub(super) struct Database {
     db: Option<sled::Db>,
     file: File,
     values: Arc<ValueFile>,
+    /// Whether an older version has stored large values in sled itself.
+    has_large_inline_values: bool,
     /// The number of the latest batch.
     batch: Mutex<u64>,
     /// The number of the latest synced file in `blobs/`. Sled numbers the files in the order of
@@ -92,7 +94,7 @@ impl Database {
     /// Opens an existing database and reads all of it.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Database> {
         let mut database = Database::open_sled(disk, path)?;
-        database.verify()?;
+        database.has_large_inline_values = database.verify()? > value_file::MAX_INLINE_BYTES;
         let batch = database.call("read the store", |db| {
             Ok(db.get(BATCH_NUMBER_KEY)?.or(db.get(OLD_BATCH_NUMBER_KEY)?))
         })?;
@@ -127,6 +129,7 @@ impl Database {
             db: Some(db),
             file,
             values: Arc::new(values),
+            has_large_inline_values: false,
             batch: Mutex::new(0),
             synced_blob: Mutex::new(None),
             failed: AtomicBool::new(false),
@@ -143,7 +146,13 @@ impl Database {
         *self.batch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn verify(&self) -> Result<()> {
+    /// Returns whether large values were stored in sled itself when the database was opened.
+    pub fn has_large_inline_values(&self) -> bool {
+        self.has_large_inline_values
+    }
+
+    /// Reads all data, and returns the size of the largest value in sled itself, in bytes.
+    fn verify(&self) -> Result<usize> {
         let db = self.call("read the store", |db| Ok(db.clone()))?;
         let path = self.path.clone();
         let values = Arc::clone(&self.values);
@@ -334,18 +343,21 @@ impl Database {
 }
 
 /// Reads the whole database, and checks the order of its keys and the checksums of large values.
-fn read_all(db: &sled::Db, values: &ValueFile, after_each_key: &dyn Fn()) -> sled::Result<()> {
+/// Returns the size of the largest value in sled itself, in bytes.
+fn read_all(db: &sled::Db, values: &ValueFile, after_each_key: &dyn Fn()) -> sled::Result<usize> {
+    let mut largest = 0;
     let mut last: Option<sled::IVec> = None;
     for entry in db.iter() {
         let (key, stored) = entry?;
         values.resolve(&stored)?;
+        largest = largest.max(stored.len());
         if last.is_some_and(|last| last >= key) {
             return Err(sled::Error::ReportableBug("keys are out of order".to_owned()));
         }
         last = Some(key);
         after_each_key();
     }
-    Ok(())
+    Ok(largest)
 }
 
 /// Returns whether sled could not lock its file.

@@ -60,10 +60,9 @@ struct SpaceCheck {
     min_bytes: u64,
 }
 
-/// Combines a number of keys and a size into one amount, in which a large value counts like many
-/// small ones.
+/// Measures an amount of data for [`SpaceCheck`]. Each key counts as one unit, and so does each KiB.
 fn count_units(keys: u64, bytes: u64) -> u64 {
-    keys + bytes / value_file::MAX_INLINE_BYTES as u64
+    keys + (bytes >> 10)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -283,7 +282,10 @@ impl Store for SledStore {
         // The copy needs space too, so nothing is copied if the disk is nearly full.
         let needed = MAX_DISK_USAGE_RATIO * bytes + SLED_OVERHEAD;
         let has_space = Space::for_path(&self.inner.dir).is_ok_and(|space| space.free > needed);
-        if before / MAX_DISK_USAGE_RATIO <= bytes || !has_space {
+        // A copy also moves the large values of an older version out of sled's cache.
+        let needs_copy = before / MAX_DISK_USAGE_RATIO > bytes
+            || self.inner.database().has_large_inline_values();
+        if !needs_copy || !has_space {
             return Ok(0);
         }
         self.copy_to_new_directory()?;
