@@ -5,7 +5,7 @@ use serde_json::Value;
 /// The estimated memory, in bytes, of a parsed value without its text.
 pub const VALUE_BYTES: usize = 128;
 /// The estimated memory, in bytes, of the first node of a map.
-const MAP_BYTES: usize = 640;
+pub const MAP_BYTES: usize = 640;
 
 /// Returns the estimated memory, in bytes, of a text or a part of it. Separators inside of strings
 /// count too, so the parts can be estimated independently.

@@ -132,6 +132,11 @@ impl Handle {
             );
             return Err(Fault::new(codes::TOO_LARGE_OBJECT, message));
         }
+        // An unreadable object would make every list of its kind fail, in all namespaces.
+        if let Err(error) = serde_json::from_slice::<Value>(&bytes) {
+            let message = format!("{} {} is nested too deeply: {error}", key.kind, key.name);
+            return Err(Fault::new(codes::TOO_LARGE_OBJECT, message));
+        }
         let sealed = ENCRYPTED_KINDS.contains(&&*key.kind);
         if sealed {
             let seal = self.options().key.as_ref().ok_or(RequestError::NoKey)?;

@@ -17,8 +17,8 @@ const MAX_COPIED_BYTES: usize = 3 << 20;
 /// The bytes that each copied object counts in addition to its text, because it needs far more
 /// memory.
 const BYTES_PER_OBJECT: usize = 32;
-/// Maximum nesting depth of the patched object. It is the same as for parsed objects.
-const MAX_DEPTH: usize = 128;
+/// Maximum nesting depth of the patched object. `serde_json` cannot parse deeper ones.
+const MAX_DEPTH: usize = 127;
 
 /// Applies all operations in order. The error message names the operation that failed.
 pub fn apply(

@@ -245,3 +245,19 @@ async fn a_namespace_has_a_limited_number_of_claims() {
     assert_eq!(nodes[0].post("/v1/claims/team-two/another", json!({})).await.status, 200);
     stop(&mut nodes).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_that_could_not_be_read_again_is_not_stored() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let store = async |depth: usize| {
+        let content = (0..depth).fold(json!(1), |inner, _| json!({"a": inner}));
+        let key = tenon_replica::replica::ObjectKey::new("Role", "team", "deep");
+        let change = ObjectChange { key, content: Some(content), expected: None };
+        node.handle().change_object(change, Instant::now() + Duration::from_secs(60)).await
+    };
+    store(127).await.unwrap();
+    assert_eq!(store(128).await.unwrap_err().code(), "too-large/object");
+    let list = node.get("/apis/tekton.dev/v1/namespaces/other/pipelineruns").await;
+    assert_eq!(list.status, 200, "{list:?}");
+    node.stop().await;
+}

@@ -1,7 +1,7 @@
 //! Reads runs, stored objects, namespaces and claims from the coordinator, and converts them to
 //! Kubernetes objects. All functions here may block.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -74,6 +74,7 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
     let mut found = Vec::new();
     let mut names = BTreeSet::new();
     let mut bytes = 0;
+    let changed = add_runs_with_same_name(node, changed)?;
     for (at, changed) in changed {
         let known = found.len();
         match changed {
@@ -83,20 +84,12 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
                 names.extend(lasting.map(|it| key_of(it).namespace));
                 found.push(SourceObjects { newest_index: run.newest_index.max(at), ..run });
             }
-            ChangedSubject::Removed { run, key } => {
-                let gone = SourceObjects {
-                    source: ObjectSource::Run(run),
-                    newest_index: at,
-                    objects: Vec::new(),
-                    is_over: false,
-                };
-                found.push(gone);
-                // After a run was deleted, an older run with the same name becomes visible again.
-                if let Some(run) = node.find_run_of_object(&key)? {
-                    let run = load_run(node, run, None)?;
-                    found.push(SourceObjects { newest_index: run.newest_index.max(at), ..run });
-                }
-            }
+            ChangedSubject::Removed { run, .. } => found.push(SourceObjects {
+                source: ObjectSource::Run(run),
+                newest_index: at,
+                objects: Vec::new(),
+                is_over: false,
+            }),
             // All claims are read below.
             ChangedSubject::Object(key) if key.kind == claims::KIND => {}
             ChangedSubject::Object(key) => match node.stored_object(&key)? {
@@ -125,6 +118,29 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
     }
     add_claims_and_namespaces(node, index, names, &mut found)?;
     Ok(Some(LoadedObjects { index, found }))
+}
+
+/// Adds a change for each run that has the name of a deleted run, because it may have become
+/// visible again. Each run stays in the list once, with the log index of its latest change.
+fn add_runs_with_same_name(
+    node: &Handle,
+    changed: Vec<(u64, ChangedSubject)>,
+) -> Result<Vec<(u64, ChangedSubject)>> {
+    let mut all = Vec::new();
+    let mut last_position = BTreeMap::new();
+    for (at, subject) in changed {
+        let visible = match &subject {
+            ChangedSubject::Removed { key, .. } => node.find_run_of_object(key)?,
+            _ => None,
+        };
+        for subject in [subject].into_iter().chain(visible.map(ChangedSubject::Run)) {
+            if let Some(earlier) = last_position.insert(subject.clone(), all.len()) {
+                all[earlier] = None;
+            }
+            all.push(Some((at, subject)));
+        }
+    }
+    Ok(all.into_iter().flatten().collect())
 }
 
 fn is_deleted(object: &Value) -> bool {

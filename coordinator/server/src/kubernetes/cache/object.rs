@@ -7,6 +7,7 @@ use serde_json::Value;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::WatchEventType;
 use tenon_kubernetes::{ResourceKind, ResourceVersion};
+use tenon_node::json_size::MAP_BYTES;
 use tenon_replica::replica::ObjectKey;
 
 /// The maximum total size of an object's cached event texts, as a multiple of the object's size.
@@ -92,7 +93,8 @@ pub fn estimate_size(value: &Value) -> usize {
         Value::String(text) => text.len(),
         Value::Array(items) => items.iter().map(estimate_size).sum(),
         Value::Object(fields) => {
-            fields.iter().map(|(key, it)| 48 + key.len() + estimate_size(it)).sum()
+            let entries = fields.iter().map(|(key, it)| 48 + key.len() + estimate_size(it));
+            MAP_BYTES + entries.sum::<usize>()
         }
         _ => 0,
     }

@@ -8,7 +8,7 @@
 //! - `newest_index`, the log index of the newest change that may already be included in the object.
 //!   A client that comes from another coordinator with a lower version still needs this change.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
@@ -235,8 +235,9 @@ impl CacheState {
             true => self.sources.remove(&source),
             false => self.sources.insert(source.clone(), keys.clone()),
         };
+        let remaining: BTreeSet<&ObjectKey> = keys.iter().collect();
         for key in before.unwrap_or_default() {
-            if !keys.contains(&key) && self.owns(&source, &key) {
+            if !remaining.contains(&key) && self.owns(&source, &key) {
                 changes.push((key, newest_index, None, source.clone()));
             }
         }
