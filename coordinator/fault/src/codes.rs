@@ -42,6 +42,7 @@ pub const CONFLICT_PINNED_RUNS: &str = "conflict/pinned-runs"; // The maximum nu
 pub const CONFLICT_PROTOCOL: &str = "conflict/protocol"; // The new node and the cluster use different protocol versions.
 pub const CONFLICT_QUORUM: &str = "conflict/quorum"; // The cluster would have no majority without this member.
 pub const CONFLICT_REPOSITORY_EXISTS: &str = "conflict/repository-exists"; // Another repository already has this name.
+pub const CONFLICT_REPOSITORY_PARAMS: &str = "conflict/repository-params"; // A repository can only move to another namespace if its params are set again.
 pub const CONFLICT_REPOSITORY_SECRETS: &str = "conflict/repository-secrets"; // The run uses Secrets of its repository, which prevent this kind of rerun.
 pub const CONFLICT_RERUN_NOT_OVER: &str = "conflict/rerun/not-over"; // The cluster's code for `rerun/not-over`.
 pub const CONFLICT_RERUN_ON_CLUSTER: &str = "conflict/rerun/on-cluster"; // The cluster's code for `rerun/on-cluster`.

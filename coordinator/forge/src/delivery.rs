@@ -53,9 +53,9 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// The only namespace in which the delivery may start runs, or `None` for no restriction.
-    /// Users of a namespace can approve deliveries, and forge them if they know the webhook secret.
-    /// Such a delivery must not start runs after the repository has moved to another namespace.
+    /// The namespace of the repository when the delivery arrived. The delivery starts no runs after
+    /// a move, because the operators of this namespace could have approved or forged it. `None` for
+    /// pushes that Tenon has read from Git itself, and for deliveries of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only_for_namespace: Option<String>,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling
@@ -225,8 +225,8 @@ impl Delivery {
             .with_initial_stage()
     }
 
-    /// Returns whether the delivery may affect runs and approvals in `namespace`. It may not if the
-    /// users of another namespace have approved it or could have forged it.
+    /// Returns whether the delivery may affect runs and approvals in `namespace`. It may not if it
+    /// arrived while the repository was in another namespace.
     pub fn is_valid_in(&self, namespace: &str) -> bool {
         self.only_for_namespace.as_ref().is_none_or(|only| only == namespace)
     }

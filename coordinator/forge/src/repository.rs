@@ -83,6 +83,13 @@ const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(300);
 const POLL_INTERVAL_WITHOUT_WEBHOOK: Duration = Duration::from_secs(15);
 
 impl Repository {
+    /// Returns whether two versions of the settings belong to the same repository in the same
+    /// namespace. They do not if it has moved, or was removed and its name was used again.
+    pub fn is_same_registration(&self, other: &Repository) -> bool {
+        (&self.name, self.created_ms, &self.namespace)
+            == (&other.name, other.created_ms, &other.namespace)
+    }
+
     /// Returns whether the events of the repository have shown that it was renamed to this URL.
     pub fn was_renamed_to(&self, url: &str) -> bool {
         let page = to_web_url(url).to_lowercase();

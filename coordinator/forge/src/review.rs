@@ -111,6 +111,10 @@ pub struct Contributor {
     pub approved_by: String,
     /// The time of the approval, in milliseconds since 1970.
     pub approved_ms: i64,
+    /// The namespace of the repository at the time of the approval. `None` if an older release has
+    /// stored the approval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
 }
 
 impl Contributor {
@@ -122,7 +126,13 @@ impl Contributor {
             name: request.author().display_name().to_owned(),
             approved_by: review.by.clone(),
             approved_ms: review.time_ms,
+            namespace: None,
         })
+    }
+
+    /// Returns whether the approval counts while the repository is in `namespace`.
+    pub fn is_valid_in(&self, namespace: &str) -> bool {
+        self.namespace.as_ref().is_none_or(|own| own == namespace)
     }
 
     /// Returns the approval that applies to each pull request of this contributor.

@@ -12,7 +12,7 @@ use tenon_replica::command::REPOSITORY_RULES;
 use tenon_tekton::Object;
 
 use super::keys::{REPOSITORY_SECRET, repository_scope};
-use super::secrets::is_of_repository;
+use super::secrets::{has_protected_secret, is_of_repository};
 use crate::{Handle, stored};
 
 /// The kind in the stored document of a limited Secret.
@@ -81,15 +81,18 @@ impl Handle {
     }
 
     /// Applies the current limits of a repository's Secrets to a new run. A rerun or a nested run has
-    /// the copies of an earlier run, which may have started before the limits were set.
+    /// the copies of an earlier run, which may have started before the limits were set. Fails if
+    /// the run has a Secret or the token of a repository that has left the run's namespace.
     pub(crate) async fn apply_secret_limits(
         &self,
         prepared: &mut PreparedRun,
         origin: &VerifiedOrigin,
     ) -> Result<()> {
         let materials = &mut prepared.materials;
-        if origin.has_repository() && materials.secrets.values().any(is_of_repository) {
-            for (name, limits) in self.read_secret_limits(&origin.repository).await? {
+        if origin.has_repository() && has_protected_secret(materials) {
+            let all_limits = self.read_secret_limits(&origin.repository).await?;
+            self.check_repository_of(origin).await?;
+            for (name, limits) in all_limits {
                 if materials.secrets.get(&name).is_some_and(is_of_repository) {
                     materials.limit_secret(&name, limits);
                 }

@@ -35,6 +35,7 @@ mod outcome;
 mod outdated_pushes;
 mod path_filters;
 mod pipeline_params;
+mod registration;
 mod reruns;
 mod reviews;
 mod run_metadata;
@@ -463,6 +464,11 @@ impl RepositoryWorker {
 
     async fn start_runs_of_all(&self, repository: &Repository, ids: Vec<String>) -> Result<()> {
         for id in ids {
+            // If the repository has moved, the next round processes the remaining deliveries with
+            // its new settings.
+            if !self.handle.is_still_registered(repository).await? {
+                return Ok(());
+            }
             self.process_delivery(repository, &id).await?;
         }
         self.delete_old_deliveries(&repository.name).await

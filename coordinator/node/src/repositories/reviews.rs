@@ -42,10 +42,14 @@ impl Handle {
     /// Lets all later pull requests of a contributor start runs without an approval.
     pub async fn approve_contributor(
         &self,
-        repository: &str,
+        repository: &Repository,
         contributor: &Contributor,
     ) -> Result<()> {
-        let change = stored::change(contributor_key(repository, &contributor.id), contributor, 0)?;
+        // The namespace makes the approval invalid if the repository has moved in the meantime.
+        let namespace = Some(repository.namespace.clone());
+        let contributor = Contributor { namespace, ..contributor.clone() };
+        let key = contributor_key(&repository.name, &contributor.id);
+        let change = stored::change(key, &contributor, 0)?;
         let change = ObjectChange { expected: None, ..change };
         self.change_object(change, change_deadline()).await.map(drop)
     }
@@ -125,7 +129,7 @@ impl RepositoryWorker {
                 }
                 None => None,
             };
-            match contributor {
+            match contributor.filter(|(it, _)| it.is_valid_in(&repository.namespace)) {
                 Some((contributor, _)) => trust = UserTrust::Contributor(contributor.to_review()),
                 None => return Ok(UserTrust::Untrusted(reason)),
             }
@@ -214,7 +218,7 @@ impl RepositoryWorker {
         });
         Ok(Some(match request.and_then(|request| Contributor::from_author(request, review)) {
             Some(contributor) => {
-                self.handle.approve_contributor(&repository.name, &contributor).await?;
+                self.handle.approve_contributor(repository, &contributor).await?;
                 format!("{} is now an approved contributor", contributor.name)
             }
             None => "only this commit is approved, because no stored event names the author of \

@@ -20,6 +20,7 @@ use tenon_tekton::load::{Node, Source, Value, load};
 
 use super::keys::{REPOSITORY_SECRET, repository_scope};
 use super::limited_secrets::read_limits;
+use super::registration::repository_has_left;
 use crate::{Handle, stored};
 
 /// The annotation that marks a run's copy of a Secret as the Secret of a repository. The annotation
@@ -80,6 +81,9 @@ impl Handle {
             let source =
                 Source { name: format!("Secret {name}"), text: document.to_string().into() };
             secrets.of_repository.push((name, source));
+        }
+        if !secrets.of_repository.is_empty() && !self.is_still_registered(repository).await? {
+            return Err(repository_has_left(&repository.name, &repository.namespace));
         }
         Ok(secrets)
     }
@@ -211,7 +215,7 @@ pub fn is_of_repository(secret: &Secret) -> bool {
 }
 
 /// Returns whether a run has a Secret of its repository, or a token for the repository's forge.
-fn has_protected_secret(materials: &RunMaterials) -> bool {
+pub(super) fn has_protected_secret(materials: &RunMaterials) -> bool {
     let has_token = |secret: &Secret| {
         let values = tenon_tekton::secrets::values(secret).unwrap_or_default();
         values.get(GIT_TOKEN_KEY).is_some_and(|token| !token.is_empty())

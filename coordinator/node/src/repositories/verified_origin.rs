@@ -8,8 +8,7 @@ use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web
 use super::forge_requests::{read_outcome, send, with_token};
 use super::manual_start::StartRequest;
 use super::submit::RunTrigger;
-use crate::object_keys::repository_key;
-use crate::{Handle, stored};
+use crate::Handle;
 
 /// The JSON pointers at which the webhooks of the different forges contain the repository's ID.
 const ID_IN_WEBHOOK: [&str; 4] =
@@ -81,8 +80,7 @@ impl Handle {
     ///
     /// Returns an empty string if the Git server has no API, or if it refuses the request.
     pub(crate) async fn fetch_repository_id(&self, origin: &VerifiedOrigin) -> Result<String> {
-        let key = repository_key(&origin.repository);
-        let stored = stored::read::<Repository>(self.clone(), key).await?.and_then(|it| it.value);
+        let stored = self.read_repository(&origin.repository).await?;
         let Some(repository) = stored.filter(|it| repository_path(it) == origin.path) else {
             return Ok(String::new());
         };

@@ -267,7 +267,7 @@ async fn a_repository_in_a_new_namespace_loses_the_access_that_former_operators_
     let approval = json!({"repository": "app", "number": 7, "commit": commit,
         "approved": true, "always": true});
     assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
-    project.configure(json!({"allowForkSecrets": ["*"]})).await;
+    project.configure(json!({"allowForkSecrets": ["*"], "public": true})).await;
     project.workers.shutdown().await;
     for field in ["hasRestrictedSecret", "hasRestrictedAddresses"] {
         project.set_field(repository_key("app"), field, true.into()).await;
@@ -288,6 +288,7 @@ async fn a_repository_in_a_new_namespace_loses_the_access_that_former_operators_
     assert_eq!(stored.unwrap().unwrap().content["hasRestrictedSecret"], true);
     assert_eq!(moved["repository"]["forkSecrets"], json!([]));
     assert_eq!(moved["repository"]["api"], "");
+    assert_eq!(moved["repository"]["public"], false);
     assert_eq!(contributors().await, json!([]));
     assert_eq!(tell(&project.node.url, "app", "after", &forged).await.status, 404);
     project = project.process();
@@ -305,13 +306,10 @@ async fn a_repository_in_a_new_namespace_loses_the_access_that_former_operators_
 async fn events_from_before_a_move_approve_no_commit_and_name_no_author() {
     let check = run("check", &ON_REQUEST);
     let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    project.set_field(repository_key("app"), "hasRestrictedSecret", true.into()).await;
     let commit = project.repository.commit(&[]);
     project.deliver("open", request(&commit, 7, "open", true)).await;
     project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
     project.deliver("other", request(&commit, 8, "open", true)).await;
-    // The test keeps the secret and the API, which the move would otherwise reset.
-    project.set_field(repository_key("app"), "hasRestrictedSecret", false.into()).await;
     project.configure(json!({"namespace": "other"})).await;
 
     let retest = project.deliver("retest", maintainer_comment(&commit, "/test check")).await;
@@ -340,6 +338,46 @@ async fn an_approval_in_the_former_namespace_cannot_be_repeated_after_a_move() {
     assert_eq!(project.node.post("/v1/deliveries/open/repeat", Value::Null).await.status, 200);
     let refused = outcome(&project.node, "app", "open").await;
     assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_contributor_whose_approval_is_stored_after_a_move_is_not_approved() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    let approval = json!({"repository": "app", "number": 7, "commit": commit,
+        "approved": true, "always": true});
+    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
+    assert_eq!(
+        started(&project.deliver("known", request(&commit, 8, "open", true)).await).len(),
+        1
+    );
+
+    // This is the state if the approval is stored after the move has withdrawn all approvals.
+    project.set_field(repository_key("app"), "namespace", "other".into()).await;
+    assert!(started(&project.deliver("new", request(&commit, 9, "open", true)).await).is_empty());
+    assert_eq!(project.node.get("/v1/contributors").await.json()["contributors"], json!([]));
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rerun_gets_no_credentials_of_a_repository_that_has_left_its_namespace() {
+    let mut project = Project::add(&[(".tekton/check.yaml", WITH_SECRETS)]).await.process();
+    // This Secret belongs to the namespace, so the token is the run's only credential of the repository.
+    let secret = json!({"name": "deploy", "key": "key", "value": "a-value"});
+    assert_eq!(project.node.post("/v1/secrets", secret).await.status, 200);
+    let commit = project.repository.commit(&[]);
+    let delivery = project.deliver("push", push("refs/heads/main", "", &commit)).await;
+    let rerun = format!("/v1/runs/{}/rerun", started(&delivery)["check"]);
+    assert_eq!(project.node.post(&rerun, json!({})).await.status / 100, 2);
+
+    project.configure(json!({"namespace": "other"})).await;
+    let refused = project.node.post(&rerun, json!({})).await;
+    assert!(refused.json().to_string().contains("was moved or removed"), "{refused:?}");
     project.workers.shutdown().await;
     project.node.stop().await;
 }

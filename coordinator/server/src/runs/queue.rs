@@ -2,6 +2,7 @@
 //! person, or for other runs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::de::IntoDeserializer;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use tenon_engine::plan::{Claimant, QUOTA_REASON_PREFIX, in_turns, turn};
 use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
-use tenon_node::repositories::OpenApproval;
+use tenon_node::repositories::{OpenApproval, describe_starter};
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
 use tokio::time::Instant;
@@ -76,9 +77,33 @@ pub struct WaitingView {
     /// A description of a limited Secret that the caller's approval would not unlock.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub warning: String,
-    /// The summary of the run, if it waits for a person.
+    /// The origin of the run, if it waits for a person.
     #[serde(skip)]
-    pub summary: Option<Box<Run>>,
+    pub origin: Option<Arc<WaitingOrigin>>,
+}
+
+/// The details of a run that help a person to decide about it. All its waiting tasks share them.
+#[derive(Debug, PartialEq)]
+pub struct WaitingOrigin {
+    pub started_by: String,
+    /// The branch, or the number of the pull request.
+    pub git_ref: String,
+    pub repository: String,
+    pub commit: String,
+    pub commit_title: String,
+}
+
+impl WaitingOrigin {
+    fn of(run: &Run) -> Arc<WaitingOrigin> {
+        let pull_request = run.pull_request.map(|number| format!("pull request {number}"));
+        Arc::new(WaitingOrigin {
+            started_by: describe_starter(run),
+            git_ref: pull_request.unwrap_or_else(|| run.branch.clone()),
+            repository: run.repository.clone(),
+            commit: run.commit.clone(),
+            commit_title: run.commit_title.clone(),
+        })
+    }
 }
 
 impl Api {
@@ -122,11 +147,12 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
                 waits_for: waits_for.to_owned(),
                 since,
                 why,
-                summary: held.then(|| Box::new(run.clone())),
+                origin: held.then(|| WaitingOrigin::of(&run)),
                 ..waiting_view(&run)
             });
             continue;
         }
+        let origin = WaitingOrigin::of(&run);
         let mut warning = None;
         let mut approvals =
             if tasks.iter().any(is_custom) { find_approvals(node, id)? } else { BTreeMap::new() };
@@ -149,7 +175,7 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
                 ..waiting_view(&run)
             };
             if waits_for == "approval" {
-                waiting.summary = Some(Box::new(run.clone()));
+                waiting.origin = Some(Arc::clone(&origin));
             }
             if let Some(approval) =
                 pending.iter().flatten().find(|found| found.name == waiting.task_run)

@@ -194,8 +194,7 @@ impl Api {
         loop {
             let stored = self.read_stored::<Repository>(key.clone()).await?;
             let Some((stored, version)) = stored.filter(|(stored, _)| {
-                (stored.created_ms, &stored.api, &stored.namespace)
-                    == (known.created_ms, &known.api, &known.namespace)
+                stored.is_same_registration(known) && stored.api == known.api
             }) else {
                 let message = format!("repository {} was changed in the meantime", known.name);
                 return Err(Fault::new(codes::CONFLICT_OBJECT_CHANGED, message).hint("try again"));

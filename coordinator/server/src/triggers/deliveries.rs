@@ -219,9 +219,7 @@ impl Api {
         let name = &*repository.name;
         let is_test = matches!(&meaning, WebhookContent::Nothing(_));
         let new = StoredDelivery {
-            only_for_namespace: repository
-                .has_restricted_secret
-                .then(|| repository.namespace.clone()),
+            only_for_namespace: Some(repository.namespace.clone()),
             ..StoredDelivery::from_request(&sent, meaning, now())
         };
         if is_test && sent.is_echo() {
@@ -258,8 +256,8 @@ impl Api {
         context: &RequestContext,
     ) -> Result<()> {
         let key = repository_key(&news.name);
-        let Some((known, version)) = self.read_stored::<StoredRepository>(key.clone()).await?
-        else {
+        let known = self.read_stored::<StoredRepository>(key.clone()).await?;
+        let Some((known, version)) = known.filter(|(it, _)| it.is_same_registration(news)) else {
             return Ok(());
         };
         let known = StoredRepository {

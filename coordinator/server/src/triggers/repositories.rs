@@ -15,7 +15,7 @@ use tenon_tekton::names::is_subdomain;
 
 use super::connection::has_same_access;
 use super::repository_settings::{
-    apply_settings, check_credentials_are_own, reset_for_new_namespace,
+    apply_settings, check_credentials_are_own, check_params_are_set_again, reset_for_new_namespace,
 };
 use crate::access::{Caller, now};
 use crate::api::{Api, RequestContext};
@@ -94,6 +94,7 @@ impl Api {
         let is_new = version == 0;
         let is_moved = !is_new && repository.namespace != previous.namespace;
         if is_moved {
+            check_params_are_set_again(&repository, &request)?;
             reset_for_new_namespace(&mut repository);
         }
         apply_settings(&mut repository, &request)?;
@@ -135,6 +136,7 @@ impl Api {
             self.remove_belongings(&repository.name, &context).await?;
         } else if is_moved {
             self.withdraw_all_contributors(&repository.name, &context).await?;
+            self.deny_id_tokens_for_forks(&repository.name, &context).await?;
         }
         self.write_stored(key, &repository, version, &context).await?;
         if repository.is_polling_off {
@@ -196,13 +198,17 @@ impl Api {
     /// Removes everything that is stored under the name of a repository, except for its settings. A
     /// later repository with the same name must not inherit any of it.
     async fn remove_belongings(&self, name: &str, context: &RequestContext) -> Result<()> {
+        self.deny_id_tokens_for_forks(name, context).await?;
+        let namespace = delivery_key(name, "").namespace;
+        self.before_deadline(context, self.node.clear_namespace(&namespace, context.deadline)).await
+    }
+
+    async fn deny_id_tokens_for_forks(&self, name: &str, context: &RequestContext) -> Result<()> {
         let deny_forks = |issuer: &mut Issuer| {
             issuer.allow_forks.remove(name);
             Ok(())
         };
-        self.change_issuer(&deny_forks, context).await?;
-        let namespace = delivery_key(name, "").namespace;
-        self.before_deadline(context, self.node.clear_namespace(&namespace, context.deadline)).await
+        self.change_issuer(&deny_forks, context).await.map(drop)
     }
 
     /// Returns the settings of a Git repository and their stored version. Fails if the repository

@@ -13,11 +13,17 @@ use super::connection::check_token;
 /// Minimum interval, in milliseconds, at which the cluster can check a Git repository for new
 /// commits.
 const MIN_POLL_INTERVAL_MS: i64 = 1_000;
+/// Maximum number of params that an error message names.
+const MAX_LISTED_PARAMS: usize = 20;
 
 /// Removes the settings with which the operators of a repository's former namespace could still
-/// start runs or get Secrets.
+/// start runs, read them or get Secrets.
 pub(super) fn reset_for_new_namespace(repository: &mut StoredRepository) {
     repository.fork_secrets.clear();
+    repository.is_public = false;
+    // The type of the forge determines whose permissions are checked. Without `--forge`, the
+    // server's API or the next event reveals it again.
+    repository.forge = None;
     if repository.has_restricted_secret {
         repository.secret.clear();
         repository.webhook_id = None;
@@ -27,6 +33,30 @@ pub(super) fn reset_for_new_namespace(repository: &mut StoredRepository) {
     if repository.has_restricted_addresses || repository.has_restricted_secret {
         repository.api = None;
     }
+}
+
+/// Fails unless a request that moves a repository sets each of its params again. Params can reach
+/// scripts or replace `repo_url`, so a value from the former namespace could run code with the
+/// Secrets of the new one.
+pub(super) fn check_params_are_set_again(
+    repository: &StoredRepository,
+    request: &AddRepositoryRequest,
+) -> Result<()> {
+    let given: BTreeSet<&String> = request.params.iter().map(|param| &param.name).collect();
+    let missing = repository.params.keys().filter(|name| !given.contains(name));
+    let names: Vec<String> = missing.take(MAX_LISTED_PARAMS).map(|it| format!("{it:?}")).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "the repository {} was not moved, because it has params that the operators of its current \
+         namespace may have chosen: {}",
+        repository.name,
+        names.join(", ")
+    );
+    Err(Fault::new(codes::CONFLICT_REPOSITORY_PARAMS, message)
+        .hint("set each of them with --param, or remove the repository and add it again")
+        .field("params"))
 }
 
 /// Copies the settings in a request to a repository. Omitted settings keep their values.
@@ -189,6 +219,24 @@ mod tests {
         assert_eq!(refused.unwrap_err().code(), "denied/credentials");
         let request = AddRepositoryRequest { token, ..AddRepositoryRequest::default() };
         check_credentials_are_own(&repository, &request).unwrap();
+    }
+
+    #[test]
+    fn a_move_needs_a_value_for_each_stored_param() {
+        let params = ["level", "repo_url"].map(|name| (name.to_owned(), "old".to_owned())).into();
+        let repository = StoredRepository { params, ..StoredRepository::default() };
+        let check = |names: &[&str]| {
+            let param = |name: &&str| tenon_proto::control::v1::ParamValue {
+                name: (*name).to_owned(),
+                value: "new".to_owned(),
+            };
+            let params = names.iter().map(param).collect();
+            let request = AddRepositoryRequest { params, ..AddRepositoryRequest::default() };
+            check_params_are_set_again(&repository, &request)
+        };
+        let refused = check(&["level"]).unwrap_err();
+        assert!(refused.0.message.ends_with(r#"chosen: "repo_url""#), "{refused}");
+        check(&["level", "repo_url"]).unwrap();
     }
 
     #[test]

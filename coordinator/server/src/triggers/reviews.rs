@@ -9,7 +9,6 @@ use tenon_forge::{
 };
 use tenon_node::ObjectChange;
 use tenon_node::object_keys::delivery_key;
-use tenon_node::repositories::describe_starter;
 use tenon_node::repositories::keys::{
     CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, history_key, repository_scope,
 };
@@ -137,15 +136,14 @@ impl Api {
         if let Some(first) = held.deliveries.first() {
             let source =
                 self.read_stored::<Delivery>(delivery_key(&repository.name, first)).await?;
-            author
-                .take_if(|_| source.is_some_and(|(it, _)| !it.is_valid_in(&repository.namespace)));
+            author.take_if(|_| source.is_none_or(|(it, _)| !it.is_valid_in(&repository.namespace)));
         }
         let contributor = author.ok_or_else(|| {
             let message = "the forge has not reported the author of this pull request";
             Fault::new(codes::CONFLICT_AUTHOR_UNKNOWN, message).hint("approve only this commit")
         })?;
         context.caller.add_audit_detail(format!("approved contributor {}", contributor.id));
-        let approval = self.node.approve_contributor(&repository.name, &contributor);
+        let approval = self.node.approve_contributor(repository, &contributor);
         self.before_deadline(context, approval).await
     }
 
@@ -186,9 +184,10 @@ impl Api {
             name => vec![self.find_repository(name, &context).await?.0],
         };
         let mut contributors = Vec::new();
-        for Repository { name, .. } in repositories {
+        for Repository { name, namespace, .. } in repositories {
             let scope = Some(repository_scope(&name));
             let mut stored = self.read_all::<StoredContributor>(CONTRIBUTOR, scope).await?;
+            stored.retain(|contributor| contributor.is_valid_in(&namespace));
             stored.sort_by(|one, other| one.name.cmp(&other.name));
             contributors.extend(stored.into_iter().map(|it| Contributor {
                 repository: name.clone(),
@@ -302,13 +301,13 @@ fn pull_request_item(repository: &Repository, held: &HeldRequest) -> WaitingItem
 /// Converts an entry of the queue to an item of the list. Returns `None` if the entry does not wait
 /// for a person.
 fn run_item(entry: WaitingView) -> Option<WaitingItem> {
-    let run = *entry.summary?;
+    let origin = entry.origin?;
     Some(WaitingItem {
-        started_by: describe_starter(&run),
-        git_ref: run.pull_request.map_or(run.branch, |number| format!("pull request {number}")),
-        repository: run.repository,
-        commit: run.commit,
-        commit_title: run.commit_title,
+        started_by: origin.started_by.clone(),
+        git_ref: origin.git_ref.clone(),
+        repository: origin.repository.clone(),
+        commit: origin.commit.clone(),
+        commit_title: origin.commit_title.clone(),
         expires_at: entry.expires_at,
         refusal: entry.refusal,
         warning: entry.warning,
