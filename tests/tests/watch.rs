@@ -86,6 +86,25 @@ fn saves_start_runs_and_ignored_files_do_not() {
 }
 
 #[test]
+fn a_step_cannot_choose_the_configuration_of_the_next_run() {
+    for (script, args, note) in [
+        (
+            "echo parallel = 1 >>tenon.toml",
+            &["--config", "tenon.toml"][..],
+            "tenon.toml has changed",
+        ),
+        ("rm -r .tekton tenon.toml", &[], "belongs to an enclosing project"),
+    ] {
+        let tenon = Tenon::host();
+        tenon.file("tenon.toml", "");
+        create_project(&tenon, script);
+        let mut terminal = Terminal::start(watch_command(&tenon, args));
+        terminal.until(note);
+        exit(terminal);
+    }
+}
+
+#[test]
 fn a_replaced_project_directory_is_used_for_the_next_run() {
     let tenon = Tenon::host();
     let path = |name: &str| tenon.dir().join(name);

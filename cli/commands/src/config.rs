@@ -15,7 +15,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::builder::BoolishValueParser;
+use clap::builder::{BoolishValueParser, PathBufValueParser, TypedValueParser as _};
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -186,7 +186,11 @@ pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
 
 /// Returns the path of the config file from `--config` or `TENON_CONFIG`. This function searches
 /// the arguments itself, because the file must be read before clap can parse them.
-fn explicit_config_file() -> Option<PathBuf> {
+pub fn explicit_config_file() -> Option<PathBuf> {
+    find_config_option().map(expand_home_in_path)
+}
+
+fn find_config_option() -> Option<PathBuf> {
     let mut arguments = std::env::args_os().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.to_str() {
@@ -396,10 +400,23 @@ fn is_switched_off(text: &str) -> bool {
     ["n", "no", "f", "false", "off", "0"].contains(&text.to_lowercase().as_str())
 }
 
+/// Makes an argument replace `~` with the home directory, if its value is a path. Tenon then opens
+/// the same file that [`check_step_inputs`] has checked.
+fn expand_home_in_values(arg: Arg) -> Arg {
+    if arg.get_value_parser().type_id() != std::any::TypeId::of::<PathBuf>() {
+        return arg;
+    }
+    arg.value_parser(PathBufValueParser::new().map(expand_home_in_path))
+}
+
+fn expand_home_in_path(path: PathBuf) -> PathBuf {
+    path.to_str().map(input::expand_home).map_or(path, PathBuf::from)
+}
+
 /// Sets the defaults of the flags of a command and its subcommands, from environment variables and
 /// config files. `names` contains the names of the command and its parents.
 fn set_defaults(command: Command, names: &[String], tables: &[&DeTable<'_>]) -> Command {
-    let command = command.mut_args(|arg| {
+    let command = command.mut_args(expand_home_in_values).mut_args(|arg| {
         if !is_configurable(&arg) {
             return arg;
         }

@@ -148,6 +148,18 @@ fn an_annotation_cannot_choose_the_file_from_which_a_rerun_reads_a_secret() {
 }
 
 #[test]
+fn a_path_through_another_project_does_not_select_its_files_for_annotations() {
+    let run = "{apiVersion: tekton.dev/v1, kind: PipelineRun, metadata: {name: r, annotations: \
+        {pipelinesascode.tekton.dev/task: .tekton/show.yaml}}, \
+        spec: {pipelineSpec: {tasks: [{name: t, taskRef: {name: show}}]}}}";
+    let config = "run.file = '../outside/.tekton/../../clone/ci/run.yaml'";
+    let checkout = Checkout::new(&[("ci/run.yaml", run), ("tenon.toml", config)]);
+    checkout.0.file("outside/.tekton/show.yaml", &format!("{TASK}---\n{}", secret("private")));
+    let refused = checkout.tenon(&["run"]);
+    assert!(refused.stderr.contains("the file does not exist below"), "{refused:?}");
+}
+
+#[test]
 fn named_pipes_in_a_project_block_no_command() {
     let checkout = Checkout::new(&[("tenon.toml", "run.feature-flag = 'flags'")]);
     let mut mkfifo = Command::new("mkfifo");
@@ -191,6 +203,17 @@ fn names_in_a_project_do_not_change_the_meaning_of_a_tilde() {
         finish(checkout.command(args).env("HOME", checkout.0.dir()).spawn().unwrap())
     };
     assert!(tenon(&["run", "--secret", "dev:k=@~/key"]).expect(0).stdout.contains(PUBLIC));
+
+    for option in ["--config=~/only-in-clone", "--feature-flag=~/only-in-clone"] {
+        checkout.0.file("clone/~/only-in-clone", "");
+        let error = tenon(&["run", option]).expect(2).stderr;
+        assert!(error.contains("only-in-clone"), "{error}");
+    }
+
+    checkout.0.file("event.json", "{}");
+    checkout.link("~/event.json", "../../outside/marker");
+    let error = tenon(&["run", "--event", "push", "--payload=~/event.json"]).stderr;
+    assert!(!error.contains("event.json"), "{error}");
 
     checkout.link("src:copy", ".");
     let error = tenon(&["run", "-w", "source=~/clone/src:copy"]).expect(2).stderr;

@@ -256,9 +256,13 @@ fn git_starts_no_program_that_the_project_configures() {
     git(&["remote", "add", "origin", "https://example.test/a/b"]);
     git(&["update-ref", "refs/remotes/origin/main", "HEAD"]);
     checkout.0.file("clone/src/marker", "edited\n");
-    for key in ["core.fsmonitor", "filter.own.clean"] {
+    // Like Git LFS, this filter of the user starts a program from the repository's configuration.
+    let filter = "[filter \"own\"]\nclean = eval $(git config own.program)\n";
+    let personal = checkout.0.file("gitconfig", filter);
+    for key in ["own.program", "core.fsmonitor", "filter.own.clean"] {
         git(&["config", key, "touch ../outside/ran; false"]);
-        checkout.tenon(&["run"]).expect(0);
+        let mut run = checkout.command(&["run"]);
+        finish(run.env("GIT_CONFIG_GLOBAL", &personal).spawn().unwrap()).expect(0);
         checkout.assert_outside_unchanged();
     }
 }
@@ -344,6 +348,24 @@ fn a_rerun_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
     checkout.link("src", "../outside");
     let error = checkout.tenon(&["runs", "rerun", "latest"]).expect(2).stderr;
     assert!(error.contains("[workspace/link]"), "{error}");
+}
+
+#[test]
+fn a_rerun_may_not_mount_a_directory_that_it_has_replaced() {
+    let checkout = Checkout::new(&[("new/marker", "")]);
+    let source = checkout.0.dir().join("clone/src");
+    let volume =
+        format!("volumes: [{{name: v, hostPath: {{path: {}}}}}], steps:", source.display());
+    checkout.0.file("clone/run.yaml", &task_run("w", "", "true").replace("steps:", &volume));
+    for replacement in ["w=new", "w=src:copy"] {
+        checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src"]).expect(0);
+        checkout.tenon(&["runs", "rerun", "latest"]).expect(0);
+        let refused = checkout.tenon(&["runs", "rerun", "latest", "-w", replacement]);
+        assert!(refused.stdout.contains("--allow-host-path"), "{refused:?}");
+    }
+    let allow = format!("--allow-host-path={}", source.display());
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src", &allow]).expect(0);
+    checkout.tenon(&["runs", "rerun", "latest", "-w", "w=new"]).expect(0);
 }
 
 #[test]

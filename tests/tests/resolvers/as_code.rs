@@ -106,7 +106,6 @@ fn a_push_runs_with_the_commit_that_is_checked_out() {
     let (work, _server) = repository(&tenon);
     let said = tenon_in(&tenon, &work, &["run", "--event", "push", "-o", "json"]).expect(0);
     assert_eq!(said.log(), ["good evening", "on it's-$(id), push, {{ other }}"]);
-    assert!(!said.stderr.contains("uncommitted"), "{}", said.stderr);
     let stored = tenon_in(&tenon, &work, &["runs", "show", "latest", "-o", "yaml"]).expect(0);
     assert!(!stored.stdout.contains("secret"), "{}", stored.stdout);
 

@@ -27,7 +27,7 @@ pub fn parse_settings(text: &str) -> Result<Settings, String> {
     if let Some((name, value)) = text.split_once('=') {
         return Ok(Settings(vec![(name.to_owned(), value.to_owned())]));
     }
-    let read = super::read_text(Path::new(text))
+    let read = super::read_text(Path::new(&super::expand_home(text)))
         .map_err(|error| format!("this is neither NAME=VALUE nor a readable file: {error}"))?;
     let source = [Source { name: text.to_owned(), text: read.into() }];
     let loaded = load(&source, &FeatureFlags::default());

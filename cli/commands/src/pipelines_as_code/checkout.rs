@@ -14,7 +14,7 @@ use tenon_tekton::load::Source;
 
 use super::assumed_payload::{Commit, UNKNOWN_NUMBER, create_payload, known_values};
 use super::ci_environment::{CiJob, find_job};
-use crate::input::ProjectDirectory;
+use crate::input::{ProjectDirectory, stays_below};
 use crate::{machine, terminal};
 
 /// The assumed target branch of pull requests, if the default branch of the repository is unknown.
@@ -70,8 +70,11 @@ impl Checkout {
         // repository. Neither may expose files outside the project.
         let project = ProjectDirectory::containing(dir).ok();
         let root = root.filter(|root| project.is_some_and(|project| project.contains(root)));
-        // Without Git, the root is the parent directory of `.tekton`.
-        let above = || dir.ancestors().find(|it| it.ends_with(".tekton")).and_then(Path::parent);
+        // Without Git, the root is the parent directory of `.tekton`. A `.tekton` that the path
+        // leaves again with `..` does not count, because it can belong to another project.
+        let contains_files = |tekton: &Path| dir.strip_prefix(tekton).is_ok_and(stays_below);
+        let above =
+            || dir.ancestors().find(|it| it.ends_with(".tekton") && contains_files(it))?.parent();
         let root = root.or_else(|| above().map(Path::to_owned)).unwrap_or_else(|| dir.to_owned());
         let root = if root.as_os_str().is_empty() { PathBuf::from(".") } else { root };
         let mut checkout = Checkout { root, remote: None, branch: None, job: None };
@@ -302,24 +305,12 @@ impl Checkout {
         }
     }
 
-    /// Explains why a fresh clone of the remote would differ from this working tree. Returns `None`
-    /// if it would not differ.
-    pub fn explain_outdated_remote(&self) -> Option<&'static str> {
+    /// Explains how a fresh clone of the remote can differ from this working tree.
+    pub fn explain_outdated_remote(&self) -> &'static str {
         if self.git(&["branch", "--remotes", "--contains", "HEAD"]).is_none() {
-            return Some("the remote does not have it yet, so push it first");
+            return "the remote does not have it yet, so push it first";
         }
-        let status = ["status", "--porcelain", "--untracked-files=no", "--ignore-submodules=dirty"];
-        let changed = !self.defines_filters() && self.git(&status).is_some();
-        changed.then_some("it does not include your uncommitted changes")
-    }
-
-    /// Returns whether the repository's own configuration has filters, which are programs that
-    /// `git status` starts.
-    fn defines_filters(&self) -> bool {
-        let keys =
-            self.git(&["config", "--show-scope", "--name-only", "--get-regexp", "^filter[.]"]);
-        let is_of_user = |key: &str| key.starts_with("global") || key.starts_with("system");
-        keys.is_some_and(|keys| !keys.lines().all(is_of_user))
+        "a clone of it does not contain uncommitted changes"
     }
 
     /// Describes a file by its path in the repository. If the repository has no remote, uses the name
@@ -343,6 +334,8 @@ impl Checkout {
     }
 }
 
+/// Creates a Git command. Never use it for commands that read the working tree, such as `git status`.
+/// They start filter programs, which a step can select by editing `.git/config`.
 fn git_command(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("git");
     command.args(GIT_SETTINGS.iter().flat_map(|setting| ["-c", setting]));

@@ -182,8 +182,8 @@ impl Preparation<'_> {
         if is_used("revision")
             && (is_used("repo_url") || is_used("source_url"))
             && !filler.given.iter().any(|(name, _)| name == "revision")
-            && let Some(why) = checkout.explain_outdated_remote()
         {
+            let why = checkout.explain_outdated_remote();
             let revision = filler.values.get("revision").map_or("", String::as_str);
             let short = revision.get(..10).unwrap_or(revision);
             notes.print(format!("{{{{ revision }}}} is {short}, the latest local commit; {why}"));

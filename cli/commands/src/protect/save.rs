@@ -64,6 +64,9 @@ pub async fn save_before(
     let (copied, mut written): (Vec<BoundDirectory>, Vec<BoundDirectory>) =
         bound_directories(submission).into_iter().partition(|it| it.is_copied);
     written.retain(|it| it.access == Access::Writes && it.path.is_dir());
+    if !settings.args.quiet {
+        warn_about_state_directory(&written, &settings.state_dir);
+    }
     let home = std::env::var_os("HOME").and_then(|home| Path::new(&home).canonicalize().ok());
     let too_much = written.iter().try_for_each(|it| reject_parent_of_home(it, home.as_deref()));
     let mut directories = outermost(written);
@@ -95,7 +98,7 @@ pub async fn save_before(
     let before = run_save(job, settings.args.quiet, signals).await?;
     grant_access(&*before.backend, before.copies.iter().map(|(_, copy)| copy.clone()).collect())
         .await;
-    warn_about_gaps(&before, &settings.state_dir, settings.args.quiet)?;
+    warn_about_gaps(&before)?;
     Ok(before)
 }
 
@@ -113,6 +116,18 @@ impl SavedState {
             // Closing the store can take a moment, and must not delay the run.
             std::thread::spawn(move || packs.close());
         }
+    }
+}
+
+/// Prints a note if steps can write to the state directory, which stores the permissions of reruns.
+fn warn_about_state_directory(written: &[BoundDirectory], state_dir: &Path) {
+    let Ok(state_dir) = state_dir.canonicalize() else { return };
+    if let Some(bound) = written.iter().find(|bound| state_dir.starts_with(&bound.path)) {
+        terminal::note(&format!(
+            "the state directory is inside {}, so steps can delete saved files and give later runs \
+             access to this machine; --state-dir selects another directory",
+            bound.path.display()
+        ));
     }
 }
 
@@ -279,7 +294,7 @@ impl SaveJob {
 
 /// Tells the user which files could not be saved before the run. With `--protect strict`, this is
 /// an error.
-fn warn_about_gaps(before: &SavedState, state_dir: &Path, quiet: bool) -> Result<(), Failure> {
+fn warn_about_gaps(before: &SavedState) -> Result<(), Failure> {
     let limits = &before.limits;
     let mut gaps = Vec::new();
     for (path, saved) in &before.saved {
@@ -316,16 +331,6 @@ fn warn_about_gaps(before: &SavedState, state_dir: &Path, quiet: bool) -> Result
     }
     for gap in gaps {
         terminal::note(&format!("{gap}; changes to these files cannot be undone"));
-    }
-    let inside = before.saved.iter().find(|(path, _)| {
-        state_dir.canonicalize().is_ok_and(|state_dir| state_dir.starts_with(path))
-    });
-    if let Some((path, _)) = inside.filter(|_| !quiet) {
-        terminal::note(&format!(
-            "the state directory is inside {}: a step that deletes all files there also deletes the saved files; \
-             --state-dir selects another directory",
-            path.display()
-        ));
     }
     Ok(())
 }

@@ -98,6 +98,12 @@ pub fn writable_directories(submission: &Submission) -> Vec<PathBuf> {
     bound.filter(|it| it.access == Access::Writes && !it.is_copied).map(|it| it.path).collect()
 }
 
+/// Returns the local directory of a workspace, unless the run uses a copy of it.
+pub fn find_uncopied_directory(submission: &Submission, workspace: &str) -> Option<PathBuf> {
+    let mut bound = bound_directories(submission).into_iter();
+    bound.find(|it| it.name == workspace && !it.is_copied).map(|it| it.path)
+}
+
 /// Makes a run use the directory `path` for a workspace, instead of the directory that is bound to
 /// it.
 pub fn bind_workspace(submission: &mut Submission, workspace: &str, path: &Path) {

@@ -24,6 +24,7 @@ use crate::claims::claim_directories;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::is_secret_flag;
 use crate::policy::{add_workspaces, create_policy};
+use crate::protect::find_uncopied_directory;
 use crate::run::backend::BackendConfig;
 use crate::run::{RunSettings, bound_directories, execute, prepare};
 use crate::{input, pipelines_as_code, random, terminal};
@@ -168,8 +169,17 @@ pub fn rerun(
         Failure::new(Exit::Usage, format!("the request of run {} was not stored", run.id))
             .hint("use `tenon run` with the original files instead")
     })?;
-    let StoredRequest { mut original, backend, kube, image_map, policy, protect } = request;
+    let StoredRequest { mut original, backend, kube, image_map, mut policy, protect } = request;
     let asked = parse_changes(args)?;
+    // The stored policy lets steps mount each bound directory. If `-w` replaces a directory, remove
+    // its entry. A second entry from the user's own `--allow-host-path` stays.
+    let replaced = asked.workspaces.iter().map(|(name, _)| name);
+    for path in replaced.filter_map(|name| find_uncopied_directory(&original.submission, name)) {
+        let allowed = &mut policy.allow_host_path;
+        if let Some(position) = allowed.iter().rposition(|entry| Path::new(entry) == path) {
+            allowed.remove(position);
+        }
+    }
     rebind(asked.front, &asked.workspaces, &mut original.submission.run)?;
     if let Some(mode) = args.cache.mode() {
         original.submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.to_owned());

@@ -8,6 +8,7 @@ mod change_classifier;
 mod file_state;
 mod file_watcher;
 mod history_limit;
+mod pinned_config;
 mod run_process;
 mod run_reports;
 mod watched_paths;
@@ -24,6 +25,7 @@ use self::change_classifier::{ChangeClassifier, RunEnd};
 use self::file_state::FileChange;
 use self::file_watcher::FileWatcher;
 use self::history_limit::HistoryLimit;
+use self::pinned_config::PinnedConfig;
 use self::run_process::RunProcess;
 use self::run_reports::RunReport;
 use self::watched_paths::{WatchedPaths, find_inputs};
@@ -54,6 +56,7 @@ pub fn watch_files(
         let mut session = WatchSession {
             bound: resolve_directories(args),
             working_dir: std::env::current_dir().ok(),
+            config: PinnedConfig::current(),
             files,
             classifier: ChangeClassifier::default(),
             history: HistoryLimit::new(state_dir),
@@ -104,6 +107,7 @@ struct WatchSession {
     bound: Vec<PathBuf>,
     /// The path that the working directory had when the user started the command.
     working_dir: Option<PathBuf>,
+    config: PinnedConfig,
     files: FileWatcher,
     classifier: ChangeClassifier,
     history: HistoryLimit,
@@ -142,6 +146,13 @@ impl WatchSession {
     async fn run_once(&mut self) -> Result<Option<Trigger>, Failure> {
         self.bound.iter().try_for_each(|path| crate::protect::check_bound_directory(path))?;
         if !self.enter_working_directory()? {
+            return Ok(None);
+        }
+        if let Some(change) = self.config.describe_change() {
+            terminal::note(&format!(
+                "no run starts: {change}; a step may have caused this, so check the files before you \
+                 start the command again"
+            ));
             return Ok(None);
         }
         let mut process = RunProcess::start()?;
