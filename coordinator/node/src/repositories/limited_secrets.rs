@@ -81,8 +81,10 @@ impl Handle {
     }
 
     /// Applies the current limits of a repository's Secrets to a new run. A rerun or a nested run has
-    /// the copies of an earlier run, which may have started before the limits were set. Fails if
-    /// the run has a Secret or the token of a repository that has left the run's namespace.
+    /// the copies of an earlier run, which may have started before the limits were set.
+    ///
+    /// Fails if the run uses its repository's Secrets or token, and the repository was moved to
+    /// another namespace or removed.
     pub(crate) async fn apply_secret_limits(
         &self,
         prepared: &mut PreparedRun,

@@ -1,7 +1,7 @@
 //! Checks that the name of a repository still means what it meant when a delivery or run began.
 //!
-//! The Secrets and permissions of a repository are stored under its name. The repository can move to
-//! another namespace at any time, and another repository can get its name after a removal.
+//! The Secrets and permissions of a repository are stored under its name. While a run is being
+//! started, an operator can move the repository, or remove it and give its name to another one.
 
 use tenon_engine::VerifiedOrigin;
 use tenon_fault::{Fault, Result, codes};
@@ -33,7 +33,7 @@ impl Handle {
     }
 }
 
-/// Returns the error for a run that needs credentials of a repository that has left its namespace.
+/// Creates the error that denies a run the Secrets and tokens of a moved or removed repository.
 pub(super) fn repository_has_left(name: &str, namespace: &str) -> Fault {
     let message = format!(
         "the repository {name} was moved or removed, so runs in the namespace {namespace} no longer \

@@ -59,7 +59,8 @@ pub(super) struct Database {
     db: Option<sled::Db>,
     file: File,
     values: Arc<ValueFile>,
-    /// Whether an older version has stored large values in sled itself.
+    /// Whether sled contains values that belong in the [`ValueFile`]. Older versions of Tenon stored
+    /// all values in sled.
     has_large_inline_values: bool,
     /// The number of the latest batch.
     batch: Mutex<u64>,
@@ -306,7 +307,7 @@ impl Database {
     pub fn close(self) {}
 
     /// Marks the database directory for deletion once its last reader is done. Deleting it earlier
-    /// would break reads, because sled opens the files of large pages lazily. If the deletion
+    /// would break reads, because sled opens its files in `blobs/` on demand. If the deletion
     /// fails, the next process cleans up.
     pub fn remove_when_closed(&self) {
         self.is_obsolete.store(true, Ordering::Relaxed);

@@ -53,8 +53,8 @@ struct Inner {
 /// The thresholds that trigger the next check for reclaimable disk space. The check reads all data,
 /// so it only runs after many changes.
 struct SpaceCheck {
-    /// The amount of data that must still change before the next check, in the unit of
-    /// [`count_units`].
+    /// How much data must still change before the next check for reclaimable space. Each changed key
+    /// counts as 1, and so does each KiB of replaced or deleted large values.
     changes_left: u64,
     /// The disk usage in bytes below which the check for reclaimable space is skipped.
     min_bytes: u64,

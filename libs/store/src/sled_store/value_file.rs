@@ -2,7 +2,7 @@
 //!
 //! Sled 0.34 does not enforce the size limit of its cache. It can keep about 16,000 pages with 16
 //! values each before it evicts one, and it ignores the size of pages above 128 KiB. Therefore, sled
-//! stores only small values, and references to the large ones.
+//! stores only values of up to 1 KiB. For a larger value, it stores a reference into this file.
 //!
 //! The file contains the large values without separators. It only grows, until the store copies its
 //! content to a new database directory. A reference consists of [`MARKER`], the offset (8 bytes),
@@ -61,8 +61,8 @@ pub(super) struct ValueFile {
 }
 
 impl ValueFile {
-    /// Opens the file in a database directory. Creates it if the directory is new, or was written
-    /// by a version without this file.
+    /// Opens the file in a database directory. Creates the file if it is missing, as in a new
+    /// database or in one that an older version of Tenon has written.
     pub fn open(disk: &dyn Disk, dir: &Path) -> io::Result<ValueFile> {
         let path = dir.join(FILE_NAME);
         let file = match disk.open_write(&path) {
@@ -73,7 +73,8 @@ impl ValueFile {
         Ok(ValueFile { end: AtomicU64::new(file.len()?), file })
     }
 
-    /// Appends the large values of `changes` to the file, and replaces them with references.
+    /// Appends each value above [`MAX_INLINE_BYTES`] to the file. In `changes`, replaces the value
+    /// with its position in the file, encoded as a [`Reference`].
     ///
     /// The values are synced, because sled can write the references to the disk at any time.
     pub fn move_large_values(&self, changes: &mut [Change]) -> io::Result<()> {

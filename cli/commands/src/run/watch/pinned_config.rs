@@ -1,8 +1,9 @@
 //! Keeps steps from giving more rights to the next run of `tenon run --watch`.
 //!
-//! Each run reads the config files again. A project's `tenon.toml` needs trust after each change,
-//! but a step could edit the file of `--config`. It could also delete `.git` and `tenon.toml`, so
-//! that the trusted file of an enclosing project applies.
+//! Each run reads the config files again. No run starts after either of these changes, because a
+//! step could have made them:
+//! - The file that `--config` names was edited. Tenon uses this file without `tenon trust`.
+//! - `.git` and `tenon.toml` were deleted, so that an enclosing project's `tenon.toml` applies.
 
 use std::path::PathBuf;
 
