@@ -16,10 +16,11 @@ use tenon_client::proxy::hide_password;
 use tenon_reporter::pretty::escape_controls;
 use toml::de::{DeTable, DeValue};
 
+use super::defaults::variable_name;
 use super::harmless_keys::{Effect, effect_of};
+use super::values::format_values;
 use super::{
-    ConfigFile, format_values, is_configurable, parse_file, replace_private_file, step_inputs,
-    user_config_dir, variable_name,
+    ConfigFile, is_configurable, parse_file, replace_private_file, step_inputs, user_config_dir,
 };
 use crate::args::TrustProjectArgs;
 use crate::exit::{Exit, Failure};

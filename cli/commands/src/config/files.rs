@@ -1,0 +1,147 @@
+//! Finds, reads and writes config files.
+
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tenon_tekton::load::Source;
+use toml::de::{DeTable, DeValue};
+
+use super::defaults::expand_home_in_path;
+use crate::exit::{Exit, Failure};
+use crate::input::{self, ProjectDirectory, project_config};
+
+/// The content of a config file.
+pub struct ConfigFile {
+    pub(super) source: Arc<Source>,
+    /// The project to which the file belongs, or `None` if the user controls the file.
+    pub(super) project: Option<ProjectDirectory>,
+}
+
+impl ConfigFile {
+    /// Reads the config file of the current project, if there is one.
+    fn read_of_project() -> Result<Option<ConfigFile>, Failure> {
+        let path = project_config::find_file();
+        let root = path.parent().unwrap_or(&path);
+        let read = || {
+            path.symlink_metadata()?;
+            let text = ProjectDirectory::containing(root)?.read_text(&path)?;
+            Ok((text, Some(ProjectDirectory::open(root)?)))
+        };
+        ConfigFile::new(&path, read()).map_err(|failure| {
+            if path.is_symlink() {
+                return failure.hint(format!("to read it anyway, use --config {}", path.display()));
+            }
+            failure
+        })
+    }
+
+    /// Reads a config file that the user controls.
+    fn read(path: &Path) -> Result<Option<ConfigFile>, Failure> {
+        ConfigFile::new(path, input::read_text(path).map(|text| (text, None)))
+    }
+
+    fn new(
+        path: &Path,
+        content: io::Result<(String, Option<ProjectDirectory>)>,
+    ) -> Result<Option<ConfigFile>, Failure> {
+        match content {
+            Ok((text, project)) => Ok(Some(ConfigFile {
+                source: Arc::new(Source { name: path.display().to_string(), text: text.into() }),
+                project,
+            })),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => {
+                let failure =
+                    Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()));
+                let home = std::env::var("HOME").unwrap_or_default();
+                let is_others = error.kind() == std::io::ErrorKind::PermissionDenied
+                    && home.len() > 1
+                    && path.starts_with(&home);
+                Err(match is_others {
+                    true => failure.hint(format!(
+                        "HOME is {home}, which belongs to another user: `sudo -H` and `su -` set HOME to the right directory"
+                    )),
+                    false => failure,
+                })
+            }
+        }
+    }
+
+    /// Returns the position of a key as `FILE:LINE`, or `None` if this file does not set the key.
+    /// `command` selects the TOML table, such as `["runs", "prune"]`. It is empty for global options.
+    pub(super) fn find_key(&self, command: &[impl AsRef<str>], key: &str) -> Option<String> {
+        let top = DeTable::parse(&self.source.text).ok()?;
+        let table = command.iter().try_fold(top.get_ref(), |table, name| {
+            match table.get(name.as_ref())?.get_ref() {
+                DeValue::Table(inner) => Some(inner),
+                _ => None,
+            }
+        })?;
+        let found = table.get(key)?.span();
+        let before = self.source.text.get(..found.start)?;
+        Some(format!("{}:{}", self.source.name, before.matches('\n').count() + 1))
+    }
+}
+
+/// Returns `$XDG_CONFIG_HOME`, or else `~/.config`.
+pub fn user_config_dir() -> Option<PathBuf> {
+    let dir = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    dir("XDG_CONFIG_HOME").or_else(|| dir("HOME").map(|home| home.join(".config")))
+}
+
+/// Atomically replaces a file with one that only its owner can read.
+pub fn replace_private_file(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    }
+    let temporary = path.with_extension(crate::random::new_id().to_string());
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written
+        .and_then(|()| fs::rename(&temporary, path))
+        .inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+/// Reads all existing config files. If several files set the same key, the value in the first file
+/// is used.
+pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
+    let config = user_config_dir();
+    if let Some(path) = explicit_config_file() {
+        let missing = || {
+            let message = format!("--config {}: the file does not exist", path.display());
+            Failure::new(Exit::Usage, message)
+        };
+        return Ok(vec![ConfigFile::read(&path)?.ok_or_else(missing)?]);
+    }
+    let own = config.map(|config| config.join("tenon/config.toml"));
+    let all = Some(PathBuf::from("/etc/tenon/config.toml"));
+    let mut files = Vec::from_iter(ConfigFile::read_of_project()?);
+    for path in [own, all].into_iter().flatten() {
+        files.extend(ConfigFile::read(&path)?);
+    }
+    Ok(files)
+}
+
+/// Returns the path of the config file from `--config` or `TENON_CONFIG`. This function searches
+/// the arguments itself, because the file must be read before clap can parse them.
+pub fn explicit_config_file() -> Option<PathBuf> {
+    find_config_option().map(expand_home_in_path)
+}
+
+fn find_config_option() -> Option<PathBuf> {
+    let mut arguments = std::env::args_os().skip(1);
+    while let Some(argument) = arguments.next() {
+        match argument.to_str() {
+            Some("--") => break,
+            Some("--config") => return arguments.next().map(PathBuf::from),
+            Some(text) if text.starts_with("--config=") => {
+                return text.split_once('=').map(|(_, path)| PathBuf::from(path));
+            }
+            _ => {}
+        }
+    }
+    std::env::var_os("TENON_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from)
+}
