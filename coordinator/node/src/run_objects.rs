@@ -8,7 +8,7 @@ use tenon_common::children;
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Result, codes};
-use tenon_replica::command::Cancel;
+use tenon_replica::command::{Cancel, MetadataChange};
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
@@ -117,10 +117,15 @@ impl Handle {
         Ok(Some(to_run_objects(&record, objects)))
     }
 
-    /// Returns the size in bytes of the changes that clients have made to the metadata of one object
-    /// of a run. Blocks the thread.
-    pub fn metadata_change_bytes(&self, run: RunId, kind: &str, name: &str) -> Result<usize> {
-        Ok(self.require_member()?.objects.metadata_change_bytes(run, kind, name)?)
+    /// Returns the changes that clients have made to the metadata of one object of a run. Blocks
+    /// the thread.
+    pub fn metadata_change_of(
+        &self,
+        run: RunId,
+        kind: &str,
+        name: &str,
+    ) -> Result<Option<MetadataChange>> {
+        Ok(self.require_member()?.objects.metadata_change_of(run, kind, name)?)
     }
 
     /// Finds the run to which a PipelineRun, TaskRun, CustomRun or Pod belongs. If several runs

@@ -464,6 +464,22 @@ async fn the_active_runs_of_a_namespace_share_a_limit_for_large_annotations() {
 }
 
 #[tokio::test]
+async fn many_small_changes_of_annotations_add_up_to_a_large_one() {
+    let server =
+        Server::start(Limits { namespace_object_bytes: 10_000, ..Limits::default() }).await;
+    assert_eq!(server.post(RUNS, &run("a")).await.status, 201);
+    // The text of these annotations is short, but each needs about 80 bytes of memory.
+    for (keys, expected) in [(0..150, 200), (150..300, 413)] {
+        let annotations: Value = keys.map(|key| (key.to_string(), "")).collect();
+        let patch = json!({"metadata": {"annotations": annotations}}).to_string();
+        let content_type = "content-type: application/merge-patch+json\r\n";
+        let response = server.ask("PATCH", &format!("{RUNS}/a"), content_type, &patch).await;
+        assert_eq!(response.status, expected, "{response:?}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_full_namespace_only_accepts_changes_that_do_not_grow_it() {
     let server =
         Server::start(Limits { namespace_object_bytes: 38_000, ..Limits::default() }).await;

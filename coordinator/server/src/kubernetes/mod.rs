@@ -7,6 +7,7 @@
 mod cache;
 mod claims;
 mod errors;
+mod initial_objects;
 mod list;
 mod logs;
 mod namespaces;

@@ -208,8 +208,9 @@ async fn check_room_for_metadata(
     // Small changes, such as those of Tekton Chains, must work even if runs inherit much metadata.
     let (node, kind, name) = (call.state.api.node.clone(), at.kind.kind, at.name.clone());
     let run = fields::run_id(&run.id)?;
-    let earlier = blocking(move || node.metadata_change_bytes(run, kind, &name)).await?;
-    if earlier + growth <= SMALL_METADATA_BYTES {
+    let earlier = blocking(move || node.metadata_change_of(run, kind, &name)).await?;
+    let earlier_bytes = earlier.map_or(0, |change| estimate_size(&serde_json::json!(change)));
+    if earlier_bytes + growth <= SMALL_METADATA_BYTES {
         return Ok(());
     }
     let per_namespace = call.state.api.limits.namespace_object_bytes;

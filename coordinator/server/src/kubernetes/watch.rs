@@ -1,7 +1,6 @@
 //! Handles `watch` requests: sends the current objects, and then their changes, until the client
 //! disconnects.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::KubernetesCall;
 use super::cache::{CacheChange, CachedObject, WatchCache, WatchGuard};
 use super::errors::{KubernetesError, Result};
+use super::initial_objects::{InitialObjects, ObjectFreed};
 use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
 use super::responses::{content, current_time};
 use crate::access::{Account, StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_until_invalid};
@@ -50,7 +50,7 @@ pub struct Watcher {
     is_first: bool,
     /// The unsent objects that already existed when the watch started. If the client asked for it,
     /// they are followed by a bookmark event with the version `ends_initial`.
-    initial: VecDeque<Arc<CachedObject>>,
+    initial: InitialObjects,
     ends_initial: Option<ResourceVersion>,
     /// The token for the next page of initial objects, or an empty string after the last page.
     next_page: String,
@@ -86,7 +86,7 @@ impl Watcher {
             account: call.parts.extensions.get().cloned(),
             next_page: String::new(),
             is_first: true,
-            initial: VecDeque::new(),
+            initial: InitialObjects::default(),
             ends_initial: None,
             position: 0,
             after: 0,
@@ -108,29 +108,49 @@ impl Watcher {
                 if watcher.wanted.options.send_initial_events {
                     watcher.ends_initial = Some(page.version);
                 }
-                (watcher.position, watcher.initial) = (page.end, page.items.into());
-                watcher.next_page = page.next;
+                (watcher.position, watcher.next_page) = (page.end, page.next);
+                watcher.set_initial(page.items)?;
             }
         }
         Ok(watcher)
     }
 
-    /// Reads the next page of existing objects. The client is charged for the objects that the watch
-    /// cache does not hold anyway.
+    /// Reads the next page of existing objects.
     async fn read_current(&self, limit: Option<usize>) -> Result<ListPage> {
-        let (node, cache, account) = (self.node.clone(), self.cache.clone(), self.account.clone());
+        let (node, cache) = (self.node.clone(), self.cache.clone());
         let (wanted, after) = (self.wanted.clone(), self.next_page.clone());
-        let read = blocking(move || {
-            let page = read_page(&node, &cache, &wanted, limit, &after);
-            if let (Ok(page), Some(account)) = (&page, account) {
-                let own = page.items.iter().filter(|object| Arc::strong_count(object) == 1);
-                account.reserve(own.map(|object| object.size).sum())?;
-            }
-            Ok(page)
-        });
+        let read = blocking(move || Ok(read_page(&node, &cache, &wanted, limit, &after)));
         match &self.account {
             Some(account) => account.thread_limit().scope(read).await?,
             None => read.await?,
+        }
+    }
+
+    /// Queues existing objects. The client is charged for those that the watch cache does not hold.
+    fn set_initial(&mut self, objects: Vec<Arc<CachedObject>>) -> Result<()> {
+        let initial = InitialObjects::new(objects);
+        if let Some(account) = &self.account {
+            account.reserve(initial.own_bytes())?;
+        }
+        self.initial = initial;
+        Ok(())
+    }
+
+    /// Returns the next object that existed when the watch started, or `None` after the last one.
+    async fn next_initial(&mut self) -> Result<Option<Arc<CachedObject>>, Status> {
+        loop {
+            let object = self.initial.pop().map_err(|ObjectFreed| {
+                let since = self.cache.read(|state| state.since());
+                since.map_or_else(Status::internal, slow_client_status)
+            })?;
+            if object.is_some() || self.next_page.is_empty() {
+                return Ok(object);
+            }
+            let queued = self.read_current(None).await.and_then(|page| {
+                self.next_page = page.next;
+                self.set_initial(page.items)
+            });
+            queued.map_err(|error| Status::internal(error.code()))?;
         }
     }
 
@@ -165,13 +185,13 @@ impl Watcher {
         if call.is_web_socket() && !is_one {
             // The Tekton Dashboard always reconnects with the version of its first list. Any new
             // object makes it request the list again.
-            self.initial = items.into_iter().take(1).collect();
+            self.set_initial(items.into_iter().take(1).collect())?;
         } else if is_one && !items.is_empty() {
             let is_news = |shown: &Arc<CachedObject>| {
                 let own = shown.value["metadata"]["resourceVersion"].as_str().unwrap_or_default();
                 ResourceVersion::parse(own).ok().flatten() > Some(version)
             };
-            self.initial = items.into_iter().filter(is_news).collect();
+            self.set_initial(items.into_iter().filter(is_news).collect())?;
         } else {
             return Err(Status::expired(version, ResourceVersion::complete(since)).into());
         }
@@ -184,20 +204,10 @@ impl Watcher {
             if self.is_over || self.shutdown.is_cancelled() {
                 return None;
             }
-            if let Some(shown) = self.initial.pop_front() {
-                return Some(self.line(WatchEventType::Added, &shown));
-            }
-            if !self.next_page.is_empty() {
-                match self.read_current(None).await {
-                    Ok(page) => (self.initial, self.next_page) = (page.items.into(), page.next),
-                    Err(error) => {
-                        self.is_over = true;
-                        return Some(line(&WatchEventWriter::error(&Status::internal(
-                            error.code(),
-                        ))));
-                    }
-                }
-                continue;
+            match self.next_initial().await {
+                Ok(Some(object)) => return Some(self.line(WatchEventType::Added, &object)),
+                Ok(None) => {}
+                Err(status) => return Some(self.fail(&status)),
             }
             if let Some(version) = self.ends_initial.take() {
                 return Some(line(&self.watch.bookmark(version, true)));
@@ -207,10 +217,7 @@ impl Watcher {
                 match self.read_change(known) {
                     Ok(None) => continue,
                     Ok(line) => return line,
-                    Err(status) => {
-                        self.is_over = true;
-                        return Some(line(&WatchEventWriter::error(&status)));
-                    }
+                    Err(status) => return Some(self.fail(&status)),
                 }
             }
             if self.wanted.options.bookmarks && Instant::now() >= self.bookmark_at {
@@ -239,6 +246,12 @@ impl Watcher {
         }
     }
 
+    /// Ends the watch, and returns the event that tells the client why.
+    fn fail(&mut self, status: &Status) -> Bytes {
+        self.is_over = true;
+        line(&WatchEventWriter::error(status))
+    }
+
     /// Returns the watch event for the next change in the cache, if it concerns the client. Reading
     /// one change at a time lets the cache free the changes that a slow client has not reached.
     fn read_change(&mut self, known: u64) -> Result<Option<Bytes>, Status> {
@@ -255,11 +268,7 @@ impl Watcher {
                 self.position = next;
                 Ok(change.and_then(|change| self.encode_change(&change)))
             }
-            Ok(Err(since)) => {
-                let missed = "some changes are no longer available, because the client has read \
-                              them too slowly";
-                Err(Status::expired(missed, ResourceVersion::complete(since)))
-            }
+            Ok(Err(since)) => Err(slow_client_status(since)),
             Err(fault) => Err(Status::internal(fault)),
         }
     }
@@ -289,6 +298,14 @@ impl Watcher {
             false => shown.event_text((change, kind.version, self.format), write),
         }
     }
+}
+
+/// Returns the error that makes a client start again. The watch cache has all changes after the log
+/// index `since`.
+fn slow_client_status(since: u64) -> Status {
+    let missed =
+        "some changes are no longer available, because the client has read them too slowly";
+    Status::expired(missed, ResourceVersion::complete(since))
 }
 
 fn line(event: &serde_json::Value) -> Bytes {

@@ -118,9 +118,14 @@ impl Objects {
         failure.map_or(Ok(changes), Err)
     }
 
-    /// Returns the size in bytes of the stored metadata changes of one object of a run.
-    pub fn metadata_change_bytes(&self, run: RunId, kind: &str, name: &str) -> Result<usize> {
-        Ok(self.get(&stored_key(run, kind, name))?.map_or(0, |record| record.content.len()))
+    /// Returns the stored metadata changes of one object of a run.
+    pub fn metadata_change_of(
+        &self,
+        run: RunId,
+        kind: &str,
+        name: &str,
+    ) -> Result<Option<MetadataChange>> {
+        self.metadata_change(&stored_key(run, kind, name))
     }
 
     fn metadata_change(&self, key: &ObjectKey) -> Result<Option<MetadataChange>> {

@@ -74,7 +74,7 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
     let mut found = Vec::new();
     let mut names = BTreeSet::new();
     let mut bytes = 0;
-    let changed = add_runs_with_same_name(node, changed)?;
+    let changed = add_runs_with_same_name(changed, |key| node.find_run_of_object(key))?;
     for (at, changed) in changed {
         let known = found.len();
         match changed {
@@ -123,14 +123,14 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
 /// Adds a change for each run that has the name of a deleted run, because it may have become
 /// visible again. Each run stays in the list once, with the log index of its latest change.
 fn add_runs_with_same_name(
-    node: &Handle,
     changed: Vec<(u64, ChangedSubject)>,
+    find_run: impl Fn(&ObjectKey) -> Result<Option<RunId>>,
 ) -> Result<Vec<(u64, ChangedSubject)>> {
     let mut all = Vec::new();
     let mut last_position = BTreeMap::new();
     for (at, subject) in changed {
         let visible = match &subject {
-            ChangedSubject::Removed { key, .. } => node.find_run_of_object(key)?,
+            ChangedSubject::Removed { key, .. } => find_run(key)?,
             _ => None,
         };
         for subject in [subject].into_iter().chain(visible.map(ChangedSubject::Run)) {
@@ -257,4 +257,19 @@ fn namespace_objects(node: &Handle, name: String, newest_index: u64) -> SourceOb
 fn load_claims(node: &Handle, newest_index: u64) -> Result<SourceObjects> {
     let objects = claims::read_all(node)?;
     Ok(SourceObjects { source: ObjectSource::Claims, newest_index, objects, is_over: false })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_is_loaded_once_if_many_runs_with_its_name_are_removed() {
+        let id = |number: u64| RunId(ulid::Ulid(number.into()));
+        let key = Arc::new(ObjectKey::new("PipelineRun", "default", "nightly"));
+        let removal = |at: u64| (at, ChangedSubject::Removed { run: id(at), key: key.clone() });
+        let changes = add_runs_with_same_name((1..=3).map(removal).collect(), |_| Ok(Some(id(9))));
+        let remaining_run = (3, ChangedSubject::Run(id(9)));
+        assert_eq!(changes.unwrap(), [removal(1), removal(2), removal(3), remaining_run]);
+    }
 }

@@ -143,6 +143,15 @@ fn large_ended_runs_are_evicted_early() {
 }
 
 #[test]
+fn the_size_of_an_object_includes_the_memory_of_its_small_maps() {
+    let size =
+        |item: Value| CachedObject::new(vec![item; 1000].into(), ResourceVersion::complete(1)).size;
+    // The first node of a map has room for eleven entries.
+    let node_bytes = 11 * (size_of::<String>() + size_of::<Value>());
+    assert!(size(json!({"a": 0})) - size(json!(0)) >= 1000 * node_bytes);
+}
+
+#[test]
 fn an_event_text_that_is_much_larger_than_its_object_is_not_cached() {
     for (content, expected_writes) in [("x", 1), ("\u{1}", 2)] {
         let value = object("TaskRun", "a", "1", &content.repeat(10_000));
