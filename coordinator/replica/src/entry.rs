@@ -11,6 +11,8 @@
 //! it finds an unknown version or command, it stops with an error. If it continued, its state would
 //! differ from that of the other coordinators.
 
+use serde::Deserialize as _;
+
 use crate::command::Command;
 
 /// The current version of the format of log entries and commands.
@@ -76,6 +78,14 @@ pub fn encode_proposal(id: RequestId, command: &Command) -> Vec<u8> {
     out[20..24].copy_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend_from_slice(bytes);
     out
+}
+
+/// Fails if the command in an encoded proposal cannot be decoded again, for example because it is
+/// nested too deeply.
+pub fn check_proposal(proposal: &[u8]) -> serde_json::Result<()> {
+    // Binary data can follow the JSON text, so the end of the input is not checked.
+    let mut json = serde_json::Deserializer::from_slice(proposal.get(24..).unwrap_or_default());
+    Command::deserialize(&mut json).map(drop)
 }
 
 /// Combines encoded commands into one log entry.

@@ -20,6 +20,7 @@ mod fault;
 mod grpc;
 mod http;
 mod identity;
+mod json_response;
 mod kubernetes;
 mod logs;
 mod overview;

@@ -261,3 +261,36 @@ async fn an_object_that_could_not_be_read_again_is_not_stored() {
     assert_eq!(list.status, 200, "{list:?}");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_private_key_of_the_json_library_is_an_ordinary_key() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    // Tenon stores keys in sorted order, and the library only recognises this one in first place.
+    let affinity = r#"{"z": 1, "$serde_json::private::RawValue": "x"}"#;
+    let template = format!(r#""spec":{{"podTemplate": {{"affinity": {affinity}}}, "#);
+    let manifest = repeating_run(1).replace(r#""spec":{"#, &template);
+    let accepted = node.post("/v1/runs", json!({"manifest": manifest})).await;
+    assert_eq!(accepted.status / 100, 2, "{accepted:?}");
+
+    node.stop().await;
+    node.restart().await;
+    let stored = node.get("/apis/tekton.dev/v1/namespaces/default/taskruns/large").await.json();
+    let expected = json!({"z": 1, "$serde_json::private::RawValue": "x"});
+    assert_eq!(stored["spec"]["podTemplate"]["affinity"], expected);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_could_not_be_decoded_never_reaches_the_log() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let mut prepared = prepare_run(&repeating_run(1), "default");
+    let RunObject::TaskRun(task_run) = &mut prepared.submission.run else { panic!("no TaskRun") };
+    let deep = (0..128).fold(json!(1), |inner, _| json!({"a": inner}));
+    task_run.spec.pod_template.get_or_insert_default().affinity = deep;
+    let origin = crate::support::manual_origin("default");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let refused = node.handle().submit_run(prepared, origin, None, false, deadline).await;
+    assert_eq!(refused.err().unwrap().code(), "too-large/submission");
+    node.submit().await;
+    node.stop().await;
+}

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use axum::{Json, Router};
 use tenon_client::Access;
 use tenon_server::access::now;
 use tenon_signin::SignIn;
@@ -39,7 +39,8 @@ impl World {
     async fn start(refresh_error: Option<&'static str>) -> World {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}", listener.local_addr().unwrap());
-        let discovery = Json(json!({
+        let body = |value: Value| ([("content-type", "application/json")], value.to_string());
+        let discovery = body(json!({
             "issuer": issuer,
             "authorization_endpoint": format!("{issuer}/authorize"),
             "token_endpoint": format!("{issuer}/token"),
@@ -48,13 +49,13 @@ impl World {
         }));
         let (refresh_error, current) = watch::channel(refresh_error);
         let token = async move || match *current.borrow() {
-            Some(error) => (StatusCode::BAD_REQUEST, Json(json!({"error": error}))),
-            None => (StatusCode::OK, Json(json!({"access_token": "a"}))),
+            Some(error) => (StatusCode::BAD_REQUEST, body(json!({"error": error}))),
+            None => (StatusCode::OK, body(json!({"access_token": "a"}))),
         };
         let routes = Router::new()
             .route("/.well-known/openid-configuration", get(discovery))
             .route("/token", post(token))
-            .route("/userinfo", get(Json(json!({"sub": "17", "groups": ["staff"]}))));
+            .route("/userinfo", get(body(json!({"sub": "17", "groups": ["staff"]}))));
         let mut provider = JoinSet::new();
         provider.spawn(axum::serve(listener, routes).into_future());
 

@@ -75,6 +75,9 @@ pub enum RequestError {
         /// The maximum size of a command in bytes.
         limit: usize,
     },
+    /// The command could not be decoded from the Raft log. The value is the error of the decoder.
+    #[error("the request cannot be stored, because it is nested too deeply: {0}")]
+    Unreadable(String),
     /// The coordinator with this name runs an older release that does not support the command.
     #[error("coordinator {0} has an older release that does not support this request")]
     OldMember(String),
@@ -92,7 +95,9 @@ impl RequestError {
             RequestError::Deadline => codes::DEADLINE_UNCONFIRMED,
             RequestError::NoKey => codes::INVALID_NO_SECRETS_KEY,
             RequestError::Conversion(_) => codes::INVALID_FOR_CLUSTER,
-            RequestError::TooLarge { .. } => codes::TOO_LARGE_SUBMISSION,
+            RequestError::TooLarge { .. } | RequestError::Unreadable(_) => {
+                codes::TOO_LARGE_SUBMISSION
+            }
             RequestError::OldMember(_) => codes::CONFLICT_OLD_MEMBER,
             RequestError::Stopping => codes::UNAVAILABLE_STOPPING,
         }

@@ -6,7 +6,7 @@ use super::command_time::correct_command_time;
 use super::timers::READ_RETRY_MS;
 use super::{CloseReason, Coordinator, Output, OwnProposal, PendingRead, Request, RequestError};
 use crate::command::Command;
-use crate::entry::{RequestId, encode_proposal};
+use crate::entry::{RequestId, check_proposal, encode_proposal};
 use crate::waiting::Token;
 
 /// How long the leader pauses its own proposals after one of them is dropped, in milliseconds.
@@ -31,6 +31,12 @@ impl Coordinator {
         let (bytes, limit) = (proposal.len(), self.options.max_proposal_bytes);
         if bytes > limit {
             self.outputs.push(Output::Answer(token, Err(RequestError::TooLarge { bytes, limit })));
+            return;
+        }
+        // A committed entry that cannot be decoded would stop every coordinator.
+        if let Err(error) = check_proposal(&proposal) {
+            let unreadable = RequestError::Unreadable(error.to_string());
+            self.outputs.push(Output::Answer(token, Err(unreadable)));
             return;
         }
         self.proposals.add(id, token, proposal.clone(), self.steady, deadline);

@@ -55,19 +55,19 @@ pub async fn compress(response: Response) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use axum::Json;
     use axum::response::IntoResponse;
 
     use super::*;
+    use crate::json_response::json;
 
     #[tokio::test]
     async fn large_json_is_compressed() {
-        let large = compress(Json(vec!["task"; 1000]).into_response()).await;
+        let large = compress(json(&vec!["task"; 1000])).await;
         assert_eq!(large.headers()[header::CONTENT_ENCODING], "gzip");
         assert!(large.into_body().collect().await.unwrap().to_bytes().len() < 200);
-        let huge = compress(Json("x".repeat(MAX_INLINE_BYTES)).into_response()).await;
+        let huge = compress(json(&"x".repeat(MAX_INLINE_BYTES))).await;
         assert_eq!(huge.headers()[header::CONTENT_ENCODING], "gzip");
-        let small = compress(Json("task").into_response()).await;
+        let small = compress(json(&"task")).await;
         assert!(small.headers().get(header::CONTENT_ENCODING).is_none());
         let text = compress("x".repeat(5000).into_response()).await;
         assert!(text.headers().get(header::CONTENT_ENCODING).is_none());

@@ -26,13 +26,13 @@ mod unknown_path;
 
 use std::collections::{BTreeMap, HashMap};
 
+use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
-use axum::{Json, Router};
 use futures_util::future::BoxFuture;
 use tenon_fault::{Fault, Result, codes};
 
@@ -40,6 +40,7 @@ use super::access::{AuditOutcome, Caller, is_open_method, sensitive_data};
 use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
+use super::json_response::json;
 use super::runs::public::{LIST_SUMMARIES_ROUTE, PublicTarget, is_public_route};
 use super::{deadline, kubernetes};
 pub use openapi::generate_openapi_document;
@@ -239,7 +240,7 @@ async fn find_public_reader(
 /// Converts an error to a JSON HTTP response.
 pub fn fault_response(fault: &Fault) -> Response {
     let status = http_status(fault);
-    let mut response = (status, Json(&*fault.0)).into_response();
+    let mut response = (status, json(&*fault.0)).into_response();
     if status.as_u16() == 401 {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
@@ -247,11 +248,6 @@ pub fn fault_response(fault: &Fault) -> Response {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     }
     response
-}
-
-/// Creates a JSON response.
-fn json(answer: &impl serde::Serialize) -> Response {
-    Json(answer).into_response()
 }
 
 /// Creates a non-cacheable response with the given content type.

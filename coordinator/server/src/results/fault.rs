@@ -1,11 +1,11 @@
 //! Errors in the format of the Tekton Results API, which contains the number of the gRPC status.
 
-use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tenon_fault::{Fault, codes};
 
 use crate::fault::http_status;
+use crate::json_response::json;
 
 /// The URL path prefix of all HTTP routes of the Tekton Results API.
 pub const ROOT: &str = "/apis/results.tekton.dev/";
@@ -14,7 +14,7 @@ pub const ROOT: &str = "/apis/results.tekton.dev/";
 pub fn fault_response(fault: &Fault) -> Response {
     let code = tenon_proto::status::grpc_code(fault.code()) as i32;
     let body = json!({"code": code, "message": fault.0.message, "details": []});
-    (http_status(fault), Json(body)).into_response()
+    (http_status(fault), json(&body)).into_response()
 }
 
 /// Creates the error for requests that try to store or change results and records. Tenon creates
