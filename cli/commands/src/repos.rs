@@ -85,7 +85,11 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
         ReposCommand::Remove(args) => {
             let name = args.name.clone();
             client.remove_repository(RemoveRepositoryRequest { name }).await?;
-            terminal::remark(&format!("repository {} no longer starts runs", args.name));
+            terminal::remark(&format!(
+                "repository {} no longer starts runs, and its Secrets are deleted\n\
+                 delete its webhook on the forge, and its badges with `tenon badges`",
+                args.name
+            ));
         }
     }
     Ok(Exit::Success)

@@ -43,7 +43,7 @@ fn format_item(item: &WaitingItem) -> String {
             let (repository, number) = (&request.repository, request.number);
             (
                 format!("pull request {number} of {repository} by {}", request.author),
-                format!("tenon repos approve {repository} {number} {:.12}", request.commit),
+                format!("tenon repos approve {repository} {number} {}", request.commit),
             )
         }
         None if task.is_empty() => {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::duplicates::COMPARISON_ID_PREFIX;
 use crate::event::{Event, EventKind};
 use crate::forge::Forge;
+use crate::registration::Registration;
 use crate::repository::Repository;
 use crate::status::{CommitState, truncate_text};
 use crate::webhook::{WebhookContent, WebhookRequest, hash};
@@ -53,11 +54,9 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// The namespace of the repository when the delivery arrived. The delivery starts no runs after
-    /// a move, because the operators of this namespace could have approved or forged it. `None` for
-    /// pushes that Tenon has read from Git itself, and for deliveries of older releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub only_for_namespace: Option<String>,
+    /// The registration of the repository when the delivery arrived.
+    #[serde(skip_serializing_if = "Registration::is_unknown")]
+    pub registration: Registration,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling
     /// the branches.
     pub missed: bool,
@@ -223,12 +222,6 @@ impl Delivery {
         let events = vec![event];
         Delivery { id, received_ms: now_ms, forge, events, ..Delivery::default() }
             .with_initial_stage()
-    }
-
-    /// Returns whether the delivery may affect runs and approvals in `namespace`. It may not if it
-    /// arrived while the repository was in another namespace.
-    pub fn is_valid_in(&self, namespace: &str) -> bool {
-        self.only_for_namespace.as_ref().is_none_or(|only| only == namespace)
     }
 
     /// Returns whether the push was found by comparing branches, not reported by a webhook.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::event::Event;
 use crate::json::is_zero_commit;
 use crate::review::MIN_COMMIT_CHARS;
+use crate::{Registration, Repository};
 
 /// The maximum number of commits that are remembered for one pull request.
 const MAX_COMMITS: usize = 100;
@@ -22,9 +23,9 @@ pub struct PullRequestHistory {
     commits: Vec<KnownCommit>,
     /// Whether older commits were removed from the list.
     is_truncated: bool,
-    /// The namespace of the repository when the commits were reported. Empty in older data.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    namespace: String,
+    /// The registration of the repository when the commits were reported.
+    #[serde(skip_serializing_if = "Registration::is_unknown")]
+    registration: Registration,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,14 +43,13 @@ struct KnownCommit {
 }
 
 impl PullRequestHistory {
-    /// Forgets the commits if the repository has moved to `namespace` since they were reported. The
-    /// operators of the former namespace may have forged or approved them.
-    pub fn move_to(&mut self, namespace: &str) {
-        if !self.namespace.is_empty() && self.namespace != namespace {
+    /// Forgets the commits if they were reported under another registration of the repository.
+    pub fn assign_to(&mut self, repository: &Repository) {
+        if !self.commits.is_empty() && !repository.accepts(&self.registration) {
             self.commits.clear();
             self.is_truncated = true;
         }
-        namespace.clone_into(&mut self.namespace);
+        self.registration = repository.registration();
     }
 
     /// Adds the commit of a pull request event, and the commit that it has replaced.

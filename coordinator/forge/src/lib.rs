@@ -31,6 +31,7 @@ mod json;
 mod missed_pushes;
 mod permissions;
 mod refs;
+mod registration;
 mod repository;
 mod review;
 mod status;
@@ -61,6 +62,7 @@ pub use permissions::{
     parse_permission, parse_writing_teams,
 };
 pub use refs::{parse_ref_name, to_full_ref};
+pub use registration::Registration;
 pub use repository::Repository;
 pub use review::{
     Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review, hide_approver_addresses,

@@ -71,6 +71,9 @@ pub struct Repository {
     /// The time when the repository was added, in milliseconds since 1970. It distinguishes the
     /// repository from a deleted one with the same name.
     pub created_ms: i64,
+    /// Whether the repository was in another namespace before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_moved: bool,
 }
 
 /// The default prefix for the names of commit statuses. Pipelines-as-Code uses the same one, and
@@ -83,13 +86,6 @@ const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(300);
 const POLL_INTERVAL_WITHOUT_WEBHOOK: Duration = Duration::from_secs(15);
 
 impl Repository {
-    /// Returns whether two versions of the settings belong to the same repository in the same
-    /// namespace. They do not if it has moved, or was removed and its name was used again.
-    pub fn is_same_registration(&self, other: &Repository) -> bool {
-        (&self.name, self.created_ms, &self.namespace)
-            == (&other.name, other.created_ms, &other.namespace)
-    }
-
     /// Returns whether the events of the repository have shown that it was renamed to this URL.
     pub fn was_renamed_to(&self, url: &str) -> bool {
         let page = to_web_url(url).to_lowercase();

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Registration;
 use crate::delivery::{Delivery, Stage};
 use crate::event::{Event, EventKind};
 
@@ -82,6 +83,9 @@ pub struct HeldRequest {
     /// The IDs of the deliveries whose runs start after an approval. One commit can have several
     /// deliveries, for example if the pull request got a label.
     pub deliveries: Vec<String>,
+    /// The registration of the repository when the first delivery arrived.
+    #[serde(skip_serializing_if = "Registration::is_unknown")]
+    pub registration: Registration,
 }
 
 impl HeldRequest {
@@ -111,10 +115,9 @@ pub struct Contributor {
     pub approved_by: String,
     /// The time of the approval, in milliseconds since 1970.
     pub approved_ms: i64,
-    /// The namespace of the repository at the time of the approval. `None` if an older release has
-    /// stored the approval.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<String>,
+    /// The registration of the repository at the time of the approval.
+    #[serde(skip_serializing_if = "Registration::is_unknown")]
+    pub registration: Registration,
 }
 
 impl Contributor {
@@ -126,13 +129,8 @@ impl Contributor {
             name: request.author().display_name().to_owned(),
             approved_by: review.by.clone(),
             approved_ms: review.time_ms,
-            namespace: None,
+            registration: Registration::default(),
         })
-    }
-
-    /// Returns whether the approval counts while the repository is in `namespace`.
-    pub fn is_valid_in(&self, namespace: &str) -> bool {
-        self.namespace.as_ref().is_none_or(|own| own == namespace)
     }
 
     /// Returns the approval that applies to each pull request of this contributor.

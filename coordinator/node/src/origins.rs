@@ -52,6 +52,19 @@ pub(crate) fn trusted_origin(
     materials: &RunMaterials,
     record: &RunRecord,
 ) -> VerifiedOrigin {
+    let mut origin = stored_origin(submission, materials, record);
+    if origin.has_repository() && origin.registered_ms.is_none() {
+        // The repository existed when the run was accepted.
+        origin.registered_ms = i64::try_from(submission.run_id.0.timestamp_ms()).ok();
+    }
+    origin
+}
+
+fn stored_origin(
+    submission: &Submission,
+    materials: &RunMaterials,
+    record: &RunRecord,
+) -> VerifiedOrigin {
     if let Some(origin) = &submission.origin {
         return (**origin).clone();
     }

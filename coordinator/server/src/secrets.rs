@@ -204,8 +204,8 @@ impl Api {
         Ok(ListSecretsResponse { secrets })
     }
 
-    /// Fails if a shell in a run could reveal the credentials of a repository, and the caller is not
-    /// an operator.
+    /// Fails if a shell in a run could reveal the credentials of a repository, unless the caller is
+    /// an operator and the repository is still in the run's namespace.
     pub(super) async fn check_shell_secrets(
         &self,
         run: RunId,
@@ -224,7 +224,13 @@ impl Api {
                 "run {run} can use credentials of its repository, so only an operator can open a shell in it"
             );
             Fault::new(codes::DENIED_REPOSITORY_SECRETS, message)
-        })
+        })?;
+        let node = self.node.clone();
+        let origin = blocking(move || node.run_origin(run)).await?;
+        if origin.has_repository() {
+            self.node.check_repository_of(&origin).await?;
+        }
+        Ok(())
     }
 
     /// Determines the namespace or repository that a request refers to. Fails if the caller has no

@@ -31,6 +31,10 @@ pub struct VerifiedOrigin {
     /// The name of the repository in the cluster. Empty for a manual run.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,
+    /// A time at which the repository had this name, in milliseconds since 1970. A repository that
+    /// was added later is another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registered_ms: Option<i64>,
     /// The address of the repository without the protocol, such as `github.com/acme/app`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,

@@ -175,6 +175,10 @@ fn the_subject_names_the_verified_event_and_forks_need_permission() {
     world.fleet.ask(&["id-tokens", "set", "--allow-forks", "app"]).expect(0);
     let allowed = claims_after(app.changed("reopened", &from_fork)).unwrap();
     assert_eq!(allowed["sub"], format!("{prefix}:fork_pull_request"));
+
+    world.fleet.ask(&["repos", "remove", "app"]).expect(0);
+    let rerun = world.client.ask("POST", &path, "", "").json();
+    assert_eq!(claims_of(rerun["run"]["id"].as_str().unwrap()), None);
 }
 
 #[test]

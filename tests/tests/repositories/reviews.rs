@@ -93,7 +93,7 @@ fn a_pull_request_of_a_stranger_waits_until_its_latest_commit_is_approved() {
     assert!(link.ends_with("/waiting?repository=app&request=7"), "{link}");
     let listed = tenon(&["waiting"]).expect(0).stdout;
     assert!(listed.contains("pull request 7 of app by eve"), "{listed}");
-    assert!(listed.contains(&format!("tenon repos approve app 7 {first:.12}")), "{listed}");
+    assert!(listed.contains(&format!("tenon repos approve app 7 {first}")), "{listed}");
 
     // The author pushes again while the reviewer reads the first commit.
     let (second, held) = push_to_fork(&world, &app, 7, ("eve", 42));

@@ -150,7 +150,9 @@ impl RepositoryWorker {
                 return Ok(());
             }
         }
-        self.write(key, &later, version).await?;
+        if self.handle.is_still_registered(repository).await? {
+            self.write(key, &later, version).await?;
+        }
         Ok(())
     }
 
@@ -195,7 +197,11 @@ impl RepositoryWorker {
             );
             return Ok(());
         }
+        if !self.handle.is_still_registered(repository).await? {
+            return Ok(());
+        }
         for mut delivery in missed {
+            delivery.registration = repository.registration();
             delivery.missed = has_webhook && delivery.can_start();
             if delivery.missed {
                 self.handle.metrics().missed_webhooks.add(1, &[]);

@@ -34,7 +34,7 @@ const NO_COMMITS: &str = "the default branch has no commits yet; run `tenon init
 /// The warning for a repository whose URL has a loopback address.
 const LOOPBACK_URL: &str = "the URL has a loopback address, so a task in a container would connect \
     to itself and cannot clone; use an address of the Git server that containers can reach, or \
-    agents with the host backend";
+    give the task `hostNetwork: true` and its agents --allow-host-network";
 
 /// The maximum number of missing Secrets and keys that are reported.
 const MAX_MISSING_SECRETS: usize = 100;

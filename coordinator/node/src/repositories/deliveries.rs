@@ -53,15 +53,14 @@ impl RepositoryWorker {
         .await
     }
 
-    /// Returns the stored deliveries that are valid in the repository's current namespace, sorted by
-    /// time and without payloads. Decisions about runs and approvals must use this list, because
-    /// the operators of a former namespace may have forged the other deliveries.
+    /// Returns the stored deliveries of the repository's current registration, sorted by time and
+    /// without payloads. Decisions about runs and approvals must use this list.
     pub(super) async fn valid_deliveries_of(
         &self,
         repository: &Repository,
     ) -> Result<Vec<Delivery>> {
         let mut all = self.deliveries_of(&repository.name).await?;
-        all.retain(|delivery| delivery.is_valid_in(&repository.namespace));
+        all.retain(|delivery| repository.accepts(&delivery.registration));
         Ok(all)
     }
 

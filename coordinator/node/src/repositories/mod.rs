@@ -77,6 +77,7 @@ pub use self::check::{Inspection, InspectionOptions, repository_command};
 use self::failures::{FORGE_BACKOFF, StepError};
 use self::git_slots::GitSlots;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
+pub use self::registration::ARRIVED_BEFORE_MOVE;
 use self::reruns::{KnownRuns, Rerun};
 use super::Handle;
 use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in};

@@ -1,14 +1,19 @@
 //! Checks that the name of a repository still means what it meant when a delivery or run began.
 //!
-//! The Secrets and permissions of a repository are stored under its name. While a run is being
-//! started, an operator can move the repository, or remove it and give its name to another one.
+//! The Secrets and permissions of a repository are stored under its name. At any time, an operator
+//! can move the repository, or remove it and give its name to another one.
 
 use tenon_engine::VerifiedOrigin;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::Repository;
 
+use super::verified_origin::repository_path;
 use crate::object_keys::repository_key;
 use crate::{Handle, stored};
+
+/// The reason why a delivery of an earlier registration starts no runs.
+pub const ARRIVED_BEFORE_MOVE: &str = "the event arrived before the repository moved to this namespace; push again, or comment on the pull request";
+const START_AGAIN: &str = "start a new run from the repository, for example with a push";
 
 impl Handle {
     /// Returns the current settings of a repository, or `None` if it does not exist.
@@ -20,25 +25,49 @@ impl Handle {
     /// Returns whether a repository has neither moved nor been removed since `known` was read.
     pub(super) async fn is_still_registered(&self, known: &Repository) -> Result<bool> {
         let current = self.read_repository(&known.name).await?;
-        Ok(current.is_some_and(|current| current.is_same_registration(known)))
+        Ok(current.is_some_and(|current| current.registration() == known.registration()))
     }
 
-    /// Fails if the repository of a run is no longer in the run's namespace. Call this after reading
-    /// data by the repository's name, so that it also detects a move during that read.
+    /// Fails if the repository of a run has moved or was removed, even if its name is in use again.
+    /// Call this after reading data by that name, so that it also detects a move during the read.
     pub async fn check_repository_of(&self, origin: &VerifiedOrigin) -> Result<()> {
         match self.read_repository(&origin.repository).await? {
-            Some(current) if current.namespace == origin.namespace => Ok(()),
+            Some(current)
+                if current.namespace == origin.namespace && !is_successor(&current, origin) =>
+            {
+                Ok(())
+            }
             _ => Err(repository_has_left(&origin.repository, &origin.namespace)),
         }
     }
+
+    /// Fails if the name of a new run's repository now belongs to a repository with another URL. The
+    /// run would count as a run of that repository, which may be public.
+    pub(super) async fn check_name_is_not_reused(&self, origin: &VerifiedOrigin) -> Result<()> {
+        let is_other = |current: &Repository| {
+            is_successor(current, origin) && repository_path(current) != origin.path
+        };
+        if !self.read_repository(&origin.repository).await?.as_ref().is_some_and(is_other) {
+            return Ok(());
+        }
+        let message = format!(
+            "the run belongs to {}, but the name {} now means another repository",
+            origin.path, origin.repository
+        );
+        Err(Fault::new(codes::CONFLICT_REPOSITORY_EXISTS, message).hint(START_AGAIN))
+    }
+}
+
+/// Returns whether a repository was added after the removal of a run's repository with its name.
+fn is_successor(repository: &Repository, origin: &VerifiedOrigin) -> bool {
+    origin.registered_ms.is_some_and(|registered_ms| registered_ms < repository.created_ms)
 }
 
 /// Creates the error that denies a run the Secrets and tokens of a moved or removed repository.
 pub(super) fn repository_has_left(name: &str, namespace: &str) -> Fault {
     let message = format!(
-        "the repository {name} was moved or removed, so runs in the namespace {namespace} no longer \
-         get its credentials"
+        "the repository {name} was moved or removed, so its earlier runs in the namespace \
+         {namespace} no longer get its credentials"
     );
-    Fault::new(codes::CONFLICT_REPOSITORY_SECRETS, message)
-        .hint("start a new run from the repository, for example with a push")
+    Fault::new(codes::CONFLICT_REPOSITORY_SECRETS, message).hint(START_AGAIN)
 }

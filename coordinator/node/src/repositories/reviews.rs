@@ -45,9 +45,8 @@ impl Handle {
         repository: &Repository,
         contributor: &Contributor,
     ) -> Result<()> {
-        // The namespace makes the approval invalid if the repository has moved in the meantime.
-        let namespace = Some(repository.namespace.clone());
-        let contributor = Contributor { namespace, ..contributor.clone() };
+        let contributor =
+            Contributor { registration: repository.registration(), ..contributor.clone() };
         let key = contributor_key(&repository.name, &contributor.id);
         let change = stored::change(key, &contributor, 0)?;
         let change = ObjectChange { expected: None, ..change };
@@ -129,7 +128,7 @@ impl RepositoryWorker {
                 }
                 None => None,
             };
-            match contributor.filter(|(it, _)| it.is_valid_in(&repository.namespace)) {
+            match contributor.filter(|(it, _)| repository.accepts(&it.registration)) {
                 Some((contributor, _)) => trust = UserTrust::Contributor(contributor.to_review()),
                 None => return Ok(UserTrust::Untrusted(reason)),
             }
@@ -165,7 +164,7 @@ impl RepositoryWorker {
         loop {
             let stored = self.read::<PullRequestHistory>(key.clone()).await?;
             let (mut known, version) = stored.unwrap_or_default();
-            known.move_to(&repository.namespace);
+            known.assign_to(repository);
             let mut history = known.clone();
             change(&mut history);
             if history == known {
@@ -231,6 +230,7 @@ impl RepositoryWorker {
     pub(super) async fn is_held(&self, repository: &Repository, event: &Event) -> Result<bool> {
         let Some(number) = event.number else { return Ok(false) };
         let held = self.read::<HeldRequest>(held_request_key(&repository.name, number)).await?;
+        let held = held.filter(|(held, _)| repository.accepts(&held.registration));
         Ok(held.is_some_and(|(held, _)| held.has_commit(&event.commit)))
     }
 
@@ -248,17 +248,21 @@ impl RepositoryWorker {
         };
         let key = held_request_key(&repository.name, number);
         loop {
-            let (mut held, version) = self.read(key.clone()).await?.unwrap_or_else(|| {
-                let (event, reason) = (event.clone(), reason.to_owned());
-                let since_ms = delivery.received_ms;
-                (HeldRequest { event, since_ms, reason, deliveries: Vec::new() }, 0)
+            let (stored, version) = self.read::<HeldRequest>(key.clone()).await?.unzip();
+            let stored = stored.filter(|held| repository.accepts(&held.registration));
+            let mut held = stored.unwrap_or_else(|| HeldRequest {
+                event: event.clone(),
+                since_ms: delivery.received_ms,
+                reason: reason.to_owned(),
+                deliveries: Vec::new(),
+                registration: repository.registration(),
             });
             if !held.has_commit(&event.commit) || held.deliveries.contains(&delivery.id) {
                 return Ok(());
             }
             held.deliveries.truncate(MAX_HELD_DELIVERIES - 1);
             held.deliveries.push(delivery.id.clone());
-            if self.write(key.clone(), &held, version).await? {
+            if self.write(key.clone(), &held, version.unwrap_or_default()).await? {
                 return Ok(());
             }
         }

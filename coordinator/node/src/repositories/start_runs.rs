@@ -20,6 +20,7 @@ use super::existing_runs::RelatedRuns;
 use super::forge_requests::{can_commenter_write, complete_comment_event, fetch_pull_request};
 use super::outcome::DeliveryOutcome;
 use super::path_filters::create_skipped_statuses;
+use super::registration::ARRIVED_BEFORE_MOVE;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{NO_TRIGGERS, SelectedRun, Selection, may_be_large, select_runs};
@@ -33,8 +34,6 @@ use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
 /// The message for a run whose files contain the params or text of a comment on a commit.
 const HAS_PARAMS: &str = "uses the params or text of the comment, so it sets no commit status and gets no Secrets that are limited to a branch or tag";
-/// The message for a delivery that is limited to the repository's former namespace.
-const ARRIVED_BEFORE_MOVE: &str = "the event arrived before the repository moved to this namespace; push again, or comment on the pull request";
 /// The message for a commit without pipeline files.
 const NO_PIPELINE_FILES: &str = "this commit has no directory .tekton, which must contain the PipelineRuns; `tenon init` creates it";
 
@@ -45,7 +44,7 @@ impl RepositoryWorker {
         repository: &Repository,
         delivery: &mut Delivery,
     ) -> Result<(), StepError> {
-        if !delivery.is_valid_in(&repository.namespace) {
+        if !repository.accepts(&delivery.registration) {
             return Err(StepError::Permanent(ARRIVED_BEFORE_MOVE.to_owned()));
         }
         let repository = &*self.with_token(repository, MAX_TOKEN_AGE).await?;

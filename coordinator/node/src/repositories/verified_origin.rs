@@ -36,6 +36,7 @@ pub fn verified_origin(
         is_main_branch: false,
         source_branch: if is_push { String::new() } else { event.source_branch.clone() },
         repository: repository.name.clone(),
+        registered_ms: Some(repository.created_ms),
         path: repository_path(repository),
         repository_id: body.map(|(_, body)| find_id(body, &ID_IN_WEBHOOK)).unwrap_or_default(),
         git_ref: if is_push { event.full_ref() } else { String::new() },
@@ -58,7 +59,7 @@ pub fn verified_origin(
 }
 
 /// Returns the address of a repository without protocol and credentials.
-fn repository_path(repository: &Repository) -> String {
+pub(super) fn repository_path(repository: &Repository) -> String {
     let url = remove_credentials(&to_web_url(&repository.url));
     url.split_once("://").map_or(&*url, |(_, path)| path).to_owned()
 }

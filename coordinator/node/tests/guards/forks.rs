@@ -16,7 +16,7 @@ use crate::support::forge::{Repository, TestForge, comment, push, request, tell}
 use crate::support::{TEST_TIMEOUT, TestNode, cluster_with, text, wait_until};
 
 /// A run that refers to Secrets in several ways.
-const WITH_SECRETS: &str = "apiVersion: tekton.dev/v1
+pub const WITH_SECRETS: &str = "apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata:
   name: check
@@ -44,40 +44,40 @@ secrets: [{name: account}]
 ";
 
 /// A coordinator with the repository `app`.
-struct Project {
-    node: TestNode,
-    forge: TestForge,
-    repository: Repository,
-    workers: JoinSet<()>,
+pub struct Project {
+    pub node: TestNode,
+    pub forge: TestForge,
+    pub repository: Repository,
+    pub workers: JoinSet<()>,
 }
 
 impl Project {
     /// Adds the repository. Its deliveries wait until [`Project::process`] is called.
-    async fn add(files: &[(&str, &str)]) -> Project {
+    pub async fn add(files: &[(&str, &str)]) -> Project {
         let (forge, repository) = (TestForge::start().await, Repository::new(files));
         let node = cluster_with(1, with_key).await.remove(0);
         add(&node, "app", &repository, &forge).await;
         Project { node, forge, repository, workers: JoinSet::new() }
     }
 
-    fn process(mut self) -> Project {
+    pub fn process(mut self) -> Project {
         self.workers = process_repositories(std::slice::from_ref(&self.node));
         self
     }
 
-    async fn deliver(&self, id: &str, event: (&'static str, Value)) -> Value {
+    pub async fn deliver(&self, id: &str, event: (&'static str, Value)) -> Value {
         assert_eq!(tell(&self.node.url, "app", id, &event).await.status, 202);
         outcome(&self.node, "app", id).await
     }
 
-    async fn configure(&self, mut settings: Value) -> Value {
+    pub async fn configure(&self, mut settings: Value) -> Value {
         settings["url"] = self.repository.url().into();
         self.node.post("/v1/repositories", settings).await.json()
     }
 
     /// Changes one field of an object directly in the store. Tests use this for states that they
     /// cannot reach through the API.
-    async fn set_field(&self, key: ObjectKey, field: &str, value: Value) {
+    pub async fn set_field(&self, key: ObjectKey, field: &str, value: Value) {
         let handle = self.node.handle();
         let stored = block_in_place(|| handle.stored_object(&key)).unwrap().unwrap();
         let mut content = (*stored.content).clone();
@@ -97,7 +97,7 @@ impl Project {
 }
 
 /// Returns the event for a comment of a maintainer on the merge request 7 from a fork.
-fn maintainer_comment(commit: &str, words: &str) -> (&'static str, Value) {
+pub fn maintainer_comment(commit: &str, words: &str) -> (&'static str, Value) {
     let (kind, mut body) = comment(commit, 7, words, 5);
     body["merge_request"] = request(commit, 7, "", true).1["object_attributes"].take();
     (kind, body)
@@ -245,140 +245,6 @@ async fn a_fork_cannot_choose_the_trace_of_its_run() {
     project.deliver("open", request(&commit, 7, "open", true)).await;
     project.deliver("approve", maintainer_comment(&commit, "/ok-to-test")).await;
     assert!(!uses_chosen_trace().await);
-    project.node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_repository_does_not_inherit_the_id_tokens_for_forks() {
-    let mut project = Project::add(&[]).await;
-    let allowed = project.node.post("/v1/id-tokens", json!({"allowForks": ["app"]})).await;
-    assert_eq!(allowed.json()["allowForks"], json!(["app"]), "{allowed:?}");
-    project.node.ask("DELETE", "/v1/repositories/app", &Value::Null).await;
-    assert_eq!(project.node.get("/v1/id-tokens").await.json()["allowForks"], json!([]));
-    project.node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_repository_in_a_new_namespace_loses_the_access_that_former_operators_have_set_up() {
-    let check = run("check", &ON_REQUEST);
-    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    let commit = project.repository.commit(&[]);
-    project.deliver("open", request(&commit, 7, "open", true)).await;
-    let approval = json!({"repository": "app", "number": 7, "commit": commit,
-        "approved": true, "always": true});
-    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
-    project.configure(json!({"allowForkSecrets": ["*"], "public": true})).await;
-    project.workers.shutdown().await;
-    for field in ["hasRestrictedSecret", "hasRestrictedAddresses"] {
-        project.set_field(repository_key("app"), field, true.into()).await;
-    }
-    let contributors =
-        async || project.node.get("/v1/contributors").await.json()["contributors"].take();
-
-    let unchanged = project.configure(json!({"namespace": "default"})).await;
-    assert_eq!(unchanged["repository"]["forkSecrets"], json!(["*"]));
-    assert_eq!((&unchanged["secret"], contributors().await[0].is_object()), (&json!(""), true));
-
-    let forged = push("refs/heads/main", "", &commit);
-    assert_eq!(tell(&project.node.url, "app", "before", &forged).await.status, 202);
-    let moved = project.configure(json!({"namespace": "other"})).await;
-    assert!(!text(&moved["secret"]).is_empty(), "{moved:#}");
-    // Otherwise, Tenon would refuse to send the new secret to the forge.
-    let stored = block_in_place(|| project.node.handle().stored_object(&repository_key("app")));
-    assert_eq!(stored.unwrap().unwrap().content["hasRestrictedSecret"], true);
-    assert_eq!(moved["repository"]["forkSecrets"], json!([]));
-    assert_eq!(moved["repository"]["api"], "");
-    assert_eq!(moved["repository"]["public"], false);
-    assert_eq!(contributors().await, json!([]));
-    assert_eq!(tell(&project.node.url, "app", "after", &forged).await.status, 404);
-    project = project.process();
-    let refused = outcome(&project.node, "app", "before").await;
-    assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
-    let repeated =
-        project.node.post("/v1/deliveries/before/repeat", json!({"repository": "app"})).await;
-    assert_eq!(repeated.status, 200, "{repeated:?}");
-    let refused = outcome(&project.node, "app", "before").await;
-    assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
-    project.node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn events_from_before_a_move_approve_no_commit_and_name_no_author() {
-    let check = run("check", &ON_REQUEST);
-    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    let commit = project.repository.commit(&[]);
-    project.deliver("open", request(&commit, 7, "open", true)).await;
-    project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
-    project.deliver("other", request(&commit, 8, "open", true)).await;
-    project.configure(json!({"namespace": "other"})).await;
-
-    let retest = project.deliver("retest", maintainer_comment(&commit, "/test check")).await;
-    assert!(text(&retest["message"]).contains("not approved"), "{retest:#}");
-    let always = maintainer_comment(&commit, &format!("/ok-to-test {commit} always"));
-    assert!(started(&project.deliver("always", always).await).contains_key("check"));
-    let approval = json!({"repository": "app", "number": 8, "commit": commit,
-        "approved": true, "always": true});
-    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 409);
-    assert_eq!(project.node.get("/v1/contributors").await.json()["contributors"], json!([]));
-    project.workers.shutdown().await;
-    project.node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_approval_in_the_former_namespace_cannot_be_repeated_after_a_move() {
-    let check = run("check", &ON_REQUEST);
-    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    let commit = project.repository.commit(&[]);
-    project.deliver("open", request(&commit, 7, "open", true)).await;
-    let approval = json!({"repository": "app", "number": 7, "commit": commit, "approved": true});
-    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
-    assert!(started(&outcome(&project.node, "app", "open").await).contains_key("check"));
-    project.configure(json!({"namespace": "other"})).await;
-
-    assert_eq!(project.node.post("/v1/deliveries/open/repeat", Value::Null).await.status, 200);
-    let refused = outcome(&project.node, "app", "open").await;
-    assert!(text(&refused["message"]).contains("before the repository moved"), "{refused:#}");
-    project.workers.shutdown().await;
-    project.node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_contributor_whose_approval_is_stored_after_a_move_is_not_approved() {
-    let check = run("check", &ON_REQUEST);
-    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    let commit = project.repository.commit(&[]);
-    project.deliver("open", request(&commit, 7, "open", true)).await;
-    let approval = json!({"repository": "app", "number": 7, "commit": commit,
-        "approved": true, "always": true});
-    assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
-    assert_eq!(
-        started(&project.deliver("known", request(&commit, 8, "open", true)).await).len(),
-        1
-    );
-
-    // This is the state if the approval is stored after the move has withdrawn all approvals.
-    project.set_field(repository_key("app"), "namespace", "other".into()).await;
-    assert!(started(&project.deliver("new", request(&commit, 9, "open", true)).await).is_empty());
-    assert_eq!(project.node.get("/v1/contributors").await.json()["contributors"], json!([]));
-    project.workers.shutdown().await;
-    project.node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rerun_gets_no_credentials_of_a_repository_that_has_left_its_namespace() {
-    let mut project = Project::add(&[(".tekton/check.yaml", WITH_SECRETS)]).await.process();
-    // This Secret belongs to the namespace, so the token is the run's only credential of the repository.
-    let secret = json!({"name": "deploy", "key": "key", "value": "a-value"});
-    assert_eq!(project.node.post("/v1/secrets", secret).await.status, 200);
-    let commit = project.repository.commit(&[]);
-    let delivery = project.deliver("push", push("refs/heads/main", "", &commit)).await;
-    let rerun = format!("/v1/runs/{}/rerun", started(&delivery)["check"]);
-    assert_eq!(project.node.post(&rerun, json!({})).await.status / 100, 2);
-
-    project.configure(json!({"namespace": "other"})).await;
-    let refused = project.node.post(&rerun, json!({})).await;
-    assert!(refused.json().to_string().contains("was moved or removed"), "{refused:?}");
-    project.workers.shutdown().await;
     project.node.stop().await;
 }
 

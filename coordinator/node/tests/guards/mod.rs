@@ -3,5 +3,6 @@
 mod budgets;
 mod forks;
 mod labels;
+mod moves;
 mod origins;
 mod snapshots;

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
@@ -23,6 +24,9 @@ pub struct TestForge {
     pub heard: Arc<Mutex<Vec<(String, String, Value)>>>,
     /// The number of requests to reject with status 429 (too many requests).
     pub busy: Arc<Mutex<u32>>,
+    /// The server answers no request while a test holds this lock.
+    pub pause: Arc<tokio::sync::Mutex<()>>,
+    is_waiting: Arc<AtomicBool>,
     _serving: JoinSet<()>,
 }
 
@@ -33,12 +37,23 @@ impl TestForge {
         let (heard, busy): (Arc<Mutex<Vec<_>>>, Arc<Mutex<u32>>) = Default::default();
         let mut serving = JoinSet::new();
         let (note, late) = (heard.clone(), busy.clone());
+        let (pause, is_waiting): (Arc<tokio::sync::Mutex<()>>, Arc<AtomicBool>) =
+            Default::default();
+        let (server_pause, server_is_waiting) = (pause.clone(), is_waiting.clone());
         serving.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
+                server_is_waiting.store(true, Ordering::SeqCst);
+                drop(server_pause.lock().await);
+                server_is_waiting.store(false, Ordering::SeqCst);
                 answer(stream, &note, &late).await;
             }
         });
-        TestForge { url, heard, busy, _serving: serving }
+        TestForge { url, heard, busy, pause, is_waiting, _serving: serving }
+    }
+
+    /// Returns whether a request waits for the end of a pause.
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting.load(Ordering::SeqCst)
     }
 
     /// Returns the names and states of the commit statuses for a commit, in the order of the

@@ -106,8 +106,9 @@ impl Api {
     ) -> Result<()> {
         self.node.add_run_origin(identity).await?;
         issuer.check_origin(identity).map_err(to_fault)?;
-        // The issuer allows forks by their repository's name, which another repository may have now.
-        if let Some(origin) = identity.origin.as_ref().filter(|origin| origin.from_fork) {
+        // The token names the repository, and the issuer allows forks by the repository's name.
+        let origin = identity.origin.as_ref();
+        if let Some(origin) = origin.filter(|origin| origin.has_repository() || origin.from_fork) {
             self.node.check_repository_of(origin).await?;
         }
         self.before_deadline(context, self.node.add_repository_id(identity)).await?;

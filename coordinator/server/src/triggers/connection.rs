@@ -194,7 +194,7 @@ impl Api {
         loop {
             let stored = self.read_stored::<Repository>(key.clone()).await?;
             let Some((stored, version)) = stored.filter(|(stored, _)| {
-                stored.is_same_registration(known) && stored.api == known.api
+                stored.registration() == known.registration() && stored.api == known.api
             }) else {
                 let message = format!("repository {} was changed in the meantime", known.name);
                 return Err(Fault::new(codes::CONFLICT_OBJECT_CHANGED, message).hint("try again"));
@@ -249,11 +249,15 @@ impl Api {
     ) -> Result<Delivery> {
         context.caller.add_audit_detail(format!("runs for commit {}", push.commit));
         let mut delivery = Delivery::from_comparison(push, 0, now());
+        delivery.registration = repository.registration();
         let key = delivery_key(&repository.name, &delivery.id);
         match self.read_stored::<Delivery>(key.clone()).await? {
             None => {
                 self.node.check_backlog(&repository.name, &delivery).await?;
                 self.write_stored(key.clone(), &delivery, 0, context).await?;
+            }
+            Some((known, version)) if !repository.accepts(&known.registration) => {
+                self.write_stored(key.clone(), &delivery, version, context).await?;
             }
             Some((mut known, version)) if known.has_failed() => {
                 known.retry();

@@ -12,6 +12,7 @@ use tenon_forge::{
     Stage, WebhookContent, WebhookRequest, is_same_server, to_web_url,
 };
 use tenon_node::object_keys::{REPOSITORY, delivery_key, repository_key};
+use tenon_node::repositories::ARRIVED_BEFORE_MOVE;
 use tenon_node::{Handle, blocking, json_size};
 use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
@@ -100,6 +101,7 @@ impl Api {
         context
             .caller
             .add_audit_detail(format!("delivery {} of repository {}", found.id, found.repository));
+        let (repository, _) = self.find_repository(&found.repository, &context).await?;
         let key = delivery_key(&found.repository, &found.id);
         loop {
             let Some((mut stored, version)) =
@@ -110,9 +112,10 @@ impl Api {
                     "the webhook delivery was deleted in the meantime",
                 ));
             };
-            if !stored.can_start() {
-                let message =
-                    format!("this webhook delivery cannot start a run: {}", stored.message);
+            let is_accepted = repository.accepts(&stored.registration);
+            if !stored.can_start() || !is_accepted {
+                let why = if is_accepted { &stored.message } else { ARRIVED_BEFORE_MOVE };
+                let message = format!("this webhook delivery cannot start a run: {why}");
                 return Err(Fault::new(codes::CONFLICT_DELIVERY, message));
             }
             stored.repeat();
@@ -219,7 +222,7 @@ impl Api {
         let name = &*repository.name;
         let is_test = matches!(&meaning, WebhookContent::Nothing(_));
         let new = StoredDelivery {
-            only_for_namespace: Some(repository.namespace.clone()),
+            registration: repository.registration(),
             ..StoredDelivery::from_request(&sent, meaning, now())
         };
         if is_test && sent.is_echo() {
@@ -257,7 +260,9 @@ impl Api {
     ) -> Result<()> {
         let key = repository_key(&news.name);
         let known = self.read_stored::<StoredRepository>(key.clone()).await?;
-        let Some((known, version)) = known.filter(|(it, _)| it.is_same_registration(news)) else {
+        let Some((known, version)) =
+            known.filter(|(it, _)| it.registration() == news.registration())
+        else {
             return Ok(());
         };
         let known = StoredRepository {

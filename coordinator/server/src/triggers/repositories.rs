@@ -44,7 +44,11 @@ fn check_is_same_repository(known: &StoredRepository, url: &str, caller: &Caller
         return caller.check_namespace(&known.namespace);
     };
     Err(Fault::new(code, format!("the name {} is already used {user}", known.name))
-        .hint("choose another name with --name")
+        .hint(if code == codes::DENIED_NAMESPACE {
+            "choose another name with --name; moving a repository needs a role in both namespaces"
+        } else {
+            "choose another name with --name"
+        })
         .field("name"))
 }
 

@@ -19,6 +19,7 @@ const MAX_LISTED_PARAMS: usize = 20;
 /// Removes the settings with which the operators of a repository's former namespace could still
 /// start runs, read them or get Secrets.
 pub(super) fn reset_for_new_namespace(repository: &mut StoredRepository) {
+    repository.has_moved = true;
     repository.fork_secrets.clear();
     repository.is_public = false;
     // The type of the forge determines whose permissions are checked. Without `--forge`, the

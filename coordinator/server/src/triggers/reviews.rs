@@ -43,7 +43,8 @@ impl Api {
         let mut items = Vec::new();
         for repository in self.visible_repositories(&context).await? {
             let scope = Some(repository_scope(&repository.name));
-            let held = self.read_all::<HeldRequest>(HELD_REQUEST, scope).await?;
+            let mut held = self.read_all::<HeldRequest>(HELD_REQUEST, scope).await?;
+            held.retain(|held| repository.accepts(&held.registration));
             items.extend(held.iter().map(|held| pull_request_item(&repository, held)));
         }
         let queue = self.queue(context).await?;
@@ -98,12 +99,20 @@ impl Api {
         let DecidePullRequestRequest { number, commit, .. } = request;
         let subject = format!("pull request {number} of the repository {}", repository.name);
         let key = held_request_key(&repository.name, *number);
-        let Some((held, _)) = self.read_stored::<HeldRequest>(key).await? else {
+        let not_waiting = |hint: &str| {
             let message = format!("{subject} is not waiting for an approval");
-            return Err(Fault::new(codes::NOT_FOUND_PULL_REQUEST, message)
-                .hint("somebody may have decided already; `tenon waiting` lists the open decisions")
-                .field("number"));
+            Fault::new(codes::NOT_FOUND_PULL_REQUEST, message).hint(hint).field("number")
         };
+        let (held, _) = self.read_stored::<HeldRequest>(key).await?.ok_or_else(|| {
+            not_waiting(
+                "somebody may have decided already; `tenon waiting` lists the open decisions",
+            )
+        })?;
+        if !repository.accepts(&held.registration) {
+            return Err(not_waiting(
+                "the repository has moved; comment /ok-to-test with the complete commit ID",
+            ));
+        }
         if !commit.is_empty() && !held.has_commit(commit) {
             let latest = &held.event.commit;
             let message = format!("the latest commit of {subject} is {latest}, not {commit}");
@@ -114,7 +123,7 @@ impl Api {
         let key = history_key(&repository.name, *number);
         let (mut history, _) =
             self.read_stored::<PullRequestHistory>(key).await?.unwrap_or_default();
-        history.move_to(&repository.namespace);
+        history.assign_to(repository);
         if !commit.is_empty() && !history.identifies(commit, &held.event.commit) {
             let message =
                 format!("{commit} may also be the beginning of an earlier commit of {subject}");
@@ -132,13 +141,7 @@ impl Api {
         review: &Review,
         context: &RequestContext,
     ) -> Result<()> {
-        let mut author = StoredContributor::from_author(&held.event, review);
-        if let Some(first) = held.deliveries.first() {
-            let source =
-                self.read_stored::<Delivery>(delivery_key(&repository.name, first)).await?;
-            author.take_if(|_| source.is_none_or(|(it, _)| !it.is_valid_in(&repository.namespace)));
-        }
-        let contributor = author.ok_or_else(|| {
+        let contributor = StoredContributor::from_author(&held.event, review).ok_or_else(|| {
             let message = "the forge has not reported the author of this pull request";
             Fault::new(codes::CONFLICT_AUTHOR_UNKNOWN, message).hint("approve only this commit")
         })?;
@@ -159,7 +162,6 @@ impl Api {
         let key = delivery_key(&repository.name, id);
         while let Some((mut delivery, version)) = self.read_stored::<Delivery>(key.clone()).await? {
             delivery.add_review(review);
-            delivery.only_for_namespace.get_or_insert_with(|| repository.namespace.clone());
             match self.write_stored(key.clone(), &delivery, version, context).await {
                 Err(fault) if fault.code() == codes::CONFLICT_OBJECT_CHANGED => {}
                 stored => return stored,
@@ -184,13 +186,13 @@ impl Api {
             name => vec![self.find_repository(name, &context).await?.0],
         };
         let mut contributors = Vec::new();
-        for Repository { name, namespace, .. } in repositories {
-            let scope = Some(repository_scope(&name));
+        for repository in repositories {
+            let scope = Some(repository_scope(&repository.name));
             let mut stored = self.read_all::<StoredContributor>(CONTRIBUTOR, scope).await?;
-            stored.retain(|contributor| contributor.is_valid_in(&namespace));
+            stored.retain(|contributor| repository.accepts(&contributor.registration));
             stored.sort_by(|one, other| one.name.cmp(&other.name));
             contributors.extend(stored.into_iter().map(|it| Contributor {
-                repository: name.clone(),
+                repository: repository.name.clone(),
                 id: it.id,
                 name: it.name,
                 approved_by: it.approved_by,
