@@ -389,7 +389,9 @@ fn a_copy_leaves_the_directory_alone_and_its_files_can_be_had() {
 
     // The name of a directory can really end with `:copy`.
     fs::create_dir(tenon.dir().join("x:copy")).unwrap();
-    tenon.run(&task("echo > here"), &["-w", "source=x:copy"]).expect(0);
+    let ambiguous = tenon.run(&task("echo > here"), &["-w", "source=x:copy"]).expect(2);
+    assert!(ambiguous.stderr.contains("write ./x:copy/"), "{ambiguous:?}");
+    tenon.run(&task("echo > here"), &["-w", "source=./x:copy/"]).expect(0);
     assert!(tenon.dir().join("x:copy/here").exists());
     tenon.tenon(&["runs", "prune", "--keep", "0"]).expect(0);
     assert!(fs::read_dir(tenon.state_dir().join("kept/copies")).unwrap().next().is_none());

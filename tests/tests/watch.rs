@@ -93,6 +93,7 @@ fn a_step_cannot_choose_the_configuration_of_the_next_run() {
             &["--config", "tenon.toml"][..],
             "tenon.toml has changed",
         ),
+        ("echo >tenon.toml", &[], "tenon.toml no longer sets workspace"),
         ("rm -r .tekton tenon.toml", &[], "belongs to an enclosing project"),
     ] {
         let tenon = Tenon::host();

@@ -26,10 +26,11 @@ use validation::{check_keys, failure_at};
 pub use defaults::find_invalid_variable;
 pub use describe::describe_options;
 pub use files::{
-    ConfigFile, explicit_config_file, read_config_files, replace_private_file, user_config_dir,
+    ConfigFile, explicit_config_file, read_config_files, read_project_run_keys,
+    replace_private_file, user_config_dir,
 };
 pub use project_trust::{execute_trust, require_trust};
-pub use step_inputs::check_step_inputs;
+pub use step_inputs::{check_step_inputs, link_failure};
 
 /// The text that `tenon help-config` prints.
 pub const HELP: &str = "\

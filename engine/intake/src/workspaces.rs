@@ -168,13 +168,7 @@ pub fn is_directory(source: &str) -> bool {
         && !source.starts_with(CONFIG_MAP)
         && !source.starts_with(SECRET)
         && claim(source).is_none()
-        && !is_new_claim(source)
-}
-
-/// Returns whether a workspace source requests a new PersistentVolumeClaim. An existing directory
-/// with the same name takes precedence.
-fn is_new_claim(source: &str) -> bool {
-    source == NEW_CLAIM && !Path::new(source).is_dir()
+        && source != NEW_CLAIM
 }
 
 /// Creates the template for a PersistentVolumeClaim with an empty directory that all tasks of a run
@@ -194,23 +188,16 @@ fn new_claim() -> PersistentVolumeClaim {
 }
 
 /// Extracts the claim name from a workspace source of the form `claim:NAME`. Returns `None` for
-/// other sources, or if a directory with that exact name exists.
+/// other sources.
 pub fn claim(source: &str) -> Option<&str> {
-    source.strip_prefix(CLAIM).filter(|_| !Path::new(source).is_dir())
-}
-
-fn named_claim(front: RequestOrigin, source: &str) -> Option<&str> {
-    match front {
-        RequestOrigin::CommandLine => claim(source),
-        RequestOrigin::Api => source.strip_prefix(CLAIM),
-    }
+    source.strip_prefix(CLAIM)
 }
 
 /// Parses a workspace source into a directory path and whether steps use a copy of it. The suffix
-/// `:copy` requests a copy, unless a directory with that exact name exists.
+/// `:copy` requests a copy. Names on the disk never change this, because a clone can choose them.
 pub fn directory(source: &str) -> (&str, bool) {
     match source.strip_suffix(COPY_SUFFIX) {
-        Some(path) if !path.is_empty() && !Path::new(source).exists() => (path, true),
+        Some(path) if !path.is_empty() => (path, true),
         _ => (source, false),
     }
 }
@@ -257,9 +244,9 @@ fn parse(
             secret_name: check_exists("Secret", object)?,
             ..SecretVolumeSource::default()
         });
-    } else if front == RequestOrigin::Api && source == NEW_CLAIM || is_new_claim(source) {
+    } else if source == NEW_CLAIM {
         binding.volume_claim_template = Some(new_claim());
-    } else if let Some(name) = named_claim(front, source) {
+    } else if let Some(name) = claim(source) {
         if !is_subdomain(name) {
             return Err(workspace_error(format!("{name:?} is not a valid name for a claim")));
         }

@@ -98,6 +98,19 @@ fn a_rerun_does_not_read_a_secret_through_a_new_link() {
 }
 
 #[test]
+fn an_allowed_path_and_the_state_directory_follow_no_link_out_of_the_project() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
+    let cache = checkout.0.dir().join("clone/cache").display().to_string();
+    let run =
+        ["run", "--secret", "dev:k=@src/marker", "-w", "source=.", "--allow-host-path", &cache];
+    assert_prints(&checkout, &run, PUBLIC);
+    checkout.link("cache", "../outside");
+    assert_refuses_link(&checkout, &["runs", "rerun", "latest", "-w", "source=.:copy"]);
+    assert_refuses_link(&checkout, &run);
+    assert_refuses_link(&checkout, &["run", "--state-dir", "cache"]);
+}
+
+#[test]
 fn trust_covers_the_links_in_every_kind_of_path() {
     let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
     let host_path = format!("run.allow-host-path = '{}/clone/data'", checkout.0.dir().display());
@@ -217,7 +230,7 @@ fn names_in_a_project_do_not_change_the_meaning_of_a_tilde() {
 
     checkout.link("src:copy", ".");
     let error = tenon(&["run", "-w", "source=~/clone/src:copy"]).expect(2).stderr;
-    assert!(error.contains("a symbolic link has the name"), "{error}");
+    assert!(error.contains("also the name of a directory"), "{error}");
 }
 
 #[test]

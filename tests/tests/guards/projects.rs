@@ -86,7 +86,7 @@ fn keys_that_can_affect_the_machine_need_trust() {
         checkout.tenon(&["list"]).expect(0);
     }
     checkout.0.file("clone/tenon.toml", "run.workspace = {source = 'claim:cache'}");
-    checkout.assert_needs_trust();
+    assert!(checkout.tenon(&["run"]).expect(2).stderr.contains("[config/invalid]"));
     checkout.tenon(&["run", "-w", "source=claim:cache"]).expect(2);
 
     checkout.0.file("clone/tenon.toml", "run.offline = false");
@@ -241,10 +241,12 @@ fn a_directory_of_the_project_cannot_pose_as_an_interrupted_download() {
 
 #[test]
 fn git_starts_no_program_that_the_project_configures() {
-    let run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: r}\nspec:\n  \
-        taskSpec: {steps: [{name: s, image: busybox, script: 'echo {{ revision }} {{ repo_url }}'}]}\n";
-    let checkout =
-        Checkout::new(&[(".tekton/run.yaml", run), (".gitattributes", "* filter=own\n")]);
+    let run = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata:\n  name: r\n  annotations:\n    \
+        pipelinesascode.tekton.dev/on-event: push\n    pipelinesascode.tekton.dev/on-target-branch: '*'\n\
+        spec:\n  pipelineSpec: {tasks: [{name: t, taskSpec: \
+        {steps: [{name: s, image: busybox, script: 'echo {{ revision }} {{ repo_url }}'}]}}]}\n";
+    let files = [(".tekton/run.yaml", run), (".gitattributes", "* filter=own\n"), ("HEAD", "")];
+    let checkout = Checkout::new(&files);
     let git = |arguments: &[&str]| {
         let mut git = Command::new("git");
         git.args(["-c", "user.name=t", "-c", "user.email=t@example.test"]).args(arguments);
@@ -265,6 +267,14 @@ fn git_starts_no_program_that_the_project_configures() {
         finish(run.env("GIT_CONFIG_GLOBAL", &personal).spawn().unwrap()).expect(0);
         checkout.assert_outside_unchanged();
     }
+
+    // On a branch without commits, Git can mistake the revision HEAD for the file with this name.
+    git(&["symbolic-ref", "HEAD", "refs/heads/unborn"]);
+    // Git reads a tracked file if its time is later than that of the index.
+    let index = fs::File::open(checkout.0.dir().join("clone/.git/index")).unwrap();
+    index.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(1)).unwrap();
+    checkout.tenon(&["validate"]);
+    checkout.assert_outside_unchanged();
 }
 
 /// Returns a TaskRun that binds the workspace `name` and executes `script`.

@@ -196,10 +196,13 @@ pub struct RunArgs {
 pub fn workspace(text: &str) -> Result<String, String> {
     let Some((name, source)) = text.split_once('=') else { return Ok(text.to_owned()) };
     let source = &input::expand_home(source);
-    // A directory with such a name would take precedence over the claim or the copy.
     let is_special = source == "claim" || source.starts_with("claim:") || source.ends_with(":copy");
-    if is_special && Path::new(source).is_symlink() {
-        return Err(format!("a symbolic link has the name {source}; remove or rename it"));
+    if is_special && Path::new(source).is_dir() {
+        let directory = Path::new(".").join(source);
+        return Err(format!(
+            "this is also the name of a directory; rename it, or write {}/ to let steps change it",
+            directory.display()
+        ));
     }
     match other_tools::convert_tkn_workspace(text).filter(|_| !Path::new(source).exists()) {
         Some(option) => Err(format!("this is the syntax of `tkn`; use {option} instead")),

@@ -1,5 +1,6 @@
 //! Finds, reads and writes config files.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -123,6 +124,15 @@ pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
         files.extend(ConfigFile::read(&path)?);
     }
     Ok(files)
+}
+
+/// Returns the keys in the table `[run]` of the project's config file. Returns `None` if the file
+/// exists, but cannot be read or parsed.
+pub fn read_project_run_keys() -> Option<BTreeSet<String>> {
+    let Some(file) = ConfigFile::read_of_project().ok()? else { return Some(BTreeSet::new()) };
+    let top = DeTable::parse(&file.source.text).ok()?;
+    let run = top.get_ref().get("run").and_then(|value| value.get_ref().as_table());
+    Some(run.into_iter().flatten().map(|(key, _)| key.get_ref().to_string()).collect())
 }
 
 /// Returns the path of the config file from `--config` or `TENON_CONFIG`. This function searches

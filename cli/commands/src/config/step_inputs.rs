@@ -17,6 +17,10 @@ use crate::input::project_config::path_in_value;
 /// The options that pass a file or directory to steps.
 pub(super) const OPTIONS: [&str; 4] = ["workspace", "secret", "payload", "from-file"];
 
+/// The options whose directories a local run or its steps can write to. Agents have them too, but
+/// belong to no project.
+const LOCAL_RUN_OPTIONS: [&str; 2] = ["allow-host-path", "state-dir"];
+
 /// Fails if a link leads one of these paths out of a project or a bound directory.
 ///
 /// A link is exempt if the user has trusted it as part of the project's config file.
@@ -26,16 +30,21 @@ pub fn check_step_inputs(
     files: &[ConfigFile],
 ) -> Result<(), Failure> {
     let trust = examine_project(command, files)?;
+    let globals = command;
     while let Some((name, inner)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand(name)
     {
         (command, matches) = (subcommand, inner);
     }
-    let find_option = |name| command.get_arguments().find(|option| option.get_long() == Some(name));
+    let find_option = |name| {
+        let mut options = command.get_arguments().chain(globals.get_arguments());
+        options.find(|option| option.get_long() == Some(name))
+    };
     let bound =
         find_option("workspace").map(|option| paths_of(option, matches)).unwrap_or_default();
     let bound: Vec<PathBuf> = bound.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    for name in OPTIONS {
+    let starts_runs = find_option("workspace").is_some();
+    for name in OPTIONS.into_iter().chain(LOCAL_RUN_OPTIONS.into_iter().filter(|_| starts_runs)) {
         let Some(option) = find_option(name) else { continue };
         for path in paths_of(option, matches) {
             if let Some(link) = LinkedPath::find(path, &bound)
@@ -54,7 +63,8 @@ fn paths_of(option: &Arg, matches: &ArgMatches) -> Vec<PathBuf> {
     values.filter_map(|value| path_in_value(option, &value.to_string_lossy())).collect()
 }
 
-fn link_failure(path: &Path, target: &Path, option: &str) -> Failure {
+/// Returns the error for a link in the value of an option that leads out of the project.
+pub fn link_failure(path: &Path, target: &Path, option: &str) -> Failure {
     let [path, target] =
         [path, target].map(|path| escape_controls(&path.to_string_lossy()).into_owned());
     let message = format!("{path}: a symbolic link leads out of the project, to {target}");

@@ -254,7 +254,7 @@ impl Checkout {
         let base = self.base_of_changes(kind, target);
         let base = base.or_else(|| if kind == TriggerKind::Push { empty() } else { None });
         let Some(base) = base else { return ChangedFiles::default() };
-        let diff = self.git(&["diff", "--name-status", "-z", "-M", &base, "HEAD"]);
+        let diff = self.git(&["diff-tree", "-r", "--name-status", "-z", "-M", &base, "HEAD", "--"]);
         ChangedFiles::of_diff(&diff.unwrap_or_default())
     }
 
@@ -334,8 +334,7 @@ impl Checkout {
     }
 }
 
-/// Creates a Git command. Never use it for commands that read the working tree, such as `git status`.
-/// They start filter programs, which a step can select by editing `.git/config`.
+/// Creates a Git command that only sees commits and references.
 fn git_command(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("git");
     command.args(GIT_SETTINGS.iter().flat_map(|setting| ["-c", setting]));
@@ -344,9 +343,12 @@ fn git_command(dir: &Path, args: &[&str]) -> Command {
     command.arg("-C").arg(dir).args(args).stdin(Stdio::null()).env("GIT_OPTIONAL_LOCKS", "0");
     // In a Git hook, these variables can point to a different repository than the one with the
     // files.
-    for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX"] {
+    for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_PREFIX"] {
         command.env_remove(name);
     }
+    // Git passes tracked files through filter programs, which a step can select by editing
+    // `.git/config`. Without an index, no file is tracked. Nobody can create a file at this path.
+    command.env("GIT_INDEX_FILE", "/proc/self/no-index");
     command
 }
 

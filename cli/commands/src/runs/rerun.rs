@@ -21,8 +21,10 @@ use tenon_tekton::object::Object;
 
 use crate::args::{BackendChoice, KubeArgs, PolicyArgs, ProtectArgs, RunArgs, RunsRerunArgs};
 use crate::claims::claim_directories;
+use crate::config::link_failure;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::is_secret_flag;
+use crate::input::stored_paths::path_to_store;
 use crate::policy::{add_workspaces, create_policy};
 use crate::protect::find_uncopied_directory;
 use crate::run::backend::BackendConfig;
@@ -43,6 +45,9 @@ pub struct StoredRequest {
     pub kube: KubeArgs,
     image_map: Option<PathBuf>,
     policy: PolicyArgs,
+    /// The real paths that the values of `--allow-host-path` had when the run started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    allowed_targets: Vec<PathBuf>,
     #[serde(default)]
     protect: ProtectArgs,
 }
@@ -63,8 +68,30 @@ impl StoredRequest {
             kube: args.kube.clone(),
             image_map: args.image_map.as_deref().and_then(|it| std::path::absolute(it).ok()),
             policy,
+            allowed_targets: args
+                .policy
+                .allow_host_path
+                .iter()
+                .map(|path| path_to_store(Path::new(path)))
+                .collect(),
             protect: args.protect.clone(),
         }
+    }
+
+    /// Fails if a new link leads a path of `--allow-host-path` out of the project.
+    fn check_allowed_paths(&self) -> Result<(), Failure> {
+        let bound = intake::local_directories(&self.original.submission.run);
+        let bound: Vec<PathBuf> = bound.into_iter().map(PathBuf::from).collect();
+        let allowed = self.policy.allow_host_path.iter().map(PathBuf::from);
+        // Bound directories have their own check, which lets `-w` replace them.
+        for path in allowed.filter(|path| !bound.contains(path)) {
+            if let Some(target) = input::target_outside_project(&path, &bound)
+                && !self.allowed_targets.contains(&target)
+            {
+                return Err(link_failure(&path, &target, "allow-host-path"));
+            }
+        }
+        Ok(())
     }
 
     /// Loads the data that is needed to repeat a run. Returns `None` if it was not stored.
@@ -79,6 +106,7 @@ impl StoredRequest {
     /// Returns the configuration of the backend that executed the run, so that `tenon shell` can
     /// start the same environment.
     pub fn backend(&self, state_dir: &Path, run: RunId) -> Result<StoredBackend, Failure> {
+        self.check_allowed_paths()?;
         let mut policy = create_policy(&self.policy, self.backend, "tenon run")?;
         add_workspaces(&mut policy, state_dir, run, &self.original.submission.run);
         Ok(StoredBackend {
@@ -169,7 +197,8 @@ pub fn rerun(
         Failure::new(Exit::Usage, format!("the request of run {} was not stored", run.id))
             .hint("use `tenon run` with the original files instead")
     })?;
-    let StoredRequest { mut original, backend, kube, image_map, mut policy, protect } = request;
+    request.check_allowed_paths()?;
+    let StoredRequest { mut original, backend, kube, image_map, mut policy, protect, .. } = request;
     let asked = parse_changes(args)?;
     // The stored policy lets steps mount each bound directory. If `-w` replaces a directory, remove
     // its entry. A second entry from the user's own `--allow-host-path` stays.

@@ -1,28 +1,42 @@
 //! Keeps steps from giving more rights to the next run of `tenon run --watch`.
 //!
-//! Each run reads the config files again. No run starts after either of these changes, because a
+//! Each run reads the config files again. No run starts after any of these changes, because a
 //! step could have made them:
 //! - The file that `--config` names was edited. Tenon uses this file without `tenon trust`.
 //! - `.git` and `tenon.toml` were deleted, so that an enclosing project's `tenon.toml` applies.
+//! - An option such as `backend` was removed from `tenon.toml`. Only setting an option needs trust,
+//!   but the default can allow more than the removed value.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::config::explicit_config_file;
+use crate::config::{explicit_config_file, read_project_run_keys};
 use crate::input::{self, project_config};
 
 /// The source of the configuration when the user started the command.
 pub enum PinnedConfig {
     /// The file of `--config`, and its content.
     Explicit(PathBuf, Option<String>),
-    /// The number of directories from the working directory up to the root of the project.
-    ProjectDepth(usize),
+    Project {
+        /// The number of directories from the working directory up to the root of the project.
+        depth: usize,
+        /// The options of `tenon run` that `tenon.toml` must keep.
+        keys: BTreeSet<String>,
+    },
 }
 
 impl PinnedConfig {
     pub fn current() -> PinnedConfig {
         match explicit_config_file() {
             Some(path) => PinnedConfig::Explicit(path.clone(), input::read_text(&path).ok()),
-            None => PinnedConfig::ProjectDepth(project_config::directories_up_to_root().len()),
+            None => {
+                let mut keys = read_project_run_keys().unwrap_or_default();
+                keys.remove("param");
+                PinnedConfig::Project {
+                    depth: project_config::directories_up_to_root().len(),
+                    keys,
+                }
+            }
         }
     }
 
@@ -31,9 +45,15 @@ impl PinnedConfig {
         match self {
             PinnedConfig::Explicit(path, text) => (input::read_text(path).ok() != *text)
                 .then(|| format!("{} has changed", path.display())),
-            PinnedConfig::ProjectDepth(depth) => (project_config::directories_up_to_root().len()
-                > *depth)
-                .then(|| "this directory now belongs to an enclosing project".to_owned()),
+            PinnedConfig::Project { depth, keys } => {
+                if project_config::directories_up_to_root().len() > *depth {
+                    return Some("this directory now belongs to an enclosing project".to_owned());
+                }
+                // If the file is invalid, the run reports this and executes no step.
+                let current = read_project_run_keys()?;
+                let removed = keys.difference(&current).next()?;
+                Some(format!("tenon.toml no longer sets {removed}"))
+            }
         }
     }
 }

@@ -3,8 +3,10 @@
 use std::io::{self, Read};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
@@ -41,9 +43,7 @@ impl RunProcess {
         // Programs that read the standard input of the run must not wait for data.
         reports.shutdown(Shutdown::Write)?;
         let mut arguments = std::env::args_os();
-        // If an upgrade has replaced the file of the program, only the link in /proc still works.
-        let installed = std::env::current_exe().ok().filter(|path| path.exists());
-        let mut command = Command::new(installed.unwrap_or_else(|| "/proc/self/exe".into()));
+        let mut command = Command::new(own_program());
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
         command.env(PARENT_VARIABLE, std::process::id().to_string());
         command.stdin(OwnedFd::from(child_socket));
@@ -94,6 +94,15 @@ impl RunProcess {
         let lines = complete.split(|byte| *byte == b'\n');
         lines.filter_map(|line| serde_json::from_slice(line).ok()).collect()
     }
+}
+
+/// Returns a path of the running program. The installed path is preferred, because it names the
+/// process. It is not used if an upgrade or a step has put another file there.
+fn own_program() -> PathBuf {
+    let running = Path::new("/proc/self/exe");
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    let installed = std::env::current_exe().ok();
+    installed.filter(|path| identity(path) == identity(running)).unwrap_or_else(|| running.into())
 }
 
 impl Drop for RunProcess {
