@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tenon_backoff::Backoff;
 use tenon_common::references::{question, secrets};
+use tenon_engine::RunId;
 use tenon_engine::resolved::Reference;
-use tenon_engine::{RunId, Submission};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{
     FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft, SecretAccess,
@@ -96,10 +96,10 @@ impl Handle {
                 let message = format!("a run can have at most {MAX_REFERENCES} remote references");
                 return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message));
             }
-            let FetchedReferences { answers: found, unavailable_reason } = self
-                .fetch_references(wanted, &runs, namespace, &draft.secret_access, deadline)
-                .await?;
             let accepted = runs.first().map_or(0, |run| run.submission.run_id.0.timestamp_ms());
+            let FetchedReferences { answers: found, unavailable_reason } = self
+                .fetch_references(wanted, runs, namespace, &draft.secret_access, deadline)
+                .await?;
             let is_young = now().0 < i64::try_from(accepted).unwrap_or(0) + MAX_RETRY_AGE_MS;
             if let Some(why) = unavailable_reason.filter(|_| is_young) {
                 return Err(Fault::new(codes::UNAVAILABLE_REFERENCES, why));
@@ -138,7 +138,7 @@ impl Handle {
     pub(crate) async fn fetch_references(
         &self,
         wanted: Vec<Reference>,
-        runs: &[PreparedRun],
+        runs: Vec<PreparedRun>,
         namespace: &str,
         secret_access: &SecretAccess,
         deadline: Instant,
@@ -182,7 +182,8 @@ impl Handle {
             login: how.login,
             of_others: Some(AllowedHosts::Only(how.inside)),
         }));
-        let runs: Vec<RunId> = runs.iter().map(|run| run.submission.run_id).collect();
+        // This frees the prepared runs, because the requests can take minutes.
+        let runs: Vec<RunId> = runs.into_iter().map(|run| run.submission.run_id).collect();
         let mut tasks = JoinSet::new();
         for (key, question) in asked {
             let (handle, runs) = (self.clone(), runs.clone());
@@ -281,16 +282,22 @@ impl Handle {
     /// Fetches the remote references of an accepted run, and stores them in the cluster. After a
     /// temporary failure, the leader requests this again.
     pub(crate) async fn resolve(self, run: RunId) {
+        // The stored run is read twice, so that only its draft is in memory during the requests.
+        let handle = self.clone();
+        let read_draft = move || {
+            let (submission, materials, _) = handle.submission(run)?;
+            Ok((materials.draft, namespace_of(&submission)))
+        };
+        let Ok((draft, namespace)) = blocking(read_draft).await else { return };
+        let outcome = match draft {
+            Some(draft) => self.complete_run(*draft, run, &namespace).await,
+            None => Err(Fault::internal("the stored documents of the run are missing")),
+        };
         let handle = self.clone();
         let held = blocking(move || handle.submission(run)).await;
         let Ok((submission, materials, record)) = held else { return };
         let origin = trusted_origin(&submission, &materials, &record);
-        let draft = materials.draft.clone();
         let mut held = PreparedRun { submission, materials };
-        let outcome = match draft {
-            Some(draft) => self.complete_run(*draft, &held.submission).await,
-            None => Err(Fault::internal("the stored documents of the run are missing")),
-        };
         // A remote Pipeline can refer to Tasks of the repository that were not checked before.
         let outcome = outcome.and_then(|complete| {
             if origin.has_repository() {
@@ -322,9 +329,14 @@ impl Handle {
         }
     }
 
-    async fn complete_run(&self, draft: RequestDraft, held: &Submission) -> Result<PreparedRun> {
-        let runs = self.complete(draft, &namespace_of(held)).await?.into_iter();
-        let mut runs = runs.filter(|it| it.submission.run_id == held.run_id);
+    async fn complete_run(
+        &self,
+        draft: RequestDraft,
+        id: RunId,
+        namespace: &str,
+    ) -> Result<PreparedRun> {
+        let runs = self.complete(draft, namespace).await?.into_iter();
+        let mut runs = runs.filter(|it| it.submission.run_id == id);
         let run = runs
             .next()
             .ok_or_else(|| Fault::internal("the stored documents belong to another run"))?;

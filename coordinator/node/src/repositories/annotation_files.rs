@@ -168,7 +168,7 @@ impl<'a> AnnotationFiles<'a> {
         let deadline = Instant::now() + self.timeout;
         let fetched = self.handle.fetch_references(
             wanted,
-            &[],
+            Vec::new(),
             &repository.namespace,
             &secret_access,
             deadline,

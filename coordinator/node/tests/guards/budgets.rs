@@ -294,3 +294,23 @@ async fn a_command_that_could_not_be_decoded_never_reaches_the_log() {
     node.submit().await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_json_in_the_strings_of_a_resolved_reference_is_limited() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let maps = |count: usize| json!({"a": vec![json!({}); count]});
+    let usual =
+        json!({"uri": "https://git.test/tasks", "digest": {"sha1": "0a"}, "entryPoint": "t.yaml"});
+    for (params, source, is_accepted) in
+        [(maps(0), &usual, true), (maps(2000), &usual, false), (maps(0), &maps(10), false)]
+    {
+        let reference = json!(["Task", "git", params]).to_string();
+        let resolved = [json!({"reference": reference, "source": source.to_string()})];
+        let manifest = repeating_run(1);
+        let response =
+            node.post("/v1/runs", json!({"manifest": manifest, "resolved": resolved})).await;
+        assert_eq!(response.status / 100 == 2, is_accepted, "{response:?}");
+        assert_eq!(response.text().contains("the limit of"), !is_accepted, "{response:?}");
+    }
+    node.stop().await;
+}

@@ -66,7 +66,7 @@ mod tests {
         assert_eq!(queue.own_bytes(), own_bytes);
 
         drop(replaced);
-        assert_eq!(queue.pop().unwrap().unwrap().value, "current");
+        assert_eq!(queue.pop().unwrap().unwrap().value, current.value);
         assert_eq!(queue.pop().unwrap().unwrap().value, "own");
         assert!(queue.pop().is_err());
         assert!(queue.pop().unwrap().is_none());

@@ -5,11 +5,34 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tenon_engine::Time;
 use tenon_intake::FetchedReference;
+use tenon_node::json_size::estimate;
 use tenon_proto::control::v1::ResolvedReference;
+
+/// The maximum estimated memory, in bytes, of a parsed reference.
+const MAX_REFERENCE_BYTES: usize = 1 << 20;
+/// The maximum length, in bytes, of the JSON that describes where a document was fetched.
+const MAX_SOURCE_BYTES: usize = 8 << 10;
+/// The maximum estimated memory, in bytes, of the maps and lists in that JSON. A waiting run keeps
+/// them, but is only charged for their text.
+const MAX_SOURCE_STRUCTURE_BYTES: usize = 4 << 10;
 
 /// Parses a remote Task or Pipeline reference that the client has already resolved. Returns the
 /// reference and the fetched document.
 pub fn parse(message: ResolvedReference) -> Result<(String, FetchedReference), String> {
+    // These fields are JSON inside of strings, which the estimate for the request cannot see.
+    if estimate(message.reference.as_bytes()) > MAX_REFERENCE_BYTES {
+        let mib = MAX_REFERENCE_BYTES >> 20;
+        return Err(format!("the params of a reference exceed the limit of {mib} MiB"));
+    }
+    let source = message.source.as_bytes();
+    if source.len() > MAX_SOURCE_BYTES
+        || estimate(source) - source.len() > MAX_SOURCE_STRUCTURE_BYTES
+    {
+        let kib = MAX_SOURCE_BYTES >> 10;
+        return Err(format!(
+            "the source of a reference exceeds the limit of {kib} KiB, or has too many fields"
+        ));
+    }
     let key: (String, String, BTreeMap<String, Value>) = serde_json::from_str(&message.reference)
         .map_err(|error| {
         format!("\"{}\" is not a valid reference: {error}", message.reference)
