@@ -9,6 +9,7 @@ use crate::delivery::Delivery;
 use crate::duplicates::ReportedChanges;
 use crate::event::{Event, EventKind};
 use crate::git_hook::compare_refs;
+use crate::registration::Registration;
 
 /// Maximum clock skew between coordinators, in milliseconds. It matters because one coordinator may
 /// take a branch snapshot while another receives the webhook delivery.
@@ -23,6 +24,9 @@ pub struct BranchSnapshot {
     /// The time of the snapshot, in milliseconds since the Unix epoch. 0 if it was taken by an
     /// older release that did not record the time.
     pub taken_ms: i64,
+    /// The registration of the repository when the snapshot was taken.
+    #[serde(skip_serializing_if = "Registration::is_unknown")]
+    pub registration: Registration,
 }
 
 impl BranchSnapshot {
@@ -88,7 +92,11 @@ mod tests {
 
     fn snapshot(taken_ms: i64, branches: &[(&str, &str)]) -> BranchSnapshot {
         let pair = |(name, commit): &(&str, &str)| ((*name).to_owned(), (*commit).to_owned());
-        BranchSnapshot { branches: branches.iter().map(pair).collect(), taken_ms }
+        BranchSnapshot {
+            branches: branches.iter().map(pair).collect(),
+            taken_ms,
+            ..BranchSnapshot::default()
+        }
     }
 
     /// Creates test webhook deliveries from `(minute, branch, old commit, new commit)` tuples.

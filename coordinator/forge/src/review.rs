@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Registration;
 use crate::delivery::{Delivery, Stage};
 use crate::event::{Event, EventKind};
+use crate::registration::Registration;
 
 /// The minimum number of characters with which a user can abbreviate a commit ID.
 pub(crate) const MIN_COMMIT_CHARS: usize = 7;

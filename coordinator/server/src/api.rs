@@ -282,6 +282,10 @@ impl Api {
         self.barrier(&context).await?;
         let namespace = self.find_run(run).await?.namespace;
         decide.decision.roles = context.caller.in_namespace(&namespace)?.name_and_roles().1;
+        if decide.decision.approved {
+            // An approval can unlock a Secret of the run's repository.
+            self.node.check_credentials_of(run).await?;
+        }
         let (node, checked) = (self.node.clone(), decide.clone());
         let check = move || node.check_decision_counts(run, &checked.task, &checked.decision);
         self.before_deadline(&context, blocking(check)).await?;

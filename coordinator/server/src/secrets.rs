@@ -225,12 +225,7 @@ impl Api {
             );
             Fault::new(codes::DENIED_REPOSITORY_SECRETS, message)
         })?;
-        let node = self.node.clone();
-        let origin = blocking(move || node.run_origin(run)).await?;
-        if origin.has_repository() {
-            self.node.check_repository_of(&origin).await?;
-        }
-        Ok(())
+        self.node.check_credentials_of(run).await
     }
 
     /// Determines the namespace or repository that a request refers to. Fails if the caller has no

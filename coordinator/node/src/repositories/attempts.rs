@@ -90,7 +90,8 @@ impl RepositoryWorker {
         match self.write(key.clone(), delivery, version).await {
             Err(fault) if fault.code() == codes::TOO_LARGE_OBJECT => {
                 let (id, received_ms) = (delivery.id.clone(), delivery.received_ms);
-                let mut failed = Delivery { id, received_ms, ..Delivery::default() };
+                let registration = delivery.registration.clone();
+                let mut failed = Delivery { id, received_ms, registration, ..Delivery::default() };
                 record_failure(&mut failed, &StepError::Permanent(fault.to_string()), now().0);
                 self.write(key.clone(), &failed, version).await
             }

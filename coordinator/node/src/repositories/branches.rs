@@ -132,7 +132,8 @@ impl RepositoryWorker {
         // The time is taken before the branches are read, because a webhook may report the same
         // pushes meanwhile.
         let taken_ms = now().0;
-        let later = BranchSnapshot { branches: self.read_branches(repository).await?, taken_ms };
+        let branches = self.read_branches(repository).await?;
+        let later = BranchSnapshot { branches, taken_ms, registration: repository.registration() };
         let key = branches_key(&repository.name);
         let (earlier, version) = match self.read::<BranchSnapshot>(key.clone()).await? {
             Some((earlier, version)) => (earlier, version),
@@ -143,16 +144,14 @@ impl RepositoryWorker {
             0 => version > 0 && repository.poll_ms.is_some(),
             taken => taken_ms - taken < MAX_DELIVERY_AGE_MS,
         };
-        if is_usable {
+        if is_usable && repository.accepts(&earlier.registration) {
             if earlier.branches != later.branches {
                 self.report_missed_pushes(repository, &earlier, &later, version).await?;
             } else if taken_ms - earlier.taken_ms < REFRESH_MS {
                 return Ok(());
             }
         }
-        if self.handle.is_still_registered(repository).await? {
-            self.write(key, &later, version).await?;
-        }
+        self.write(key, &later, version).await?;
         Ok(())
     }
 

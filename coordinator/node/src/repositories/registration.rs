@@ -3,13 +3,13 @@
 //! The Secrets and permissions of a repository are stored under its name. At any time, an operator
 //! can move the repository, or remove it and give its name to another one.
 
-use tenon_engine::VerifiedOrigin;
+use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::Repository;
 
 use super::verified_origin::repository_path;
 use crate::object_keys::repository_key;
-use crate::{Handle, stored};
+use crate::{Handle, blocking, stored};
 
 /// The reason why a delivery of an earlier registration starts no runs.
 pub const ARRIVED_BEFORE_MOVE: &str = "the event arrived before the repository moved to this namespace; push again, or comment on the pull request";
@@ -38,6 +38,17 @@ impl Handle {
                 Ok(())
             }
             _ => Err(repository_has_left(&origin.repository, &origin.namespace)),
+        }
+    }
+
+    /// Fails if a run has a Secret or the token of a repository that has moved or was removed since.
+    pub async fn check_credentials_of(&self, run: RunId) -> Result<()> {
+        let handle = self.clone();
+        let read =
+            move || handle.has_repository_secrets(run)?.then(|| handle.run_origin(run)).transpose();
+        match blocking(read).await?.filter(VerifiedOrigin::has_repository) {
+            Some(origin) => self.check_repository_of(&origin).await,
+            None => Ok(()),
         }
     }
 

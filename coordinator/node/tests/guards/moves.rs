@@ -129,19 +129,24 @@ async fn a_contributor_whose_approval_is_stored_after_a_move_is_not_approved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rerun_gets_no_credentials_of_a_repository_that_has_left_its_namespace() {
+async fn no_rerun_or_approval_gives_credentials_of_a_repository_that_has_left_the_namespace() {
     let mut project = Project::add(&[(".tekton/check.yaml", WITH_SECRETS)]).await.process();
     // This Secret belongs to the namespace, so the token is the run's only credential of the repository.
     let secret = json!({"name": "deploy", "key": "key", "value": "a-value"});
     assert_eq!(project.node.post("/v1/secrets", secret).await.status, 200);
     let commit = project.repository.commit(&[]);
     let delivery = project.deliver("push", push("refs/heads/main", "", &commit)).await;
-    let rerun = format!("/v1/runs/{}/rerun", started(&delivery)["check"]);
+    let run = format!("/v1/runs/{}", started(&delivery)["check"]);
+    let rerun = format!("{run}/rerun");
     assert_eq!(project.node.post(&rerun, json!({})).await.status / 100, 2);
 
     project.configure(json!({"namespace": "other"})).await;
-    let refused = project.node.post(&rerun, json!({})).await;
-    assert!(refused.json().to_string().contains("was moved or removed"), "{refused:?}");
+    for (path, body) in
+        [(&rerun, json!({})), (&format!("{run}/decisions"), json!({"approved": true}))]
+    {
+        let refused = project.node.post(path, body).await;
+        assert!(refused.text().contains("was moved or removed"), "{refused:?}");
+    }
 
     project.node.ask("DELETE", "/v1/repositories/app", &Value::Null).await;
     add(&project.node, "app", &project.repository, &project.forge).await;
@@ -205,14 +210,13 @@ async fn a_rerun_never_counts_as_a_run_of_another_repository_with_the_same_name(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_push_that_was_found_by_polling_cannot_be_repeated_after_a_move() {
+async fn polls_from_before_a_move_start_no_runs() {
     let mut project = Project::add(&[(".tekton/build.yaml", &run("build", &ON_PUSH))]).await;
     project.configure(json!({"poll": "1s"})).await;
     project = project.process();
     let handle = project.node.handle();
-    let first_poll =
-        async || block_in_place(|| handle.stored_object(&branches_key("app"))).unwrap();
-    wait_until("the first poll", first_poll).await;
+    let read_branches = || block_in_place(|| handle.stored_object(&branches_key("app"))).unwrap();
+    wait_until("the first poll", async || read_branches()).await;
     project.repository.commit(&[]);
     let id = wait_until("a delivery for the push", async || {
         let list = project.node.get("/v1/deliveries?repository=app").await.json();
@@ -221,7 +225,17 @@ async fn a_push_that_was_found_by_polling_cannot_be_repeated_after_a_move() {
     .await;
     assert!(started(&outcome(&project.node, "app", &id).await).contains_key("build"));
 
+    // The former operators made Tenon read a copy of the repository that lacks the branch.
+    project.workers.shutdown().await;
+    project.set_field(branches_key("app"), "branches", json!({})).await;
     project.configure(json!({"namespace": "other"})).await;
+    project = project.process();
+    wait_until("the first poll after the move", async || {
+        read_branches().filter(|stored| text(&stored.content["registration"]).starts_with("other"))
+    })
+    .await;
+    let list = project.node.get("/v1/deliveries?repository=app").await.json();
+    assert_eq!(list["deliveries"].as_array().unwrap().len(), 1, "{list:#}");
     let refused = project.node.post(&format!("/v1/deliveries/{id}/repeat"), Value::Null).await;
     assert!(refused.text().contains("before the repository moved"), "{refused:?}");
     project.workers.shutdown().await;
