@@ -305,7 +305,7 @@ mod tests {
         assert_eq!((copied["path"].as_str(), copied[COPIED].as_str()), (path, "true"));
         let strange = format!("{path}/x:copy");
         std::fs::create_dir(&strange).unwrap();
-        let itself = parse("src", &strange).unwrap().csi.unwrap().volume_attributes;
+        let itself = parse("src", &format!("{strange}/")).unwrap().csi.unwrap().volume_attributes;
         assert_eq!((itself["path"].as_str(), itself.len()), (strange.as_str(), 1));
         assert!(parse("scratch", "emptyDir").unwrap().empty_dir.is_some());
         let claim = parse("cache", "claim:maven").unwrap().persistent_volume_claim.unwrap();

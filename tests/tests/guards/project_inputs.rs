@@ -108,6 +108,18 @@ fn an_allowed_path_and_the_state_directory_follow_no_link_out_of_the_project() {
     assert_refuses_link(&checkout, &["runs", "rerun", "latest", "-w", "source=.:copy"]);
     assert_refuses_link(&checkout, &run);
     assert_refuses_link(&checkout, &["run", "--state-dir", "cache"]);
+
+    // The allowed path is also a workspace, which the rerun replaces.
+    let data = checkout.0.file("clone/data/file", "").with_file_name("");
+    let data = data.to_str().unwrap().trim_end_matches('/');
+    assert_prints(
+        &checkout,
+        &[&run[..4], &["source=data", "--allow-host-path", data]].concat(),
+        PUBLIC,
+    );
+    std::fs::remove_dir_all(data).unwrap();
+    checkout.link("data", "../outside");
+    assert_refuses_link(&checkout, &["runs", "rerun", "latest", "-w", "source=src"]);
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn keys_that_can_affect_the_machine_need_trust() {
         checkout.tenon(&["list"]).expect(0);
     }
     checkout.0.file("clone/tenon.toml", "run.workspace = {source = 'claim:cache'}");
-    assert!(checkout.tenon(&["run"]).expect(2).stderr.contains("[config/invalid]"));
+    assert!(checkout.tenon(&["run"]).expect(2).stderr.contains("also the name of a directory"));
     checkout.tenon(&["run", "-w", "source=claim:cache"]).expect(2);
 
     checkout.0.file("clone/tenon.toml", "run.offline = false");

@@ -126,13 +126,19 @@ pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
     Ok(files)
 }
 
-/// Returns the keys in the table `[run]` of the project's config file. Returns `None` if the file
-/// exists, but cannot be read or parsed.
+/// Returns the global options and the options of `tenon run` in the project's config file. Returns
+/// `None` if the file exists, but cannot be read or parsed.
 pub fn read_project_run_keys() -> Option<BTreeSet<String>> {
     let Some(file) = ConfigFile::read_of_project().ok()? else { return Some(BTreeSet::new()) };
     let top = DeTable::parse(&file.source.text).ok()?;
     let run = top.get_ref().get("run").and_then(|value| value.get_ref().as_table());
-    Some(run.into_iter().flatten().map(|(key, _)| key.get_ref().to_string()).collect())
+    let globals = top.get_ref().iter().filter(|(_, value)| value.get_ref().as_table().is_none());
+    Some(
+        globals
+            .chain(run.into_iter().flatten())
+            .map(|(key, _)| key.get_ref().to_string())
+            .collect(),
+    )
 }
 
 /// Returns the path of the config file from `--config` or `TENON_CONFIG`. This function searches

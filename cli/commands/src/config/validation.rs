@@ -85,7 +85,7 @@ fn check_value(
                 .map(|value| value.get_name().to_owned())
                 .collect();
             let help = match possible.is_empty() {
-                true => None,
+                true => std::error::Error::source(&error).map(ToString::to_string),
                 false => Some(format!("possible values: {}", possible.join(", "))),
             };
             let name = flag.get_long().unwrap_or_default();

@@ -39,5 +39,5 @@ pub use store::{ProtectionStore, disk_usage};
 pub use workspace_files::{copies_directory, read_files};
 pub use workspaces::{
     Access, check_bound_directories, check_bound_directory, find_uncopied_directory,
-    workspace_access, writable_directories,
+    uncopied_directories, workspace_access, writable_directories,
 };

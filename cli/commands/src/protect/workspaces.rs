@@ -98,6 +98,11 @@ pub fn writable_directories(submission: &Submission) -> Vec<PathBuf> {
     bound.filter(|it| it.access == Access::Writes && !it.is_copied).map(|it| it.path).collect()
 }
 
+/// Returns the local directories that a run uses without a copy, once for each workspace.
+pub fn uncopied_directories(submission: &Submission) -> impl Iterator<Item = PathBuf> {
+    bound_directories(submission).into_iter().filter(|it| !it.is_copied).map(|it| it.path)
+}
+
 /// Returns the local directory of a workspace, unless the run uses a copy of it.
 pub fn find_uncopied_directory(submission: &Submission, workspace: &str) -> Option<PathBuf> {
     let mut bound = bound_directories(submission).into_iter();

@@ -26,7 +26,7 @@ use crate::exit::{Exit, Failure};
 use crate::input::secrets::is_secret_flag;
 use crate::input::stored_paths::path_to_store;
 use crate::policy::{add_workspaces, create_policy};
-use crate::protect::find_uncopied_directory;
+use crate::protect::{find_uncopied_directory, uncopied_directories};
 use crate::run::backend::BackendConfig;
 use crate::run::{RunSettings, bound_directories, execute, prepare};
 use crate::{input, pipelines_as_code, random, terminal};
@@ -82,9 +82,16 @@ impl StoredRequest {
     fn check_allowed_paths(&self) -> Result<(), Failure> {
         let bound = intake::local_directories(&self.original.submission.run);
         let bound: Vec<PathBuf> = bound.into_iter().map(PathBuf::from).collect();
-        let allowed = self.policy.allow_host_path.iter().map(PathBuf::from);
-        // Bound directories have their own check, which lets `-w` replace them.
-        for path in allowed.filter(|path| !bound.contains(path)) {
+        let mut allowed: Vec<PathBuf> =
+            self.policy.allow_host_path.iter().map(PathBuf::from).collect();
+        // Each directory that is not copied has added one entry. These have their own check, so
+        // that `-w` can replace them.
+        for directory in uncopied_directories(&self.original.submission) {
+            if let Some(position) = allowed.iter().rposition(|path| *path == directory) {
+                allowed.remove(position);
+            }
+        }
+        for path in allowed {
             if let Some(target) = input::target_outside_project(&path, &bound)
                 && !self.allowed_targets.contains(&target)
             {

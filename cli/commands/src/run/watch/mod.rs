@@ -148,7 +148,7 @@ impl WatchSession {
         if !self.enter_working_directory()? {
             return Ok(None);
         }
-        if let Some(change) = self.config.describe_change() {
+        if let Some(change) = self.config.check_next_run() {
             terminal::note(&format!(
                 "no run starts: {change}; a step may have caused this, so check the files before you \
                  start the command again"

@@ -20,7 +20,7 @@ pub enum PinnedConfig {
     Project {
         /// The number of directories from the working directory up to the root of the project.
         depth: usize,
-        /// The options of `tenon run` that `tenon.toml` must keep.
+        /// The options that `tenon.toml` had for the latest run, and must keep.
         keys: BTreeSet<String>,
     },
 }
@@ -29,19 +29,16 @@ impl PinnedConfig {
     pub fn current() -> PinnedConfig {
         match explicit_config_file() {
             Some(path) => PinnedConfig::Explicit(path.clone(), input::read_text(&path).ok()),
-            None => {
-                let mut keys = read_project_run_keys().unwrap_or_default();
-                keys.remove("param");
-                PinnedConfig::Project {
-                    depth: project_config::directories_up_to_root().len(),
-                    keys,
-                }
-            }
+            None => PinnedConfig::Project {
+                depth: project_config::directories_up_to_root().len(),
+                keys: BTreeSet::new(),
+            },
         }
     }
 
-    /// Describes a change after which no run may start. Returns `None` if there is none.
-    pub fn describe_change(&self) -> Option<String> {
+    /// Describes a change after which no run may start. If there is none, returns `None`, and pins
+    /// the options of `tenon.toml` that the next run uses.
+    pub fn check_next_run(&mut self) -> Option<String> {
         match self {
             PinnedConfig::Explicit(path, text) => (input::read_text(path).ok() != *text)
                 .then(|| format!("{} has changed", path.display())),
@@ -50,9 +47,13 @@ impl PinnedConfig {
                     return Some("this directory now belongs to an enclosing project".to_owned());
                 }
                 // If the file is invalid, the run reports this and executes no step.
-                let current = read_project_run_keys()?;
-                let removed = keys.difference(&current).next()?;
-                Some(format!("tenon.toml no longer sets {removed}"))
+                let mut current = read_project_run_keys()?;
+                if let Some(removed) = keys.difference(&current).next() {
+                    return Some(format!("tenon.toml no longer sets {removed}"));
+                }
+                current.remove("param");
+                *keys = current;
+                None
             }
         }
     }
