@@ -1,4 +1,4 @@
-//! Tells the data of a repository from data that was stored under the same name before.
+//! Distinguishes the data of a repository from data that was stored under its name before.
 //!
 //! Deliveries, approvals and known commits are stored under a repository's name. The repository can
 //! move to another namespace, and another repository can get the name after a removal. Work in
@@ -25,7 +25,8 @@ impl Repository {
     }
 
     /// Returns whether data with this registration may affect the repository's runs and approvals.
-    /// The operators of an earlier registration could have forged or approved it.
+    /// Data of an earlier registration may not, because other operators could have forged it. Data
+    /// of older releases is accepted until the first move.
     pub fn accepts(&self, registration: &Registration) -> bool {
         if registration.is_unknown() {
             !self.has_moved

@@ -54,7 +54,7 @@ pub(crate) fn trusted_origin(
 ) -> VerifiedOrigin {
     let mut origin = stored_origin(submission, materials, record);
     if origin.has_repository() && origin.registered_ms.is_none() {
-        // The repository existed when the run was accepted.
+        // Older runs lack this time. Their ID contains one at which the repository existed.
         origin.registered_ms = i64::try_from(submission.run_id.0.timestamp_ms()).ok();
     }
     origin

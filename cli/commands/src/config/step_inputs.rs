@@ -17,8 +17,8 @@ use crate::input::project_config::path_in_value;
 /// The options that pass a file or directory to steps.
 pub(super) const OPTIONS: [&str; 4] = ["workspace", "secret", "payload", "from-file"];
 
-/// The options whose directories a local run or its steps can write to. Agents have them too, but
-/// belong to no project.
+/// Options that name a directory to which a local run writes. They are not checked for other
+/// commands, such as `tenon agent`, whose working directory is not a project.
 const LOCAL_RUN_OPTIONS: [&str; 2] = ["allow-host-path", "state-dir"];
 
 /// Fails if a link leads one of these paths out of a project or a bound directory.

@@ -84,8 +84,8 @@ impl StoredRequest {
         let bound: Vec<PathBuf> = bound.into_iter().map(PathBuf::from).collect();
         let mut allowed: Vec<PathBuf> =
             self.policy.allow_host_path.iter().map(PathBuf::from).collect();
-        // Each directory that is not copied has added one entry. These have their own check, so
-        // that `-w` can replace them.
+        // The stored policy also has one entry for each workspace directory. These are skipped,
+        // because `-w` may replace them. The remaining ones are checked when the run starts.
         for directory in uncopied_directories(&self.original.submission) {
             if let Some(position) = allowed.iter().rposition(|path| *path == directory) {
                 allowed.remove(position);

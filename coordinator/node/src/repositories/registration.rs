@@ -69,7 +69,7 @@ impl Handle {
     }
 }
 
-/// Returns whether a repository was added after the removal of a run's repository with its name.
+/// Returns whether `repository` is a newer one that has taken the name of the origin's repository.
 fn is_successor(repository: &Repository, origin: &VerifiedOrigin) -> bool {
     origin.registered_ms.is_some_and(|registered_ms| registered_ms < repository.created_ms)
 }

@@ -225,10 +225,10 @@ async fn polls_from_before_a_move_start_no_runs() {
     .await;
     assert!(started(&outcome(&project.node, "app", &id).await).contains_key("build"));
 
-    // The former operators made Tenon read a copy of the repository that lacks the branch.
     project.workers.shutdown().await;
-    project.set_field(branches_key("app"), "branches", json!({})).await;
     project.configure(json!({"namespace": "other"})).await;
+    // The stored branches lack this tag, as if the former operators had let Tenon poll a copy.
+    project.repository.git(&["tag", "v1"]);
     project = project.process();
     wait_until("the first poll after the move", async || {
         read_branches().filter(|stored| text(&stored.content["registration"]).starts_with("other"))

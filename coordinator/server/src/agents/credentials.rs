@@ -106,7 +106,7 @@ impl Api {
     ) -> Result<()> {
         self.node.add_run_origin(identity).await?;
         issuer.check_origin(identity).map_err(to_fault)?;
-        // The token names the repository, and the issuer allows forks by the repository's name.
+        // An ID token speaks for the repository, so a run gets none after a move or removal.
         let origin = identity.origin.as_ref();
         if let Some(origin) = origin.filter(|origin| origin.has_repository() || origin.from_fork) {
             self.node.check_repository_of(origin).await?;

@@ -12,14 +12,14 @@ use tenon_proto::control::v1::ResolvedReference;
 const MAX_REFERENCE_BYTES: usize = 1 << 20;
 /// The maximum length, in bytes, of the JSON that describes where a document was fetched.
 const MAX_SOURCE_BYTES: usize = 8 << 10;
-/// The maximum estimated memory, in bytes, of the maps and lists in that JSON. A waiting run keeps
-/// them, but is only charged for their text.
+/// The maximum estimated memory, in bytes, of the maps and lists in such a description. A waiting
+/// run keeps them in memory, but only their text counts towards its size.
 const MAX_SOURCE_STRUCTURE_BYTES: usize = 4 << 10;
 
 /// Parses a remote Task or Pipeline reference that the client has already resolved. Returns the
 /// reference and the fetched document.
 pub fn parse(message: ResolvedReference) -> Result<(String, FetchedReference), String> {
-    // These fields are JSON inside of strings, which the estimate for the request cannot see.
+    // These fields contain JSON as a string, so the memory limit for requests does not cover them.
     if estimate(message.reference.as_bytes()) > MAX_REFERENCE_BYTES {
         let mib = MAX_REFERENCE_BYTES >> 20;
         return Err(format!("the params of a reference exceed the limit of {mib} MiB"));

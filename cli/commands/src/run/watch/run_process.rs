@@ -96,8 +96,8 @@ impl RunProcess {
     }
 }
 
-/// Returns a path of the running program. The installed path is preferred, because it names the
-/// process. It is not used if an upgrade or a step has put another file there.
+/// Returns a path of the running program. The installed path is preferred, so that `ps` shows the
+/// program's name. It is not used if an upgrade or a step has put another file there.
 fn own_program() -> PathBuf {
     let running = Path::new("/proc/self/exe");
     let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
