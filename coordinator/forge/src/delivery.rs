@@ -54,7 +54,8 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// The registration of the repository when the delivery arrived.
+    /// Identifies the repository and namespace for which the delivery arrived. It starts no runs in
+    /// another namespace, or for a later repository with the same name.
     #[serde(skip_serializing_if = "Registration::is_unknown")]
     pub registration: Registration,
     /// Whether the repository's webhook missed this push, so that it was only detected by polling

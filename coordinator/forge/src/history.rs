@@ -23,7 +23,7 @@ pub struct PullRequestHistory {
     commits: Vec<KnownCommit>,
     /// Whether older commits were removed from the list.
     is_truncated: bool,
-    /// The registration of the repository when the commits were reported.
+    /// Identifies the repository and namespace for which the commits were reported.
     #[serde(skip_serializing_if = "Registration::is_unknown")]
     registration: Registration,
 }
@@ -43,7 +43,8 @@ struct KnownCommit {
 }
 
 impl PullRequestHistory {
-    /// Forgets the commits if they were reported under another registration of the repository.
+    /// Makes this history belong to `repository`. Forgets the commits if they were reported in
+    /// another namespace, or for an earlier repository with the same name.
     pub fn assign_to(&mut self, repository: &Repository) {
         if !self.commits.is_empty() && !repository.accepts(&self.registration) {
             self.commits.clear();

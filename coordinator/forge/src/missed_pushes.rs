@@ -24,7 +24,7 @@ pub struct BranchSnapshot {
     /// The time of the snapshot, in milliseconds since the Unix epoch. 0 if it was taken by an
     /// older release that did not record the time.
     pub taken_ms: i64,
-    /// The registration of the repository when the snapshot was taken.
+    /// Identifies the repository and namespace for which the branches were read.
     #[serde(skip_serializing_if = "Registration::is_unknown")]
     pub registration: Registration,
 }

@@ -83,7 +83,7 @@ pub struct HeldRequest {
     /// The IDs of the deliveries whose runs start after an approval. One commit can have several
     /// deliveries, for example if the pull request got a label.
     pub deliveries: Vec<String>,
-    /// The registration of the repository when the first delivery arrived.
+    /// Identifies the repository and namespace in which the pull request began to wait.
     #[serde(skip_serializing_if = "Registration::is_unknown")]
     pub registration: Registration,
 }
@@ -115,7 +115,8 @@ pub struct Contributor {
     pub approved_by: String,
     /// The time of the approval, in milliseconds since 1970.
     pub approved_ms: i64,
-    /// The registration of the repository at the time of the approval.
+    /// Identifies the repository and namespace for which the contributor was approved. The approval
+    /// does not count in another namespace, or for a later repository with the same name.
     #[serde(skip_serializing_if = "Registration::is_unknown")]
     pub registration: Registration,
 }

@@ -60,7 +60,7 @@ pub(super) fn check_keys(
     Ok(())
 }
 
-/// Checks that a flag accepts a value from a config file.
+/// Fails if a value in a config file would be invalid for the same option on the command line.
 fn check_value(
     flag: &Arg,
     text: &str,

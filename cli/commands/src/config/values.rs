@@ -15,8 +15,8 @@ pub(super) fn format_scalar(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// Returns all values of a TOML key as command-line texts. A table becomes one `key=value` for each
-/// of its entries.
+/// Converts a TOML value to the arguments of a command-line option. An array gives one argument for
+/// each item, and a table gives one `key=value` for each entry.
 pub(super) fn format_values(value: &DeValue<'_>) -> Vec<String> {
     match value {
         DeValue::Array(items) => {

@@ -11,7 +11,7 @@ use super::verified_origin::repository_path;
 use crate::object_keys::repository_key;
 use crate::{Handle, blocking, stored};
 
-/// The reason why a delivery of an earlier registration starts no runs.
+/// The message for a delivery that starts no runs, because it arrived before its repository moved.
 pub const ARRIVED_BEFORE_MOVE: &str = "the event arrived before the repository moved to this namespace; push again, or comment on the pull request";
 const START_AGAIN: &str = "start a new run from the repository, for example with a push";
 

@@ -11,12 +11,13 @@ use super::cache::CachedObject;
 pub struct InitialObjects(VecDeque<UnsentObject>);
 
 enum UnsentObject {
-    /// An object that was read for this watch alone.
+    /// An object that is not in the watch cache, so the queue must keep it in memory.
     Own(Arc<CachedObject>),
     Cached(Weak<CachedObject>),
 }
 
-/// The watch cache has freed an object before the client could receive it.
+/// The error for an unsent object that is no longer in memory, because the watch cache has
+/// replaced or evicted it.
 #[derive(Debug)]
 pub struct ObjectFreed;
 

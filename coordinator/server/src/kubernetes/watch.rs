@@ -246,7 +246,7 @@ impl Watcher {
         }
     }
 
-    /// Ends the watch, and returns the event that tells the client why.
+    /// Ends the watch because of an error, and returns the `ERROR` event for its client.
     fn fail(&mut self, status: &Status) -> Bytes {
         self.is_over = true;
         line(&WatchEventWriter::error(status))
@@ -300,8 +300,8 @@ impl Watcher {
     }
 }
 
-/// Returns the error that makes a client start again. The watch cache has all changes after the log
-/// index `since`.
+/// Returns the status 410 for a client that reads too slowly. The client must list the objects
+/// again, because the watch cache only has the changes after the log index `since`.
 fn slow_client_status(since: u64) -> Status {
     let missed =
         "some changes are no longer available, because the client has read them too slowly";

@@ -36,8 +36,8 @@ impl PinnedConfig {
         }
     }
 
-    /// Describes a change after which no run may start. If there is none, returns `None`, and pins
-    /// the options of `tenon.toml` that the next run uses.
+    /// Returns the reason why the next run must not start, or `None` if it may start. Also records
+    /// the current options of `tenon.toml`, so that the next call notices if one was removed.
     pub fn check_next_run(&mut self) -> Option<String> {
         match self {
             PinnedConfig::Explicit(path, text) => (input::read_text(path).ok() != *text)
