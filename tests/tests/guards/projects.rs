@@ -268,8 +268,24 @@ fn git_starts_no_program_that_the_project_configures() {
         checkout.assert_outside_unchanged();
     }
 
+    // Git fetches a missing commit, and asks a program for the password of a certificate.
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let bundle = format!("https://{}/bundle", server.local_addr().unwrap());
+    for (key, value) in [
+        ("remote.origin.promisor", "true"),
+        ("fetch.bundleURI", &bundle),
+        ("http.sslCert", "missing"),
+        ("http.sslCertPasswordProtected", "true"),
+        ("credential.helper", "!touch ../outside/ran; echo password=x; :"),
+    ] {
+        git(&["config", key, value]);
+    }
+    checkout.0.file("clone/.git/HEAD", &"1".repeat(40));
+    checkout.tenon(&["validate"]);
+    checkout.assert_outside_unchanged();
+
     // On a branch without commits, Git can mistake the revision HEAD for the file with this name.
-    git(&["symbolic-ref", "HEAD", "refs/heads/unborn"]);
+    checkout.0.file("clone/.git/HEAD", "ref: refs/heads/unborn\n");
     // Git reads a tracked file if its time is later than that of the index.
     let index = fs::File::open(checkout.0.dir().join("clone/.git/index")).unwrap();
     index.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(1)).unwrap();

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use tenon_forge::{has_skip_marker, split_owner_and_name, to_web_url};
 use tenon_intake::as_code::{
@@ -14,21 +13,12 @@ use tenon_tekton::load::Source;
 
 use super::assumed_payload::{Commit, UNKNOWN_NUMBER, create_payload, known_values};
 use super::ci_environment::{CiJob, find_job};
+use super::project_git::{ProjectGit, find_working_tree};
 use crate::input::{ProjectDirectory, stays_below};
 use crate::{machine, terminal};
 
 /// The assumed target branch of pull requests, if the default branch of the repository is unknown.
 const DEFAULT_BRANCH: &str = "main";
-
-/// The settings that keep Git from starting programs that the files of a project name. A cloned
-/// repository can contain a bare repository with its own configuration, and an archive can contain
-/// `.git`.
-const GIT_SETTINGS: [&str; 4] = [
-    "safe.bareRepository=explicit",
-    "core.fsmonitor=",
-    "core.hooksPath=/dev/null",
-    "log.showSignature=false",
-];
 
 /// The name of the placeholder for the number of a pull request.
 pub const PULL_REQUEST_NUMBER: &str = "pull_request_number";
@@ -38,6 +28,7 @@ pub const PULL_REQUEST_NUMBER: &str = "pull_request_number";
 pub struct Checkout {
     /// The top directory of the working tree.
     pub root: PathBuf,
+    repository: ProjectGit,
     /// The name of the main Git remote of the repository, usually `origin`. `None` if there is no
     /// remote.
     remote: Option<String>,
@@ -65,7 +56,7 @@ impl Checkout {
             Some(dir) if !dir.as_os_str().is_empty() => dir,
             _ => Path::new("."),
         };
-        let root = run_git(dir, &["rev-parse", "--show-toplevel"]).map(PathBuf::from);
+        let root = find_working_tree(dir);
         // A step can move the working tree with `core.worktree`, and the home directory can be a
         // repository. Neither may expose files outside the project.
         let project = ProjectDirectory::containing(dir).ok();
@@ -77,23 +68,25 @@ impl Checkout {
             || dir.ancestors().find(|it| it.ends_with(".tekton") && contains_files(it))?.parent();
         let root = root.or_else(|| above().map(Path::to_owned)).unwrap_or_else(|| dir.to_owned());
         let root = if root.as_os_str().is_empty() { PathBuf::from(".") } else { root };
-        let mut checkout = Checkout { root, remote: None, branch: None, job: None };
+        let repository = ProjectGit::containing(&root);
+        let mut checkout = Checkout { root, repository, remote: None, branch: None, job: None };
         let head = checkout.git(&["rev-parse", "--verify", "-q", "HEAD"]);
         checkout.job = head.and_then(|head| find_job(&|name| std::env::var(name).ok(), &head));
         checkout.branch = checkout.find_branch();
-        let remotes = checkout.git(&["remote"]).unwrap_or_default();
-        let is_there = |name: &String| remotes.lines().any(|remote| remote == name);
-        let own = checkout.branch.as_ref().and_then(|branch| {
-            checkout.git(&["config", "--get", &format!("branch.{branch}.remote")])
-        });
-        let first = || remotes.lines().next().map(str::to_owned);
+        let remotes = checkout.repository.remote_names();
+        let is_there = |name: &String| remotes.contains(name);
+        let own = checkout
+            .branch
+            .as_ref()
+            .and_then(|branch| checkout.repository.setting(&format!("branch.{branch}.remote")));
+        let first = || remotes.first().cloned();
         let origin = Some("origin".to_owned()).filter(is_there);
         checkout.remote = origin.or(own.filter(is_there)).or_else(first);
         checkout
     }
 
     fn git(&self, args: &[&str]) -> Option<String> {
-        run_git(&self.root, args)
+        self.repository.read_history(args)
     }
 
     /// Returns the current branch.
@@ -119,14 +112,14 @@ impl Checkout {
     fn only_branch(&self) -> Option<String> {
         let refs = ["for-each-ref", "--points-at=HEAD", "--format=%(refname)"];
         let refs = self.git(&[&refs[..], &["refs/heads", "refs/remotes"]].concat())?;
-        let remotes = self.git(&["remote"]).unwrap_or_default();
+        let remotes = self.repository.remote_names();
         let name = |full: &str| {
-            let of_remote = |remote: &str| {
-                let rest = full.strip_prefix("refs/remotes/")?.strip_prefix(remote)?;
+            let of_remote = |remote: &String| {
+                let rest = full.strip_prefix("refs/remotes/")?.strip_prefix(remote.as_str())?;
                 rest.strip_prefix('/').map(str::to_owned)
             };
             let local = full.strip_prefix("refs/heads/").map(str::to_owned);
-            local.or_else(|| remotes.lines().find_map(of_remote)).filter(|name| name != "HEAD")
+            local.or_else(|| remotes.iter().find_map(of_remote)).filter(|name| name != "HEAD")
         };
         let mut names = refs.lines().filter_map(name).collect::<BTreeSet<String>>().into_iter();
         let first = names.next()?;
@@ -213,7 +206,7 @@ impl Checkout {
     /// Returns the name of the Git remote that an event of this kind targets. For pull requests
     /// from a fork, this is `upstream`.
     fn pull_request_remote(&self, kind: TriggerKind) -> Option<&str> {
-        let upstream = || self.git(&["remote", "get-url", "upstream"]).is_some();
+        let upstream = || self.repository.remote_url("upstream").is_some();
         match kind {
             TriggerKind::PullRequest if upstream() => Some("upstream"),
             _ => self.remote.as_deref(),
@@ -288,15 +281,12 @@ impl Checkout {
     /// Returns the name of the current Git user in the form of a login name, for the sender of a
     /// simulated event.
     fn sender(&self) -> Option<String> {
-        self.git(&["config", "--get", "user.name"]).map(|name| login_name(&name))
+        self.repository.setting("user.name").map(|name| login_name(&name))
     }
 
     /// Prints a note if Git refuses to read the repository because it belongs to another user.
     pub fn warn_about_ownership(&self) {
-        let mut ask = git_command(&self.root, &["rev-parse", "--git-dir"]);
-        let output = ask.env("LC_ALL", "C").output();
-        let said = output.map(|it| String::from_utf8_lossy(&it.stderr).into_owned());
-        if said.is_ok_and(|said| said.contains("dubious ownership")) {
+        if self.repository.belongs_to_other_user() {
             let root = self.root.canonicalize().unwrap_or_else(|_| self.root.clone());
             terminal::note(&format!(
                 "git does not read {0}, because it belongs to another user; to allow it: git config --global --add safe.directory {0}",
@@ -325,38 +315,13 @@ impl Checkout {
 
     /// Returns the URL of a remote as a web address, without credentials.
     fn remote_url(&self, remote: Option<&str>) -> Option<String> {
-        let url = redact(&self.git(&["remote", "get-url", remote?])?);
+        let url = redact(&self.repository.remote_url(remote?)?);
         let path = self.root.join(&url);
         Some(match path.exists() {
             true => path.canonicalize().unwrap_or(path).display().to_string(),
             false => to_web_url(&url),
         })
     }
-}
-
-/// Creates a Git command that only sees commits and references.
-fn git_command(dir: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new("git");
-    command.args(GIT_SETTINGS.iter().flat_map(|setting| ["-c", setting]));
-    // A partial clone would otherwise fetch missing objects with the configured programs.
-    command.env("GIT_ALLOW_PROTOCOL", "");
-    command.arg("-C").arg(dir).args(args).stdin(Stdio::null()).env("GIT_OPTIONAL_LOCKS", "0");
-    // In a Git hook, these variables can point to a different repository than the one with the
-    // files.
-    for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_PREFIX"] {
-        command.env_remove(name);
-    }
-    // Git passes tracked files through filter programs, which a step can select by editing
-    // `.git/config`. Without an index, no file is tracked. Nobody can create a file at this path.
-    command.env("GIT_INDEX_FILE", "/proc/self/no-index");
-    command
-}
-
-/// Returns the output of a Git command, or `None` if the command fails or prints nothing.
-fn run_git(dir: &Path, args: &[&str]) -> Option<String> {
-    let output = git_command(dir, args).output().ok().filter(|output| output.status.success())?;
-    let text = String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned();
-    (!text.is_empty()).then_some(text)
 }
 
 /// Converts a person's name to a login name: lower-case words joined by dashes.

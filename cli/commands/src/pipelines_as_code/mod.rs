@@ -9,6 +9,7 @@ mod assumed_payload;
 mod checkout;
 mod ci_environment;
 mod local_library;
+mod project_git;
 mod select_runs;
 mod trigger_runs;
 mod undecided_runs;
