@@ -106,6 +106,39 @@ fn a_step_cannot_choose_the_configuration_of_the_next_run() {
 }
 
 #[test]
+fn an_option_that_was_added_after_the_start_cannot_be_removed_either() {
+    let tenon = Tenon::host();
+    create_project(&tenon, PRINT_INPUT);
+    let config = fs::read_to_string(tenon.dir().join("app/tenon.toml")).unwrap();
+    let mut terminal = Terminal::start(watch_command(&tenon, &[]));
+    terminal.until(IDLE);
+
+    tenon.file("app/tenon.toml", &format!("{config}parallel = 1\n"));
+    terminal.until("running again");
+    terminal.until(IDLE);
+    tenon.file("app/tenon.toml", &config);
+    terminal.until("tenon.toml no longer sets parallel");
+    exit(terminal);
+}
+
+#[test]
+fn a_file_that_has_replaced_the_program_is_not_started_for_the_next_run() {
+    let mut tenon = Tenon::host();
+    create_project(&tenon, PRINT_INPUT);
+    let program = tenon.dir().join("tenon");
+    fs::copy(tenon_tests::binary(), &program).unwrap();
+    tenon.use_binary(program.clone());
+    let mut terminal = Terminal::start(watch_command(&tenon, &[]));
+    terminal.until(IDLE);
+
+    fs::rename(tenon.file("other", "not a program"), program).unwrap();
+    tenon.file("app/input", "second");
+    terminal.until("saw second");
+    terminal.until(IDLE);
+    exit(terminal);
+}
+
+#[test]
 fn a_replaced_project_directory_is_used_for_the_next_run() {
     let tenon = Tenon::host();
     let path = |name: &str| tenon.dir().join(name);

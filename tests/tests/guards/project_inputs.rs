@@ -107,7 +107,9 @@ fn an_allowed_path_and_the_state_directory_follow_no_link_out_of_the_project() {
     checkout.link("cache", "../outside");
     assert_refuses_link(&checkout, &["runs", "rerun", "latest", "-w", "source=.:copy"]);
     assert_refuses_link(&checkout, &run);
-    assert_refuses_link(&checkout, &["run", "--state-dir", "cache"]);
+    for state_dir in ["cache", "missing/../cache"] {
+        assert_refuses_link(&checkout, &["run", "--state-dir", state_dir]);
+    }
 
     // The allowed path is also a workspace, which the rerun replaces.
     let data = checkout.0.file("clone/data/file", "").with_file_name("");

@@ -182,8 +182,7 @@ fn find_links(path: &Path) -> Vec<PathBuf> {
     /// Linux refuses a path that passes through more links.
     const MAX_LINKS: usize = 40;
     let links_in = |path: &Path| {
-        // This also removes a slash at the end, which would hide a link.
-        let path: PathBuf = path.components().collect();
+        let path = skip_missing_directories(path);
         path.ancestors().filter(|part| part.is_symlink()).map(Path::to_owned).collect::<Vec<_>>()
     };
     let mut links = links_in(path);
@@ -197,6 +196,20 @@ fn find_links(path: &Path) -> Vec<PathBuf> {
         }
     }
     links
+}
+
+/// Removes what would hide a link in a path: a slash at its end, and `name/..` if `name` does not
+/// exist yet.
+fn skip_missing_directories(path: &Path) -> PathBuf {
+    let mut visited = PathBuf::new();
+    for part in path.components() {
+        if part == Component::ParentDir && visited.symlink_metadata().is_err() {
+            visited.pop();
+        } else {
+            visited.push(part);
+        }
+    }
+    visited
 }
 
 /// Returns whether a path is a named pipe, a socket or a device. Reading these can block forever.
