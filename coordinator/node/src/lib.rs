@@ -27,6 +27,7 @@ mod documents;
 mod event_delivery;
 mod event_source;
 mod executors;
+mod fetch_slots;
 mod full_disks;
 mod handle;
 mod id_tokens;

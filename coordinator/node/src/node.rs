@@ -14,7 +14,7 @@
 //! | `blobs/` | chunks of workspace snapshots ([`blobs`]) |
 //! | `reserve` | disk space for cancelling and deleting runs when the disk is full ([`disk`]) |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError, RwLock};
@@ -43,7 +43,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 
 use crate::audit::Audit;
-use crate::repositories::git_slots::GitSlots;
+use crate::fetch_slots::FetchSlots;
 use crate::{
     NodeOptions, blobs, command_support, disk, full_disks, pools, quotas, references, retention,
     transport,
@@ -102,9 +102,13 @@ pub(crate) struct Shared {
     pub(crate) storage_cache: quotas::StorageCache,
     pub(crate) object_room: crate::object_sizes::ClusterRoom,
     /// Limits the commits that are read for requests and schedules at the same time.
-    pub(crate) fetch_slots: GitSlots,
+    pub(crate) fetch_slots: FetchSlots,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
-    pub(crate) delivery_slots: GitSlots,
+    pub(crate) delivery_slots: FetchSlots,
+    /// Limits the runs whose remote references are fetched at the same time.
+    pub(crate) reference_slots: FetchSlots,
+    /// The runs that occupy one of `reference_slots`, or wait for one.
+    pub(crate) resolving: Mutex<BTreeSet<tenon_engine::RunId>>,
     /// The HTTP client for external servers.
     pub(crate) web_client: OnceLock<tenon_webclient::Client>,
     /// The settings for fetching remote references.
@@ -180,8 +184,10 @@ impl Node {
             first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),
             object_room: Default::default(),
-            fetch_slots: GitSlots::default(),
-            delivery_slots: GitSlots::default(),
+            fetch_slots: FetchSlots::default(),
+            delivery_slots: FetchSlots::default(),
+            reference_slots: FetchSlots::default(),
+            resolving: Mutex::default(),
             web_client: OnceLock::new(),
             reference_settings: OnceLock::new(),
             sends_spans: AtomicBool::new(false),

@@ -17,7 +17,7 @@ use super::checkout::{Checkout, MAX_FILE_BYTES, Revision};
 use super::secrets::find_secret_access;
 use super::submit::RunTrigger;
 use crate::Handle;
-use crate::references::FetchedReferences;
+use crate::references::FetchScope;
 
 /// The timeout for fetching all Tasks and Pipelines of a run.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -164,30 +164,31 @@ impl<'a> AnnotationFiles<'a> {
         let wanted: Vec<Reference> = questions.iter().map(reference).collect();
         let keys: Vec<String> = wanted.iter().map(Reference::key).collect();
         let RunTrigger { repository, event, .. } = *self.trigger;
-        let secret_access = find_secret_access(repository, event);
-        let deadline = Instant::now() + self.timeout;
-        let fetched = self.handle.fetch_references(
-            wanted,
-            Vec::new(),
-            &repository.namespace,
-            &secret_access,
-            deadline,
-        );
+        let scope = FetchScope {
+            namespace: &repository.namespace,
+            secret_access: &find_secret_access(repository, event),
+            waiting_run: None,
+            deadline: Instant::now() + self.timeout,
+            max_bytes: MAX_FILE_BYTES.saturating_sub(self.bytes.get()),
+        };
+        let fetched = self.handle.fetch_references(wanted, Default::default(), &scope);
         let fetched = Runtime::current().block_on(fetched);
-        if let Ok(FetchedReferences { unavailable_reason: Some(why), .. }) = &fetched
+        let fetched = fetched.map_err(|fault| (fault.to_string(), None)).and_then(|fetched| {
+            self.bytes.set(self.bytes.get() + fetched.bytes);
+            self.check_bytes().map(|()| fetched)
+        });
+        if let Some(why) = fetched.as_ref().ok().and_then(|it| it.unavailable_reason.as_ref())
             && self.may_retry()
         {
             return Err(why.clone());
         }
-        let text = |(question, key): (ResolverRequest, String)| match &fetched {
-            Err(fault) => Err((fault.to_string(), None)),
-            Ok(found) => match found.answers.get(&key).map(|found| &found.text) {
-                Some(Ok(text)) => {
-                    self.count_bytes(Source { name: question.name, text: text.as_str().into() })
-                }
+        let text = |(question, key): (ResolverRequest, String)| {
+            let answers = &fetched.as_ref().map_err(Clone::clone)?.answers;
+            match answers.get(&key).map(|found| &found.text) {
+                Some(Ok(text)) => Ok(Source { name: question.name, text: text.as_str().into() }),
                 Some(Err(why)) => Err((why.clone(), None)),
                 None => Err(("the file was not fetched".to_owned(), None)),
-            },
+            }
         };
         Ok(questions.into_iter().zip(keys).map(text).collect())
     }

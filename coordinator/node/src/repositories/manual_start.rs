@@ -22,12 +22,12 @@ use super::annotation_event::to_complete_annotation_event;
 use super::annotation_files::FETCH_TIMEOUT;
 use super::checkout::{Checkout, Revision};
 use super::forge_requests::with_token;
-use super::git_slots::GitSlot;
 use super::outcome::shorten;
 use super::pipeline_params::{create_sample_params, describe_pipelines};
 use super::run_metadata::commit_details;
 use super::selection::{SelectedRun, format_diagnostic, select_runs};
 use super::submit::{RunFiles, RunTrigger};
+use crate::fetch_slots::FetchSlot;
 use crate::{Handle, StartedRun};
 
 /// The maximum length of the name of a branch or tag, in bytes.
@@ -79,7 +79,7 @@ pub struct RepositoryRevision {
     /// Whether only operators may set params.
     is_protected: bool,
     /// The slot is kept while the files are parsed, which limits the memory for them.
-    _slot: GitSlot,
+    _slot: FetchSlot,
 }
 
 impl RepositoryRevision {

@@ -26,7 +26,6 @@ mod forge_checks;
 mod forge_requests;
 pub mod generator;
 mod git_commands;
-pub(crate) mod git_slots;
 pub mod keys;
 pub mod limited_secrets;
 mod main_statuses;
@@ -75,11 +74,11 @@ use self::backlog::Backlog;
 use self::branches::ComparisonSchedule;
 pub use self::check::{Inspection, InspectionOptions, repository_command};
 use self::failures::{FORGE_BACKOFF, StepError};
-use self::git_slots::GitSlots;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
 pub use self::registration::ARRIVED_BEFORE_MOVE;
 use self::reruns::{KnownRuns, Rerun};
 use super::Handle;
+use crate::fetch_slots::FetchSlots;
 use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in};
 use crate::stored;
 
@@ -183,7 +182,7 @@ struct RepositoryWorker {
     checkout_dir: PathBuf,
     state: Arc<Mutex<WorkerState>>,
     /// Limits the number of repositories whose branches are read at the same time.
-    comparisons: Arc<GitSlots>,
+    comparisons: Arc<FetchSlots>,
     /// A random number that identifies this process in the deliveries that it begins.
     process_id: u32,
     /// Held during each attempt for a delivery that was interrupted by the death of a coordinator.
@@ -215,7 +214,7 @@ impl Handle {
         let interrupted_turn = Arc::default();
         let mut changes = member.changes.watch();
         let mut cache = LeaderCache::default();
-        let comparisons = Arc::new(GitSlots::default());
+        let comparisons = Arc::new(FetchSlots::default());
         while !*member.ended.borrow() {
             if member.standing.raft().role == Role::Leader {
                 let worker = RepositoryWorker {

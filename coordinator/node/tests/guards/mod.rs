@@ -5,4 +5,5 @@ mod forks;
 mod labels;
 mod moves;
 mod origins;
+mod references;
 mod snapshots;

@@ -1,5 +1,5 @@
-//! Limits the number of repositories that a coordinator reads at the same time. Each namespace can
-//! only use a part of the slots, so that its slow Git servers do not block other namespaces.
+//! Limits how much a coordinator fetches from other servers at the same time. Each namespace can only
+//! use a part of the slots, so that its slow servers do not block other namespaces.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,31 +12,36 @@ const TOTAL_SLOTS: usize = 16;
 /// The number of slots that one namespace can use.
 const NAMESPACE_SLOTS: usize = 4;
 
-/// A pool of slots for reading repositories.
-pub struct GitSlots {
+/// A pool of slots. Each slot allows reading one repository, or the references of one run.
+pub struct FetchSlots {
     total: Arc<Semaphore>,
     /// The slots of the namespaces that use a slot or wait for one.
     namespaces: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 
 /// An occupied slot. Dropping this value frees it.
-pub struct GitSlot {
+pub struct FetchSlot {
     _permits: [OwnedSemaphorePermit; 2],
 }
 
-impl Default for GitSlots {
-    fn default() -> GitSlots {
-        GitSlots { total: Arc::new(Semaphore::new(TOTAL_SLOTS)), namespaces: Mutex::default() }
+impl Default for FetchSlots {
+    fn default() -> FetchSlots {
+        FetchSlots { total: Arc::new(Semaphore::new(TOTAL_SLOTS)), namespaces: Mutex::default() }
     }
 }
 
-impl GitSlots {
-    /// Waits until a namespace may read another repository.
-    pub async fn acquire(&self, namespace: &str) -> Result<GitSlot> {
+impl FetchSlots {
+    /// Waits until a slot is free for a namespace.
+    pub async fn acquire(&self, namespace: &str) -> Result<FetchSlot> {
         // The namespace's permit comes first, so that one namespace cannot fill the shared queue.
         let own = self.slots_of(namespace).acquire_owned().await.map_err(Fault::internal)?;
         let shared = Arc::clone(&self.total).acquire_owned().await.map_err(Fault::internal)?;
-        Ok(GitSlot { _permits: [own, shared] })
+        Ok(FetchSlot { _permits: [own, shared] })
+    }
+
+    /// Returns whether a namespace would have to wait for a slot.
+    pub fn is_full(&self, namespace: &str) -> bool {
+        self.total.available_permits() == 0 || self.slots_of(namespace).available_permits() == 0
     }
 
     fn slots_of(&self, namespace: &str) -> Arc<Semaphore> {
@@ -56,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_busy_namespace_leaves_slots_for_others() {
-        let slots = GitSlots::default();
+        let slots = FetchSlots::default();
         let try_acquire = |namespace: &str| {
             let acquire = pin!(slots.acquire(namespace));
             match acquire.poll(&mut Context::from_waker(Waker::noop())) {
@@ -64,8 +69,9 @@ mod tests {
                 Poll::Pending => None,
             }
         };
-        let held: Vec<GitSlot> = (0..TOTAL_SLOTS).filter_map(|_| try_acquire("slow")).collect();
+        let held: Vec<FetchSlot> = (0..TOTAL_SLOTS).filter_map(|_| try_acquire("slow")).collect();
         assert_eq!(held.len(), NAMESPACE_SLOTS);
+        assert!(slots.is_full("slow") && !slots.is_full("other"));
         assert!(try_acquire("other").is_some());
         drop(held);
         assert!(try_acquire("slow").is_some());

@@ -1,0 +1,201 @@
+//! Fetches the remote references of runs, if the client did not fetch them before the submission.
+//! The leader learns which runs need this ([`tenon_replica::coordinator::Output::Resolve`]), and
+//! proposes the results.
+
+mod requests;
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use tenon_common::references::secrets;
+use tenon_engine::RunId;
+use tenon_fault::{Fault, Result, codes};
+use tenon_intake::{PreparedRun, RequestDraft};
+use tenon_replica::command::{Command, Resolve};
+use tenon_replica::wall_clock::now;
+use tokio::time::{Instant, sleep};
+
+pub(crate) use self::requests::FetchScope;
+pub use self::requests::ReferenceSettings;
+use super::Handle;
+use super::membership::to_wall_clock;
+use super::origins::trusted_origin;
+use super::repositories::secrets::check_no_placeholders;
+use crate::{StoredObjectReader, blocking};
+
+/// The timeout for fetching all remote references of a run.
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(240);
+/// The delay before retrying to fetch a run's remote references if there is still no result, in
+/// milliseconds.
+pub(crate) const RETRY_INTERVAL_MS: u64 = 300_000;
+/// How long requests to unresponsive servers are retried, in milliseconds since the run was
+/// submitted.
+const MAX_RETRY_AGE_MS: i64 = 600_000;
+/// The interval at which a fetch checks whether its run was cancelled.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout for storing the fetched references in the cluster.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum number of remote references of one run, including references in the fetched objects.
+const MAX_REFERENCES: usize = 256;
+/// The maximum total size of the fetched objects of a run, in bytes.
+const MAX_TOTAL_BYTES: usize = 2 << 20;
+
+impl Handle {
+    /// Fetches the remote references of an accepted run, and stores them in the cluster. After a
+    /// temporary failure, the leader requests this again.
+    pub(crate) async fn resolve(self, run: RunId) {
+        let in_progress = || self.shared.resolving.lock().unwrap_or_else(PoisonError::into_inner);
+        // The leader also repeats its request while the run waits for a slot.
+        if !in_progress().insert(run) {
+            return;
+        }
+        if let Err(fault) = self.resolve_in_slot(run).await {
+            tracing::warn!(%run, "cannot fetch the references of this run yet: {fault}");
+        }
+        in_progress().remove(&run);
+    }
+
+    /// Waits for a slot, and occupies it until the run no longer waits for its references. Any number
+    /// of runs can wait, so their files are only read after that.
+    async fn resolve_in_slot(&self, run: RunId) -> Result<()> {
+        let handle = self.clone();
+        let read_namespace = move || Ok(handle.get_run(run)?.map(|run| run.namespace));
+        let Some(namespace) = blocking(read_namespace).await? else { return Ok(()) };
+        let _slot = self.shared.reference_slots.acquire(&namespace).await?;
+        if !self.is_resolving(run).await {
+            return Ok(());
+        }
+        let cancellation = async {
+            while self.is_resolving(run).await {
+                sleep(CANCEL_CHECK_INTERVAL).await;
+            }
+        };
+        let handle = self.clone();
+        let draft = blocking(move || Ok(handle.submission(run)?.1.draft)).await?;
+        let outcome = match draft {
+            Some(draft) => tokio::select! {
+                () = cancellation => return Ok(()),
+                outcome = self.complete_run(*draft, run, &namespace) => outcome,
+            },
+            None => Err(Fault::internal("the stored documents of the run are missing")),
+        };
+        self.store_outcome(run, outcome).await
+    }
+
+    async fn is_resolving(&self, run: RunId) -> bool {
+        self.query(move |it| it.replica().engine().is_resolving(run)).await == Some(true)
+    }
+
+    /// Fetches all remote references of a draft, including references in the fetched objects, and
+    /// returns its run with the ID `id`.
+    async fn complete_run(
+        &self,
+        mut draft: RequestDraft,
+        id: RunId,
+        namespace: &str,
+    ) -> Result<PreparedRun> {
+        let deadline = Instant::now() + TOTAL_TIMEOUT;
+        let accepted_ms = i64::try_from(id.0.timestamp_ms()).unwrap_or(0);
+        let (mut count, mut bytes) = (0, 0);
+        let runs = loop {
+            let (back, runs) = self.prepare(draft, namespace.to_owned()).await?;
+            draft = back;
+            let Some(wanted) = draft.wanted(&runs) else { break runs };
+            count += wanted.len();
+            if count > MAX_REFERENCES {
+                let message = format!("a run can have at most {MAX_REFERENCES} remote references");
+                return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message));
+            }
+            let secrets = secrets(runs.iter().map(|it| (&it.submission, &it.materials.secrets)));
+            // The requests can take minutes.
+            drop(runs);
+            let scope = FetchScope {
+                namespace,
+                secret_access: &draft.secret_access,
+                waiting_run: Some(id),
+                deadline,
+                max_bytes: MAX_TOTAL_BYTES - bytes,
+            };
+            let fetched = self.fetch_references(wanted, secrets, &scope).await?;
+            bytes += fetched.bytes;
+            if bytes > MAX_TOTAL_BYTES {
+                let mib = MAX_TOTAL_BYTES >> 20;
+                let message =
+                    format!("the fetched references of the run are larger than {mib} MiB");
+                return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message));
+            }
+            let is_young = now().0 < accepted_ms + MAX_RETRY_AGE_MS;
+            if let Some(why) = fetched.unavailable_reason.filter(|_| is_young) {
+                return Err(Fault::new(codes::UNAVAILABLE_REFERENCES, why));
+            }
+            draft.answers.extend(fetched.answers);
+        };
+        let run = runs.into_iter().find(|it| it.submission.run_id == id);
+        let run =
+            run.ok_or_else(|| Fault::internal("the stored documents belong to another run"))?;
+        super::runs::check_secret_size(&run)?;
+        Ok(run)
+    }
+
+    /// Prepares the runs of a draft request. Runs on a blocking thread, because it reads stored
+    /// objects.
+    pub(crate) async fn prepare(
+        &self,
+        mut draft: RequestDraft,
+        namespace: String,
+    ) -> Result<(RequestDraft, Vec<PreparedRun>)> {
+        let handle = self.clone();
+        let prepare = move || {
+            let mut shelf = StoredObjectReader::new(&handle, [namespace].into());
+            let disk = handle.shared.disk.clone();
+            let runs = draft.prepare(Some(&mut shelf), &mut || disk.entropy(), &mut |_| {});
+            shelf.check()?;
+            Ok((draft, runs?))
+        };
+        blocking(prepare).await
+    }
+
+    /// Stores the complete run, or lets the run fail. Returns temporary errors instead.
+    async fn store_outcome(&self, run: RunId, outcome: Result<PreparedRun>) -> Result<()> {
+        let handle = self.clone();
+        let (submission, materials, record) = blocking(move || handle.submission(run)).await?;
+        let origin = trusted_origin(&submission, &materials, &record);
+        let mut held = PreparedRun { submission, materials };
+        // A remote Pipeline can refer to Tasks of the repository that were not checked before.
+        let outcome = outcome.and_then(|complete| {
+            if origin.has_repository() {
+                check_no_placeholders(&complete.submission)?;
+            }
+            Ok(complete)
+        });
+        let outcome = match outcome {
+            Ok(mut complete) => {
+                // The draft only contains the files, without the data that the coordinator has added.
+                complete.submission.run.metadata_mut().clone_from(held.submission.run.metadata());
+                complete.submission.origin.clone_from(&held.submission.origin);
+                complete.submission.context.clone_from(&held.submission.context);
+                complete.materials.origin.clone_from(&held.materials.origin);
+                complete.materials.limited.clone_from(&held.materials.limited);
+                complete.enforce_secret_limits(&origin);
+                self.propose_result(complete).await
+            }
+            Err(fault) => Err(fault),
+        };
+        let Err(fault) = outcome else { return Ok(()) };
+        if matches!(fault.code().split('/').next(), Some("unavailable" | "deadline")) {
+            return Err(fault);
+        }
+        held.give_up(&fault.to_string(), now());
+        self.propose_result(held).await
+    }
+
+    async fn propose_result(&self, mut complete: PreparedRun) -> Result<()> {
+        let by = Instant::now() + CHANGE_TIMEOUT;
+        self.add_policies(&mut complete.submission, by).await?;
+        let resolve = Resolve::new(now(), complete, self.options().key.as_ref())?;
+        match self.request(Command::from(resolve).into(), to_wall_clock(by)).await {
+            Err(error) => Err(error.into()),
+            Ok(_) => Ok(()),
+        }
+    }
+}

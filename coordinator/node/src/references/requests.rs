@@ -1,0 +1,215 @@
+//! Sends the requests for a set of remote references.
+//!
+//! The user who submits a run determines which servers this machine contacts. Therefore the
+//! requests do not use the machine's own credentials. In the internal network, they can only reach
+//! servers that the operator has permitted.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tenon_backoff::Backoff;
+use tenon_common::references::question;
+use tenon_engine::RunId;
+use tenon_engine::resolved::Reference;
+use tenon_fault::{Fault, Result, codes};
+use tenon_intake::{FetchedReference, FetchedReferencesByKey, SecretAccess};
+use tenon_replica::command::Command;
+use tenon_replica::replica::ObjectKey;
+use tenon_replica::wall_clock::now;
+use tenon_resolve::{
+    self as resolve, FindCredentials, ReferenceCache, Resolver, ResolverSettings, Secrets,
+};
+use tenon_tekton::k8s::Secret;
+use tenon_tekton::secrets;
+use tenon_webclient::AllowedHosts;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::CHANGE_TIMEOUT;
+use crate::membership::to_wall_clock;
+use crate::{Handle, blocking};
+
+/// The backoff for retrying requests to an unresponsive server.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
+/// How long a request is retried even if no slot is left for other runs.
+const MIN_RETRY_TIME: Duration = Duration::from_secs(15);
+/// The maximum total size of the stored Secrets that a set of references names, in bytes.
+const MAX_SECRET_BYTES: usize = 2 << 20;
+
+/// The settings for fetching remote references: Tasks and Pipelines on other servers.
+#[derive(Clone, Default)]
+pub struct ReferenceSettings {
+    /// The configuration of the resolvers.
+    pub settings: ResolverSettings,
+    /// The servers in the internal network that may be contacted.
+    pub inside: Vec<tenon_webclient::HostPattern>,
+    /// Looks up registry credentials for Tekton bundles. Only the run's own credentials are used.
+    pub login: Option<FindCredentials>,
+}
+
+/// The rights and limits with which references are fetched.
+pub(crate) struct FetchScope<'a> {
+    pub namespace: &'a str,
+    /// The stored Secrets of the namespace that the requests may use.
+    pub secret_access: &'a SecretAccess,
+    /// The run that waits for the references. Without one, no request is retried.
+    pub waiting_run: Option<RunId>,
+    pub deadline: Instant,
+    /// Fetching stops as soon as the answers exceed this total size.
+    pub max_bytes: usize,
+}
+
+/// The results of fetching a set of references.
+#[derive(Default)]
+pub(crate) struct FetchedReferences {
+    /// Incomplete if `bytes` exceeds [`FetchScope::max_bytes`].
+    pub answers: FetchedReferencesByKey,
+    /// The total size of the fetched files.
+    pub bytes: usize,
+    /// The reason why a reference could not be fetched because of a temporary problem. `None` if
+    /// there was no such problem.
+    pub unavailable_reason: Option<String>,
+}
+
+impl Handle {
+    /// Configures how remote references are fetched. Fetching is unavailable until this is called.
+    pub fn set_reference_settings(&self, how: ReferenceSettings) {
+        // Only the first call has an effect, because its settings may already be in use.
+        let _ = self.shared.reference_settings.set(how);
+    }
+
+    /// Fetches several remote references concurrently. `own_secrets` take precedence over the stored
+    /// Secrets of the namespace.
+    pub(crate) async fn fetch_references(
+        &self,
+        wanted: Vec<Reference>,
+        own_secrets: Secrets,
+        scope: &FetchScope<'_>,
+    ) -> Result<FetchedReferences> {
+        let mut fetched = FetchedReferences::default();
+        let Some(how) = self.shared.reference_settings.get().cloned() else {
+            let why = "this cluster does not fetch remote references";
+            let nothing =
+                |it: &Reference| (it.key(), FetchedReference::nothing(it, why.to_owned(), now()));
+            fetched.answers = wanted.iter().map(nothing).collect();
+            return Ok(fetched);
+        };
+        let asked: Vec<(String, resolve::Reference)> =
+            wanted.into_iter().map(|reference| (reference.key(), question(&reference))).collect();
+        let secret_names = asked.iter().filter_map(|(_, question)| {
+            let plan = resolve::plan(question, &how.settings, &BTreeMap::new()).ok()?;
+            plan.secrets().filter(|name| scope.secret_access.allows(name)).map(str::to_owned)
+        });
+        let secret_names: Vec<String> = secret_names.collect();
+        let (handle, namespace) = (self.clone(), scope.namespace.to_owned());
+        let add_secrets = move || handle.add_stored_secrets(own_secrets, &namespace, secret_names);
+        let resolver = &Resolver::new(resolve::Options {
+            settings: how.settings,
+            secrets: blocking(add_secrets).await?,
+            commands: BTreeMap::new(),
+            offline: false,
+            cache: ReferenceCache::new(&self.options().data_dir),
+            login: how.login,
+            of_others: Some(AllowedHosts::Only(how.inside)),
+        });
+        let start = now();
+        let mut requests = FuturesUnordered::new();
+        for (key, question) in asked {
+            requests.push(async move {
+                let answer = self.fetch_reference(resolver, &question, scope).await;
+                (key, question, answer)
+            });
+        }
+        while fetched.bytes <= scope.max_bytes
+            && let Some((key, question, answer)) = requests.next().await
+        {
+            let (text, source) = match answer {
+                Ok(answer) => {
+                    fetched.bytes += answer.text.len();
+                    (Ok(answer.text), serde_json::to_value(answer.source).unwrap_or_default())
+                }
+                Err(error) => {
+                    if error.again.is_some() {
+                        fetched.unavailable_reason.get_or_insert(format!("{question}: {error}"));
+                    }
+                    (Err(error.in_tektons_words(&question, scope.namespace)), Default::default())
+                }
+            };
+            let (what, duration_ms) = (question.to_string(), now().0 - start.0);
+            fetched
+                .answers
+                .insert(key, FetchedReference { what, text, source, start, duration_ms });
+        }
+        Ok(fetched)
+    }
+
+    /// Fetches one remote reference. For a waiting run, retries an unresponsive server, and shows
+    /// the reason for the delay in the run's status.
+    async fn fetch_reference(
+        &self,
+        resolver: &Resolver,
+        question: &resolve::Reference,
+        scope: &FetchScope<'_>,
+    ) -> resolve::Result<resolve::ResolvedObject> {
+        let (start, mut delays, mut reported) = (Instant::now(), BACKOFF.delays(), String::new());
+        loop {
+            let answer =
+                timeout_at(scope.deadline, resolver.fetch(question)).await.unwrap_or_else(|_| {
+                    let why = "fetching all references of the run took too long";
+                    Err(resolve::Error::unreachable(why))
+                });
+            let (Err(error), Some(run)) = (&answer, scope.waiting_run) else { return answer };
+            let Some(asked) = error.again else { return answer };
+            let wait = delays.next_delay().max(asked);
+            if scope.deadline.saturating_duration_since(Instant::now()) <= wait {
+                return answer;
+            }
+            let why = format!("{question}: {error}");
+            if reported != why {
+                let unresolved = Command::Unresolved { time: now(), run, message: why.clone() };
+                let by = to_wall_clock(Instant::now() + CHANGE_TIMEOUT);
+                // Members of an older release do not support this command. The run waits regardless.
+                let _ = self.request(unresolved.into(), by).await;
+                reported = why;
+            }
+            // One unavailable server must not hold up the runs that use other servers. The leader
+            // tries this run again later.
+            if start.elapsed() + wait > MIN_RETRY_TIME
+                && self.shared.reference_slots.is_full(scope.namespace)
+            {
+                return answer;
+            }
+            sleep(wait).await;
+        }
+    }
+
+    /// Adds the stored Secrets with these names, unless `all` already has them. Blocks the thread.
+    fn add_stored_secrets(
+        &self,
+        mut all: Secrets,
+        namespace: &str,
+        names: Vec<String>,
+    ) -> Result<Secrets> {
+        let mut bytes = 0;
+        for name in names {
+            if all.values.contains_key(&name) {
+                continue;
+            }
+            let stored = self.stored_object(&ObjectKey::new("Secret", namespace, &name))?;
+            let secret =
+                stored.and_then(|it| serde_json::from_value::<Secret>((*it.content).clone()).ok());
+            let Some(secret) = secret else { continue };
+            let values = secrets::values(&secret).unwrap_or_default();
+            bytes += values.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+            if bytes > MAX_SECRET_BYTES {
+                let mib = MAX_SECRET_BYTES >> 20;
+                let message = format!("the Secrets of the references are larger than {mib} MiB");
+                return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message)
+                    .hint("store the credentials for references in Secrets of their own"));
+            }
+            all.values.insert(name, values);
+        }
+        Ok(all)
+    }
+}
