@@ -141,6 +141,10 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
     assert_eq!(summary["repository"]["pipelines"][0]["lastResult"], "failed");
     push(&world, &shop, "main", 0);
     assert!(get(path).unwrap().contains(">passing<"));
+    let url = fleet.json(&["repos", "show", "shop"])["url"].as_str().unwrap().to_owned();
+    let moved = fleet.ask(&["repos", "add", &url, "--name", "shop", "--namespace", "other"]);
+    assert!(moved.expect(0).stderr.contains("moved from the namespace default"));
+    assert!(get(path).unwrap().contains(">unknown<"), "the badge no longer gets new runs");
     fleet.ask(&["badges", "remove", badge["id"].as_str().unwrap()]).expect(0);
     assert_ne!(add_badge()["path"], path);
     assert_eq!(get(path), None, "the URL of a removed badge stays invalid");

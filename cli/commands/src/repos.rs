@@ -130,6 +130,10 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             .transpose()?,
         require_access: false,
     };
+    let known = match args.namespace {
+        Some(_) => client.list_repositories(ListRepositoriesRequest::default()).await?.repositories,
+        None => Vec::new(),
+    };
     let added = if connect::requires_access(args) {
         access::add_accessible_repository(client, request).await?
     } else {
@@ -142,6 +146,15 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             text.push_str(&format!("  {:<11}{}\n", "secret", added.secret));
         }
         terminal::print(&text)?;
+    }
+    if let Some(before) = known.iter().find(|known| known.name == repository.name)
+        && before.namespace != repository.namespace
+    {
+        terminal::wrapped_note(&format!(
+            "the repository has moved from the namespace {}, where its runs, badges, claims and \
+             caches stay; its approvals, --public and the rights of its forks were reset",
+            before.namespace
+        ));
     }
     let connected = connect::connect(client, &repository.name, args).await;
     let connection = connected.as_ref().ok();

@@ -89,6 +89,9 @@ impl Handle {
     ) -> Result<StartedRun> {
         check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
         check_backend(&prepared.submission, &origin)?;
+        if origin.has_repository() {
+            self.check_name_is_not_reused(&origin).await?;
+        }
         let values = prepared.materials.values_to_mask();
         self.apply_secret_limits(&mut prepared, &origin).await?;
         secrets::check_placeholders_are_valid(&prepared, &values)?;

@@ -261,7 +261,8 @@ pub enum CancelChoice {
 /// Repeat a run, or only its failed part
 ///
 /// The new run uses the same files, params, workspaces and options as the first one, even if the
-/// files have changed since. Only the values of Secrets are read again.
+/// files have changed since. On this machine, the values of Secrets are read again. On a cluster,
+/// the new run gets the same values as the first one.
 ///
 /// On this machine, the command prints the output of the new run, like `tenon run`. On a cluster,
 /// it prints the ID of the new run, and `tenon logs ID --follow` shows the output.

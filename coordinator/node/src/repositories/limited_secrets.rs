@@ -84,15 +84,12 @@ impl Handle {
     /// the copies of an earlier run, which may have started before the limits were set.
     ///
     /// Fails if the run uses its repository's Secrets or token, and the repository was moved to
-    /// another namespace or removed. Also fails if another repository has taken its name.
+    /// another namespace or removed.
     pub(crate) async fn apply_secret_limits(
         &self,
         prepared: &mut PreparedRun,
         origin: &VerifiedOrigin,
     ) -> Result<()> {
-        if origin.has_repository() {
-            self.check_name_is_not_reused(origin).await?;
-        }
         let materials = &mut prepared.materials;
         if origin.has_repository() && has_protected_secret(materials) {
             let all_limits = self.read_secret_limits(&origin.repository).await?;

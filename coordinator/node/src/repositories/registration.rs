@@ -54,7 +54,7 @@ impl Handle {
 
     /// Fails if the name of a new run's repository now belongs to a repository with another URL. The
     /// run would count as a run of that repository, which may be public.
-    pub(super) async fn check_name_is_not_reused(&self, origin: &VerifiedOrigin) -> Result<()> {
+    pub(crate) async fn check_name_is_not_reused(&self, origin: &VerifiedOrigin) -> Result<()> {
         let is_other = |current: &Repository| {
             is_successor(current, origin) && repository_path(current) != origin.path
         };

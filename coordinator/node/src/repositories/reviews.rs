@@ -301,12 +301,9 @@ impl RepositoryWorker {
             it.commit == event.commit
                 && matches!(it.verdict, Some(CommitState::Held | CommitState::Cancelled))
         };
-        let verdict = if review.approved { CommitState::Succeeded } else { CommitState::Cancelled };
         Ok(all.iter().flat_map(|it| &it.reports).find(is_open).map(|open| StatusReport {
             shown_as: open.shown_as.clone(),
-            verdict: Some(verdict),
-            text: review.describe(),
-            ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
+            ..create_review_status(repository, event, review)
         }))
     }
 
@@ -320,6 +317,20 @@ impl RepositoryWorker {
             self.handle.remove_held_request(name, number, &|held| *held == old).await?;
         }
         Ok(all.into_iter().flat_map(|held| held.deliveries).collect())
+    }
+}
+
+/// Creates the commit status that shows the decision about a pull request.
+pub(super) fn create_review_status(
+    repository: &Repository,
+    event: &Event,
+    review: &Review,
+) -> StatusReport {
+    let verdict = if review.approved { CommitState::Succeeded } else { CommitState::Cancelled };
+    StatusReport {
+        verdict: Some(verdict),
+        text: review.describe(),
+        ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
     }
 }
 

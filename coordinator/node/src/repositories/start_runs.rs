@@ -21,6 +21,7 @@ use super::forge_requests::{can_commenter_write, complete_comment_event, fetch_p
 use super::outcome::DeliveryOutcome;
 use super::path_filters::create_skipped_statuses;
 use super::registration::ARRIVED_BEFORE_MOVE;
+use super::reviews::create_review_status;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{NO_TRIGGERS, SelectedRun, Selection, may_be_large, select_runs};
@@ -143,6 +144,14 @@ impl RepositoryWorker {
                 let event = &Event { review, ..event.clone() };
                 let approved = self.accept_approval(repository, delivery, event, outcome).await?;
                 self.start_admitted_event(repository, delivery, event, &checkout, outcome).await?;
+                // The forge can show a pending status of which Tenon has no record, for example if
+                // the repository was removed and added again.
+                let approved = approved.or_else(|| {
+                    let has_runs = outcome.findings.iter().any(|finding| finding.run.is_some());
+                    let may_be_pending = has_runs && event.is_comment() && !event.is_own_code();
+                    let review = event.review.as_ref().filter(|_| may_be_pending)?;
+                    Some(create_review_status(repository, event, review))
+                });
                 // The green status of the approval is sent last and replaces no error. The commit
                 // would otherwise look green before it was tested.
                 let approved = approved.filter(|approved| {

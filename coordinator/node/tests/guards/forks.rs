@@ -86,7 +86,7 @@ impl Project {
         handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
     }
 
-    async fn wait_for_description(&self, part: &str) {
+    pub async fn wait_for_description(&self, part: &str) {
         wait_until(&format!("a commit status with {part:?}"), async || {
             let heard = self.forge.heard.lock().unwrap().clone();
             let mut texts = heard.iter().filter_map(|(_, _, body)| body["description"].as_str());
@@ -245,6 +245,25 @@ async fn a_fork_cannot_choose_the_trace_of_its_run() {
     project.deliver("open", request(&commit, 7, "open", true)).await;
     project.deliver("approve", maintainer_comment(&commit, "/ok-to-test")).await;
     assert!(!uses_chosen_trace().await);
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_rerun_of_an_older_commit_of_a_pull_request_is_outdated() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let mut runs = Vec::new();
+    for action in ["open", "reopen"] {
+        let event = request(&project.repository.commit(&[]), 7, action, false);
+        runs.push(started(&project.deliver(action, event).await)["check"].clone());
+    }
+    for (run, is_outdated) in runs.iter().zip([true, false]) {
+        project.node.post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
+        project.node.wait_for_run_status(run, "cancelled").await;
+        let rerun = project.node.post(&format!("/v1/runs/{run}/rerun"), json!({})).await.json();
+        assert_eq!(rerun["run"]["origin"]["outdated"] == true, is_outdated, "{rerun:#}");
+    }
+    project.workers.shutdown().await;
     project.node.stop().await;
 }
 

@@ -1,7 +1,9 @@
 //! A namespace loses its access to a repository that is moved or removed.
 
 use serde_json::{Value, json};
+use tenon_client::{Client, Options};
 use tenon_node::object_keys::{branches_key, repository_key};
+use tenon_proto::agent::v1::{AttemptId, ShellRequest};
 use tokio::task::block_in_place;
 
 use super::forks::{Project, WITH_SECRETS, maintainer_comment};
@@ -112,6 +114,19 @@ async fn an_approval_in_the_former_namespace_cannot_be_repeated_after_a_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_approval_ends_the_pending_status_from_before_a_removal() {
+    let (mut project, commit) = project_with_waiting_fork().await;
+    project.wait_for_description("Pending approval").await;
+    project.node.ask("DELETE", "/v1/repositories/app", &Value::Null).await;
+    add(&project.node, "app", &project.repository, &project.forge).await;
+
+    project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
+    project.wait_for_description("approved by").await;
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_contributor_whose_approval_is_stored_after_a_move_is_not_approved() {
     let (mut project, commit) = project_with_waiting_fork().await;
     assert_eq!(approve_author(&project, 7, &commit).await, 200);
@@ -129,14 +144,16 @@ async fn a_contributor_whose_approval_is_stored_after_a_move_is_not_approved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_rerun_or_approval_gives_credentials_of_a_repository_that_has_left_the_namespace() {
+async fn no_rerun_approval_or_shell_gives_credentials_of_a_repository_that_has_left_the_namespace()
+{
     let mut project = Project::add(&[(".tekton/check.yaml", WITH_SECRETS)]).await.process();
     // This Secret belongs to the namespace, so the token is the run's only credential of the repository.
     let secret = json!({"name": "deploy", "key": "key", "value": "a-value"});
     assert_eq!(project.node.post("/v1/secrets", secret).await.status, 200);
     let commit = project.repository.commit(&[]);
     let delivery = project.deliver("push", push("refs/heads/main", "", &commit)).await;
-    let run = format!("/v1/runs/{}", started(&delivery)["check"]);
+    let run_id = started(&delivery)["check"].clone();
+    let run = format!("/v1/runs/{run_id}");
     let rerun = format!("{run}/rerun");
     assert_eq!(project.node.post(&rerun, json!({})).await.status / 100, 2);
 
@@ -147,6 +164,10 @@ async fn no_rerun_or_approval_gives_credentials_of_a_repository_that_has_left_th
         let refused = project.node.post(path, body).await;
         assert!(refused.text().contains("was moved or removed"), "{refused:?}");
     }
+    let client = Client::new(&[&project.node.url], Options::default()).unwrap();
+    let attempt = Some(AttemptId { run_id, ..AttemptId::default() });
+    let shell = client.shell(ShellRequest { attempt, ..ShellRequest::default() }).await;
+    assert_eq!(shell.err().unwrap().code(), "conflict/repository-secrets");
 
     project.node.ask("DELETE", "/v1/repositories/app", &Value::Null).await;
     add(&project.node, "app", &project.repository, &project.forge).await;

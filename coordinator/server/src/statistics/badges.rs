@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
+use tenon_forge::Repository;
 use tenon_node::ObjectChange;
+use tenon_node::object_keys::repository_key;
 use tenon_proto::control::v1::{
     AddBadgeRequest, Badge, ListBadgesRequest, ListBadgesResponse, PipelineSelector,
     RemoveBadgeRequest,
@@ -137,6 +139,9 @@ impl Api {
         let badge = badges.into_iter().find(|badge| Sha256::digest(&badge.token) == hash);
         let badge =
             badge.ok_or_else(|| Fault::new(codes::NOT_FOUND_BADGE, "there is no such badge"))?;
+        if !self.can_get_new_runs(&badge.pipeline).await? {
+            return Ok(render_image(None));
+        }
         let key = to_key(&badge.pipeline);
         let context = RequestContext { stale: true, ..context };
         let latest = self.read_history(&context, move |_, search_index| {
@@ -146,6 +151,17 @@ impl Api {
             }))
         });
         Ok(render_image(latest.await?))
+    }
+
+    /// Returns `false` if the repository of a pipeline was removed, or moved to another namespace.
+    /// The latest run of the pipeline then says nothing about the current code.
+    async fn can_get_new_runs(&self, pipeline: &PipelineSelector) -> Result<bool> {
+        let name = pipeline.repository.as_deref().unwrap_or_default();
+        if name.is_empty() {
+            return Ok(true);
+        }
+        let stored = self.read_stored::<Repository>(repository_key(name)).await?;
+        Ok(stored.is_some_and(|(repository, _)| repository.namespace == pipeline.namespace))
     }
 
     async fn accessible_badges(

@@ -110,16 +110,18 @@ pub struct RefSummary {
 }
 
 impl Api {
-    /// Returns whether the pipeline of a run has since started for another commit of the same branch or
-    /// tag.
+    /// Returns whether the pipeline of a run has since started for another commit of the same branch,
+    /// tag or pull request.
     pub(crate) async fn has_newer_commit(
         &self,
         id: RunId,
         context: &RequestContext,
     ) -> Result<bool> {
         let node = self.node.clone();
-        let has_ref =
-            |run: &Run| run.origin.as_ref().is_some_and(|origin| !origin.git_ref.is_empty());
+        let has_ref = |run: &Run| {
+            run.pull_request.is_some()
+                || run.origin.as_ref().is_some_and(|origin| !origin.git_ref.is_empty())
+        };
         let Some(run) = blocking(move || node.get_run(id)).await?.filter(has_ref) else {
             return Ok(false);
         };

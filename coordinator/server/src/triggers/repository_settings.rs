@@ -15,6 +15,8 @@ use super::connection::check_token;
 const MIN_POLL_INTERVAL_MS: i64 = 1_000;
 /// Maximum number of params that an error message names.
 const MAX_LISTED_PARAMS: usize = 20;
+/// Maximum number of characters of a param's name and value in an error message.
+const MAX_PARAM_CHARS: usize = 200;
 
 /// Removes the settings with which the operators of a repository's former namespace could still
 /// start runs, read them or get Secrets.
@@ -44,19 +46,24 @@ pub(super) fn check_params_are_set_again(
     request: &AddRepositoryRequest,
 ) -> Result<()> {
     let given: BTreeSet<&String> = request.params.iter().map(|param| &param.name).collect();
-    let missing = repository.params.keys().filter(|name| !given.contains(name));
-    let names: Vec<String> = missing.take(MAX_LISTED_PARAMS).map(|it| format!("{it:?}")).collect();
-    if names.is_empty() {
+    let missing = repository.params.iter().filter(|(name, _)| !given.contains(name));
+    let describe = |(name, value): (&String, &String)| {
+        let param = format!("{name}={value}");
+        let shown: String = param.chars().take(MAX_PARAM_CHARS).collect();
+        format!("{shown:?}{}", if shown.len() < param.len() { "..." } else { "" })
+    };
+    let listed: Vec<String> = missing.take(MAX_LISTED_PARAMS).map(describe).collect();
+    if listed.is_empty() {
         return Ok(());
     }
     let message = format!(
         "the repository {} was not moved, because it has params that the operators of its current \
          namespace may have chosen: {}",
         repository.name,
-        names.join(", ")
+        listed.join(", ")
     );
     Err(Fault::new(codes::CONFLICT_REPOSITORY_PARAMS, message)
-        .hint("set each of them with --param, or remove the repository and add it again")
+        .hint("check each value and set it with --param, or remove the repository and add it again")
         .field("params"))
 }
 
@@ -236,7 +243,7 @@ mod tests {
             check_params_are_set_again(&repository, &request)
         };
         let refused = check(&["level"]).unwrap_err();
-        assert!(refused.0.message.ends_with(r#"chosen: "repo_url""#), "{refused}");
+        assert!(refused.0.message.ends_with(r#"chosen: "repo_url=old""#), "{refused}");
         check(&["level", "repo_url"]).unwrap();
     }
 
