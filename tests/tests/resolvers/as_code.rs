@@ -122,6 +122,33 @@ fn a_push_runs_with_the_commit_that_is_checked_out() {
 }
 
 #[test]
+fn a_partial_clone_never_skips_a_run_whose_files_have_changed() {
+    // Reading the commits must not depend on the usual temporary directory either.
+    let tenon = tenon().with_env("TMPDIR", "/nonexistent");
+    let page = "a line\n".repeat(20);
+    tenon.file("work/docs/old", &page);
+    let on_push = REQUEST.replace("[pull_request]", "[push]").replace("{{ body.number }}", "");
+    tenon.file("work/.tekton/docs.yaml", &on_push);
+    let work = tenon.dir().join("work");
+    git(&work, &["init", "--quiet", "-b", "main", "."]);
+    git(&work, &["config", "uploadpack.allowFilter", "true"]);
+    git(&work, &["add", "."]);
+    git(&work, &["commit", "--quiet", "-m", "first"]);
+    git(&work, &["mv", "docs/old", "docs/new"]);
+    tenon.file("work/docs/new", &format!("{page}more\n"));
+    git(&work, &["commit", "--quiet", "-a", "-m", "Rename and edit a page"]);
+    let run_in_clone = |filter: &str| {
+        let (url, name) = (format!("file://{}", work.display()), filter.replace(':', "-"));
+        git(tenon.dir(), &["clone", "--quiet", "--filter", filter, &url, &name]);
+        tenon_in(&tenon, &tenon.dir().join(name), &["run", "--event", "push", "-o", "json"])
+    };
+
+    assert_eq!(run_in_clone("blob:none").expect(0).log().len(), 1);
+    let without_trees = run_in_clone("tree:0").expect(2).stderr;
+    assert!(without_trees.contains("lacks the Git history"), "{without_trees}");
+}
+
+#[test]
 fn runs_for_different_events_are_not_run_together() {
     let tenon = tenon();
     let (work, _server) = repository(&tenon);

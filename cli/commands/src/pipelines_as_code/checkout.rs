@@ -85,8 +85,9 @@ impl Checkout {
         checkout
     }
 
+    /// Returns the output of a Git command, or `None` if the command fails or prints nothing.
     fn git(&self, args: &[&str]) -> Option<String> {
-        self.repository.read_history(args)
+        self.repository.read_history(args).filter(|output| !output.is_empty())
     }
 
     /// Returns the current branch.
@@ -131,10 +132,11 @@ impl Checkout {
         let target = branch.map(str::to_owned).or_else(|| self.target_branch(kind));
         let is_shallow =
             || self.git(&["rev-parse", "--is-shallow-repository"]).as_deref() == Some("true");
-        let base = self.base_of_changes(kind, target.as_deref().unwrap_or(DEFAULT_BRANCH));
+        let compared = target.as_deref().unwrap_or(DEFAULT_BRANCH);
         UnknownProperties {
             branch: target.is_none(),
-            files: base.is_none() && (kind == TriggerKind::PullRequest || is_shallow()),
+            files: self.changed_files(kind, compared).is_none()
+                || self.base_of_changes(kind, compared).is_none() && is_shallow(),
         }
     }
 
@@ -165,7 +167,7 @@ impl Checkout {
             title: self.git(&["log", "-1", "--format=%s"]).unwrap_or_default(),
             target_url: self.remote_url(self.pull_request_remote(kind)).unwrap_or_default(),
             source_url: self.remote_url(self.remote.as_deref()).unwrap_or_default(),
-            files: self.changed_files(kind, &target),
+            files: self.changed_files(kind, &target).unwrap_or_default(),
             ..TriggerEvent::new(kind, &target)
         }
     }
@@ -240,15 +242,20 @@ impl Checkout {
         }
     }
 
-    fn changed_files(&self, kind: TriggerKind, target: &str) -> ChangedFiles {
+    /// Returns the files that a push or pull request changes, or `None` if Git cannot list them.
+    fn changed_files(&self, kind: TriggerKind, target: &str) -> Option<ChangedFiles> {
         // For the first commit of a repository, all files count as changed. Git compares it with
         // the empty tree.
         let empty = || self.git(&["hash-object", "-t", "tree", "/dev/null"]);
         let base = self.base_of_changes(kind, target);
-        let base = base.or_else(|| if kind == TriggerKind::Push { empty() } else { None });
-        let Some(base) = base else { return ChangedFiles::default() };
-        let diff = self.git(&["diff-tree", "-r", "--name-status", "-z", "-M", &base, "HEAD", "--"]);
-        ChangedFiles::of_diff(&diff.unwrap_or_default())
+        let base = base.or_else(|| if kind == TriggerKind::Push { empty() } else { None })?;
+        // A partial clone lacks the contents with which Git detects files that were both renamed and
+        // edited. These files then count as deleted and added.
+        let diff = ["-M", "-M100%"].into_iter().find_map(|renames| {
+            let args = ["diff-tree", "-r", "--name-status", "-z", renames, &base, "HEAD", "--"];
+            self.repository.read_history(&args)
+        });
+        Some(ChangedFiles::of_diff(&diff?))
     }
 
     /// Returns values for placeholders in pipeline files, such as `{{ revision }}`, as far as Git
@@ -284,14 +291,10 @@ impl Checkout {
         self.repository.setting("user.name").map(|name| login_name(&name))
     }
 
-    /// Prints a note if Git refuses to read the repository because it belongs to another user.
-    pub fn warn_about_ownership(&self) {
-        if self.repository.belongs_to_other_user() {
-            let root = self.root.canonicalize().unwrap_or_else(|_| self.root.clone());
-            terminal::note(&format!(
-                "git does not read {0}, because it belongs to another user; to allow it: git config --global --add safe.directory {0}",
-                root.display()
-            ));
+    /// Prints a note if the history of the repository cannot be read.
+    pub fn warn_if_unreadable(&self) {
+        if let Some(problem) = self.repository.find_problem() {
+            terminal::note(&problem);
         }
     }
 

@@ -78,6 +78,9 @@ pub fn prepare_files(
         return Ok(unchanged(sources));
     }
     let checkout = Checkout::containing(&sources);
+    if is_for_pipelines_as_code(&sources) {
+        checkout.warn_if_unreadable();
+    }
     let conditions: Vec<String> =
         load(&sources, flags).bundle.documents.iter().filter_map(condition).collect();
     let SelectedRuns { files, event } = select_runs(args, flags, sources, &checkout)?;
@@ -88,9 +91,6 @@ pub fn prepare_files(
     let is_in_condition = |name: &&String| conditions.iter().any(|it| it.contains(name.as_str()));
     ready.given = event.params.keys().filter(is_in_condition).cloned().collect();
     let mut notes = NotePrinter::default();
-    if files.iter().any(|sources| is_for_pipelines_as_code(sources)) {
-        checkout.warn_about_ownership();
-    }
     for sources in files {
         if !is_for_pipelines_as_code(&sources) {
             ready.files.push(RunGroup { sources, run: None });
@@ -237,7 +237,7 @@ pub fn fill_placeholders(sources: Vec<Source>) -> Vec<Source> {
         return sources;
     }
     let checkout = Checkout::containing(&sources);
-    checkout.warn_about_ownership();
+    checkout.warn_if_unreadable();
     let filler = display_filler(&checkout);
     sources.iter().map(|source| filler.fill(source)).collect()
 }

@@ -22,32 +22,33 @@ const FORMAT_SETTINGS: [&str; 2] = ["objectFormat", "refStorage"];
 pub struct ProjectGit {
     dir: PathBuf,
     /// `None` if `dir` is in no repository, or if Git refuses to read it.
-    history: Option<History>,
+    history: Option<io::Result<History>>,
 }
 
-/// The location and format of a repository's commits and references.
+/// The directories through which Git reads a repository's commits and references.
 struct History {
     /// The directory that contains `HEAD`.
     git_dir: PathBuf,
-    /// The directory that all working trees of the repository share.
-    common_dir: PathBuf,
-    /// The replacement for the repository's configuration.
-    config: String,
+    /// Contains the replacement for the configuration, and links to the commits and references.
+    common_dir: TempDir,
 }
 
 impl ProjectGit {
     /// Finds the repository that contains a directory.
     pub fn containing(dir: &Path) -> ProjectGit {
-        ProjectGit { dir: dir.to_owned(), history: History::find(dir) }
+        let git_dir = read_path(dir, "--absolute-git-dir");
+        let history = git_dir.zip(read_path(dir, "--git-common-dir")).map(|(git_dir, common)| {
+            let common_dir = create_common_dir(&dir.join(common), &format_config(dir))?;
+            Ok(History { git_dir, common_dir })
+        });
+        ProjectGit { dir: dir.to_owned(), history }
     }
 
-    /// Returns the output of a command that reads commits or references. Returns `None` if the
-    /// command fails or prints nothing.
+    /// Returns the output of a command that reads commits or references, or `None` if it fails.
     pub fn read_history(&self, args: &[&str]) -> Option<String> {
-        let history = self.history.as_ref()?;
-        let common_dir = history.create_common_dir().ok()?;
+        let History { git_dir, common_dir } = self.history.as_ref()?.as_ref().ok()?;
         let mut command = git_command(&self.dir, &["-c", "log.showSignature=false"]);
-        command.args(args).env("GIT_DIR", &history.git_dir);
+        command.args(args).env("GIT_DIR", git_dir);
         // Git loads the repository's configuration from this directory.
         command.env("GIT_COMMON_DIR", common_dir.path());
         // The user's own filters, such as Git LFS, can start programs that a tracked file names.
@@ -57,7 +58,7 @@ impl ProjectGit {
     }
 
     pub fn setting(&self, key: &str) -> Option<String> {
-        read_text(git_command(&self.dir, &["config", "--get", key]))
+        read_text(git_command(&self.dir, &["config", "--get", key])).filter(|it| !it.is_empty())
     }
 
     pub fn remote_names(&self) -> Vec<String> {
@@ -69,39 +70,52 @@ impl ProjectGit {
         read_text(git_command(&self.dir, &["remote", "get-url", "--", name]))
     }
 
-    /// Returns whether Git refuses to read the repository because it belongs to another user.
-    pub fn belongs_to_other_user(&self) -> bool {
-        let output =
-            git_command(&self.dir, &["rev-parse", "--git-dir"]).env("LC_ALL", "C").output();
-        output.is_ok_and(|it| String::from_utf8_lossy(&it.stderr).contains("dubious ownership"))
+    /// Explains why the history of an existing repository cannot be read, and what to do.
+    pub fn find_problem(&self) -> Option<String> {
+        let dir = self.dir.canonicalize().unwrap_or_else(|_| self.dir.clone());
+        let dir = dir.display();
+        if let Some(history) = &self.history {
+            let error = history.as_ref().err()?;
+            return Some(format!(
+                "cannot read the commits of {dir} without a temporary directory: {error}; set TMPDIR to a writable directory"
+            ));
+        }
+        let mut command = git_command(&self.dir, &["rev-parse", "--git-dir"]);
+        let output = command.env("LC_ALL", "C").output().ok()?;
+        String::from_utf8_lossy(&output.stderr).contains("dubious ownership").then(|| format!(
+            "git does not read {dir}, because it belongs to another user; to allow it: git config --global --add safe.directory {dir}"
+        ))
     }
 }
 
-impl History {
-    fn find(dir: &Path) -> Option<History> {
-        let git_dir = read_path(dir, "--absolute-git-dir")?;
-        let common_dir = dir.join(read_path(dir, "--git-common-dir")?).canonicalize().ok()?;
-        let mut config = "[core]\nrepositoryFormatVersion = 1\n[extensions]\n".to_owned();
-        for name in FORMAT_SETTINGS {
-            let key = format!("extensions.{name}");
-            if let Some(value) = read_text(git_command(dir, &["config", "--local", "--get", &key]))
-                && value.bytes().all(|byte| byte.is_ascii_alphanumeric())
-            {
-                config.push_str(&format!("{name} = {value}\n"));
-            }
+/// Returns a configuration that contains only the format of the repository at `dir`.
+fn format_config(dir: &Path) -> String {
+    let mut config = "[core]\nrepositoryFormatVersion = 1\n[extensions]\n".to_owned();
+    for name in FORMAT_SETTINGS {
+        let key = format!("extensions.{name}");
+        if let Some(value) = read_text(git_command(dir, &["config", "--local", "--get", &key]))
+            && value.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        {
+            config.push_str(&format!("{name} = {value}\n"));
         }
-        Some(History { git_dir, common_dir, config })
     }
+    config
+}
 
-    /// Creates a directory with the replaced configuration, and links to the repository's history.
-    fn create_common_dir(&self) -> io::Result<TempDir> {
-        let directory = tempfile::Builder::new().prefix("tenon-git-").tempdir()?;
-        fs::write(directory.path().join("config"), &self.config)?;
+/// Creates a directory with a configuration, and with links to the history in `original`.
+fn create_common_dir(original: &Path, config: &str) -> io::Result<TempDir> {
+    let original = original.canonicalize()?;
+    let create_in = |parent: &Path| {
+        let directory = TempDir::with_prefix_in("tenon-git-", parent)?;
+        fs::write(directory.path().join("config"), config)?;
         for name in HISTORY_ENTRIES {
-            symlink(self.common_dir.join(name), directory.path().join(name))?;
+            symlink(original.join(name), directory.path().join(name))?;
         }
         Ok(directory)
-    }
+    };
+    // In a read-only container, only the second directory is writable.
+    create_in(&std::env::temp_dir())
+        .or_else(|error: io::Error| create_in(Path::new("/dev/shm")).map_err(|_| error))
 }
 
 /// Returns the top directory of the working tree that contains a directory.
@@ -125,18 +139,17 @@ fn git_command(dir: &Path, args: &[&str]) -> Command {
 /// Returns the path that an option of `git rev-parse` prints.
 fn read_path(dir: &Path, option: &str) -> Option<PathBuf> {
     let output = read_output(git_command(dir, &["rev-parse", option]))?;
-    Some(OsString::from_vec(output).into())
+    (!output.is_empty()).then(|| OsString::from_vec(output).into())
 }
 
 fn read_text(command: Command) -> Option<String> {
     read_output(command).map(|output| String::from_utf8_lossy(&output).into_owned())
 }
 
-/// Returns the output of a command without its final line breaks, or `None` if the command fails or
-/// prints nothing.
+/// Returns the output of a command without its final line breaks, or `None` if the command fails.
 fn read_output(mut command: Command) -> Option<Vec<u8>> {
     let mut output = command.output().ok().filter(|output| output.status.success())?.stdout;
-    output.truncate(output.iter().rposition(|byte| *byte != b'\n')? + 1);
+    output.truncate(output.iter().rposition(|byte| *byte != b'\n').map_or(0, |last| last + 1));
     Some(output)
 }
 

@@ -26,8 +26,8 @@ const BRANCH: EventProperty = EventProperty {
 const FILES: EventProperty = EventProperty {
     annotations: &["on-path-change", "on-path-change-ignore"],
     expressions: &["pathChanged", "files."],
-    message: "this clone lacks the commits that show which files have changed, so it is unknown whether these runs start",
-    hint: "fetch the history of the target branch, for example with git fetch --unshallow, or select a run with --run NAME",
+    message: "this directory lacks the Git history that shows which files have changed, so it is unknown whether these runs start",
+    hint: "use a complete clone, fetch the history of the target branch with git fetch --unshallow, or select a run with --run NAME",
 };
 
 /// Returns an error listing the runs whose trigger depends on unknown properties of the event, or
