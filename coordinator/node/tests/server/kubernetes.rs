@@ -460,6 +460,11 @@ async fn the_active_runs_of_a_namespace_share_a_limit_for_large_annotations() {
 
     assert_eq!(annotate("a", 20_000).await.status, 200);
     assert_eq!(annotate("b", 60_000).await.status, 200);
+
+    // There is room for one of these concurrent changes.
+    assert_eq!(annotate("b", 20_000).await.status, 200);
+    let (a, b) = tokio::join!(annotate("a", 60_000), annotate("b", 60_000));
+    assert_eq!((a.status.min(b.status), a.status.max(b.status)), (200, 413));
     server.stop().await;
 }
 

@@ -61,6 +61,8 @@ struct KubernetesState {
     cache: Arc<WatchCache>,
     /// Background tasks that continue after a request was answered, such as sending watch events.
     tasks: Arc<BackgroundTasks>,
+    /// Locked while a request adds much metadata to a run, so that the next one sees its size.
+    metadata_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A request to the Kubernetes API.
@@ -91,7 +93,12 @@ pub fn router(api: &Api) -> Router {
             .route(&format!("{path}/"), any(handle_request))
             .route(&format!("{path}/{{*rest}}"), any(handle_request));
     }
-    router.with_state(KubernetesState { api: api.clone(), cache, tasks })
+    router.with_state(KubernetesState {
+        api: api.clone(),
+        cache,
+        tasks,
+        metadata_lock: Arc::default(),
+    })
 }
 
 /// Converts an error to an HTTP response in the format of Kubernetes. This is for requests that are

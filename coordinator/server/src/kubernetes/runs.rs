@@ -14,6 +14,7 @@ use tenon_query::fields;
 use tenon_replica::command::{CancelTask, ChangeMetadata, MetadataChange};
 use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
+use tokio::sync::MutexGuard;
 
 use super::cache::object::{SMALL_METADATA_BYTES, estimate_size};
 use super::errors::{KubernetesError, Result};
@@ -141,9 +142,10 @@ pub async fn update(
     if was != is && (has_ended || run.ended_at.is_some()) {
         return Err(over());
     }
-    if run.ended_at.is_none() {
-        check_room_for_metadata(call, at, &run, change).await?;
-    }
+    let _reservation = match run.ended_at {
+        None => reserve_room_for_metadata(call, at, &run, change).await?,
+        Some(_) => None,
+    };
     let metadata = change.metadata();
     if dry_run {
         let mut value = call.get(at).await?.value.clone();
@@ -194,16 +196,18 @@ pub async fn update(
 
 /// Fails if a change would let the metadata of active runs exceed the limits for stored objects.
 /// The watch cache keeps this metadata in memory, and the size limits of runs ignore later changes.
-async fn check_room_for_metadata(
-    call: &KubernetesCall,
+///
+/// For a large change, returns a guard that the caller must keep until the change is stored.
+async fn reserve_room_for_metadata<'a>(
+    call: &'a KubernetesCall,
     at: &ObjectPath,
     run: &Run,
     change: &RunUpdate<'_>,
-) -> Result<()> {
+) -> Result<Option<MutexGuard<'a, ()>>> {
     let [before, after] = [change.before, change.new].map(|it| estimate_size(&it["metadata"]));
     let growth = after.saturating_sub(before);
     if growth == 0 {
-        return Ok(());
+        return Ok(None);
     }
     // Small changes, such as those of Tekton Chains, must work even if runs inherit much metadata.
     let (node, kind, name) = (call.state.api.node.clone(), at.kind.kind, at.name.clone());
@@ -211,8 +215,11 @@ async fn check_room_for_metadata(
     let earlier = blocking(move || node.metadata_change_of(run, kind, &name)).await?;
     let earlier_bytes = earlier.map_or(0, |change| estimate_size(&serde_json::json!(change)));
     if earlier_bytes + growth <= SMALL_METADATA_BYTES {
-        return Ok(());
+        return Ok(None);
     }
+    let lock = async { Ok(call.state.metadata_lock.lock().await) };
+    let guard = call.state.api.before_deadline(&call.context, lock).await?;
+    call.refresh().await?;
     let per_namespace = call.state.api.limits.namespace_object_bytes;
     for (namespace, place, limit) in [
         (&*at.namespace, "this namespace", per_namespace),
@@ -230,7 +237,7 @@ async fn check_room_for_metadata(
                 .into());
         }
     }
-    Ok(())
+    Ok(Some(guard))
 }
 
 async fn change_metadata(
