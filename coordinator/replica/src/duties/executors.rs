@@ -282,12 +282,34 @@ impl Executors {
     /// Returns the actions that must be carried out now.
     pub(crate) fn take_due_actions(&mut self, now: u64) -> Vec<ExecutorAction> {
         let mut actions = Vec::new();
-        while let Some((at, attempt)) = self.schedule.first().filter(|(at, _)| *at <= now).cloned()
-        {
-            self.schedule.remove(&(at, attempt.clone()));
-            actions.extend(self.process_attempt(&attempt, now));
+        while self.next_action().is_some_and(|at| at <= now) {
+            for entry in self.due_in_fair_order(now) {
+                // Processing an attempt can reschedule others.
+                if self.schedule.remove(&entry) {
+                    actions.extend(self.process_attempt(&entry.1, now));
+                }
+            }
         }
         actions
+    }
+
+    /// Returns the due entries of the schedule. Namespaces take turns, beginning with those that have
+    /// the fewest calls in progress, so that one namespace cannot keep an executor busy alone.
+    fn due_in_fair_order(&self, now: u64) -> Vec<(u64, AttemptId)> {
+        let namespace_of = |attempt: &AttemptId| self.tasks.get(attempt).map(|it| &it.namespace);
+        let mut turns: BTreeMap<Option<&String>, usize> = BTreeMap::new();
+        let mut take_turn = |attempt: &AttemptId| {
+            let turn = turns.entry(namespace_of(attempt)).or_default();
+            *turn += 1;
+            *turn
+        };
+        for attempt in self.sessions.values().flat_map(|session| session.calls.values()) {
+            take_turn(attempt);
+        }
+        let due = self.schedule.iter().take_while(|(at, _)| *at <= now);
+        let mut due: Vec<_> = due.map(|entry| (take_turn(&entry.1), entry)).collect();
+        due.sort_by_key(|(turn, _)| *turn);
+        due.into_iter().map(|(_, entry)| entry.clone()).collect()
     }
 
     fn process_attempt(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {

@@ -63,6 +63,24 @@ fn each_attempt_has_one_call_at_a_time() {
 }
 
 #[test]
+fn a_namespace_with_many_tasks_does_not_keep_others_from_an_executor() {
+    let mut executors = Executors::default();
+    executors.start(0, true);
+    attach(&mut executors, 1, "e", 0);
+    let next = ExecutorStep::Ask(ExecutorCall::Finalize);
+    let work = |attempt| CustomTaskWork { attempt, kind: kind(), next, decisions: 0 };
+    executors.set_work(RUN, "busy", (0..100).map(attempt).map(work).collect(), 0);
+    assert_eq!(take_due(&mut executors, 60_000).len(), 16);
+
+    let later = AttemptId { run: RunId(ulid::Ulid(8)), ..attempt(1) };
+    executors.set_work(later.run, "other", vec![work(later.clone())], 60_001);
+    assert!(take_due(&mut executors, 60_001).is_empty());
+    executors.finish_call(1, 1, 60_002).unwrap();
+    let actions = executors.take_due_actions(60_002);
+    assert!(matches!(&actions[..], [ExecutorAction::Call { attempt, .. }] if *attempt == later));
+}
+
+#[test]
 fn a_delayed_hello_does_not_replace_a_newer_session() {
     let mut executors = Executors::default();
     let hello =
