@@ -94,7 +94,8 @@ impl SecretsCommand {
     /// Runs the command. Returns the value, and the time for which it can be cached.
     async fn run(&self, request: &Value) -> Result<(Vec<u8>, Duration), String> {
         let (input, command) = (format!("{request}\n"), Command::new(&self.program));
-        let running = run_program(command, input.as_bytes(), MAX_RESPONSE_BYTES, None);
+        let running =
+            run_program(command, input.as_bytes(), MAX_RESPONSE_BYTES, Default::default());
         let result = match timeout(COMMAND_TIMEOUT, running).await {
             Err(_) => Err(format!("did not finish within {} seconds", COMMAND_TIMEOUT.as_secs())),
             Ok(Err(error)) => Err(format!("cannot be started: {error}")),

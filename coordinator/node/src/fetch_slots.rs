@@ -7,14 +7,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tenon_fault::{Fault, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The number of slots for all namespaces together.
-const TOTAL_SLOTS: usize = 16;
-/// The number of slots that one namespace can use.
+/// The default number of slots that one namespace can use.
 const NAMESPACE_SLOTS: usize = 4;
+/// The number of namespaces that can use all their slots at the same time.
+const BUSY_NAMESPACES: usize = 4;
 
-/// A pool of slots. Each slot allows reading one repository, or the references of one run.
+/// A pool of slots. Each slot allows the requests for one repository, or for the references of one run.
 pub struct FetchSlots {
     total: Arc<Semaphore>,
+    per_namespace: usize,
     /// The slots of the namespaces that use a slot or wait for one.
     namespaces: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
@@ -26,11 +27,16 @@ pub struct FetchSlot {
 
 impl Default for FetchSlots {
     fn default() -> FetchSlots {
-        FetchSlots { total: Arc::new(Semaphore::new(TOTAL_SLOTS)), namespaces: Mutex::default() }
+        FetchSlots::new(NAMESPACE_SLOTS)
     }
 }
 
 impl FetchSlots {
+    pub fn new(per_namespace: usize) -> FetchSlots {
+        let total = Arc::new(Semaphore::new(per_namespace * BUSY_NAMESPACES));
+        FetchSlots { total, per_namespace, namespaces: Mutex::default() }
+    }
+
     /// Waits until a slot is free for a namespace.
     pub async fn acquire(&self, namespace: &str) -> Result<FetchSlot> {
         // The namespace's permit comes first, so that one namespace cannot fill the shared queue.
@@ -47,7 +53,7 @@ impl FetchSlots {
     fn slots_of(&self, namespace: &str) -> Arc<Semaphore> {
         let mut namespaces = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
         namespaces.retain(|_, slots| Arc::strong_count(slots) > 1);
-        let create = || Arc::new(Semaphore::new(NAMESPACE_SLOTS));
+        let create = || Arc::new(Semaphore::new(self.per_namespace));
         Arc::clone(namespaces.entry(namespace.to_owned()).or_insert_with(create))
     }
 }
@@ -69,7 +75,8 @@ mod tests {
                 Poll::Pending => None,
             }
         };
-        let held: Vec<FetchSlot> = (0..TOTAL_SLOTS).filter_map(|_| try_acquire("slow")).collect();
+        let held: Vec<FetchSlot> =
+            (0..2 * NAMESPACE_SLOTS).filter_map(|_| try_acquire("slow")).collect();
         assert_eq!(held.len(), NAMESPACE_SLOTS);
         assert!(slots.is_full("slow") && !slots.is_full("other"));
         assert!(try_acquire("other").is_some());

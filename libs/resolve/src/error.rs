@@ -7,6 +7,9 @@ use tenon_webclient::download;
 use crate::fetch::sha256;
 use crate::{Reference, codes, redact};
 
+/// The maximum number of characters of a message or suggestion, which can quote a server's response.
+const MAX_TEXT_CHARS: usize = 4096;
+
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -46,7 +49,7 @@ pub struct Error {
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, message: impl AsRef<str>) -> Error {
-        Error { kind, message: redact(message.as_ref()), help: None, again: None }
+        Error { kind, message: clean(message.as_ref()), help: None, again: None }
     }
 
     /// Creates an error for a server that did not respond. A retry can help.
@@ -59,7 +62,7 @@ impl Error {
     }
 
     pub(crate) fn help(self, help: impl AsRef<str>) -> Error {
-        Error { help: Some(redact(help.as_ref())), ..self }
+        Error { help: Some(clean(help.as_ref())), ..self }
     }
 
     /// Creates an error for a reference that depends on a value that is not known before the run
@@ -113,7 +116,24 @@ impl From<download::Error> for Error {
             }
             download::ErrorKind::Unusable => ErrorKind::Unusable,
         };
-        let help = error.help.as_deref().map(redact);
+        let help = error.help.as_deref().map(clean);
         Error { help, again: error.retry_after, ..Error::new(kind, error.message) }
+    }
+}
+
+/// Removes the credentials from a text, and limits its length.
+fn clean(text: &str) -> String {
+    redact(text).chars().take(MAX_TEXT_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_keeps_only_the_beginning_of_a_long_text() {
+        let quoted = "x".repeat(1 << 20);
+        let error = Error::unreachable(&quoted).help(&quoted);
+        assert_eq!([error.message.len(), error.help.unwrap().len()], [MAX_TEXT_CHARS; 2]);
     }
 }

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use crate::error::{Error, ErrorKind, Result};
 use crate::process;
 
-pub use crate::process::ProgramOutput;
+pub use crate::process::{ProcessLimits, ProgramOutput};
 
 /// A credential helper that returns the credentials from the environment.
 const CREDENTIAL_HELPER: &str = r#"!f() { test "$1" = get && printf 'username=%s\npassword=%s\n' "$TENON_GIT_USER" "$TENON_GIT_PASSWORD"; }; f"#;
@@ -70,8 +70,8 @@ pub struct GitConfig {
     pub settings: Vec<(String, String)>,
     /// Additional environment variables.
     pub environment: Vec<(String, String)>,
-    /// The maximum size of each file that `git` writes, in bytes.
-    pub largest_file: Option<u64>,
+    /// The limits for each process of `git`.
+    pub limits: ProcessLimits,
 }
 
 impl GitConfig {
@@ -149,7 +149,7 @@ impl GitConfig {
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let failed = |error| Error::new(ErrorKind::Unreachable, format!("cannot run git: {error}"));
         let _certificates = self.configure_network(&mut command, dir).await.map_err(failed)?;
-        let output = process::run(command, input, largest, self.largest_file).await;
+        let output = process::run(command, input, largest, self.limits).await;
         output.map_err(|error| failed(error).help("install the program git"))
     }
 }

@@ -56,7 +56,7 @@ impl GitConfig {
         let mut command = Command::new("git");
         command.args(["config", "--path", "--get-urlmatch", "http.sslCAInfo", url.as_str()]);
         command.current_dir(dir).envs(self.environment.iter().cloned());
-        let output = process::run(command, b"", MAX_PATH_BYTES, None).await.ok()?;
+        let output = process::run(command, b"", MAX_PATH_BYTES, Default::default()).await.ok()?;
         File::open(String::from_utf8(output.stdout).ok()?.trim_end()).ok()
     }
 }

@@ -1,5 +1,5 @@
-//! Runs other programs with limits for their output and for the files that they write. All child
-//! processes of a program are killed with it.
+//! Runs other programs with limits for their output, their memory and the files that they write. All
+//! child processes of a program are killed with it.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -18,6 +18,15 @@ pub struct ProgramOutput {
     pub stderr: String,
     /// Whether `stdout` was truncated, because it exceeded the limit.
     pub too_much: bool,
+}
+
+/// The limits in bytes for a program, and for each process that it starts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProcessLimits {
+    /// The size of each file that the process writes.
+    pub file_size: Option<u64>,
+    /// The memory that the process allocates.
+    pub memory: Option<u64>,
 }
 
 /// Maximum number of bytes that are read from the standard error output.
@@ -43,22 +52,27 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// Runs a program without a terminal. `input` is its standard input, `largest` is the maximum size
-/// of its output, and `file_size` is the maximum size of each file that it writes. All sizes are in
-/// bytes.
+/// Runs a program without a terminal. `input` is its standard input, and `largest` is the maximum
+/// size of its output in bytes.
 #[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
 pub async fn run(
     mut command: Command,
     input: &[u8],
     largest: usize,
-    file_size: Option<u64>,
+    limits: ProcessLimits,
 ) -> io::Result<ProgramOutput> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let limit = file_size.map(|size| Rlimit { current: Some(size), maximum: Some(size) });
     let confine = move || {
         // Without a terminal, the program cannot ask for a password and wait forever.
         let _ = setsid();
-        Ok(limit.map_or(Ok(()), |limit| setrlimit(Resource::Fsize, limit))?)
+        for (resource, limit) in
+            [(Resource::Fsize, limits.file_size), (Resource::Data, limits.memory)]
+        {
+            if limit.is_some() {
+                setrlimit(resource, Rlimit { current: limit, maximum: limit })?;
+            }
+        }
+        Ok(())
     };
     // SAFETY: setsid and setrlimit may be called between fork and exec, and the closure allocates
     // no memory.
@@ -107,6 +121,22 @@ impl ProgramOutput {
                 line.trim_start_matches("fatal: ").trim_start_matches("error: ").to_owned()
             }
             None => self.status.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_program_cannot_allocate_more_than_its_limit() {
+        for (memory, succeeds) in [(None, true), (Some(16 << 20), false)] {
+            let mut command = Command::new("dd");
+            command.args(["if=/dev/null", "of=/dev/null", "bs=64M"]);
+            let limits = ProcessLimits { memory, ..ProcessLimits::default() };
+            let output = run(command, b"", 0, limits).await.unwrap();
+            assert_eq!(output.status.success(), succeeds, "{}", output.stderr);
         }
     }
 }

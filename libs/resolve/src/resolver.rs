@@ -18,6 +18,8 @@ use crate::{
 
 /// Maximum number of references that are fetched at the same time.
 const MAX_CONCURRENT_FETCHES: usize = 16;
+/// The same limit on a coordinator, which has a resolver for each of several runs.
+const MAX_CONCURRENT_FETCHES_FOR_OTHERS: usize = 4;
 /// Maximum age of a cache entry in the mode `cache: always`. It is the same as in Tekton.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(300);
 
@@ -51,7 +53,11 @@ pub struct Resolver {
 impl Resolver {
     /// Creates a resolver. This sends no requests.
     pub fn new(options: Options) -> Resolver {
-        Resolver { options, web: OnceLock::new(), permits: Semaphore::new(MAX_CONCURRENT_FETCHES) }
+        let permits = match options.of_others {
+            None => MAX_CONCURRENT_FETCHES,
+            Some(_) => MAX_CONCURRENT_FETCHES_FOR_OTHERS,
+        };
+        Resolver { options, web: OnceLock::new(), permits: Semaphore::new(permits) }
     }
 
     /// Resolves a reference. Can be called several times concurrently.

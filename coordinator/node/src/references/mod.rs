@@ -31,6 +31,9 @@ pub(crate) const RETRY_INTERVAL_MS: u64 = 300_000;
 /// How long requests to unresponsive servers are retried, in milliseconds since the run was
 /// submitted.
 const MAX_RETRY_AGE_MS: i64 = 600_000;
+/// If all slots are occupied, a run retries an unavailable server for this time, and then pauses for
+/// the same time without a slot.
+const TURN_TIME: Duration = Duration::from_secs(10);
 /// The interval at which a fetch checks whether its run was cancelled.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for storing the fetched references in the cluster.
@@ -40,30 +43,44 @@ const MAX_REFERENCES: usize = 256;
 /// The maximum total size of the fetched objects of a run, in bytes.
 const MAX_TOTAL_BYTES: usize = 2 << 20;
 
+/// The result of one attempt to fetch all references of a run.
+enum Attempt {
+    Complete(Box<PreparedRun>),
+    /// A server is unavailable. Contains the time to wait before the next attempt.
+    RetryAfter(Duration),
+}
+
 impl Handle {
-    /// Fetches the remote references of an accepted run, and stores them in the cluster. After a
-    /// temporary failure, the leader requests this again.
+    /// Fetches the remote references of an accepted run, and stores them in the cluster. The leader
+    /// requests this regularly for as long as the run waits.
     pub(crate) async fn resolve(self, run: RunId) {
         let in_progress = || self.shared.resolving.lock().unwrap_or_else(PoisonError::into_inner);
         // The leader also repeats its request while the run waits for a slot.
         if !in_progress().insert(run) {
             return;
         }
-        if let Err(fault) = self.resolve_in_slot(run).await {
-            tracing::warn!(%run, "cannot fetch the references of this run yet: {fault}");
+        loop {
+            match self.resolve_in_slot(run).await {
+                Ok(Some(delay)) if delay < TOTAL_TIMEOUT => sleep(delay.max(TURN_TIME)).await,
+                Ok(_) => break,
+                Err(fault) => {
+                    tracing::warn!(%run, "cannot fetch the references of this run yet: {fault}");
+                    break;
+                }
+            }
         }
         in_progress().remove(&run);
     }
 
-    /// Waits for a slot, and occupies it until the run no longer waits for its references. Any number
-    /// of runs can wait, so their files are only read after that.
-    async fn resolve_in_slot(&self, run: RunId) -> Result<()> {
+    /// Makes one attempt as soon as a slot is free. Any number of runs can wait for a slot, so their
+    /// files are only read after that. Returns the delay before the next attempt, if one is needed.
+    async fn resolve_in_slot(&self, run: RunId) -> Result<Option<Duration>> {
         let handle = self.clone();
         let read_namespace = move || Ok(handle.get_run(run)?.map(|run| run.namespace));
-        let Some(namespace) = blocking(read_namespace).await? else { return Ok(()) };
+        let Some(namespace) = blocking(read_namespace).await? else { return Ok(None) };
         let _slot = self.shared.reference_slots.acquire(&namespace).await?;
         if !self.is_resolving(run).await {
-            return Ok(());
+            return Ok(None);
         }
         let cancellation = async {
             while self.is_resolving(run).await {
@@ -74,12 +91,17 @@ impl Handle {
         let draft = blocking(move || Ok(handle.submission(run)?.1.draft)).await?;
         let outcome = match draft {
             Some(draft) => tokio::select! {
-                () = cancellation => return Ok(()),
+                () = cancellation => return Ok(None),
                 outcome = self.complete_run(*draft, run, &namespace) => outcome,
             },
             None => Err(Fault::internal("the stored documents of the run are missing")),
         };
-        self.store_outcome(run, outcome).await
+        let outcome = match outcome {
+            Ok(Attempt::RetryAfter(delay)) => return Ok(Some(delay)),
+            Ok(Attempt::Complete(complete)) => Ok(*complete),
+            Err(fault) => Err(fault),
+        };
+        self.store_outcome(run, outcome).await.map(|()| None)
     }
 
     async fn is_resolving(&self, run: RunId) -> bool {
@@ -93,7 +115,7 @@ impl Handle {
         mut draft: RequestDraft,
         id: RunId,
         namespace: &str,
-    ) -> Result<PreparedRun> {
+    ) -> Result<Attempt> {
         let deadline = Instant::now() + TOTAL_TIMEOUT;
         let accepted_ms = i64::try_from(id.0.timestamp_ms()).unwrap_or(0);
         let (mut count, mut bytes) = (0, 0);
@@ -126,7 +148,9 @@ impl Handle {
             }
             let is_young = now().0 < accepted_ms + MAX_RETRY_AGE_MS;
             if let Some(why) = fetched.unavailable_reason.filter(|_| is_young) {
-                return Err(Fault::new(codes::UNAVAILABLE_REFERENCES, why));
+                let fault = Fault::new(codes::UNAVAILABLE_REFERENCES, why);
+                tracing::warn!(run = %id, "cannot fetch the references of this run yet: {fault}");
+                return Ok(Attempt::RetryAfter(fetched.retry_after));
             }
             draft.answers.extend(fetched.answers);
         };
@@ -134,7 +158,7 @@ impl Handle {
         let run =
             run.ok_or_else(|| Fault::internal("the stored documents belong to another run"))?;
         super::runs::check_secret_size(&run)?;
-        Ok(run)
+        Ok(Attempt::Complete(Box::new(run)))
     }
 
     /// Prepares the runs of a draft request. Runs on a blocking thread, because it reads stored

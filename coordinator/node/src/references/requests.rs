@@ -26,14 +26,12 @@ use tenon_tekton::secrets;
 use tenon_webclient::AllowedHosts;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::CHANGE_TIMEOUT;
+use super::{CHANGE_TIMEOUT, TURN_TIME};
 use crate::membership::to_wall_clock;
 use crate::{Handle, blocking};
 
 /// The backoff for retrying requests to an unresponsive server.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
-/// How long a request is retried even if no slot is left for other runs.
-const MIN_RETRY_TIME: Duration = Duration::from_secs(15);
 /// The maximum total size of the stored Secrets that a set of references names, in bytes.
 const MAX_SECRET_BYTES: usize = 2 << 20;
 
@@ -70,6 +68,8 @@ pub(crate) struct FetchedReferences {
     /// The reason why a reference could not be fetched because of a temporary problem. `None` if
     /// there was no such problem.
     pub unavailable_reason: Option<String>,
+    /// The longest delay for which a server has asked before the next request.
+    pub retry_after: Duration,
 }
 
 impl Handle {
@@ -130,7 +130,8 @@ impl Handle {
                     (Ok(answer.text), serde_json::to_value(answer.source).unwrap_or_default())
                 }
                 Err(error) => {
-                    if error.again.is_some() {
+                    if let Some(delay) = error.again {
+                        fetched.retry_after = fetched.retry_after.max(delay);
                         fetched.unavailable_reason.get_or_insert(format!("{question}: {error}"));
                     }
                     (Err(error.in_tektons_words(&question, scope.namespace)), Default::default())
@@ -173,9 +174,9 @@ impl Handle {
                 let _ = self.request(unresolved.into(), by).await;
                 reported = why;
             }
-            // One unavailable server must not hold up the runs that use other servers. The leader
-            // tries this run again later.
-            if start.elapsed() + wait > MIN_RETRY_TIME
+            // One unavailable server must not hold up the runs that use other servers. This run
+            // then waits for a slot again.
+            if start.elapsed() + wait > TURN_TIME
                 && self.shared.reference_slots.is_full(scope.namespace)
             {
                 return answer;

@@ -219,7 +219,7 @@ impl RepositoryWorker {
     async fn read_branches(&self, repository: &Repository) -> Result<BTreeMap<String, String>> {
         let unavailable =
             |error: StepError| Fault::new(codes::UNAVAILABLE_REPOSITORY, error.to_string());
-        let _slot = self.comparisons.acquire(&repository.namespace).await?;
+        let _slot = self.slots.comparisons.acquire(&repository.namespace).await?;
         let repository =
             &self.with_token(repository, MAX_COMPARISON_TOKEN_AGE).await.map_err(unavailable)?;
         std::fs::create_dir_all(&self.checkout_dir).map_err(Fault::internal)?;

@@ -84,6 +84,7 @@ impl RepositoryWorker {
         repository: &Repository,
         ids: Vec<String>,
     ) -> Result<()> {
+        let _slot = self.slots.statuses.acquire(&repository.namespace).await?;
         for (at, id) in ids.iter().enumerate() {
             let key = delivery_key(&repository.name, id);
             let Some((before, version)) = self.read::<Delivery>(key.clone()).await? else {

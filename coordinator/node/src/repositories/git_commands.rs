@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenon_forge::{Forge, Repository, remove_credentials};
-use tenon_resolve::git::{GitConfig, ProgramOutput};
+use tenon_resolve::git::{GitConfig, ProcessLimits, ProgramOutput};
 
 use super::StepError;
 
@@ -55,7 +55,7 @@ pub fn create_git_config(repository: &Repository) -> GitConfig {
         protocols: protocols.to_owned(),
         settings,
         environment: vec![("GIT_ALLOC_LIMIT".to_owned(), MAX_GIT_OBJECT_BYTES.to_string())],
-        largest_file: Some(MAX_GIT_FILE_BYTES),
+        limits: ProcessLimits { file_size: Some(MAX_GIT_FILE_BYTES), memory: None },
     }
 }
 

@@ -181,12 +181,30 @@ struct RepositoryWorker {
     /// The directory for fetched commits.
     checkout_dir: PathBuf,
     state: Arc<Mutex<WorkerState>>,
-    /// Limits the number of repositories whose branches are read at the same time.
-    comparisons: Arc<FetchSlots>,
+    slots: Arc<WorkerSlots>,
     /// A random number that identifies this process in the deliveries that it begins.
     process_id: u32,
     /// Held during each attempt for a delivery that was interrupted by the death of a coordinator.
     interrupted_turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Limits the repositories for which each kind of work is done at the same time.
+struct WorkerSlots {
+    comparisons: FetchSlots,
+    deliveries: FetchSlots,
+    statuses: FetchSlots,
+}
+
+impl Default for WorkerSlots {
+    fn default() -> WorkerSlots {
+        /// People wait for deliveries and statuses, so a few slow servers must not delay them.
+        const PER_NAMESPACE: usize = 16;
+        WorkerSlots {
+            comparisons: FetchSlots::default(),
+            deliveries: FetchSlots::new(PER_NAMESPACE),
+            statuses: FetchSlots::new(PER_NAMESPACE),
+        }
+    }
 }
 
 impl Handle {
@@ -214,7 +232,7 @@ impl Handle {
         let interrupted_turn = Arc::default();
         let mut changes = member.changes.watch();
         let mut cache = LeaderCache::default();
-        let comparisons = Arc::new(FetchSlots::default());
+        let slots = Arc::default();
         while !*member.ended.borrow() {
             if member.standing.raft().role == Role::Leader {
                 let worker = RepositoryWorker {
@@ -222,7 +240,7 @@ impl Handle {
                     client: client.clone(),
                     checkout_dir: self.checkout_dir(),
                     state: Arc::clone(&cache.state),
-                    comparisons: Arc::clone(&comparisons),
+                    slots: Arc::clone(&slots),
                     process_id,
                     interrupted_turn: Arc::clone(&interrupted_turn),
                 };
@@ -463,6 +481,7 @@ impl RepositoryWorker {
     }
 
     async fn start_runs_of_all(&self, repository: &Repository, ids: Vec<String>) -> Result<()> {
+        let _slot = self.slots.deliveries.acquire(&repository.namespace).await?;
         for id in ids {
             // If the repository has moved, the next round processes the remaining deliveries with
             // its new settings.

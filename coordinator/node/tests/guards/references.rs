@@ -7,6 +7,7 @@ use axum::routing::get;
 use serde_json::{Value, json};
 use tenon_node::references::ReferenceSettings;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
 use crate::repositories::with_key;
 use crate::support::{TestNode, cluster_with, text, wait_until};
@@ -18,6 +19,7 @@ struct Setup {
     url: String,
     /// Each open request for `/slow/N` holds a clone of this value.
     slow_requests: Arc<()>,
+    _server: JoinSet<std::io::Result<()>>,
 }
 
 impl Setup {
@@ -32,11 +34,12 @@ impl Setup {
         let routes = Router::new().route("/slow/{n}", get(slow)).route("/large/{n}", get(large));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        tokio::spawn(async move { axum::serve(listener, routes).await });
+        let mut server = JoinSet::new();
+        server.spawn(async move { axum::serve(listener, routes).await });
         let node = cluster_with(1, with_key).await.remove(0);
         let inside = vec![address.parse().unwrap()];
         node.handle().set_reference_settings(ReferenceSettings { inside, ..Default::default() });
-        Setup { node, url: format!("http://{address}"), slow_requests }
+        Setup { node, url: format!("http://{address}"), slow_requests, _server: server }
     }
 
     /// Submits a run with a remote Task for each path, and returns its ID. The request for a path

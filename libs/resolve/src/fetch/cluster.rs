@@ -15,10 +15,12 @@ pub(crate) async fn fetch(object: &ClusterObject) -> Result<ResolvedObject> {
     let path = format!("/apis/tekton.dev/{version}/namespaces/{namespace}/{kind}s/{name}");
     let mut command = Command::new("kubectl");
     command.arg(format!("--context={context}")).args(["get", &format!("--raw={path}")]);
-    let output = process::run(command, b"", 2 * MAX_OBJECT_SIZE, None).await.map_err(|error| {
-        Error::new(ErrorKind::Unreachable, format!("cannot run kubectl: {error}"))
-            .help("install the program kubectl, which the cluster resolver uses")
-    })?;
+    let output = process::run(command, b"", 2 * MAX_OBJECT_SIZE, Default::default())
+        .await
+        .map_err(|error| {
+            Error::new(ErrorKind::Unreachable, format!("cannot run kubectl: {error}"))
+                .help("install the program kubectl, which the cluster resolver uses")
+        })?;
     if output.too_much {
         return Err(too_large(name));
     }

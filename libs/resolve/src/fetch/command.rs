@@ -25,7 +25,7 @@ pub(crate) async fn fetch(reference: &Reference, command: &str) -> Result<Resolv
     let request = json!({"resolver": resolver, "params": reference.params}).to_string() + "\n";
     let mut shell = Command::new("sh");
     shell.args(["-c", command]);
-    let output = process::run(shell, request.as_bytes(), 2 * MAX_OBJECT_SIZE, None)
+    let output = process::run(shell, request.as_bytes(), 2 * MAX_OBJECT_SIZE, Default::default())
         .await
         .map_err(|error| Error::new(ErrorKind::Unreachable, format!("cannot run sh: {error}")))?;
     if output.too_much {

@@ -12,12 +12,21 @@ use tokio::time::{Duration, Instant, sleep};
 
 use super::{MAX_OBJECT_SIZE, text, too_large};
 use crate::error::{Error, ErrorKind, Result};
-use crate::git::{GitConfig, ProgramOutput};
+use crate::git::{GitConfig, ProcessLimits, ProgramOutput};
 use crate::plan::GitFile;
 use crate::{RefSource, ResolvedObject};
 
 /// Maximum repository size in bytes, for servers that do not support fetching individual files.
 const MAX_REPOSITORY_SIZE: u64 = 1 << 30;
+/// Maximum memory in bytes of each Git process that fetches another user's reference.
+const MAX_MEMORY: u64 = 128 << 20;
+/// The settings with which Git needs little memory even for large repositories.
+const LOW_MEMORY_SETTINGS: [(&str, &str); 4] = [
+    ("core.bigFileThreshold", "2m"),
+    ("core.deltaBaseCacheLimit", "16m"),
+    ("fetch.unpackLimit", "1"),
+    ("pack.threads", "1"),
+];
 /// The delay before a failed fetch is retried. As in Tekton, there is only one retry.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -37,6 +46,7 @@ struct Repository<'a> {
 struct Restrictions {
     settings: Vec<(String, String)>,
     environment: Vec<(String, String)>,
+    memory: Option<u64>,
 }
 
 /// The response of a Git server to the request for a file.
@@ -145,7 +155,10 @@ impl Repository<'_> {
             ]
             .concat(),
             environment: self.restrictions.environment.clone(),
-            largest_file: Some(MAX_REPOSITORY_SIZE),
+            limits: ProcessLimits {
+                file_size: Some(MAX_REPOSITORY_SIZE),
+                memory: self.restrictions.memory,
+            },
         };
         git.run(&self.dir, args, input, MAX_OBJECT_SIZE + 4096).await
     }
@@ -272,6 +285,7 @@ impl Restrictions {
         let found = look_up(&address, inside).await;
         let found = found.map_err(|error| download::Error { help: None, ..error.into() })?;
         let mut settings = vec![("http.followRedirects".to_owned(), "false".to_owned())];
+        settings.extend(LOW_MEMORY_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
         if !found.is_empty() {
             let (host, port) = (address.host_str(), address.port_or_known_default());
             let (host, port) = (host.unwrap_or_default(), port.unwrap_or_default());
@@ -288,7 +302,7 @@ impl Restrictions {
             ("GIT_ASKPASS", ""),
         ];
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Ok(Restrictions { settings, environment: environment.to_vec() })
+        Ok(Restrictions { settings, environment: environment.to_vec(), memory: Some(MAX_MEMORY) })
     }
 }
 

@@ -1,12 +1,10 @@
 //! The resolver `bundles`, which fetches one layer of an image from a container registry.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde_json::Value;
 use tenon_registry::{
     Endpoint, Image, MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession, RegistrySettings,
     sha256_of,
@@ -32,7 +30,7 @@ pub type FindCredentials = Arc<
         + Sync,
 >;
 
-const MAX_MANIFEST_SIZE: usize = 4 << 20;
+const MAX_MANIFEST_SIZE: usize = 1 << 20;
 /// Maximum number of objects in a Tekton bundle. It is the same as in Tekton.
 const MAX_OBJECTS: usize = 20;
 const ANNOTATION_PREFIX: &str = "dev.tekton.image.";
@@ -50,8 +48,25 @@ struct Manifest {
 struct Descriptor {
     digest: String,
     size: usize,
-    annotations: BTreeMap<String, String>,
-    platform: Value,
+    annotations: Annotations,
+    platform: Option<Platform>,
+}
+
+#[derive(Default, Deserialize)]
+struct Annotations {
+    #[serde(rename = "dev.tekton.image.apiVersion")]
+    api_version: Option<String>,
+    #[serde(rename = "dev.tekton.image.kind")]
+    kind: Option<String>,
+    #[serde(rename = "dev.tekton.image.name")]
+    name: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Platform {
+    os: String,
+    architecture: String,
 }
 
 /// The connection to a registry for a single fetch.
@@ -75,32 +90,36 @@ pub(crate) async fn fetch(
     let (mut manifest, mut digest) = registry.manifest(image.version()).await?;
     if !manifest.manifests.is_empty() {
         // Bundles are not executed. For every platform, select the same image as Tekton.
-        let child = manifest.manifests.iter().find(|child| {
-            child.platform["os"] == "linux" && child.platform["architecture"] == "amd64"
-        });
-        let child = child.or(manifest.manifests.first()).map(|child| child.digest.clone());
-        (manifest, digest) = registry.manifest(&child.unwrap_or_default()).await?;
+        let is_default = |it: &Platform| it.os == "linux" && it.architecture == "amd64";
+        let mut children = std::mem::take(&mut manifest).manifests;
+        let position = children.iter().position(|it| it.platform.as_ref().is_some_and(is_default));
+        let child = children.swap_remove(position.unwrap_or(0));
+        // The next request can take long.
+        drop(children);
+        (manifest, digest) = registry.manifest(&child.digest).await?;
     }
-    let layer = find_layer(object, &manifest)?;
-    let bytes = registry.blob(layer, &object.name).await?;
+    let layer = find_layer(object, manifest.layers)?;
+    drop(manifest.manifests);
+    let bytes = registry.blob(&layer, &object.name).await?;
     let found = layer::extract_object(&bytes, &object.name)?;
     let source = RefSource::new(&image.name(), "sha256", &digest, &object.name);
     Ok(ResolvedObject { text: text(found, &object.name)?, source, cached: false })
 }
 
 /// Finds the layer with the requested object.
-fn find_layer<'a>(object: &BundleObject, manifest: &'a Manifest) -> Result<&'a Descriptor> {
+fn find_layer(object: &BundleObject, mut layers: Vec<Descriptor>) -> Result<Descriptor> {
     let image = &object.image;
-    if manifest.layers.len() > MAX_OBJECTS {
+    if layers.len() > MAX_OBJECTS {
         let message = format!("contained more than the maximum {MAX_OBJECTS} allow objects");
         return Err(Error::new(
             ErrorKind::Unusable,
             format!("invalid tekton bundle {image}, error: {message}"),
         ));
     }
-    for (position, layer) in manifest.layers.iter().enumerate() {
-        for part in ["apiVersion", "kind", "name"] {
-            if !layer.annotations.contains_key(&format!("{ANNOTATION_PREFIX}{part}")) {
+    for (position, layer) in layers.iter().enumerate() {
+        let Annotations { api_version, kind, name } = &layer.annotations;
+        for (part, value) in [("apiVersion", api_version), ("kind", kind), ("name", name)] {
+            if value.is_none() {
                 let message = format!(
                     "invalid tekton bundle {image}, error: the layer {position} does not contain a {ANNOTATION_PREFIX}{part} annotation"
                 );
@@ -109,18 +128,16 @@ fn find_layer<'a>(object: &BundleObject, manifest: &'a Manifest) -> Result<&'a D
             }
         }
     }
-    let part = |layer: &Descriptor, part: &str| {
-        layer.annotations.get(&format!("{ANNOTATION_PREFIX}{part}")).cloned().unwrap_or_default()
+    let describe = |layer: &Descriptor| {
+        let Annotations { kind, name, .. } = &layer.annotations;
+        (kind.clone().unwrap_or_default(), name.clone().unwrap_or_default())
     };
-    let is_requested = |layer: &&Descriptor| {
-        part(layer, "kind").eq_ignore_ascii_case(object.kind) && part(layer, "name") == object.name
-    };
-    manifest.layers.iter().find(is_requested).ok_or_else(|| {
-        let all: Vec<String> = manifest
-            .layers
-            .iter()
-            .map(|layer| format!("{} {}", part(layer, "kind"), part(layer, "name")))
-            .collect();
+    let all: Vec<(String, String)> = layers.iter().map(describe).collect();
+    let position = all
+        .iter()
+        .position(|(kind, name)| kind.eq_ignore_ascii_case(object.kind) && *name == object.name);
+    position.map(|position| layers.swap_remove(position)).ok_or_else(|| {
+        let all: Vec<String> = all.iter().map(|(kind, name)| format!("{kind} {name}")).collect();
         let (kind, name) = (object.kind, &object.name);
         Error::new(
             ErrorKind::Missing,
