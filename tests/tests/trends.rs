@@ -145,6 +145,9 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
     let moved = fleet.ask(&["repos", "add", &url, "--name", "shop", "--namespace", "other"]);
     assert!(moved.expect(0).stderr.contains("moved from the namespace default"));
     assert!(get(path).unwrap().contains(">unknown<"), "the badge no longer gets new runs");
+    fleet.ask(&["repos", "remove", "shop"]).expect(0);
+    fleet.ask(&["repos", "add", &url, "--name", "shop"]).expect(0);
+    assert!(get(path).unwrap().contains(">unknown<"), "the name could mean another repository");
     fleet.ask(&["badges", "remove", badge["id"].as_str().unwrap()]).expect(0);
     assert_ne!(add_badge()["path"], path);
     assert_eq!(get(path), None, "the URL of a removed badge stays invalid");

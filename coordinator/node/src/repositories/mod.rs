@@ -36,6 +36,7 @@ mod path_filters;
 mod pipeline_params;
 mod registration;
 mod reruns;
+mod review_statuses;
 mod reviews;
 mod run_metadata;
 mod run_repository;

@@ -284,27 +284,15 @@ impl RepositoryWorker {
         self.handle.remove_held_request(&repository.name, number, &is_outdated).await
     }
 
-    /// Removes the event's commit from the list of waiting pull requests. If the commit has the
-    /// status "Pending approval" or was rejected earlier, returns a status with the decision.
-    pub(super) async fn conclude_review(
+    /// Removes the event's commit from the list of waiting pull requests.
+    pub(super) async fn release_commit(
         &self,
         repository: &Repository,
         event: &Event,
-        review: &Review,
-    ) -> Result<Option<StatusReport>> {
-        if let Some(number) = event.number {
-            let has_commit = |held: &HeldRequest| held.has_commit(&event.commit);
-            self.handle.remove_held_request(&repository.name, number, &has_commit).await?;
-        }
-        let all = self.deliveries_of(&repository.name).await?;
-        let is_open = |it: &&StatusReport| {
-            it.commit == event.commit
-                && matches!(it.verdict, Some(CommitState::Held | CommitState::Cancelled))
-        };
-        Ok(all.iter().flat_map(|it| &it.reports).find(is_open).map(|open| StatusReport {
-            shown_as: open.shown_as.clone(),
-            ..create_review_status(repository, event, review)
-        }))
+    ) -> Result<()> {
+        let Some(number) = event.number else { return Ok(()) };
+        let has_commit = |held: &HeldRequest| held.has_commit(&event.commit);
+        self.handle.remove_held_request(&repository.name, number, &has_commit).await
     }
 
     /// Removes the oldest waiting pull requests of a repository if it has too many. Returns the IDs
@@ -317,20 +305,6 @@ impl RepositoryWorker {
             self.handle.remove_held_request(name, number, &|held| *held == old).await?;
         }
         Ok(all.into_iter().flat_map(|held| held.deliveries).collect())
-    }
-}
-
-/// Creates the commit status that shows the decision about a pull request.
-pub(super) fn create_review_status(
-    repository: &Repository,
-    event: &Event,
-    review: &Review,
-) -> StatusReport {
-    let verdict = if review.approved { CommitState::Succeeded } else { CommitState::Cancelled };
-    StatusReport {
-        verdict: Some(verdict),
-        text: review.describe(),
-        ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
     }
 }
 

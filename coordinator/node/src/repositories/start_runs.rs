@@ -21,7 +21,6 @@ use super::forge_requests::{can_commenter_write, complete_comment_event, fetch_p
 use super::outcome::DeliveryOutcome;
 use super::path_filters::create_skipped_statuses;
 use super::registration::ARRIVED_BEFORE_MOVE;
-use super::reviews::create_review_status;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{NO_TRIGGERS, SelectedRun, Selection, may_be_large, select_runs};
@@ -142,23 +141,15 @@ impl RepositoryWorker {
                 // Only the runs record this approval. If the delivery stored it, a repetition of
                 // the delivery would ignore that the approval of a contributor was withdrawn.
                 let event = &Event { review, ..event.clone() };
-                let approved = self.accept_approval(repository, delivery, event, outcome).await?;
+                let approval = self.accept_approval(repository, delivery, event, outcome).await?;
                 self.start_admitted_event(repository, delivery, event, &checkout, outcome).await?;
-                // The forge can show a pending status of which Tenon has no record, for example if
-                // the repository was removed and added again.
-                let approved = approved.or_else(|| {
-                    let has_runs = outcome.findings.iter().any(|finding| finding.run.is_some());
-                    let may_be_pending = has_runs && event.is_comment() && !event.is_own_code();
-                    let review = event.review.as_ref().filter(|_| may_be_pending)?;
-                    Some(create_review_status(repository, event, review))
-                });
-                // The green status of the approval is sent last and replaces no error. The commit
-                // would otherwise look green before it was tested.
-                let approved = approved.filter(|approved| {
-                    let mut others = outcome.reports.iter();
-                    !others.any(|it| it.commit == approved.commit && it.name == approved.name)
-                });
-                outcome.reports.extend(approved);
+                // A green status is sent last, so that the commit never looks green before its runs.
+                if let Some(review) = approval
+                    && checkout.has_pipeline_directory().await?
+                {
+                    let status = self.approval_status(repository, event, &review, outcome).await?;
+                    outcome.reports.extend(status);
+                }
             }
             Admission::Cancel(name) => {
                 let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
@@ -175,22 +166,23 @@ impl RepositoryWorker {
             }
             Admission::Rejected(review) => {
                 outcome.add_message(event, review.describe());
-                outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
+                self.release_commit(repository, event).await?;
+                outcome.reports.extend(self.rejection_status(repository, event, &review).await?);
             }
             Admission::Refused(why) => outcome.add_message(event, why),
         }
         Ok(())
     }
 
-    /// Ends the wait for an approval after an event was admitted. Returns the commit status that
-    /// reports this, if one is needed.
+    /// Ends the wait for an approval after an event was admitted. Returns the approval, if the
+    /// event brings or implies one.
     async fn accept_approval(
         &self,
         repository: &Repository,
         delivery: &Delivery,
         event: &Event,
         outcome: &mut DeliveryOutcome,
-    ) -> Result<Option<StatusReport>, StepError> {
+    ) -> Result<Option<Review>, StepError> {
         let starts_usual_runs = match CommentCommand::parse(&event.comment) {
             Some(_) => true,
             None => !event.is_comment() && !event.adds_label(),
@@ -198,7 +190,7 @@ impl RepositoryWorker {
         let review = match &event.review {
             Some(review) => review.clone(),
             // For example, the webhook for a label has arrived before that for the push.
-            None if starts_usual_runs && self.is_held(repository, event).await? => {
+            None if starts_usual_runs && self.looks_unapproved(repository, event).await? => {
                 Review { by: event.sender.clone(), approved: true, ..Review::default() }
             }
             None => return Ok(None),
@@ -208,7 +200,8 @@ impl RepositoryWorker {
         {
             outcome.add_message(event, remark);
         }
-        Ok(self.conclude_review(repository, event, &review).await?)
+        self.release_commit(repository, event).await?;
+        Ok(Some(review))
     }
 
     /// Starts the runs of an admitted event, and reports its errors.

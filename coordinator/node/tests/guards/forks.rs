@@ -249,6 +249,28 @@ async fn a_fork_cannot_choose_the_trace_of_its_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_approved_commit_stays_pending_until_a_run_has_started() {
+    let check = run("check", &[("on-event", "[pull_request]"), ("on-target-branch", "[other]")]);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    let states = || {
+        let heard = project.forge.heard.lock().unwrap().clone();
+        heard.iter().filter_map(|(_, _, body)| body.get("state").map(text)).collect::<Vec<_>>()
+    };
+
+    project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
+    project.wait_for_description("but no PipelineRun matches").await;
+    assert!(states().iter().all(|state| state == "pending"), "{:?}", states());
+
+    project.deliver("test", maintainer_comment(&commit, "/test check")).await;
+    wait_until("a green approval", async || states().contains(&"success".into()).then_some(()))
+        .await;
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_rerun_of_an_older_commit_of_a_pull_request_is_outdated() {
     let check = run("check", &ON_REQUEST);
     let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();

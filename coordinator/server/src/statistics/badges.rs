@@ -139,29 +139,34 @@ impl Api {
         let badge = badges.into_iter().find(|badge| Sha256::digest(&badge.token) == hash);
         let badge =
             badge.ok_or_else(|| Fault::new(codes::NOT_FOUND_BADGE, "there is no such badge"))?;
-        if !self.can_get_new_runs(&badge.pipeline).await? {
+        let Some(since_ms) = self.find_start_of_history(&badge.pipeline).await? else {
             return Ok(render_image(None));
-        }
+        };
         let key = to_key(&badge.pipeline);
         let context = RequestContext { stale: true, ..context };
         let latest = self.read_history(&context, move |_, search_index| {
             Ok(search_index.read(|index| {
-                let mut results = index.ended_runs(&key).map(|run| run.result);
+                let mut results = index
+                    .ended_runs(&key)
+                    .filter(|run| run.started >= since_ms)
+                    .map(|run| run.result);
                 results.find(|result| *result != RunResult::Cancelled)
             }))
         });
         Ok(render_image(latest.await?))
     }
 
-    /// Returns `false` if the repository of a pipeline was removed, or moved to another namespace.
-    /// The latest run of the pipeline then says nothing about the current code.
-    async fn can_get_new_runs(&self, pipeline: &PipelineSelector) -> Result<bool> {
+    /// Returns the time from which the runs of a pipeline belong to its current repository, in
+    /// milliseconds since 1970. Returns `None` if that repository was removed, or moved to another
+    /// namespace, because the latest run then says nothing about the current code.
+    async fn find_start_of_history(&self, pipeline: &PipelineSelector) -> Result<Option<i64>> {
         let name = pipeline.repository.as_deref().unwrap_or_default();
         if name.is_empty() {
-            return Ok(true);
+            return Ok(Some(i64::MIN));
         }
         let stored = self.read_stored::<Repository>(repository_key(name)).await?;
-        Ok(stored.is_some_and(|(repository, _)| repository.namespace == pipeline.namespace))
+        let stored = stored.filter(|(repository, _)| repository.namespace == pipeline.namespace);
+        Ok(stored.map(|(repository, _)| repository.created_ms))
     }
 
     async fn accessible_badges(
