@@ -6,6 +6,9 @@ use tenon_forge::{CommitState, Event, Repository, Review, StatusReport};
 use super::RepositoryWorker;
 use super::outcome::DeliveryOutcome;
 
+/// The end of the description of an approved commit that is pending because it has no run.
+const WITHOUT_RUNS: &str = ", but no PipelineRun matches";
+
 /// The stored statuses of one commit.
 struct CommitStatuses {
     /// The statuses about the commit as a whole, such as its approval.
@@ -23,6 +26,13 @@ impl CommitStatuses {
         self.general.iter().find(is_open)
     }
 
+    /// Returns "approved by NAME" if the commit is approved, but pending because it had no run.
+    fn find_approval_without_runs(&self) -> Option<String> {
+        let with = |verdict| self.general.iter().filter(move |it| it.verdict == Some(verdict));
+        let text = with(CommitState::Held).find_map(|it| it.text.strip_suffix(WITHOUT_RUNS))?;
+        with(CommitState::Succeeded).next().is_none().then(|| text.to_owned())
+    }
+
     /// Creates a status that replaces the open one.
     fn replace_open(&self, repository: &Repository, event: &Event) -> StatusReport {
         StatusReport {
@@ -33,50 +43,44 @@ impl CommitStatuses {
 }
 
 impl RepositoryWorker {
-    /// Returns whether the commit of an admitted event is still shown as waiting, in Tenon or on the
-    /// forge.
-    pub(super) async fn looks_unapproved(
-        &self,
-        repository: &Repository,
-        event: &Event,
-    ) -> Result<bool> {
-        if self.is_held(repository, event).await? {
-            return Ok(true);
-        }
-        if event.is_own_code() || !event.is_comment() {
-            return Ok(false);
-        }
-        let stored = self.read_commit_statuses(repository, event).await?;
-        let is_green = stored.general.iter().any(|it| it.verdict == Some(CommitState::Succeeded));
-        Ok(stored.find_open().is_some() && !is_green)
-    }
-
-    /// Returns the status for an approval, after its runs have been added to `outcome`. The status is
-    /// only green if the commit has runs, and never replaces an error in the commit's files.
+    /// Returns the new approval status of an admitted event's commit. `outcome` must already contain
+    /// the event's runs. `approval` is the approval that the event brings, if any.
+    ///
+    /// The status is pending until the commit has a run. It never replaces an error in the files.
     pub(super) async fn approval_status(
         &self,
         repository: &Repository,
         event: &Event,
-        review: &Review,
+        approval: Option<Review>,
         outcome: &DeliveryOutcome,
     ) -> Result<Option<StatusReport>> {
-        let stored = self.read_commit_statuses(repository, event).await?;
-        let status = stored.replace_open(repository, event);
-        let mut new = outcome.reports.iter().filter(|it| it.commit == event.commit).peekable();
-        let has_runs = stored.has_runs || new.peek().is_some();
-        // A comment can answer a pending status of which Tenon has no record, for example if the
-        // repository was removed and added again.
-        let may_be_open =
-            stored.find_open().is_some() || event.is_comment() && !event.is_own_code();
-        if !may_be_open || new.any(|it| it.name == status.name) {
+        let name = repository.commit_status_name(None);
+        let new = || outcome.reports.iter().filter(|it| it.commit == event.commit);
+        let has_new_runs = new().next().is_some();
+        if new().any(|it| it.name == name) || approval.is_none() && !has_new_runs {
             return Ok(None);
         }
-        let (verdict, text) = if has_runs {
-            (CommitState::Succeeded, review.describe())
-        } else {
-            (CommitState::Held, format!("approved by {}, but no PipelineRun matches", review.by))
+        let stored = self.read_commit_statuses(repository, event).await?;
+        let is_open = stored.find_open().is_some();
+        let has_runs = has_new_runs || stored.has_runs;
+        // A comment can answer a pending status of which Tenon has no record, for example if the
+        // repository was removed and added again.
+        let may_be_open = is_open || event.is_comment() && !event.is_own_code();
+        let change = match approval {
+            Some(review) if may_be_open && has_runs => {
+                Some((CommitState::Succeeded, review.describe()))
+            }
+            Some(review) if is_open => {
+                Some((CommitState::Held, format!("approved by {}{WITHOUT_RUNS}", review.by)))
+            }
+            Some(_) => None,
+            None => stored.find_approval_without_runs().map(|text| (CommitState::Succeeded, text)),
         };
-        Ok(Some(StatusReport { verdict: Some(verdict), text, ..status }))
+        Ok(change.map(|(verdict, text)| StatusReport {
+            verdict: Some(verdict),
+            text,
+            ..stored.replace_open(repository, event)
+        }))
     }
 
     /// Returns the status for a rejection, if the commit has a status that it replaces.
@@ -102,7 +106,7 @@ impl RepositoryWorker {
         let deliveries = self.deliveries_of(&repository.name).await?;
         let all = deliveries.iter().flat_map(|it| &it.reports);
         let all = all.filter(|it| it.commit == event.commit);
-        // The verdict also identifies a status from before a change of `--status-name`.
+        // An open status counts even if `--status-name` has changed since it was sent.
         let is_general = |it: &&StatusReport| match it.verdict {
             Some(CommitState::Held | CommitState::Cancelled) => true,
             _ => it.name == repository.commit_status_name(None),

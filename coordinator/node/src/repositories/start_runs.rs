@@ -61,7 +61,8 @@ impl RepositoryWorker {
             if let Some(before) = delivery.reports.iter().find(is_it) {
                 report.shown_as.clone_from(&before.shown_as);
                 // The forge already shows this state.
-                report.told = before.told.filter(|_| before.run == report.run);
+                let is_unchanged = before.run == report.run && before.text == report.text;
+                report.told = before.told.filter(|_| is_unchanged);
             }
         }
         if outcome.reports.iter().any(|report| report.run.is_none()) {
@@ -144,12 +145,8 @@ impl RepositoryWorker {
                 let approval = self.accept_approval(repository, delivery, event, outcome).await?;
                 self.start_admitted_event(repository, delivery, event, &checkout, outcome).await?;
                 // A green status is sent last, so that the commit never looks green before its runs.
-                if let Some(review) = approval
-                    && checkout.has_pipeline_directory().await?
-                {
-                    let status = self.approval_status(repository, event, &review, outcome).await?;
-                    outcome.reports.extend(status);
-                }
+                let status = self.approval_status(repository, event, approval, outcome).await?;
+                outcome.reports.extend(status);
             }
             Admission::Cancel(name) => {
                 let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
@@ -190,7 +187,7 @@ impl RepositoryWorker {
         let review = match &event.review {
             Some(review) => review.clone(),
             // For example, the webhook for a label has arrived before that for the push.
-            None if starts_usual_runs && self.looks_unapproved(repository, event).await? => {
+            None if starts_usual_runs && self.is_held(repository, event).await? => {
                 Review { by: event.sender.clone(), approved: true, ..Review::default() }
             }
             None => return Ok(None),

@@ -250,24 +250,33 @@ async fn a_fork_cannot_choose_the_trace_of_its_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_approved_commit_stays_pending_until_a_run_has_started() {
-    let check = run("check", &[("on-event", "[pull_request]"), ("on-target-branch", "[other]")]);
-    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    let commit = project.repository.commit(&[]);
-    project.deliver("open", request(&commit, 7, "open", true)).await;
-    let states = || {
-        let heard = project.forge.heard.lock().unwrap().clone();
-        heard.iter().filter_map(|(_, _, body)| body.get("state").map(text)).collect::<Vec<_>>()
-    };
+    let (deploy, e2e) = (run("deploy", &ON_PUSH), run("e2e", &[("on-comment", "^/e2e")]));
+    let files = [(".tekton/deploy.yaml", &*deploy), (".tekton/e2e.yaml", &e2e)];
+    for is_pushed in [false, true] {
+        let mut project = Project::add(&files).await.process();
+        let commit = project.repository.commit(&[]);
+        project.deliver("open", request(&commit, 7, "open", true)).await;
+        project.wait_for_description("Pending approval").await;
+        let is_green = || {
+            let heard = project.forge.heard.lock().unwrap().clone();
+            heard.iter().any(|(_, _, body)| body["state"] == "success")
+        };
 
-    project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
-    project.wait_for_description("but no PipelineRun matches").await;
-    assert!(states().iter().all(|state| state == "pending"), "{:?}", states());
+        let approval =
+            json!({"repository": "app", "number": 7, "commit": commit, "approved": true});
+        assert_eq!(project.node.post("/v1/reviews", approval).await.status, 200);
+        project.wait_for_description("but no PipelineRun matches").await;
+        assert!(!is_green());
 
-    project.deliver("test", maintainer_comment(&commit, "/test check")).await;
-    wait_until("a green approval", async || states().contains(&"success".into()).then_some(()))
-        .await;
-    project.workers.shutdown().await;
-    project.node.stop().await;
+        let event = match is_pushed {
+            true => push("refs/heads/main", "", &commit),
+            false => maintainer_comment(&commit, "/e2e"),
+        };
+        assert_eq!(started(&project.deliver("start", event).await).len(), 1);
+        wait_until("a green approval", async || is_green().then_some(())).await;
+        project.workers.shutdown().await;
+        project.node.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
