@@ -12,7 +12,7 @@ const NAMESPACE_SLOTS: usize = 4;
 /// The number of namespaces that can use all their slots at the same time.
 const BUSY_NAMESPACES: usize = 4;
 
-/// A pool of slots. Each slot allows the requests for one repository, or for the references of one run.
+/// A pool of slots. The work for one repository, or for the references of one run, needs one slot.
 pub struct FetchSlots {
     total: Arc<Semaphore>,
     per_namespace: usize,

@@ -18,7 +18,7 @@ use crate::{
 
 /// Maximum number of references that are fetched at the same time.
 const MAX_CONCURRENT_FETCHES: usize = 16;
-/// The same limit on a coordinator, which has a resolver for each of several runs.
+/// Maximum number of concurrent fetches for one run on a coordinator, which serves several runs.
 const MAX_CONCURRENT_FETCHES_FOR_OTHERS: usize = 4;
 /// Maximum age of a cache entry in the mode `cache: always`. It is the same as in Tekton.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(300);

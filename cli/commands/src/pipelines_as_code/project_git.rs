@@ -113,7 +113,7 @@ fn create_common_dir(original: &Path, config: &str) -> io::Result<TempDir> {
         }
         Ok(directory)
     };
-    // In a read-only container, only the second directory is writable.
+    // In a read-only container, `/dev/shm` is still writable.
     create_in(&std::env::temp_dir())
         .or_else(|error: io::Error| create_in(Path::new("/dev/shm")).map_err(|_| error))
 }
@@ -125,7 +125,7 @@ pub fn find_working_tree(dir: &Path) -> Option<PathBuf> {
 
 fn git_command(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("git");
-    // A cloned repository can contain the files of a bare repository.
+    // The files of a clone can form a bare repository, which Git would otherwise use.
     command.args(["-c", "safe.bareRepository=explicit", "-C"]).arg(dir);
     command.args(args).stdin(Stdio::null());
     // In a Git hook, these variables can point to a different repository than the one with the

@@ -55,7 +55,7 @@ impl Handle {
     /// requests this regularly for as long as the run waits.
     pub(crate) async fn resolve(self, run: RunId) {
         let in_progress = || self.shared.resolving.lock().unwrap_or_else(PoisonError::into_inner);
-        // The leader also repeats its request while the run waits for a slot.
+        // A run needs only one task, even if the leader repeats its request in the meantime.
         if !in_progress().insert(run) {
             return;
         }
@@ -129,7 +129,7 @@ impl Handle {
                 return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message));
             }
             let secrets = secrets(runs.iter().map(|it| (&it.submission, &it.materials.secrets)));
-            // The requests can take minutes.
+            // Free the prepared runs, because the requests can take minutes.
             drop(runs);
             let scope = FetchScope {
                 namespace,
@@ -179,7 +179,8 @@ impl Handle {
         blocking(prepare).await
     }
 
-    /// Stores the complete run, or lets the run fail. Returns temporary errors instead.
+    /// Stores the complete run, or makes it fail with the error. A temporary error is returned
+    /// instead, and the run keeps waiting.
     async fn store_outcome(&self, run: RunId, outcome: Result<PreparedRun>) -> Result<()> {
         let handle = self.clone();
         let (submission, materials, record) = blocking(move || handle.submission(run)).await?;

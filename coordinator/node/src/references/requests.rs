@@ -174,8 +174,8 @@ impl Handle {
                 let _ = self.request(unresolved.into(), by).await;
                 reported = why;
             }
-            // One unavailable server must not hold up the runs that use other servers. This run
-            // then waits for a slot again.
+            // Give up the slot if no other is free, so that one unavailable server does not block
+            // the runs that use other servers. The caller tries again later.
             if start.elapsed() + wait > TURN_TIME
                 && self.shared.reference_slots.is_full(scope.namespace)
             {

@@ -198,7 +198,7 @@ struct WorkerSlots {
 
 impl Default for WorkerSlots {
     fn default() -> WorkerSlots {
-        /// People wait for deliveries and statuses, so a few slow servers must not delay them.
+        /// More than the default, so that a few slow servers do not delay runs and their statuses.
         const PER_NAMESPACE: usize = 16;
         WorkerSlots {
             comparisons: FetchSlots::default(),

@@ -61,7 +61,8 @@ struct KubernetesState {
     cache: Arc<WatchCache>,
     /// Background tasks that continue after a request was answered, such as sending watch events.
     tasks: Arc<BackgroundTasks>,
-    /// Locked while a request adds much metadata to a run, so that the next one sees its size.
+    /// Serialises large additions to the metadata of runs, so that each size check sees all
+    /// earlier ones.
     metadata_lock: Arc<tokio::sync::Mutex<()>>,
 }
 

@@ -201,6 +201,14 @@ impl Repository<'_> {
             return Error::new(ErrorKind::Missing, format!("{what}: {url}: {why}"))
                 .help("check the URL and your permissions");
         }
+        if self.restrictions.memory.is_some() && output.stderr.contains("Out of memory") {
+            let mib = MAX_MEMORY >> 20;
+            let message = format!(
+                "{what}: {url}: git exceeds its memory limit of {mib} MiB; \
+                 enable uploadpack.allowFilter on the server, or use `tenon run`"
+            );
+            return Error::new(ErrorKind::Unusable, message);
+        }
         let message = format!("{what}: {url}: {why}");
         if output.has_untrusted_certificate() {
             return Error::new(ErrorKind::Unreachable, message)

@@ -94,7 +94,7 @@ pub(crate) async fn fetch(
         let mut children = std::mem::take(&mut manifest).manifests;
         let position = children.iter().position(|it| it.platform.as_ref().is_some_and(is_default));
         let child = children.swap_remove(position.unwrap_or(0));
-        // The next request can take long.
+        // Free the index, because the next request can take long.
         drop(children);
         (manifest, digest) = registry.manifest(&child.digest).await?;
     }
