@@ -159,6 +159,14 @@ fn a_registry_with_all_that_large_ones_do() {
     }
 }
 
+#[test]
+fn a_huge_manifest_is_refused() {
+    let server = Server::start(|_| reply(200, manifest(&vec![json!({}); 400_000])));
+    let params = json!({"bundle": format!("{}/t:1.0", server.address()), "name": "hello"});
+    let refused = tenon().run(&task_run("bundles", &params), &[]).expect(4);
+    assert!(refused.stderr.contains("1048576"), "{refused:?}");
+}
+
 /// Returns a layer of 3 MB that cannot be compressed.
 fn layer_of_noise(tenon: &Tenon) -> Vec<u8> {
     let mut state = 1_u32;

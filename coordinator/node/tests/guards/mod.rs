@@ -6,4 +6,5 @@ mod labels;
 mod moves;
 mod origins;
 mod references;
+mod slow_forges;
 mod snapshots;

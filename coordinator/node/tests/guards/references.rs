@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
+use axum::http::StatusCode;
 use axum::routing::get;
 use serde_json::{Value, json};
 use tenon_node::references::ReferenceSettings;
@@ -13,7 +14,7 @@ use crate::repositories::with_key;
 use crate::support::{TestNode, cluster_with, text, wait_until};
 
 /// A coordinator, and a server from which it may fetch references. The server answers `/large/N`
-/// with 1 MB, and never answers `/slow/N`.
+/// with 1 MB and `/down/N` with the status 503, and never answers `/slow/N`.
 struct Setup {
     node: TestNode,
     url: String,
@@ -31,7 +32,10 @@ impl Setup {
             std::future::pending::<()>().await;
         };
         let large = async || "#".repeat(1_000_000);
-        let routes = Router::new().route("/slow/{n}", get(slow)).route("/large/{n}", get(large));
+        let routes = Router::new()
+            .route("/slow/{n}", get(slow))
+            .route("/large/{n}", get(large))
+            .route("/down/{n}", get(async || StatusCode::SERVICE_UNAVAILABLE));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut server = JoinSet::new();
@@ -101,6 +105,22 @@ async fn a_slow_server_gets_few_requests_of_one_namespace_and_none_of_cancelled_
         setup.node.post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
     }
     setup.wait_for_slow_requests(1).await;
+    setup.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_whose_server_is_unavailable_let_the_next_run_of_their_namespace_fetch() {
+    let mut setup = Setup::start().await;
+    for _ in 0..4 {
+        let run = setup.submit("default", &["down"], &[]).await;
+        wait_until("the run to report the server's error", async || {
+            let explained = setup.node.get(&format!("/v1/runs/{run}/explain")).await;
+            explained.text().contains("answers 503").then_some(())
+        })
+        .await;
+    }
+    let next = setup.submit("default", &["large"; 3], &[]).await;
+    setup.wait_for_failure(&next, "larger than 2 MiB").await;
     setup.node.stop().await;
 }
 
