@@ -139,6 +139,21 @@ fn a_file_that_has_replaced_the_program_is_not_started_for_the_next_run() {
 }
 
 #[test]
+fn a_selected_file_that_becomes_a_link_out_of_the_project_starts_no_run() {
+    let tenon = Tenon::host();
+    create_project(&tenon, PRINT_INPUT);
+    let outside = tenon.file("outside.yaml", &pipeline("echo private"));
+    let mut terminal = Terminal::start(watch_command(&tenon, &["-f", ".tekton/ci.yaml"]));
+    terminal.until(IDLE);
+
+    let link = tenon.dir().join("link");
+    std::os::unix::fs::symlink(outside, &link).unwrap();
+    fs::rename(link, tenon.dir().join("app/.tekton/ci.yaml")).unwrap();
+    terminal.until("[project/outside]");
+    assert_eq!(statuses(&tenon), ["succeeded"]);
+}
+
+#[test]
 fn a_replaced_project_directory_is_used_for_the_next_run() {
     let tenon = Tenon::host();
     let path = |name: &str| tenon.dir().join(name);

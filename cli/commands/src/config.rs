@@ -9,8 +9,8 @@ mod defaults;
 mod describe;
 mod files;
 mod harmless_keys;
+mod linked_paths;
 mod project_trust;
-mod step_inputs;
 mod validation;
 mod values;
 
@@ -29,8 +29,8 @@ pub use files::{
     ConfigFile, explicit_config_file, read_config_files, read_project_run_keys,
     replace_private_file, user_config_dir,
 };
+pub use linked_paths::{check_linked_paths, link_failure};
 pub use project_trust::{execute_trust, require_trust};
-pub use step_inputs::{check_step_inputs, link_failure};
 
 /// The text that `tenon help-config` prints.
 pub const HELP: &str = "\

@@ -126,7 +126,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
             None => return usage_errors::handle_parse_error(command, error),
         },
     };
-    config::check_step_inputs(&command, &matches, &files)?;
+    config::check_linked_paths(&command, &matches, &files)?;
     let cli =
         Cli::from_arg_matches(&matches).map_err(|error| usage_errors::parse_failure(&error))?;
     let state_dir = cli.state_dir.unwrap_or_else(tenon_history::default_state_dir);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use clap::{Command, CommandFactory};
+use tenon_confined::ConfinedDir;
 
 use crate::args::{Cli, CompletionsArgs, ManArgs};
 use crate::exit::{Exit, Failure};
@@ -23,22 +24,30 @@ pub fn man(command: &Command, args: &ManArgs) -> Result<Exit, Failure> {
     match &args.dir {
         None => terminal::print(&render_page(&command)?)?,
         Some(dir) => {
-            fs::create_dir_all(dir).map_err(|error| cannot_write(dir, &error))?;
-            write_pages(&command, "tenon", dir)?;
+            let opened = fs::create_dir_all(dir).and_then(|()| ConfinedDir::open(dir));
+            let opened = opened.map_err(|error| cannot_write(dir, &error))?;
+            write_pages(&command, "tenon", &opened, dir)?;
         }
     }
     Ok(Exit::Success)
 }
 
-fn write_pages(command: &Command, name: &str, dir: &Path) -> Result<(), Failure> {
+/// Writes the pages of a command and its subcommands. `shown` is the path of `dir`, for errors.
+fn write_pages(
+    command: &Command,
+    name: &str,
+    dir: &ConfinedDir,
+    shown: &Path,
+) -> Result<(), Failure> {
     // clap requires names of commands that live as long as the program.
     let named: &'static str = Box::leak(name.to_owned().into_boxed_str());
-    let path = dir.join(format!("{name}.1"));
+    let file = format!("{name}.1");
     let command = command.clone().name(named).display_name(named);
     let text = render_page(&command)?;
-    fs::write(&path, text).map_err(|error| cannot_write(&path, &error))?;
+    dir.write(&file, text.as_bytes(), 0o644)
+        .map_err(|error| cannot_write(&shown.join(&file), &error))?;
     for sub in command.get_subcommands() {
-        write_pages(sub, &format!("{name}-{}", sub.get_name()), dir)?;
+        write_pages(sub, &format!("{name}-{}", sub.get_name()), dir, shown)?;
     }
     Ok(())
 }

@@ -104,9 +104,11 @@ fn create_request(args: &SinksAddArgs) -> Result<AddSinkRequest, Failure> {
 fn read_secret(flag: &str, place: Option<&str>) -> Result<String, Failure> {
     let text = match place.map(|place| (place, place.strip_prefix('@'))) {
         None => return Ok(String::new()),
-        Some((_, Some(path))) => input::read_text(Path::new(path)).map_err(|error| {
-            Failure::new(Exit::Usage, format!("{flag}: cannot read {path}: {error}"))
-        })?,
+        Some((_, Some(path))) => {
+            input::read_text(Path::new(&input::expand_home(path))).map_err(|error| {
+                Failure::new(Exit::Usage, format!("{flag}: cannot read {path}: {error}"))
+            })?
+        }
         // The text may be the secret itself, typed by mistake. The message must not repeat it.
         Some((name, None)) => std::env::var(name).map_err(|_| {
             Failure::new(

@@ -52,6 +52,24 @@ fn a_path_for_a_step_follows_no_link_out_of_the_project() {
 }
 
 #[test]
+fn the_paths_of_other_options_and_commands_follow_no_link_either() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
+    let flags =
+        "{apiVersion: v1, kind: ConfigMap, metadata: {name: f}, data: {coschedule: disabled}}";
+    checkout.0.file("outside/flags.yaml", flags);
+    checkout.link("data", "../outside");
+    for args in [
+        &["run", "--image-map", "data/marker"][..],
+        &["validate", "--feature-flag", "data/flags.yaml"],
+        &["repos", "add", "https://git.test/team/app", "--token-file", "data/marker"],
+        &["runs", "prune", "--keep", "1", "--state-dir", "data"],
+    ] {
+        assert_refuses_link(&checkout, args);
+    }
+    checkout.tenon(&["validate", "--feature-flag", "../outside/flags.yaml"]).expect(0);
+}
+
+#[test]
 fn the_check_of_links_depends_neither_on_the_source_of_an_option_nor_on_project_markers() {
     let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
     checkout.link("value", "../outside/marker");
@@ -236,6 +254,11 @@ fn names_in_a_project_do_not_change_the_meaning_of_a_tilde() {
         let error = tenon(&["run", option]).expect(2).stderr;
         assert!(error.contains("only-in-clone"), "{error}");
     }
+
+    checkout.0.file("clone/~/hook", "https://hooks.test/");
+    let add_sink = ["sinks", "add", "s", "--to", "webhook", "--url", "@~/hook"];
+    let error = tenon(&[&add_sink[..], &["--server", "http://127.0.0.1:1"]].concat()).stderr;
+    assert!(error.contains("cannot read ~/hook"), "{error}");
 
     checkout.0.file("event.json", "{}");
     checkout.link("~/event.json", "../../outside/marker");

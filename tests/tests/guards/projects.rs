@@ -206,7 +206,8 @@ fn downloads_do_not_follow_a_link_out_of_the_project() {
     checkout.link("out", "../outside");
     checkout.link("report", "../outside/new");
     for command in [
-        &["runs", "files", "latest", "--to", "out/new"][..],
+        &["runs", "restore", "latest", "--to", "../clone/out/new"][..],
+        &["runs", "files", "latest", "--to", "out/new"],
         &["runs", "restore", "latest", "--to", "out/new"],
         &["artifacts", "download", "latest", "--to", "out"],
         &["artifacts", "download", "latest"],
@@ -219,6 +220,14 @@ fn downloads_do_not_follow_a_link_out_of_the_project() {
     let refused =
         finish(from_below.current_dir(checkout.0.dir().join("clone/src")).spawn().unwrap());
     assert!(refused.expect(2).stderr.contains("[project/outside]"));
+    checkout.assert_outside_unchanged();
+}
+
+#[test]
+fn manual_pages_replace_links_instead_of_following_them() {
+    let checkout = Checkout::new(&[]);
+    checkout.link("man/tenon.1", "../../outside/marker");
+    checkout.tenon(&["man", "--dir", "man"]).expect(0);
     checkout.assert_outside_unchanged();
 }
 
@@ -364,6 +373,18 @@ fn the_name_of_a_workspace_cannot_direct_its_copy_to_another_directory() {
     checkout.0.file("clone/run.yaml", &task_run(&name, "", "true"));
     checkout.tenon(&["run", "-f", "run.yaml", "-w", &format!("{name}=src:copy")]).expect(2);
     checkout.assert_outside_unchanged();
+}
+
+#[test]
+fn a_link_with_the_name_of_a_copied_workspace_allows_no_mount() {
+    let checkout = Checkout::new(&[]);
+    checkout.link(".:copy", "../outside/marker");
+    let marker = checkout.0.dir().join("outside/marker");
+    let volume =
+        format!("volumes: [{{name: v, hostPath: {{path: {}}}}}], steps:", marker.display());
+    checkout.0.file("clone/run.yaml", &task_run("w", "", "true").replace("steps:", &volume));
+    let refused = checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=.:copy"]);
+    assert!((refused.stdout + &refused.stderr).contains("--allow-host-path"));
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn is_switched_off(text: &str) -> bool {
 }
 
 /// Makes an argument replace `~` with the home directory, if its value is a path. Tenon then opens
-/// the same file that [`super::check_step_inputs`] has checked.
+/// the same file that [`super::check_linked_paths`] has checked.
 fn expand_home_in_values(arg: Arg) -> Arg {
     if arg.get_value_parser().type_id() != std::any::TypeId::of::<PathBuf>() {
         return arg;

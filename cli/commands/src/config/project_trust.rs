@@ -20,7 +20,7 @@ use super::defaults::variable_name;
 use super::harmless_keys::{Effect, effect_of};
 use super::values::format_values;
 use super::{
-    ConfigFile, is_configurable, parse_file, replace_private_file, step_inputs, user_config_dir,
+    ConfigFile, is_configurable, linked_paths, parse_file, replace_private_file, user_config_dir,
 };
 use crate::args::TrustProjectArgs;
 use crate::exit::{Exit, Failure};
@@ -212,7 +212,7 @@ fn find_keys(
             .enumerate()
             .filter_map(|(position, value)| Some((position, link_in(value)?)))
             .collect();
-        let exposes_target = !links.is_empty() && step_inputs::OPTIONS.contains(&name.as_str());
+        let exposes_target = !links.is_empty() && linked_paths::is_checked(&name);
         if values.iter().all(is_harmless) && !is_cleared && !exposes_target {
             continue;
         }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::args::{K3dCommand, K3dStatusArgs, K3dUpArgs, TEKTON_RELEASE_URL};
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
-use crate::terminal;
+use crate::{input, terminal};
 use programs::{K3d, Kubectl};
 
 /// Executes a subcommand of `tenon k3d`.
@@ -142,7 +142,7 @@ fn up(args: &K3dUpArgs, cluster: &K3dCluster) -> Result<Exit, Failure> {
     cluster.write_kubeconfig(&k3d.run(&["kubeconfig", "get", &cluster.name])?)?;
     if args.release.is_some() || !tekton::is_installed(&kubectl)? {
         terminal::note(&format!("installing Tekton from {release}"));
-        tekton::install(&kubectl, release)?;
+        tekton::install(&kubectl, &input::expand_home(release))?;
     }
     tekton::wait_until_ready(&kubectl, deadline)?;
     tekton::set_flags(&kubectl)?;

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use tenon_blobs::{ChunkId, Error, LocalStore, SnapshotId, chunks_of, shared_bytes};
+use tenon_confined::ConfinedDir;
 use tenon_engine::{RunId, Time};
 use tenon_history::{RunStatus, Store};
 
@@ -148,15 +149,18 @@ impl ProtectionStore {
                 self.delete_record(run)?;
             }
         }
+        // A copy that cannot be removed must not keep the others on the disk.
+        let mut result = Ok(());
         for name in list_names(&copies).iter().filter(|name| self.is_orphan(name)) {
-            let dir = copies.join(name);
-            fs::remove_dir_all(&dir).map_err(|error| {
-                io_failure("remove", &dir, &error)
+            let removed = ConfinedDir::open(&copies).and_then(|copies| copies.remove_tree(name));
+            result = result.and(removed.map_err(|error| {
+                io_failure("remove", &copies.join(name), &error)
                     .hint("containers may have left files that only root can remove")
-            })?;
+            }));
         }
         self.compact(&packs)?;
-        Ok(packs.close()?)
+        packs.close()?;
+        result
     }
 
     /// Deletes the saved files of the oldest runs if all saved files together take more than

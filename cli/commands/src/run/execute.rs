@@ -1,8 +1,7 @@
 //! Executes runs on this machine, one after the other. For this purpose, this process contains a
 //! coordinator and an agent.
 
-use std::collections::HashSet;
-use std::path::Path;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use tenon_agent::backend::Backend;
@@ -10,10 +9,10 @@ use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::owner::Owner;
 use tenon_agent::shell::OnFailure;
 use tenon_agent::{Agent, AgentOptions};
-use tenon_engine::RunId;
 use tenon_engine::command::{CancelMode, RunObject};
+use tenon_engine::{RunId, Submission};
 use tenon_history::TaskCounts;
-use tenon_intake::{PreparedRun, is_directory};
+use tenon_intake::PreparedRun;
 use tenon_local::{AgentLink, FinishedRun, LocalCoordinator, LocalOptions, RunHandle};
 use tenon_replica::history::objects_to_yaml;
 use tenon_reporter::follow::FollowResult;
@@ -35,8 +34,8 @@ use crate::claims::claim_directories;
 use crate::exit::{Exit, Failure, state_directory_failure};
 use crate::policy::{add_workspaces, create_policy};
 use crate::protect::{
-    SavedState, clean_up_and_reclaim, reclaim_ownership, report_changes, save_before,
-    writable_directories,
+    SavedState, clean_up_and_reclaim, find_uncopied_directory, reclaim_ownership, report_changes,
+    save_before, writable_directories,
 };
 use crate::references::omit_reported_errors;
 use crate::runs::Project;
@@ -410,9 +409,9 @@ fn backend_config<'a>(
 ) -> Result<BackendConfig<'a>, Failure> {
     let args = &settings.args;
     let mut policy = create_policy(&args.policy, args.backend, "tenon run")?;
-    policy.grants.extend(bound_directories(&args.workspace).map(HostPermission::HostPath));
-    policy.workspace_directories.extend(bound_directories(&args.workspace).map(Into::into));
     for run in runs {
+        let granted = granted_directories(&args.workspace, &run.submission);
+        policy.grants.extend(granted.map(HostPermission::HostPath));
         add_workspaces(
             &mut policy,
             &settings.state_dir,
@@ -435,13 +434,18 @@ fn backend_config<'a>(
     })
 }
 
-/// Returns the local directories that the user has bound to workspaces with `-w`. Steps may use
-/// these directories without further permission.
-pub fn bound_directories(workspaces: &[String]) -> impl Iterator<Item = String> {
-    workspaces.iter().filter_map(|workspace| {
-        let (_, source) = workspace.split_once('=').filter(|(_, source)| is_directory(source))?;
-        Some(Path::new(source).canonicalize().ok()?.to_str()?.to_owned())
-    })
+/// Returns the directories that the user has bound with `-w`, and that steps may therefore mount.
+///
+/// The paths come from the prepared run, which has been checked. Resolving the options again could
+/// give other paths.
+pub fn granted_directories(
+    workspaces: &[String],
+    submission: &Submission,
+) -> impl Iterator<Item = String> {
+    let names = workspaces.iter().filter_map(|workspace| Some(workspace.split_once('=')?.0));
+    let names: BTreeSet<&str> = names.collect();
+    let paths = names.into_iter().filter_map(|name| find_uncopied_directory(submission, name));
+    paths.map(|path| path.to_string_lossy().into_owned())
 }
 
 /// Returns how many task attempts can run at the same time: the value of `--parallel`, or a default

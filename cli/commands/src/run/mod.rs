@@ -33,7 +33,7 @@ use crate::exit::{Exit, Failure};
 use crate::pipelines_as_code::RunFiles;
 use crate::{claims, input, pipelines_as_code, references, remote, shell};
 
-pub use execute::{bound_directories, execute};
+pub use execute::{execute, granted_directories};
 use prepare::{PreparedRequest, PreparedRequests};
 
 /// The settings that all runs of a `tenon run` command share.

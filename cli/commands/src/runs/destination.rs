@@ -36,7 +36,7 @@ impl Destination {
         if destination.project().is_some_and(|project| !project.contains(path)) {
             return Err((destination.failure("a link leads out of the project"))
                 .code(codes::PROJECT_OUTSIDE)
-                .hint("to write there, pass the absolute path of the directory"));
+                .hint("to write there, pass the link's target to --to"));
         }
         destination.check_empty(path)?;
         Ok(destination)

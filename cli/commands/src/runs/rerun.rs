@@ -28,7 +28,7 @@ use crate::input::stored_paths::path_to_store;
 use crate::policy::{add_workspaces, create_policy};
 use crate::protect::{find_uncopied_directory, uncopied_directories};
 use crate::run::backend::BackendConfig;
-use crate::run::{RunSettings, bound_directories, execute, prepare};
+use crate::run::{RunSettings, execute, granted_directories, prepare};
 use crate::{input, pipelines_as_code, random, terminal};
 
 /// The data that is stored for each run, so that it can be started again: its input, and the
@@ -58,10 +58,7 @@ impl StoredRequest {
         let file = |name: &str| settings.secrets.get(name).cloned().unwrap_or_default();
         let args = &settings.args;
         let mut policy = args.policy.clone();
-        let own = intake::local_directories(&prepared.submission.run);
-        policy
-            .allow_host_path
-            .extend(bound_directories(&args.workspace).filter(|it| own.contains(it)));
+        policy.allow_host_path.extend(granted_directories(&args.workspace, &prepared.submission));
         StoredRequest {
             original: StoredRunInput::new(prepared, file),
             backend: args.backend,

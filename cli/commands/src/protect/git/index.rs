@@ -9,8 +9,11 @@ const METADATA_BYTES: usize = 40;
 /// The flag bit of a Git index entry that indicates two additional bytes of flags.
 const EXTENDED_FLAG: u16 = 0x4000;
 
+/// The maximum total size of all paths, in bytes. A short entry can repeat a long path.
+const MAX_PATH_BYTES: usize = 256 << 20;
+
 /// Returns the paths of all files that Git tracks, sorted by bytes. `index` is the content of
-/// `.git/index`. If it is invalid, returns an empty list.
+/// `.git/index`. If it is invalid or too large, returns an empty list.
 pub fn tracked_paths(index: &[u8]) -> Vec<Vec<u8>> {
     // Object IDs are SHA-1 or SHA-256 hashes. With the wrong length, the index has no valid paths.
     parse_index(index, 20).or_else(|| parse_index(index, 32)).unwrap_or_default()
@@ -24,6 +27,7 @@ fn parse_index(index: &[u8], id_bytes: usize) -> Option<Vec<Vec<u8>>> {
         return None;
     }
     let mut paths: Vec<Vec<u8>> = Vec::new();
+    let mut remaining_bytes = MAX_PATH_BYTES;
     for _ in 0..count {
         let entry = rest;
         let flags_at = METADATA_BYTES + id_bytes;
@@ -40,6 +44,7 @@ fn parse_index(index: &[u8], id_bytes: usize) -> Option<Vec<Vec<u8>>> {
         }
         let length = entry.get(at..)?.iter().position(|byte| *byte == 0)?;
         path.extend_from_slice(&entry[at..at + length]);
+        remaining_bytes = remaining_bytes.checked_sub(path.len())?;
         at += length + 1;
         if version < 4 {
             // Entries are padded to a multiple of eight bytes.
@@ -69,4 +74,27 @@ fn read_varint(bytes: &[u8]) -> Option<(usize, usize)> {
         value += 1;
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Creates an index of version 4, in which each path extends a first one of 1 MiB.
+    fn index_with_long_paths(count: u32) -> Vec<u8> {
+        let mut index = [*b"DIRC", 4_u32.to_be_bytes(), count.to_be_bytes()].concat();
+        for number in 0..count {
+            // The metadata, the object ID, the flags, and the number of bytes to remove.
+            index.extend([0; METADATA_BYTES + 20 + 2 + 1]);
+            index.extend(b"a".repeat(if number == 0 { 1 << 20 } else { 1 }));
+            index.push(0);
+        }
+        index
+    }
+
+    #[test]
+    fn a_small_index_cannot_expand_to_any_size() {
+        assert_eq!(tracked_paths(&index_with_long_paths(3)).len(), 3);
+        assert_eq!(tracked_paths(&index_with_long_paths(300)).len(), 0);
+    }
 }

@@ -9,6 +9,7 @@ mod file_state;
 mod file_watcher;
 mod history_limit;
 mod pinned_config;
+mod pinned_files;
 mod run_process;
 mod run_reports;
 mod watched_paths;
@@ -26,6 +27,7 @@ use self::file_state::FileChange;
 use self::file_watcher::FileWatcher;
 use self::history_limit::HistoryLimit;
 use self::pinned_config::PinnedConfig;
+use self::pinned_files::PinnedFiles;
 use self::run_process::RunProcess;
 use self::run_reports::RunReport;
 use self::watched_paths::{WatchedPaths, find_inputs};
@@ -53,8 +55,10 @@ pub fn watch_files(
         let files = FileWatcher::start(WatchedPaths::new(find_inputs(args), state_dir))?;
         let count = files.count();
         terminal::note(&format!("watching {count} {}", if count == 1 { "file" } else { "files" }));
+        let bound = resolve_directories(args);
         let mut session = WatchSession {
-            bound: resolve_directories(args),
+            pipeline_files: PinnedFiles::current(&args.files, &bound),
+            bound,
             working_dir: std::env::current_dir().ok(),
             config: PinnedConfig::current(),
             files,
@@ -108,6 +112,7 @@ struct WatchSession {
     /// The path that the working directory had when the user started the command.
     working_dir: Option<PathBuf>,
     config: PinnedConfig,
+    pipeline_files: PinnedFiles,
     files: FileWatcher,
     classifier: ChangeClassifier,
     history: HistoryLimit,
@@ -148,6 +153,7 @@ impl WatchSession {
         if !self.enter_working_directory()? {
             return Ok(None);
         }
+        self.pipeline_files.check(&self.bound)?;
         if let Some(change) = self.config.check_next_run() {
             terminal::note(&format!(
                 "no run starts: {change}; a step may have caused this, so check the files before you \

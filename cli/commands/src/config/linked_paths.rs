@@ -1,4 +1,4 @@
-//! Checks the paths in the options that pass files or directories to steps.
+//! Refuses paths in options that leave a project through a symbolic link.
 //!
 //! The user chooses these paths, but a step or the author of a cloned repository can replace them
 //! with links. With `--watch`, such a change even starts the next run.
@@ -14,21 +14,33 @@ use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::input::project_config::path_in_value;
 
-/// The options that pass a file or directory to steps.
-pub(super) const OPTIONS: [&str; 4] = ["workspace", "secret", "payload", "from-file"];
+/// Commands that operate a machine. Their working directory is not a project.
+const MACHINE_COMMANDS: [&str; 3] = ["agent", "coordinator", "cluster"];
 
-/// Options that name a directory to which a local run writes. They are not checked for other
-/// commands, such as `tenon agent`, whose working directory is not a project.
-const LOCAL_RUN_OPTIONS: [&str; 2] = ["allow-host-path", "state-dir"];
+/// Returns whether the paths of an option are checked here. This includes all future options.
+pub(super) fn is_checked(option: &str) -> bool {
+    match option {
+        // Build tools such as Bazel and Nix put generated pipelines behind links.
+        "file" | "from" => false,
+        // These paths belong to saved files, not to this machine.
+        "only" | "path" => false,
+        // A link is no worse than a changed file, and links to the machine's files are common.
+        "ca" | "config" | "resolver" => false,
+        _ => true,
+    }
+}
 
-/// Fails if a link leads one of these paths out of a project or a bound directory.
+/// Fails if a link leads the path of an option out of a project or a bound directory.
 ///
 /// A link is exempt if the user has trusted it as part of the project's config file.
-pub fn check_step_inputs(
+pub fn check_linked_paths(
     mut command: &Command,
     mut matches: &ArgMatches,
     files: &[ConfigFile],
 ) -> Result<(), Failure> {
+    if matches.subcommand_name().is_some_and(|name| MACHINE_COMMANDS.contains(&name)) {
+        return Ok(());
+    }
     let trust = examine_project(command, files)?;
     let globals = command;
     while let Some((name, inner)) = matches.subcommand()
@@ -36,16 +48,12 @@ pub fn check_step_inputs(
     {
         (command, matches) = (subcommand, inner);
     }
-    let find_option = |name| {
-        let mut options = command.get_arguments().chain(globals.get_arguments());
-        options.find(|option| option.get_long() == Some(name))
-    };
-    let bound =
-        find_option("workspace").map(|option| paths_of(option, matches)).unwrap_or_default();
+    let options = || command.get_arguments().chain(globals.get_arguments());
+    let workspace = options().find(|option| option.get_long() == Some("workspace"));
+    let bound = workspace.map(|option| paths_of(option, matches)).unwrap_or_default();
     let bound: Vec<PathBuf> = bound.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let starts_runs = find_option("workspace").is_some();
-    for name in OPTIONS.into_iter().chain(LOCAL_RUN_OPTIONS.into_iter().filter(|_| starts_runs)) {
-        let Some(option) = find_option(name) else { continue };
+    for option in options() {
+        let Some(name) = option.get_long().filter(|name| is_checked(name)) else { continue };
         for path in paths_of(option, matches) {
             if let Some(link) = LinkedPath::find(path, &bound)
                 && !trust.as_ref().is_some_and(|trust| trust.covers(name, &link))
@@ -59,7 +67,7 @@ pub fn check_step_inputs(
 
 /// Returns the paths in all values of an option.
 fn paths_of(option: &Arg, matches: &ArgMatches) -> Vec<PathBuf> {
-    let values = matches.get_raw(option.get_id().as_str()).into_iter().flatten();
+    let values = matches.try_get_raw(option.get_id().as_str()).into_iter().flatten().flatten();
     values.filter_map(|value| path_in_value(option, &value.to_string_lossy())).collect()
 }
 
