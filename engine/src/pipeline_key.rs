@@ -85,11 +85,27 @@ impl Submission {
 /// nor a branch. Sinks store this text, so the format must not change.
 impl fmt::Display for PipelineKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)?;
+        // Only an invalid name has spaces. It must not imitate the key of a repository's pipeline.
+        write!(f, "{}/{}", self.namespace, self.name.replace(' ', "%20"))?;
         match (self.repository.as_str(), self.describe_branch().as_str()) {
             ("", "") => Ok(()),
             (only, "") | ("", only) => write!(f, " ({only})"),
             (repository, branch) => write!(f, " ({repository}, {branch})"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_manual_run_cannot_imitate_a_branch() {
+        let manual = VerifiedOrigin { namespace: "web".into(), ..VerifiedOrigin::default() };
+        let (repository, git_ref) = ("app".into(), "refs/heads/main".into());
+        let main = VerifiedOrigin { repository, git_ref, ..manual.clone() };
+        let key = PipelineKey::new(&main, "ci").to_string();
+        assert_eq!(key, "web/ci (app, main)");
+        assert_ne!(PipelineKey::new(&manual, "ci (app, main)").to_string(), key);
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tenon_tekton::Object;
 use tenon_tekton::graph::Graph;
 use tenon_tekton::k8s::Condition;
+use tenon_tekton::names::is_valid_prefix;
 use tenon_tekton::v1::{PipelineRun, TaskRun, TaskRunResult};
 
 use crate::claims::Claim;
@@ -288,7 +289,7 @@ impl Submission {
         metadata.uid = String::new();
         metadata.creation_timestamp = None;
         metadata.generation = 0;
-        if !metadata.generate_name.is_empty() {
+        if is_valid_prefix(&metadata.generate_name) {
             metadata.name = run_id.generated_name(&metadata.generate_name);
         }
         new

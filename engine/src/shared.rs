@@ -28,7 +28,7 @@ use crate::report::WorkspaceUse;
 use crate::run::Run;
 use crate::taskrun::WrittenClaims;
 use crate::work::Requirements;
-use crate::{Engine, RunId, StateError, Time};
+use crate::{Engine, RunId, StateError, Time, VerifiedOrigin};
 pub use lost::LostFiles;
 pub use unsaved::ClaimDirectory;
 
@@ -62,6 +62,9 @@ pub struct SharedClaim {
     /// The repository whose main branch uses the claim. Manual runs then get a private copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_by: Option<String>,
+    /// The repository and run that have last decided whether to reserve the claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    decided_by: Option<(String, RunId)>,
     /// The runs that currently need the PersistentVolumeClaim. Each run is mapped to the indexes of
     /// its TaskRuns that are using the claim now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -291,7 +294,7 @@ impl SharedClaims {
             self.change(&key, |claim| {
                 claim.holders.entry(id).or_default();
                 if let Some(main) = origin.filter(|origin| origin.is_main_branch) {
-                    claim.reserve(&main.repository, run.materials.policy.shares_claims);
+                    claim.reserve(main, id, run.materials.policy.shares_claims);
                 }
             });
             self.held.entry(id).or_default().insert(key);
@@ -301,12 +304,21 @@ impl SharedClaims {
 
 impl SharedClaim {
     /// Records that the main branch of a repository uses the claim. If `is_shared` is set, the
-    /// repository gives up its reservation instead.
-    fn reserve(&mut self, repository: &str, is_shared: bool) {
-        if is_shared {
-            self.reserved_by.take_if(|owner| owner == repository);
-        } else {
-            self.reserved_by = Some(repository.to_owned());
+    /// repository gives up its reservation instead. A run cannot undo the decision of a newer one.
+    fn reserve(&mut self, main: &VerifiedOrigin, run: RunId, is_shared: bool) {
+        // A nested run has the files from the time when its outermost run started.
+        let run = main.root.unwrap_or(run);
+        let decision = self.decided_by.as_ref().filter(|(owner, _)| *owner == main.repository);
+        if decision.is_some_and(|(_, decider)| run < *decider || !main.is_representative()) {
+            return;
+        }
+        if main.is_representative() {
+            self.decided_by = Some((main.repository.clone(), run));
+        }
+        if !is_shared {
+            self.reserved_by = Some(main.repository.clone());
+        } else if main.is_representative() {
+            self.reserved_by.take_if(|owner| *owner == main.repository);
         }
     }
 
@@ -350,6 +362,7 @@ impl Engine {
             place: None,
             lost: None,
             reserved_by: None,
+            decided_by: None,
             holders: BTreeMap::new(),
         };
         shared.claims.insert(key, claim);

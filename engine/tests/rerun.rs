@@ -239,3 +239,11 @@ fn a_cancelled_run_with_a_generated_name_gets_a_new_one() {
     assert!(run.metadata.name.starts_with("build-") && run.metadata.name != "build-abcde");
     assert!(run.spec.status.is_empty() && run.metadata.uid.is_empty());
 }
+
+#[test]
+fn a_rerun_keeps_its_name_if_its_prefix_is_invalid() {
+    let mut submission = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    submission.run.metadata_mut().generate_name = "ci (app, main)-".to_owned();
+    let again = submission.again(AGAIN, Rerun::whole(RUN));
+    assert_eq!(again.run.metadata().name, submission.run.metadata().name);
+}

@@ -327,6 +327,32 @@ fn a_main_branch_can_share_its_claims_with_manual_runs() {
 }
 
 #[test]
+fn an_older_commit_does_not_change_whether_the_main_branch_shares_a_claim() {
+    let main = |run, is_outdated, scope: &str| {
+        let origin = tenon_engine::VerifiedOrigin { is_outdated, ..origins::main_branch() };
+        let mut submission = origins::with(origin, build(run));
+        let annotations = &mut submission.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/claim-scope".into(), scope.into());
+        submission
+    };
+    for (current, older, last_writer) in
+        [("repositories", "namespace", "main"), ("namespace", "repositories", "manual")]
+    {
+        // The older commit has a run that has waited, a rerun, or a nested run.
+        let nested = origins::main_branch().for_nested_run(id(1)).for_nested_run(id(5));
+        let nested = origins::with(nested, main(6, false, older));
+        for late in [main(1, false, older), main(3, true, older), nested] {
+            let mut test = ClaimTest::default();
+            test.make();
+            test.execute(main(2, false, current), "main");
+            test.execute(late, "main");
+            test.execute(origins::with(origins::manual(), build(4)), "manual");
+            assert_eq!(test.claim().place.unwrap().snapshot(), Some(last_writer));
+        }
+    }
+}
+
+#[test]
 fn the_nested_run_of_a_pull_request_starts_with_the_files_of_its_parent() {
     let mut test = ClaimTest::default();
     test.make();

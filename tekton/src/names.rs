@@ -119,6 +119,12 @@ pub fn generated_name(generate_name: &str, mut bits: u64) -> String {
     name
 }
 
+/// Returns whether a `generateName` is set and gives valid names. The validation of an object ignores
+/// this field if the object has a name.
+pub fn is_valid_prefix(generate_name: &str) -> bool {
+    !generate_name.is_empty() && is_subdomain(&generated_name(generate_name, 0))
+}
+
 /// Strips a random suffix added by [`generated_name`], such as `-x7k2p`. Random suffixes have no
 /// vowels, so ordinary words are rarely stripped by mistake.
 pub fn without_random_suffix(name: &str) -> &str {

@@ -111,6 +111,7 @@ impl Handle {
             context.has_warm_caches = self.can_use_warm_caches(&member).await?;
             prepared.submission.context = Some(context);
         }
+        origin.correct_labels(&mut prepared.submission.run.metadata_mut().labels);
         self.attach_origin(&member, &mut prepared, origin).await?;
         self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;

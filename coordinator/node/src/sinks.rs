@@ -239,7 +239,11 @@ struct NodeRunLookup {
 
 impl RunLookup for NodeRunLookup {
     fn labels(&mut self, run: RunId) -> BTreeMap<String, String> {
-        self.index.get(run).ok().flatten().map(|record| record.labels).unwrap_or_default()
+        let Ok(Some(record)) = self.index.get(run) else { return BTreeMap::new() };
+        // The run's Pipeline or a patch may have changed the labels since its start.
+        let mut labels = record.labels.clone();
+        record.origin().correct_labels(&mut labels);
+        labels
     }
 
     fn origin(&mut self, run: RunId) -> Option<tenon_engine::VerifiedOrigin> {

@@ -46,7 +46,7 @@ pub struct LimitedSecret {
 
 impl SecretLimits {
     /// Returns whether the limits name branches or tags.
-    pub fn has_refs(&self) -> bool {
+    fn has_refs(&self) -> bool {
         !self.branches.is_empty() || !self.tags.is_empty()
     }
 
@@ -84,9 +84,10 @@ impl SecretLimits {
     }
 
     fn allows_origin(&self, origin: &VerifiedOrigin, meter: &Meter) -> bool {
-        origin.has_repository()
-            && !origin.from_fork
-            && (!self.has_refs() || self.names_ref(&origin.git_ref, meter))
+        // Params can change what the files of a branch or tag do.
+        let is_of_named_ref =
+            || !origin.has_params_of_submitter && self.names_ref(&origin.git_ref, meter);
+        origin.has_repository() && !origin.from_fork && (!self.has_refs() || is_of_named_ref())
     }
 
     fn is_approved(&self, approvals: &[&Decision]) -> bool {
@@ -241,6 +242,22 @@ mod tests {
         };
         assert!(!may_name_main(1));
         assert!(may_name_main(1_000));
+    }
+
+    #[test]
+    fn a_run_with_the_params_of_a_submitter_does_not_count_as_its_branch() {
+        let limits = SecretLimits { branches: vec!["main".into()], ..Default::default() };
+        let allows = |has_params_of_submitter| {
+            let (repository, git_ref) = ("app".into(), "refs/heads/main".into());
+            let origin = VerifiedOrigin {
+                repository,
+                git_ref,
+                has_params_of_submitter,
+                ..Default::default()
+            };
+            limits.allows_origin(&origin, &CostBudget::default().meter())
+        };
+        assert!(allows(false) && !allows(true));
     }
 
     #[test]

@@ -62,6 +62,20 @@ impl VerifiedOrigin {
         origin
     }
 
+    /// Returns the correct value of [`MAIN_BRANCH_LABEL`] for a run with these labels. A manual run
+    /// only has this label if its files or a patch have set it.
+    pub fn main_branch_label(&self, labels: &BTreeMap<String, String>) -> Option<&'static str> {
+        let value = if self.is_main_branch { "true" } else { "false" };
+        (self.has_repository() || labels.contains_key(MAIN_BRANCH_LABEL)).then_some(value)
+    }
+
+    /// Sets or corrects [`MAIN_BRANCH_LABEL`] in the labels of a run.
+    pub fn correct_labels(&self, labels: &mut BTreeMap<String, String>) {
+        if let Some(value) = self.main_branch_label(labels) {
+            labels.insert(MAIN_BRANCH_LABEL.to_owned(), value.to_owned());
+        }
+    }
+
     /// Returns whether the pushed branch is `main` or `master`. These count as the main branch if the
     /// default branch of the repository is unknown.
     pub fn has_usual_main_branch_name(&self) -> bool {

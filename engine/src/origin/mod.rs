@@ -28,6 +28,9 @@ pub struct VerifiedOrigin {
     /// Whether a task of another run has started this run, or the run that it repeats.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_nested: bool,
+    /// For a nested run, the outermost run above it. `None` for the runs of older releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root: Option<RunId>,
     /// The name of the repository in the cluster. Empty for a manual run.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,
@@ -152,7 +155,8 @@ impl VerifiedOrigin {
     #[must_use]
     pub fn for_nested_run(&self, parent: RunId) -> VerifiedOrigin {
         let starter = Starter::new(StarterKind::ParentRun, parent.to_string());
-        VerifiedOrigin { starter, is_nested: true, number: None, ..self.clone() }
+        let root = self.root.or(Some(parent));
+        VerifiedOrigin { starter, is_nested: true, root, number: None, ..self.clone() }
     }
 
     /// Returns the origin of an unchanged rerun that the user `by` starts.

@@ -69,6 +69,23 @@ fn has_result(deliveries: &[Delivery], report: &StatusReport) -> bool {
     })
 }
 
+/// Returns whether an event from the repository's current namespace has a status with the report's
+/// name and commit. A run that stayed behind in another namespace must not replace it.
+fn has_current_status(
+    repository: &Repository,
+    deliveries: &[Delivery],
+    report: &StatusReport,
+) -> bool {
+    let current = deliveries.iter().filter(|delivery| repository.accepts(&delivery.registration));
+    let mut reports = current.flat_map(|delivery| &delivery.reports);
+    let name = current_status_name(deliveries, report);
+    reports.any(|other| {
+        !other.is_skipped
+            && other.commit == report.commit
+            && current_status_name(deliveries, other) == name
+    })
+}
+
 /// The commit status that the forge should show.
 struct ExpectedStatus {
     verdict: CommitState,
@@ -131,6 +148,7 @@ impl RepositoryWorker {
         };
         // The deliveries are read at most once. The statuses of newer ones are sent later.
         let mut stored: Option<Vec<Delivery>> = None;
+        let is_of_former_owner = !repository.accepts(&delivery.registration);
         for report in &mut delivery.reports {
             let expected = self.expected_status(&repository, report).await?;
             let waiting = if expected.waits_for_person { &*expected.text } else { "" };
@@ -140,11 +158,14 @@ impl RepositoryWorker {
             if !refused.is_empty() {
                 report.refused.clone_from(&refused);
             }
-            if stored.is_none() && (report.is_skipped || !report.is_of_main_branch) {
+            let may_be_hidden =
+                is_of_former_owner || report.is_skipped || !report.is_of_main_branch;
+            if stored.is_none() && may_be_hidden {
                 stored = Some(self.deliveries_of(&repository.name).await?);
             }
             let deliveries: &[Delivery] = stored.as_deref().unwrap_or_default();
-            let is_outdated = report.is_skipped && has_result(deliveries, report);
+            let is_outdated = report.is_skipped && has_result(deliveries, report)
+                || is_of_former_owner && has_current_status(&repository, deliveries, report);
             if report.refused.is_empty() && !is_outdated {
                 let status_name = current_status_name(deliveries, report);
                 let status = CommitStatus {

@@ -1,7 +1,6 @@
-//! Computes labels and annotations for a run that a repository starts: the label for the main
-//! branch, the details of the commit, and the concurrency key.
+//! Computes metadata for a run that a repository starts: the details of the commit, and the
+//! concurrency key.
 
-use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_engine::run_context::{CommitContext, RunContext};
 use tenon_engine::{PipelineKey, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
@@ -26,11 +25,6 @@ pub async fn find_main_branch(
         return Ok(None);
     }
     checkout.find_default_branch().await
-}
-
-/// Sets the label that tells other programs whether the run is for the main branch.
-pub fn label_main_branch(metadata: &mut ObjectMeta, origin: &VerifiedOrigin) {
-    metadata.labels.insert(MAIN_BRANCH_LABEL.to_owned(), origin.is_main_branch.to_string());
 }
 
 /// Returns the details of the commit for which a run starts.

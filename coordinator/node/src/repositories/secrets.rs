@@ -57,7 +57,6 @@ impl Handle {
         &self,
         repository: &Repository,
         event: &Event,
-        has_params_of_comment: bool,
     ) -> Result<RunSecrets> {
         let of_namespace = find_secret_access(repository, event);
         let mut secrets = RunSecrets { of_namespace, ..RunSecrets::default() };
@@ -74,9 +73,9 @@ impl Handle {
                 let secret: Secret = serde_json::from_value(document)
                     .map_err(|_| Fault::internal(format!("the stored Secret {name} is damaged")))?;
                 document = json!(LimitedSecret::stand_in(&secret));
-                let is_withheld = has_params_of_comment && limits.has_refs();
-                let secret = (!is_withheld).then_some(secret);
-                secrets.limited.insert(name.clone(), LimitedSecret { limits, secret });
+                secrets
+                    .limited
+                    .insert(name.clone(), LimitedSecret { limits, secret: Some(secret) });
             }
             let source =
                 Source { name: format!("Secret {name}"), text: document.to_string().into() };

@@ -21,7 +21,7 @@ use tenon_tekton::codes::VALIDATE_FEATURE_FLAG;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::load::{Bundle, Diagnostic, LoadResult, PIPELINES_AS_CODE_PREFIX, Source, load};
-use tenon_tekton::names::{child_name, generated_name};
+use tenon_tekton::names::{child_name, generated_name, is_valid_prefix};
 use tenon_tekton::object::Object;
 use tenon_tekton::references;
 
@@ -33,7 +33,7 @@ use super::comment_text::{
 };
 use super::manual_start::StartRequest;
 use super::outcome::DeliveryOutcome;
-use super::run_metadata::{commit_details, label_main_branch, run_context, scope_concurrency_key};
+use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
 use super::selection::{SelectedRun, create_failed_result};
@@ -165,8 +165,7 @@ impl Handle {
         let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
         let request =
             RunRequest { repository: Some(run_repository(trigger)), params, flags, ..request };
-        let secrets =
-            self.secrets_for_event(repository, trigger.event, files.has_params_of_comment).await?;
+        let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let has_secrets = !secrets.of_repository.is_empty();
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
         // Remote Tasks are fetched later, and can refer to any Secret of the repository.
@@ -334,16 +333,14 @@ impl Handle {
             selected_run,
             &format!("{}/runs/{id}", self.public_url()),
         );
-        label_main_branch(metadata, origin);
         scope_concurrency_key(metadata, origin)?;
         super::activity::annotate_event(&mut metadata.annotations, trigger.event);
-        if metadata.generate_name.is_empty() {
-            // Each event starts a new run from the PipelineRun in the repository, so the run's name
-            // gets a random suffix.
+        if !is_valid_prefix(&metadata.generate_name) {
             metadata.generate_name = format!("{}-", selected_run.name);
-            metadata.name = generated_name(&metadata.generate_name, self.shared.disk.entropy());
-            metadata.uid = id.object_uid(kind, &metadata.name);
         }
+        // A file never chooses the whole name, with which it could hide the run of another branch.
+        metadata.name = generated_name(&metadata.generate_name, self.shared.disk.entropy());
+        metadata.uid = id.object_uid(kind, &metadata.name);
         Ok(())
     }
 }

@@ -33,6 +33,7 @@ pub fn verified_origin(
             .request
             .map_or_else(|| Starter::new(kind, &event.sender), |request| request.starter.clone()),
         is_nested: false,
+        root: None,
         is_main_branch: false,
         source_branch: if is_push { String::new() } else { event.source_branch.clone() },
         repository: repository.name.clone(),

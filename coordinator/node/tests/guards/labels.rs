@@ -5,7 +5,7 @@ use tenon_engine::RunId;
 
 use super::origins::{SPEC, Team, build};
 use crate::repositories::{KEY, outcome, started};
-use crate::support::forge::{comment, tell};
+use crate::support::forge::{comment, request, tell};
 use crate::support::{text, wait_until};
 
 const RESULTS: &str = "/apis/results.tekton.dev/v1alpha2/parents/default/results";
@@ -66,6 +66,27 @@ async fn retest_only_skips_a_pipeline_whose_commit_status_shows_a_success() {
     rerun_successfully(&team, &proposed).await;
     let retest = comment(&proposed_commit, 7, "/retest", 5);
     assert_eq!(send_comment(&team, "third", retest).await, None);
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_request_cannot_take_the_name_of_a_run_of_the_main_branch() {
+    let team = Team::start().await;
+    let main = team.push("main", &build("", "")).await;
+    let name = text(&team.get(&main).await["name"]);
+    let file = build("", "").replace("name: build", &format!("name: {name}\n  generateName: x-"));
+    let commit = team.commit("topic", &file);
+    tell(&team.node().url, "app", "open", &request(&commit, 7, "open", false)).await;
+    let proposed = started(&outcome(team.node(), "app", "open").await).remove(&name).unwrap();
+    assert!(text(&team.get(&proposed).await["name"]).starts_with("x-"));
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manual_run_does_not_keep_the_label_of_the_main_branch() {
+    let team = Team::start().await;
+    let manual = team.submit(&build("tenon.dev/main-branch: 'true'", "")).await;
+    assert_eq!(manual["run"]["labels"]["tenon.dev/main-branch"], "false", "{manual:#}");
     team.stop().await;
 }
 

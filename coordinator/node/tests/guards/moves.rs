@@ -8,7 +8,7 @@ use tokio::task::block_in_place;
 
 use super::forks::{Project, WITH_SECRETS, maintainer_comment};
 use crate::repositories::{ON_PUSH, ON_REQUEST, add, outcome, run, started};
-use crate::support::forge::{Repository, push, request, tell};
+use crate::support::forge::{Repository, SECRET, push, request, tell};
 use crate::support::{text, wait_until};
 
 /// Returns a project whose pull request 7 comes from a fork and waits for an approval, and the
@@ -109,6 +109,30 @@ async fn an_approval_in_the_former_namespace_cannot_be_repeated_after_a_move() {
     let refused = project.node.post("/v1/deliveries/open/repeat", Value::Null).await;
     assert!(refused.text().contains("before the repository moved"), "{refused:?}");
     assert!(started(&outcome(&project.node, "app", "open").await).contains_key("check"));
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_in_the_former_namespace_does_not_replace_a_status_of_the_new_one() {
+    let build = run("build", &ON_PUSH);
+    let mut project = Project::add(&[(".tekton/build.yaml", &build)]).await.process();
+    let commit = project.repository.git(&["rev-parse", "HEAD"]);
+    let before = project.deliver("before", push("refs/heads/main", "", &commit)).await;
+    let moved = json!({"namespace": "other", "forge": "gitlab", "api": project.forge.url,
+        "token": "token-of-the-forge", "secret": SECRET});
+    project.configure(moved).await;
+    let earlier_commit = "1".repeat(40);
+    let after = project.deliver("after", push("refs/heads/main", &earlier_commit, &commit)).await;
+    assert_ne!(started(&before)["build"], started(&after)["build"]);
+
+    project.node.post(&format!("/v1/runs/{}/cancel", started(&before)["build"]), json!({})).await;
+    wait_until("the end of the earlier delivery", async || {
+        (outcome(&project.node, "app", "before").await["state"] == "done").then_some(())
+    })
+    .await;
+    let statuses = project.forge.statuses(&commit);
+    assert!(statuses.iter().all(|(_, state)| state == "running"), "{statuses:?}");
     project.workers.shutdown().await;
     project.node.stop().await;
 }

@@ -73,6 +73,16 @@ impl Team {
         self.tasks.spawn(agent.work());
     }
 
+    /// Commits `file` to a branch, and returns the commit.
+    pub fn commit(&self, branch: &str, file: &str) -> String {
+        self.repository.git(&["checkout", "--quiet", "-B", branch]);
+        // Commits with the same content are identical if they are made within one second.
+        let file = format!("{file}# {}\n", self.commits.fetch_add(1, Ordering::Relaxed));
+        let commit = self.repository.commit(&[(".tekton/build.yaml", &file)]);
+        self.repository.git(&["checkout", "--quiet", "main"]);
+        commit
+    }
+
     /// Commits `file` to a branch, reports the commit with `event`, and returns the started run.
     async fn deliver(
         &self,
@@ -80,11 +90,7 @@ impl Team {
         file: &str,
         event: impl FnOnce(&str) -> (&'static str, Value),
     ) -> String {
-        self.repository.git(&["checkout", "--quiet", "-B", branch]);
-        // Commits with the same content are identical if they are made within one second.
-        let file = format!("{file}# {}\n", self.commits.fetch_add(1, Ordering::Relaxed));
-        let commit = self.repository.commit(&[(".tekton/build.yaml", &file)]);
-        self.repository.git(&["checkout", "--quiet", "main"]);
+        let commit = self.commit(branch, file);
         tell(&self.node().url, "app", &commit, &event(&commit)).await;
         let delivery = outcome(self.node(), "app", &commit).await;
         started(&delivery).remove("build").unwrap_or_else(|| panic!("{delivery:#}"))

@@ -248,13 +248,10 @@ fn applies_to(rule: &Rule, labels: Option<&LabelSelector>, run: &RunRecord) -> b
 /// Returns the value of a label for the rules. The label for the main branch is derived from the
 /// origin, because any run could claim it to be kept longer.
 fn label_value<'a>(run: &'a RunRecord, key: &str) -> Option<&'a str> {
-    let value = run.labels.get(key).map(String::as_str);
-    if key != MAIN_BRANCH_LABEL {
-        return value;
+    if key == MAIN_BRANCH_LABEL {
+        return run.origin().main_branch_label(&run.labels);
     }
-    let origin = run.origin();
-    let verified = if origin.is_main_branch { "true" } else { "false" };
-    (value.is_some() || origin.has_repository()).then_some(verified)
+    run.labels.get(key).map(String::as_str)
 }
 
 /// Returns whether a run belongs to a main branch, whose runs other runs must not displace.
