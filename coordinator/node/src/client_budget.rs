@@ -46,6 +46,11 @@ impl ClientBudget {
         })
     }
 
+    /// Returns the limit for the memory of all requests, in bytes.
+    pub fn max_bytes(&self) -> usize {
+        self.max_bytes
+    }
+
     /// Accepts a new request that occupies `bytes`, unless the client has used up its memory.
     pub fn admit(self: &Arc<Self>, bytes: usize) -> Result<RequestCharge> {
         if self.has_too_much_unsent() {
@@ -75,10 +80,16 @@ impl ClientBudget {
     /// Waits for a free thread, and until the client has read enough of its responses.
     pub(crate) async fn acquire_thread(&self) -> Result<OwnedSemaphorePermit> {
         let permit = self.threads.clone().acquire_owned().await.map_err(Fault::internal)?;
+        self.wait_for_reader().await;
+        Ok(permit)
+    }
+
+    /// Waits until the client has read enough of its responses.
+    pub async fn wait_for_reader(&self) {
         loop {
             let sent = self.response_sent.notified();
             if !self.has_too_much_unsent() {
-                return Ok(permit);
+                return;
             }
             sent.await;
         }

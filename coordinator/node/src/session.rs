@@ -10,9 +10,10 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello};
 use tenon_proto::executor::v1 as executor;
 use tenon_replica::SessionId;
-use tenon_replica::command::EXECUTORS;
+use tenon_replica::command::{Command, EXECUTORS};
 use tenon_replica::coordinator::{CloseReason, Coordinator};
 use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
+use tenon_replica::wall_clock::now;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -23,6 +24,8 @@ use super::{Handle, ResultStream};
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a session checks this.
 const TAKEOVER_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum time that a session waits until its messages are applied, in milliseconds.
+const APPLY_TIMEOUT_MS: i64 = 30_000;
 
 /// The two directions of a connection between this coordinator and an agent or executor.
 pub struct SessionChannels<Incoming = AgentMessage, Outgoing = CoordinatorMessage> {
@@ -161,6 +164,14 @@ impl<FromPeer> SendingEnd<FromPeer> {
     /// is overloaded. Returns `false` if the coordinator has stopped.
     pub async fn send(&self, message: FromPeer) -> bool {
         self.handle.forward((self.wrap)(self.id, message)).await
+    }
+
+    /// Waits until the changes from all earlier messages are applied. Returns `false` if the cluster
+    /// does not confirm this in time.
+    pub async fn wait_until_applied(&self) -> bool {
+        // Commands are applied in the order of their inputs. This one changes nothing.
+        let probe = Command::Probe { time: now(), payload: Vec::new() };
+        self.handle.request(probe.into(), now().plus_millis(APPLY_TIMEOUT_MS)).await.is_ok()
     }
 
     /// Returns a token that is cancelled when the coordinator ends the session.

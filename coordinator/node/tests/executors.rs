@@ -6,7 +6,7 @@ use serde_json::json;
 use tenon_common::executor_link::{ExecutorEnd, ExecutorLink};
 use tenon_proto::executor::v1::executors_client::ExecutorsClient;
 use tenon_proto::executor::v1::{
-    Answer, Call, CoordinatorMessage, ExecutorMessage, Hello, Kind, Phase, Verb,
+    Answer, Call, CoordinatorMessage, ExecutorMessage, Hello, Kind, Output, Phase, Verb,
     coordinator_message::Message as Told, executor_message::Message as Says,
 };
 use tokio::sync::mpsc;
@@ -121,6 +121,39 @@ async fn a_new_leader_continues_custom_tasks() {
     assert_eq!(finalize.verb(), Verb::Finalize);
     answer(&b, &finalize, Phase::Gone, b"").await;
     nodes[next].wait_for_run_status(&run, "succeeded").await;
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_executor_with_much_output_keeps_its_session_and_loses_no_line() {
+    let mut nodes = cluster(1).await;
+    let mut end = join(&nodes[0], "a").await;
+    let run = submit(&nodes[0]).await;
+    let start = call(&mut end).await;
+    answer(&end, &start, Phase::Running, b"").await;
+    let attempt = start.attempt.as_ref().unwrap();
+    for number in 0..4 {
+        let lines = vec![format!("part-{number} {}", "x".repeat(1_000)); 300];
+        let update = Answer {
+            attempt: Some(attempt.clone()),
+            phase: if number == 3 { Phase::Failed } else { Phase::Running }.into(),
+            version: attempt.version + 2 + number,
+            output: Some(Output { from: number * 300, lines }),
+            ..Answer::default()
+        };
+        let message = ExecutorMessage { message: Some(Says::Answer(update)) };
+        end.to_coordinator.send(message).await.unwrap();
+    }
+    let mut next = call(&mut end).await;
+    while next.verb() != Verb::Finalize {
+        // This answer is older than the updates, so it changes nothing.
+        answer(&end, &Call { id: next.id, ..start.clone() }, Phase::Running, b"").await;
+        next = call(&mut end).await;
+    }
+    answer(&end, &next, Phase::Gone, b"").await;
+    nodes[0].wait_for_run_status(&run, "failed").await;
+    let events = nodes[0].get(&format!("/v1/runs/{run}/events")).await;
+    assert_eq!(events.text().matches("part-").count(), 1_200);
     stop(&mut nodes).await;
 }
 

@@ -2,6 +2,7 @@
 //! Tekton's tools rely on this.
 
 use serde_json::Value;
+use tenon_tekton::budget::Budget;
 
 use crate::kinds::ResourceKind;
 use crate::secrets;
@@ -11,12 +12,9 @@ use crate::status::Status;
 const MAX_OPERATIONS: usize = 10_000;
 /// Maximum length of a list that an operation adds to or removes from, which moves its items.
 const MAX_LIST_ITEMS: usize = 10_000;
-/// Maximum number of bytes that the operations of one patch may copy or move. Without this limit,
-/// each copy could double the size of the object.
+/// Maximum memory, in bytes, of the values that one patch copies or moves. Without this limit, each
+/// copy could double the size of the object.
 const MAX_COPIED_BYTES: usize = 3 << 20;
-/// The bytes that each copied object counts in addition to its text, because it needs far more
-/// memory.
-const BYTES_PER_OBJECT: usize = 32;
 /// Maximum nesting depth of the patched object. `serde_json` cannot parse deeper ones.
 const MAX_DEPTH: usize = 127;
 
@@ -168,8 +166,7 @@ fn transfer(
     copied: &mut usize,
 ) -> OperationResult {
     let value = object.pointer(from).ok_or(PATH_NOT_FOUND)?;
-    let text = value.to_string();
-    *copied += text.len() + BYTES_PER_OBJECT * text.matches('{').count();
+    *copied = copied.saturating_add(Budget::new().charge_reading(value).unwrap_or(usize::MAX));
     if *copied > MAX_COPIED_BYTES {
         return Err("the operations copy too much data");
     }
@@ -287,12 +284,16 @@ mod tests {
             assert_eq!(patched(&object, &patch).unwrap_err().code, code, "{patch}");
         }
         let nest = json!({"op": "copy", "from": "/spec", "path": "/spec/again"});
-        let error = patched(&object, &vec![nest; 200].into()).unwrap_err();
+        let deep = (0..120).fold(json!({}), |inner, _| json!({"again": inner}));
+        let error = patched(&json!({"spec": deep}), &vec![nest; 10].into()).unwrap_err();
         assert!(error.message.contains("nested too deeply"), "{}", error.message);
         let large = json!({"spec": "x".repeat(100_000)});
         let copies =
             (0..100).map(|at| json!({"op": "copy", "from": "/spec", "path": format!("/{at}")}));
         let error = patched(&large, &copies.collect()).unwrap_err();
+        assert!(error.message.contains("copy too much data"), "{}", error.message);
+        let double = json!({"op": "copy", "from": "/spec", "path": "/spec/-"});
+        let error = patched(&json!({"spec": [[]]}), &vec![double; 17].into()).unwrap_err();
         assert!(error.message.contains("copy too much data"), "{}", error.message);
     }
 }

@@ -19,16 +19,8 @@ const LABEL_RULE: &str = "a lowercase RFC 1123 label must consist of at most 63 
 pub fn check(kind: &ResourceKind, object: &Value) -> Result<(), Status> {
     let name = text(object, "/metadata/name");
     let mut causes = Vec::new();
-    let labels = object["metadata"]["labels"].as_object().map_or(0, |labels| labels.len());
-    let finalizers = object["metadata"]["finalizers"].as_array().map_or(0, Vec::len);
-    for (field, count) in [("metadata.labels", labels), ("metadata.finalizers", finalizers)] {
-        if count > MAX_ITEMS {
-            let message = format!("Too many: {count}: must have at most {MAX_ITEMS} items");
-            let field = field.to_owned();
-            let cause = StatusCause { reason: "FieldValueTooMany", message, field };
-            return Err(Status::invalid(kind, name, vec![cause]));
-        }
-    }
+    check_count(kind, object, "labels")?;
+    check_count(kind, object, "finalizers")?;
     let is_label = name.len() <= 63 && !name.contains('.');
     if !is_subdomain(name) {
         causes.push(StatusCause::invalid("metadata.name", &name.into(), SUBDOMAIN_RULE));
@@ -63,6 +55,22 @@ pub fn check(kind: &ResourceKind, object: &Value) -> Result<(), Status> {
         check_keys(object, &mut causes);
     }
     if causes.is_empty() { Ok(()) } else { Err(Status::invalid(kind, name, causes)) }
+}
+
+/// Fails if a map or list in the metadata has too many items.
+pub fn check_count(kind: &ResourceKind, object: &Value, field: &str) -> Result<(), Status> {
+    let count = match &object["metadata"][field] {
+        Value::Object(items) => items.len(),
+        Value::Array(items) => items.len(),
+        _ => 0,
+    };
+    if count <= MAX_ITEMS {
+        return Ok(());
+    }
+    let message = format!("Too many: {count}: must have at most {MAX_ITEMS} items");
+    let field = format!("metadata.{field}");
+    let cause = StatusCause { reason: "FieldValueTooMany", message, field };
+    Err(Status::invalid(kind, text(object, "/metadata/name"), vec![cause]))
 }
 
 /// Validates the keys of a Secret or ConfigMap, which can become names of files and environment

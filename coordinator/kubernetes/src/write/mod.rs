@@ -128,6 +128,8 @@ pub fn update(
         ObjectOrigin::Run => {
             if has_changed_metadata(stored, &body) {
                 metadata::check(kind, &body)?;
+            } else if stored["metadata"]["finalizers"] != body["metadata"]["finalizers"] {
+                metadata::check_count(kind, &body, "finalizers")?;
             }
             ValidatedObject { object: convert::stored(kind, body), warnings: Vec::new() }
         }

@@ -332,3 +332,17 @@ fn immutable_fields_cannot_change() {
         "Operation cannot be fulfilled on configmaps \"m\": Precondition failed: UID in precondition: other, UID in object meta: u"
     );
 }
+
+#[test]
+fn the_finalizers_of_a_run_are_limited() {
+    let path = at("tekton.dev", "v1", "taskruns", "r");
+    let metadata = json!({"name": "r", "namespace": "ci", "resourceVersion": "1"});
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": metadata});
+    let set_finalizers = |count| {
+        let mut new = run.clone();
+        new["metadata"]["finalizers"] = vec!["example.com/keep"; count].into();
+        update(&path, &run, new, WriteOptions::default(), &FeatureFlags::default())
+    };
+    set_finalizers(1_000).unwrap();
+    assert_eq!(set_finalizers(1_001).unwrap_err().code, 422);
+}

@@ -19,6 +19,15 @@ async fn wait_for_status(secured: &Secured, client: char, expected: u16) -> Valu
     .await
 }
 
+/// Returns the request that watches a resource of Tekton through a WebSocket.
+fn web_socket_watch(resource: &str) -> String {
+    format!(
+        "GET /apis/tekton.dev/v1/{resource}?watch=true HTTP/1.1\r\nhost: localhost\r\n\
+         connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+         sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+    )
+}
+
 #[tokio::test]
 async fn unread_responses_only_stop_the_client_that_has_requested_them() {
     let secured = Secured::start(Limits { client_bytes: 1 << 20, ..Limits::default() }).await;
@@ -61,6 +70,69 @@ async fn a_short_request_with_many_list_items_is_refused_before_it_is_decoded() 
 }
 
 #[tokio::test]
+async fn the_list_items_in_a_query_are_charged() {
+    let server = Server::start(Limits { client_bytes: 1 << 20, ..Limits::default() }).await;
+    for separator in [",", "%2C"] {
+        let selector = vec!["a"; 10_000].join(separator);
+        let refused = server.get(&format!("/v1/runs?labels={selector}")).await;
+        assert_eq!(refused.fault(), (413, "too-large/body".to_owned()));
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_small_patch_is_charged_for_the_copies_of_its_object() {
+    let server = Server::start(Limits { client_bytes: 1 << 20, ..Limits::default() }).await;
+    let mut large = pending_run("large");
+    large["spec"]["pipelineSpec"]["description"] = "x".repeat(300_000).into();
+    server.submit("default", &large).await;
+    let patch = async || {
+        let path = "/apis/tekton.dev/v1/namespaces/default/pipelineruns/large";
+        let header = "content-type: application/merge-patch+json\r\n";
+        let body = r#"{"metadata": {"labels": {"a": "b"}}}"#;
+        crate::support::http::ask(&server.node.url, "PATCH", path, header, body).await.status
+    };
+    assert_eq!(patch().await, 200);
+
+    // This watch occupies half of the budget.
+    let selector = vec!["a"; 4_000].join(",");
+    let watch = format!(
+        "GET /apis/tekton.dev/v1/tasks?watch=true&labelSelector={selector} HTTP/1.1\r\n\
+         host: localhost\r\n\r\n"
+    );
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    stream.write_all(watch.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    assert_eq!(server.get("/v1/runs").await.status, 200);
+    assert_eq!(patch().await, 429);
+    drop(stream);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_web_socket_stays_charged_for_its_largest_event() {
+    let server = Server::start(Limits { client_bytes: 1 << 20, ..Limits::default() }).await;
+    let mut large = pending_run("large");
+    large["spec"]["pipelineSpec"]["description"] = "x".repeat(300_000).into();
+    server.submit("default", &large).await;
+    let mut watches = Vec::new();
+    for expected in ["ADDED", "ERROR"] {
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        stream.write_all(web_socket_watch("pipelineruns").as_bytes()).await.unwrap();
+        let mut received = Vec::new();
+        while !String::from_utf8_lossy(&received).contains(&format!(r#""type":"{expected}""#)) {
+            let read = tokio::time::timeout(TEST_TIMEOUT, stream.read_buf(&mut received));
+            assert_ne!(read.await.unwrap().unwrap(), 0, "no event {expected}");
+        }
+        watches.push(stream);
+    }
+    drop(watches);
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn the_filters_of_an_event_stream_are_limited() {
     let server = Server::start(Limits::default()).await;
     let tasks = vec!["task=t"; 1001].join("&");
@@ -73,9 +145,7 @@ async fn the_filters_of_an_event_stream_are_limited() {
 async fn a_web_socket_stays_charged_and_ends_with_a_large_message() {
     // The budget is enough for one request.
     let server = Server::start(Limits { client_bytes: 20 << 10, ..Limits::default() }).await;
-    let request = "GET /apis/tekton.dev/v1/tasks?watch=true HTTP/1.1\r\nhost: localhost\r\n\
-        connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
-        sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+    let request = web_socket_watch("tasks");
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut status = [0; 12];

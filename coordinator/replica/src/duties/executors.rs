@@ -19,7 +19,7 @@ use tenon_proto::executor::v1::Hello;
 use super::SessionId;
 
 /// Time in milliseconds within which an executor of custom tasks must answer a call.
-pub(crate) const RESPONSE_TIMEOUT_MS: u64 = 10_000;
+pub const RESPONSE_TIMEOUT_MS: u64 = 10_000;
 /// The time in milliseconds after which an unanswered executor call is assumed unable to start a
 /// task. It exceeds [`RESPONSE_TIMEOUT_MS`] to allow for message delays and clock skew.
 const CALL_EXPIRY_MS: u64 = 15_000;

@@ -19,7 +19,7 @@ use http_body::{Frame, SizeHint};
 use tenon_fault::{Fault, Result};
 use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit};
 
-use super::request_size::{BodyMeter, head_bytes};
+use super::request_size::{BodyMeter, head_bytes, query_bytes};
 use crate::Limits;
 
 /// The owner of a budget.
@@ -40,8 +40,8 @@ pub struct Clients {
 
 /// The memory that one request has been charged. The charge ends when all clones are dropped.
 ///
-/// Handlers find it in the extensions of a user's request. They only need it for work that
-/// continues outside of the response.
+/// Handlers find it in the extensions of a user's request. They only need it for large copies, and
+/// for work that continues outside of the response.
 #[derive(Clone)]
 pub struct Account {
     budget: Arc<ClientBudget>,
@@ -54,6 +54,17 @@ impl Account {
     /// Raises the charge for the data of this request to `bytes`, unless it is already higher.
     pub fn reserve(&self, bytes: usize) -> Result<()> {
         lock(&self.charge).grow_to(self.head_bytes + bytes)
+    }
+
+    /// Like [`Account::reserve`], for work on stored data, whose size the request cannot reduce. The
+    /// charge is limited, so that one such request at a time is always possible.
+    pub fn reserve_for_stored_data(&self, bytes: usize) -> Result<()> {
+        self.reserve(bytes.min(self.budget.max_bytes() / 3 * 2))
+    }
+
+    /// Returns the budget of the request's client.
+    pub fn budget(&self) -> &Arc<ClientBudget> {
+        &self.budget
     }
 
     /// Returns the thread limit for work that continues after the handler has returned.
@@ -87,7 +98,7 @@ impl Clients {
     ) -> Result<Response> {
         let budget = self.budget(Client::User(user));
         let (mut parts, body) = request.into_parts();
-        let head_bytes = head_bytes(&parts);
+        let head_bytes = head_bytes(&parts) + query_bytes(&parts);
         let charge = Arc::new(Mutex::new(budget.admit(head_bytes)?));
         let account = Account { budget: budget.clone(), head_bytes, charge };
         parts.extensions.insert(account.clone());

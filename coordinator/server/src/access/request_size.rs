@@ -28,6 +28,12 @@ pub fn head_bytes(parts: &Parts) -> usize {
     REQUEST_OVERHEAD_BYTES + target + headers.sum::<usize>()
 }
 
+/// Returns the estimated memory, in bytes, of the params and list items that a handler may parse
+/// from the query of a URL. Any encoded character could be a separator.
+pub fn query_bytes(parts: &Parts) -> usize {
+    parts.uri.query().unwrap_or_default().matches(['&', ',', '%']).count() * VALUE_BYTES
+}
+
 /// Estimates the memory of a request body while it arrives.
 pub enum BodyMeter {
     /// JSON or YAML.

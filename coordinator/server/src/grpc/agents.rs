@@ -65,7 +65,7 @@ impl Agents for Service {
                 message
             }
         });
-        self.tasks.spawn(forward_messages(inbound, Some, to_node, shutdown.clone()));
+        self.tasks.spawn(forward_messages(inbound, to_node, shutdown.clone()));
         let state = Some((from_node, calls, shutdown));
         let messages = stream::unfold(state, |state| async {
             let (mut from_node, mut calls, shutdown) = state?;
@@ -141,12 +141,10 @@ fn check_hello(hello: Hello) -> Result<Hello> {
     }
 }
 
-/// Forwards messages from an agent or executor to the coordinator until either side or the server
-/// ends the session. `take` extracts the payload of a message, or returns `None` to skip it.
-pub(super) async fn forward_messages<Incoming, Relevant>(
-    inbound: impl Stream<Item = Result<Incoming, Status>>,
-    take: fn(Incoming) -> Option<Relevant>,
-    to_node: SendingEnd<Relevant>,
+/// Forwards the messages of an agent until either side or the server ends the session.
+async fn forward_messages(
+    inbound: impl Stream<Item = Result<AgentMessage, Status>>,
+    to_node: SendingEnd<AgentMessage>,
     shutdown: CancellationToken,
 ) {
     let mut inbound = std::pin::pin!(inbound);
@@ -157,7 +155,6 @@ pub(super) async fn forward_messages<Incoming, Relevant>(
             () = shutdown.cancelled() => break,
         };
         let Some(Ok(message)) = message else { break };
-        let Some(message) = take(message) else { continue };
         if !to_node.send(message).await {
             break;
         }

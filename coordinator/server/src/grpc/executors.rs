@@ -1,17 +1,19 @@
-//! The gRPC service `tenon.executor.v1.Executors`: transfers the messages of a session between an
-//! executor and the coordinator.
+//! The gRPC service `tenon.executor.v1.Executors`: opens the sessions of executors.
 
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::TryStreamExt;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::SessionChannels;
 use tenon_proto::executor::v1::executor_message::Message;
 use tenon_proto::executor::v1::executors_server::Executors;
 use tenon_proto::executor::v1::{CoordinatorMessage, ExecutorMessage, Hello, Kind};
+use tenon_replica::RESPONSE_TIMEOUT_MS;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::agents::{forward_messages, session_ended_error};
+use super::executor_streams::{CALL_CHANNEL_CAPACITY, forward_answers, forward_calls};
 use super::{ResponseStream, Service, caller};
 use crate::fault::to_status;
 
@@ -38,24 +40,11 @@ impl Executors for Service {
         let SessionChannels { to_node, from_node } =
             self.with_metrics("executor_session", open).await?;
         let shutdown = self.api.shutdown.clone();
-        let answer = |said: ExecutorMessage| match said.message {
-            Some(Message::Answer(answer)) => Some(answer),
-            Some(Message::Hello(_)) | None => None,
-        };
-        self.tasks.spawn(forward_messages(inbound, answer, to_node, shutdown.clone()));
-        let messages = stream::unfold(Some((from_node, shutdown)), |state| async {
-            let (mut from_node, shutdown) = state?;
-            let said = tokio::select! {
-                biased;
-                said = from_node.next() => said,
-                () = shutdown.cancelled() => None,
-            };
-            Some(match said.unwrap_or_else(|| Err(session_ended_error())) {
-                Ok(message) => (Ok(message), Some((from_node, shutdown))),
-                Err(fault) => (Err(to_status(fault)), None),
-            })
-        });
-        Ok(Response::new(Box::pin(messages)))
+        self.tasks.spawn(forward_answers(inbound, to_node, shutdown.clone()));
+        let (to_executor, calls) = mpsc::channel(CALL_CHANNEL_CAPACITY);
+        let timeout = Duration::from_millis(RESPONSE_TIMEOUT_MS);
+        self.tasks.spawn(forward_calls(from_node, to_executor, timeout, shutdown));
+        Ok(Response::new(Box::pin(ReceiverStream::new(calls).map_err(to_status))))
     }
 }
 

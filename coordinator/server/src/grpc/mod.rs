@@ -4,6 +4,7 @@ mod agents;
 mod blobs;
 mod derived;
 mod events;
+mod executor_streams;
 mod executors;
 mod health;
 mod peers;

@@ -256,7 +256,18 @@ impl KubernetesCall {
     async fn get(&self, at: &ObjectPath) -> Result<Arc<cache::CachedObject>> {
         let (node, cache, at) = (self.state.api.node.clone(), self.state.cache.clone(), at.clone());
         let read = blocking(move || Ok(read::read_object(&node, &cache, &at)));
-        self.state.api.before_deadline(&self.context, read).await?
+        let object = self.state.api.before_deadline(&self.context, read).await??;
+        // The objects of older runs are not in the watch cache, so each request has its own copy.
+        if Arc::strong_count(&object) == 1 {
+            self.reserve_for_stored_data(object.size)?;
+        }
+        Ok(object)
+    }
+
+    /// Charges the client for copies of stored objects that this request holds.
+    fn reserve_for_stored_data(&self, bytes: usize) -> Result<()> {
+        let account = self.parts.extensions.get::<crate::access::Account>();
+        Ok(account.map_or(Ok(()), |account| account.reserve_for_stored_data(bytes))?)
     }
 
     /// Updates the watch cache, so that it includes all writes that were acknowledged before the

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::{WatchEventType, WatchEventWriter};
 use tenon_kubernetes::{ResourceVersion, Status};
-use tenon_node::{Handle, blocking};
+use tenon_node::{Handle, ResponseCharge, blocking};
 use tenon_replica::metrics::OpenStreamGuard;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -34,6 +34,9 @@ use crate::access::{Account, StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_unti
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum size, in bytes, of a WebSocket message from a client. Its content is ignored.
 const MAX_CLIENT_MESSAGE_BYTES: usize = 4 << 10;
+
+/// A watch event as a line of JSON. It counts as an unsent response until its charge is dropped.
+type ChargedLine = (Bytes, Option<ResponseCharge>);
 
 /// The state of a client's `watch` request, including the events not yet sent.
 pub struct Watcher {
@@ -198,9 +201,19 @@ impl Watcher {
         Ok(())
     }
 
-    /// Returns the next watch event as a line of JSON, or `None` if the watch has ended.
-    pub async fn next(&mut self) -> Option<Bytes> {
+    /// Returns the next watch event, or `None` if the watch has ended.
+    async fn next(&mut self) -> Option<ChargedLine> {
+        let line = self.next_line().await?;
+        let charge = self.account.as_ref().map(|it| it.budget().charge_response(line.len()));
+        Some((line, charge))
+    }
+
+    async fn next_line(&mut self) -> Option<Bytes> {
         loop {
+            // Each of a client's watches may need its own copy of an object.
+            if let Some(account) = &self.account {
+                self.shutdown.run_until_cancelled(account.budget().wait_for_reader()).await?;
+            }
             if self.is_over || self.shutdown.is_cancelled() {
                 return None;
             }
@@ -243,6 +256,15 @@ impl Watcher {
                     }
                 }
             }
+        }
+    }
+
+    /// Charges the client for the buffer of a WebSocket, which grows for each line and never shrinks.
+    /// Returns the line, or the `ERROR` event if the client has too little memory left.
+    fn reserve_send_buffer(&mut self, line: Bytes) -> Bytes {
+        match self.account.as_ref().map(|it| it.reserve_for_stored_data(2 * line.len())) {
+            Some(Err(fault)) => self.fail(&Status::internal(fault)),
+            _ => line,
         }
     }
 
@@ -353,7 +375,10 @@ pub async fn handle_watch(
                 sender,
                 call.state.api.limits.stall_timeout,
             ));
-            Body::from_stream(ReceiverStream::new(lines).map(Ok::<_, axum::Error>))
+            // From here on, the body of the response charges the line.
+            Body::from_stream(
+                ReceiverStream::new(lines).map(|(line, _)| Ok::<_, axum::Error>(line)),
+            )
         }
         Err(last) => Body::from(last),
     };
@@ -368,7 +393,7 @@ pub async fn handle_watch(
 
 /// Sends the watch events to a client. Stops if the client reads nothing for the duration `stall`,
 /// so that it does not occupy memory forever.
-async fn send_events(mut watcher: Watcher, lines: mpsc::Sender<Bytes>, stall: Duration) {
+async fn send_events(mut watcher: Watcher, lines: mpsc::Sender<ChargedLine>, stall: Duration) {
     loop {
         let line = tokio::select! {
             line = watcher.next() => line,
@@ -415,7 +440,8 @@ async fn serve_web_socket(mut socket: WebSocket, watcher: Result<Watcher, Bytes>
     loop {
         tokio::select! {
             line = watcher.next() => {
-                let Some(line) = line else { break };
+                let Some((line, _charge)) = line else { break };
+                let line = watcher.reserve_send_buffer(line);
                 let sent = tokio::time::timeout(stall, socket.send(frame(line))).await;
                 if !matches!(sent, Ok(Ok(()))) {
                     return;

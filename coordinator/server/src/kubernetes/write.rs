@@ -2,6 +2,7 @@
 //! part for runs.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
 use axum::response::Response;
@@ -20,6 +21,7 @@ use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{Claim, CreateClaimRequest, RemoveClaimRequest};
 use tenon_replica::replica::{ObjectKey, StoredObject};
 
+use super::cache::object::estimate_size;
 use super::cache::{CachedObject, SourceObjects, convert_stored, to_complete_object};
 use super::errors::{KubernetesError, Result};
 use super::read::to_api_version;
@@ -29,6 +31,8 @@ use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs, setti
 /// Maximum number of attempts for a write that hits a conflict: a generated name that is taken, or
 /// a concurrent update during a patch.
 const MAX_ATTEMPTS: usize = 8;
+/// The number of copies of an object that a change holds at the same time.
+const COPIES_PER_CHANGE: usize = 5;
 
 /// Handles a Kubernetes API request that creates, changes or deletes an object.
 pub async fn handle_write(
@@ -253,6 +257,7 @@ async fn change(
         let all = ObjectPath { name: String::new(), ..at.clone() };
         return create(call, all, new, options, format).await;
     };
+    call.reserve_for_stored_data(COPIES_PER_CHANGE * known.size)?;
     // Patches of a Secret must be applied to the real values, and not to the hidden ones that
     // clients see.
     let (node, own) = (call.state.api.node.clone(), key(at));
@@ -276,11 +281,18 @@ async fn change(
     }
     let mut before = stored.as_ref().map_or_else(|| known.value.clone(), to_complete_object);
     before["metadata"]["resourceVersion"] = known.value["metadata"]["resourceVersion"].clone();
-    let shown = to_api_version(at.kind, &before);
+    let before = Arc::new(before);
     let new = match patch {
         Some(patch) => {
             let (kind, name, body) = (at.kind, at.name.clone(), body.to_vec());
-            compute(move || patch.apply(kind, &name, Some(&shown), &body)).await?
+            let before = Arc::clone(&before);
+            let apply = move || {
+                let new = patch.apply(kind, &name, Some(&to_api_version(kind, &before)), &body)?;
+                Ok((estimate_size(&new), new))
+            };
+            let (size, new) = compute(apply).await?;
+            call.reserve_for_stored_data(COPIES_PER_CHANGE * size)?;
+            new
         }
         None => {
             let mut new = parse_object(call, body)
@@ -294,7 +306,7 @@ async fn change(
     };
     let flags = settings::feature_flags(call).await?;
     let ValidatedObject { object: mut new, mut warnings } = {
-        let (at, before, flags) = (at.clone(), before.clone(), flags.clone());
+        let (at, before, flags) = (at.clone(), Arc::clone(&before), flags.clone());
         compute(move || write::update(&at, &before, new, options, &flags)).await?
     };
     settings::check(at, &new)?;
@@ -304,10 +316,12 @@ async fn change(
     };
     if at.kind.home == ObjectOrigin::Run {
         let change = runs::RunUpdate { before: &before, new: &new, flags: &flags };
-        return answer(&runs::update(call, at, &change, options.dry_run).await?);
+        let updated = runs::update(call, at, &change, options.dry_run).await?;
+        drop((before, new));
+        return answer(&updated);
     }
     let is_same = {
-        let mut before = before.clone();
+        let mut before = Value::clone(&before);
         before["metadata"].as_object_mut().map(|it| it.remove("resourceVersion"));
         before == new
     };
@@ -318,7 +332,7 @@ async fn change(
     if options.dry_run {
         let mut new = new;
         secrets::hide_values(&mut new);
-        new["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].take();
+        new["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
         return answer(&new);
     }
     // Objects such as the ServiceAccount `default` exist without being stored. Their first change
