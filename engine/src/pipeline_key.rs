@@ -85,7 +85,7 @@ impl Submission {
 /// nor a branch. Sinks store this text, so the format must not change.
 impl fmt::Display for PipelineKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Only an invalid name has spaces. It must not imitate the key of a repository's pipeline.
+        // Escape spaces, so that a manual run named "ci (app, main)" does not get the key of `main`.
         write!(f, "{}/{}", self.namespace, self.name.replace(' ', "%20"))?;
         match (self.repository.as_str(), self.describe_branch().as_str()) {
             ("", "") => Ok(()),

@@ -306,7 +306,7 @@ impl SharedClaim {
     /// Records that the main branch of a repository uses the claim. If `is_shared` is set, the
     /// repository gives up its reservation instead. A run cannot undo the decision of a newer one.
     fn reserve(&mut self, main: &VerifiedOrigin, run: RunId, is_shared: bool) {
-        // A nested run has the files from the time when its outermost run started.
+        // A nested run belongs to the commit of its outermost run, so compare that run's age.
         let run = main.root.unwrap_or(run);
         let decision = self.decided_by.as_ref().filter(|(owner, _)| *owner == main.repository);
         if decision.is_some_and(|(_, decider)| run < *decider || !main.is_representative()) {

@@ -119,8 +119,8 @@ pub fn generated_name(generate_name: &str, mut bits: u64) -> String {
     name
 }
 
-/// Returns whether a `generateName` is set and gives valid names. The validation of an object ignores
-/// this field if the object has a name.
+/// Returns whether valid names can be generated from this prefix. An object that also has a `name`
+/// passes validation with any `generateName`, so check the prefix before you use it.
 pub fn is_valid_prefix(generate_name: &str) -> bool {
     !generate_name.is_empty() && is_subdomain(&generated_name(generate_name, 0))
 }

@@ -169,7 +169,7 @@ impl<FromPeer> SendingEnd<FromPeer> {
     /// Waits until the changes from all earlier messages are applied. Returns `false` if the cluster
     /// does not confirm this in time.
     pub async fn wait_until_applied(&self) -> bool {
-        // Commands are applied in the order of their inputs. This one changes nothing.
+        // A probe changes nothing, and is applied after the commands from all earlier messages.
         let probe = Command::Probe { time: now(), payload: Vec::new() };
         self.handle.request(probe.into(), now().plus_millis(APPLY_TIMEOUT_MS)).await.is_ok()
     }

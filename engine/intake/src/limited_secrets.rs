@@ -84,7 +84,7 @@ impl SecretLimits {
     }
 
     fn allows_origin(&self, origin: &VerifiedOrigin, meter: &Meter) -> bool {
-        // Params can change what the files of a branch or tag do.
+        // A submitter's params can inject code, so such a run does not count as its branch or tag.
         let is_of_named_ref =
             || !origin.has_params_of_submitter && self.names_ref(&origin.git_ref, meter);
         origin.has_repository() && !origin.from_fork && (!self.has_refs() || is_of_named_ref())

@@ -17,14 +17,14 @@ use crate::input::project_config::path_in_value;
 /// Commands that operate a machine. Their working directory is not a project.
 const MACHINE_COMMANDS: [&str; 3] = ["agent", "coordinator", "cluster"];
 
-/// Returns whether the paths of an option are checked here. This includes all future options.
+/// Returns whether the paths of an option are checked for links. New options are checked by default.
 pub(super) fn is_checked(option: &str) -> bool {
     match option {
         // Build tools such as Bazel and Nix put generated pipelines behind links.
         "file" | "from" => false,
         // These paths belong to saved files, not to this machine.
         "only" | "path" => false,
-        // A link is no worse than a changed file, and links to the machine's files are common.
+        // Whoever can make a link could also replace the file. Users often link to shared files.
         "ca" | "config" | "resolver" => false,
         _ => true,
     }

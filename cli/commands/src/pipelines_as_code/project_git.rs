@@ -102,7 +102,8 @@ fn format_config(dir: &Path) -> String {
     config
 }
 
-/// Creates a directory with a configuration, and with links to the history in `original`.
+/// Creates a temporary Git directory in which `config` replaces the repository's own configuration.
+/// Its links to the Git directory `original` provide the commits and references.
 fn create_common_dir(original: &Path, config: &str) -> io::Result<TempDir> {
     let original = original.canonicalize()?;
     let create_in = |parent: &Path| {

@@ -12,8 +12,8 @@ use crate::status::Status;
 const MAX_OPERATIONS: usize = 10_000;
 /// Maximum length of a list that an operation adds to or removes from, which moves its items.
 const MAX_LIST_ITEMS: usize = 10_000;
-/// Maximum memory, in bytes, of the values that one patch copies or moves. Without this limit, each
-/// copy could double the size of the object.
+/// Maximum total size, in bytes of memory, of the values that one patch copies or moves. Each `copy`
+/// operation can double an object, so a short patch could otherwise exhaust the memory.
 const MAX_COPIED_BYTES: usize = 3 << 20;
 /// Maximum nesting depth of the patched object. `serde_json` cannot parse deeper ones.
 const MAX_DEPTH: usize = 127;

@@ -338,7 +338,7 @@ impl Handle {
         if !is_valid_prefix(&metadata.generate_name) {
             metadata.generate_name = format!("{}-", selected_run.name);
         }
-        // A file never chooses the whole name, with which it could hide the run of another branch.
+        // The name always gets a random suffix. Otherwise, a fork could take the name of another run.
         metadata.name = generated_name(&metadata.generate_name, self.shared.disk.entropy());
         metadata.uid = id.object_uid(kind, &metadata.name);
         Ok(())

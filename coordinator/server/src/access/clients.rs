@@ -56,8 +56,8 @@ impl Account {
         lock(&self.charge).grow_to(self.head_bytes + bytes)
     }
 
-    /// Like [`Account::reserve`], for work on stored data, whose size the request cannot reduce. The
-    /// charge is limited, so that one such request at a time is always possible.
+    /// Raises the charge for a request that copies stored data, to at most two thirds of the budget.
+    /// Without this maximum, a client could never read or cancel a very large run.
     pub fn reserve_for_stored_data(&self, bytes: usize) -> Result<()> {
         self.reserve(bytes.min(self.budget.max_bytes() / 3 * 2))
     }

@@ -28,8 +28,8 @@ pub fn head_bytes(parts: &Parts) -> usize {
     REQUEST_OVERHEAD_BYTES + target + headers.sum::<usize>()
 }
 
-/// Returns the estimated memory, in bytes, of the params and list items that a handler may parse
-/// from the query of a URL. Any encoded character could be a separator.
+/// Returns the estimated memory, in bytes, of a URL's query after parsing. Each `&` or `,` starts a
+/// new value. Each `%` counts too, because a comma can be written as `%2C`.
 pub fn query_bytes(parts: &Parts) -> usize {
     parts.uri.query().unwrap_or_default().matches(['&', ',', '%']).count() * VALUE_BYTES
 }

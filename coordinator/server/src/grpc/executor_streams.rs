@@ -19,7 +19,8 @@ use super::agents::session_ended_error;
 
 /// After this many bytes, a session waits until the cluster has applied its answers.
 const MAX_UNAPPLIED_BYTES: usize = 256 << 10;
-/// The capacity of the channel for [`forward_calls`]: one call, and the error that ends the session.
+/// The capacity of the channel to an executor. One slot holds the next call. The other is reserved
+/// for the error that ends the session, so that sending this error never waits.
 pub(super) const CALL_CHANNEL_CAPACITY: usize = 2;
 
 /// Forwards the answers of an executor until either side or the server ends the session.
@@ -30,8 +31,8 @@ pub(super) async fn forward_answers(
 ) {
     let forward = async {
         let mut unapplied_bytes = 0;
-        // The end of the session does not interrupt the wait below. Until then, `inbound` keeps the
-        // client's budget charged, so that the executor gains nothing by connecting again.
+        // `wait_until_applied` continues if the executor disconnects. Meanwhile, `inbound` still
+        // counts towards the client's memory, so that reconnecting does not bypass the limit.
         while let Some(Ok(Some(message))) =
             to_node.session_ended().run_until_cancelled(inbound.message()).await
         {
@@ -51,7 +52,7 @@ pub(super) async fn forward_answers(
     shutdown.run_until_cancelled(forward).await;
 }
 
-/// Forwards calls to an executor, and finally the reason for the end of the session.
+/// Forwards calls to an executor. When the session ends, sends the reason as an error.
 ///
 /// A call that the executor has not read within `timeout` is dropped when the next one arrives. The
 /// coordinator repeats unanswered calls, so they would otherwise accumulate.

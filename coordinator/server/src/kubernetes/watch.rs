@@ -210,7 +210,7 @@ impl Watcher {
 
     async fn next_line(&mut self) -> Option<Bytes> {
         loop {
-            // Each of a client's watches may need its own copy of an object.
+            // Each event can be a copy of a large object, so wait while too much is unread.
             if let Some(account) = &self.account {
                 self.shutdown.run_until_cancelled(account.budget().wait_for_reader()).await?;
             }
