@@ -52,6 +52,20 @@ fn a_path_for_a_step_follows_no_link_out_of_the_project() {
 }
 
 #[test]
+fn a_selected_file_gives_a_step_no_data_from_behind_a_link() {
+    let checkout = Checkout::new(&[("dev.yaml", &secret("public"))]);
+    checkout.0.file("outside/task.yaml", TASK);
+    checkout.0.file("outside/data/dev.yaml", &secret("private"));
+    checkout.link("generated", "../outside");
+    let run = ["run", "-f", "generated/task.yaml", "-f"];
+    assert_prints(&checkout, &[&run[..], &["dev.yaml"]].concat(), PUBLIC);
+    assert_prints(&checkout, &[&run[..], &["../outside/data/dev.yaml"]].concat(), PRIVATE);
+    for path in ["generated/data/dev.yaml", "generated/data"] {
+        assert_refuses_link(&checkout, &[&run[..], &[path]].concat());
+    }
+}
+
+#[test]
 fn the_paths_of_other_options_and_commands_follow_no_link_either() {
     let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
     let flags =

@@ -20,7 +20,7 @@ const MACHINE_COMMANDS: [&str; 3] = ["agent", "coordinator", "cluster"];
 /// Returns whether the paths of an option are checked for links. New options are checked by default.
 pub(super) fn is_checked(option: &str) -> bool {
     match option {
-        // Build tools such as Bazel and Nix put generated pipelines behind links.
+        // Build tools put generated pipelines behind links. `read_sources` limits their content.
         "file" | "from" => false,
         // These paths belong to saved files, not to this machine.
         "only" | "path" => false,

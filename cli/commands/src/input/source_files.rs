@@ -9,7 +9,8 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, holds_objects, load};
 
 use super::secrets::is_secret_flag;
-use super::{ProjectDirectory, default_paths, expand_home, read_limited};
+use super::{ProjectDirectory, default_paths, expand_home, read_limited, target_outside_project};
+use crate::config::link_failure;
 use crate::exit::{Exit, Failure};
 use crate::{codes, input, terminal};
 
@@ -43,13 +44,25 @@ pub fn read_sources(paths: &[PathBuf]) -> Result<Vec<Source>, Failure> {
                 "download it first: curl -fsSL {} | tenon COMMAND -f -",
                 path.display()
             )));
-        } else if path.is_dir() {
-            sources.extend(read_directory(path)?);
         } else {
-            sources.push(read_file(path)?);
+            let found = if path.is_dir() { read_directory(path)? } else { vec![read_file(path)?] };
+            reject_linked_data(path, &found)?;
+            sources.extend(found);
         }
     }
     Ok(sources)
+}
+
+/// Fails if a link leads `path` out of the project, to files with Secrets or ConfigMaps. The author
+/// of a clone could use such a link to pass the user's private data to a step.
+///
+/// Other objects are allowed, because tools such as Bazel and Nix put pipelines behind links.
+fn reject_linked_data(path: &Path, sources: &[Source]) -> Result<(), Failure> {
+    let Some(target) = target_outside_project(path, &[]) else { return Ok(()) };
+    let objects = load(sources, &FeatureFlags::default()).bundle;
+    let has_data =
+        ["Secret", "ConfigMap"].iter().any(|kind| objects.of_kind(kind).next().is_some());
+    if has_data { Err(link_failure(path, &target, "file")) } else { Ok(()) }
 }
 
 /// Reads all files in a directory that contain Tekton objects.
