@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
 use serde_json::Value;
+use tenon_tests::containers::Mode;
 use tenon_tests::mount::Tmpfs;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until};
 
@@ -369,6 +370,18 @@ fn a_directory_that_holds_the_state_directory_is_saved_without_it() {
     assert_eq!(fs::read_to_string(dir.join("README")).unwrap(), "of mine\n");
     let again = tenon.tenon(&["runs", "restore", "latest", "--exact"]).expect(0).stdout;
     assert!(again.contains("nothing to do"), "{again}");
+}
+
+#[test]
+fn a_read_only_directory_in_a_copy_can_be_pruned() {
+    let tenon = Tenon::containers_as(Mode::SingleId);
+    let dir = tenon.dir().join("project");
+    fs::create_dir(&dir).unwrap();
+    let script = task("mkdir locked; touch locked/file; chmod 555 locked");
+    let script = script.replace("image: x", "image: busybox");
+    tenon.run(&script, &["-w", "source=project:copy"]).expect(0);
+    tenon.tenon(&["runs", "prune", "--keep", "0"]).expect(0);
+    assert!(fs::read_dir(tenon.state_dir().join("kept/copies")).unwrap().next().is_none());
 }
 
 #[test]

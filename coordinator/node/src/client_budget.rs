@@ -170,6 +170,16 @@ mod tests {
         assert_eq!(ThreadLimit::for_handler(client.clone()).scope(next).await.unwrap(), 7);
     }
 
+    #[test]
+    fn a_watch_waits_until_its_client_has_read_enough() {
+        let client = ClientBudget::new(1, 100);
+        let unread = client.charge_response(101);
+        let mut waiting = Box::pin(client.wait_for_reader());
+        assert!((&mut waiting).now_or_never().is_none());
+        drop(unread);
+        assert!(waiting.now_or_never().is_some());
+    }
+
     #[tokio::test]
     async fn a_client_without_a_free_thread_does_not_block_a_shared_pool() {
         let (client, pool) = (ClientBudget::new(1, 100), Arc::new(Semaphore::new(1)));

@@ -152,3 +152,24 @@ fn a_push_only_cancels_the_older_runs_of_its_own_pull_request() {
     assert_eq!(list(&world, &["--status", "running,pending"]), active.map(String::as_str));
     world.fleet.ask(&["runs", "cancel", "--namespace", "default", "--yes"]).expect(0);
 }
+
+#[test]
+fn a_manual_run_does_not_reach_a_sink_for_main_branches() {
+    let world = World::start();
+    let url = world.fleet.tenon.file("chat.url", &format!("{}/chat", world.forge.url));
+    let url = format!("@{}", url.display());
+    let add = ["sinks", "add", "chat", "--to", "slack", "--url", &url];
+    world.fleet.ask(&[&add[..], &["--label", "tenon.dev/main-branch=true"]].concat()).expect(0);
+
+    // A run inherits the labels of its Pipeline.
+    let pipeline = "apiVersion: tekton.dev/v1\nkind: Pipeline\n\
+        metadata: {name: manual, labels: {tenon.dev/main-branch: 'true'}}\n\
+        spec: {tasks: [{name: t, taskSpec: {steps: [{name: s, image: busybox, script: 'false'}]}}]}\n";
+    let pipeline = world.fleet.tenon.file("manual.yaml", pipeline);
+    world.fleet.ask(&["run", "-f", pipeline.to_str().unwrap()]).expect(5);
+    let shop = world.repository("shop", &[], &[]);
+    world.ended(&push(&shop, "main", &build("false", ""), "Break the cart"));
+
+    wait_until("a chat message", || !chat_headlines(&world).is_empty());
+    assert_eq!(chat_headlines(&world), ["default/build (shop, main) is broken"]);
+}

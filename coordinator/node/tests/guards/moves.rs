@@ -138,6 +138,29 @@ async fn a_run_in_the_former_namespace_does_not_replace_a_status_of_the_new_one(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_run_in_the_former_namespace_ends_its_status_if_only_another_branch_has_a_new_one() {
+    let build = run("build", &[ON_PUSH[0], ("on-target-branch", "[main, topic]")]);
+    let mut project = Project::add(&[(".tekton/build.yaml", &build)]).await.process();
+    let commit = project.repository.git(&["rev-parse", "HEAD"]);
+    let before = project.deliver("before", push("refs/heads/main", "", &commit)).await;
+    let moved = json!({"namespace": "other", "forge": "gitlab", "api": project.forge.url,
+        "token": "token-of-the-forge", "secret": SECRET});
+    project.configure(moved).await;
+    project.repository.git(&["branch", "topic"]);
+    let after = project.deliver("after", push("refs/heads/topic", "", &commit)).await;
+    assert_eq!(started(&after).len(), 1, "{after:#}");
+
+    project.node.post(&format!("/v1/runs/{}/cancel", started(&before)["build"]), json!({})).await;
+    wait_until("the final status of the main branch", async || {
+        let mut statuses = project.forge.statuses(&commit).into_iter();
+        statuses.any(|(name, state)| !name.contains("topic") && state != "running").then_some(())
+    })
+    .await;
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_approval_ends_the_pending_status_from_before_a_removal() {
     let (mut project, commit) = project_with_waiting_fork().await;
     project.wait_for_description("Pending approval").await;

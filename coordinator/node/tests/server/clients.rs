@@ -28,6 +28,22 @@ fn web_socket_watch(resource: &str) -> String {
     )
 }
 
+/// Opens a watch whose long selector counts towards the client's memory until it is dropped.
+async fn occupy_half_a_mebibyte(server: &Server) -> TcpStream {
+    let selector = vec!["a"; 4_000].join(",");
+    let watch = format!(
+        "GET /apis/tekton.dev/v1/tasks?watch=true&labelSelector={selector} HTTP/1.1\r\n\
+         host: localhost\r\n\r\n"
+    );
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    stream.write_all(watch.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    assert_eq!(server.get("/v1/runs").await.status, 200);
+    stream
+}
+
 #[tokio::test]
 async fn unread_responses_only_stop_the_client_that_has_requested_them() {
     let secured = Secured::start(Limits { client_bytes: 1 << 20, ..Limits::default() }).await;
@@ -94,20 +110,24 @@ async fn a_small_patch_is_charged_for_the_copies_of_its_object() {
     };
     assert_eq!(patch().await, 200);
 
-    // This watch occupies half of the budget.
-    let selector = vec!["a"; 4_000].join(",");
-    let watch = format!(
-        "GET /apis/tekton.dev/v1/tasks?watch=true&labelSelector={selector} HTTP/1.1\r\n\
-         host: localhost\r\n\r\n"
-    );
-    let mut stream = TcpStream::connect(server.address).await.unwrap();
-    stream.write_all(watch.as_bytes()).await.unwrap();
-    let mut status = [0; 12];
-    stream.read_exact(&mut status).await.unwrap();
-    assert_eq!(&status, b"HTTP/1.1 200");
-    assert_eq!(server.get("/v1/runs").await.status, 200);
+    let watch = occupy_half_a_mebibyte(&server).await;
     assert_eq!(patch().await, 429);
-    drop(stream);
+    drop(watch);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_read_is_charged_for_its_copy_of_an_ended_run() {
+    let server = Server::start(Limits { client_bytes: 1 << 20, ..Limits::default() }).await;
+    let mut large = pending_run("large");
+    large["spec"]["pipelineSpec"]["description"] = "x".repeat(600_000).into();
+    server.add_cancelled_run("default", &large).await;
+    let path = "/apis/tekton.dev/v1/namespaces/default/pipelineruns/large";
+    assert_eq!(server.get(path).await.status, 200);
+
+    let watch = occupy_half_a_mebibyte(&server).await;
+    assert_eq!(server.get(path).await.status, 429);
+    drop(watch);
     server.stop().await;
 }
 
