@@ -145,11 +145,7 @@ impl LentDirectories {
             if std::mem::replace(&mut lent.open, true) {
                 continue;
             }
-            let opened = match write_record(record_path, lent) {
-                Ok(()) if is_replaced_by_link(&lent.path) => Err("it is now a link".to_owned()),
-                Ok(()) => helper.run_helper("lend", &lent.path, record_path).await,
-                Err(error) => Err(error.to_string()),
-            };
+            let opened = run_pinned(helper, "lend", lent, record_path).await;
             if opened != Ok(true) {
                 let why = opened.err().unwrap_or_else(|| UNSUPPORTED.to_owned());
                 sink.note(&format!("{NO_ACCESS}: {}: {why}", lent.path.display())).await;
@@ -185,18 +181,19 @@ impl LentDirectories {
         let (used, over): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, lent)| is_used(lent));
         let meets = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
         let mut first_error = None;
-        for (record_path, lent) in over {
+        for (record_path, mut lent) in over {
             if used.iter().any(|(_, it)| meets(&it.path, &lent.path)) {
                 continue;
             }
-            let path = lent.path.clone();
-            let has_left = blocking(move || match lent.has_left(user()) {
-                _ if is_replaced_by_link(&lent.path) => Ok(false),
+            let (path, recorded) = (lent.path.clone(), lent.clone());
+            let has_left = blocking(move || match recorded.has_left(user()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+                // A step has removed the user's access to the directory, but the helper runs as root.
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(true),
                 has_left => has_left,
             });
             if has_left.await? {
-                let helped = helper.run_helper("take-back", &path, &record_path).await;
+                let helped = run_pinned(helper, "take-back", &mut lent, &record_path).await;
                 if !helped.map_err(|why| failed::<H>(&path, &why))? {
                     first_error.get_or_insert(failed::<H>(&path, &UNSUPPORTED));
                 }
@@ -208,10 +205,17 @@ impl LentDirectories {
     }
 }
 
-/// Returns whether the path of a directory now contains a link. It had none when it was recorded, so
-/// a step may have created the link through a parent directory.
-pub fn is_replaced_by_link(path: &Path) -> bool {
-    path.canonicalize().is_ok_and(|target| target != path)
+/// Stores the record, and runs a helper subcommand that only accepts the directory that is at the
+/// recorded path now. A step with access to a parent could otherwise redirect it with a link.
+async fn run_pinned(
+    helper: &impl OwnershipHelper,
+    what: &str,
+    lent: &mut LentDirectory,
+    record_path: &Path,
+) -> Result<bool, String> {
+    let _directory = lent.pin().map_err(|error| error.to_string())?;
+    write_record(record_path, lent).map_err(|error| error.to_string())?;
+    helper.run_helper(what, &lent.path, record_path).await
 }
 
 fn failed<H: OwnershipHelper>(path: &Path, error: &dyn std::fmt::Display) -> BackendError {

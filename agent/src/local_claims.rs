@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::lent::walk;
 use tenon_images::SubordinateIds;
 use tenon_proto::agent::v1::TaskInvocation;
@@ -23,7 +24,7 @@ use crate::backend::{Backend, Sink};
 use crate::backends::docker;
 use crate::directories::{make_dir, remove_tree, user};
 use crate::error::BackendError;
-use crate::lending::{blocking, is_replaced_by_link, run_directly};
+use crate::lending::{blocking, run_directly};
 use crate::{codes, entrypoint_binary};
 
 /// The name of the only backend whose steps create files with arbitrary IDs of the machine.
@@ -125,9 +126,7 @@ fn has_files_of_docker(claim: &Path) -> io::Result<bool> {
 /// Shares the files of a claim, with the first identity that may change all of them: the user, root
 /// in a user namespace with the subordinate IDs, or root in Docker.
 async fn share(data_dir: &Path, claim: &Path) -> Result<(), BackendError> {
-    if is_replaced_by_link(claim) {
-        return Err(failed(format!("{} is now a link", claim.display())));
-    }
+    ConfinedDir::open_without_links(claim).map_err(failed)?;
     // Other users of the machine must not reach the shared files.
     claim.parent().map_or(Ok(()), |parent| make_dir(parent, 0o700)).map_err(failed)?;
     let program = entrypoint_binary::place(data_dir).map_err(failed)?.join("entrypoint");

@@ -31,13 +31,14 @@ use crate::sys;
 /// Lets steps that run as other users work in a directory, by granting their group the owner's
 /// permissions. `note` is the file that records the directory's original state.
 pub fn lend(directory: &Path, note: &Path) -> ExitCode {
-    report_result(directory, read(note).and_then(|(lent, user)| grant_all(directory, &lent, &user)))
+    report_result(directory, change_recorded(directory, note, grant_all))
 }
 
 /// Revokes the steps' access to a directory, and transfers all files they created to the host user.
 /// `note` is the file that records the directory's original state.
 pub fn take_back(directory: &Path, note: &Path) -> ExitCode {
-    let taken = read(note).and_then(|(lent, user)| TakeBack::new(directory, &lent, &user)?.run());
+    let taken =
+        change_recorded(directory, note, |path, lent, user| TakeBack::new(path, lent, user)?.run());
     report_result(directory, taken)
 }
 
@@ -64,11 +65,19 @@ pub fn take_directories(directory: &Path, note: &Path) -> ExitCode {
     report_result(directory, take())
 }
 
-/// Reads the recorded state of a shared directory from the file `note`. Also returns the file's
-/// metadata, whose owner is the host user's ID as seen in this container.
-fn read(note: &Path) -> io::Result<(LentDirectory, Metadata)> {
+/// Calls `change` if `directory` is still the one that the file `note` records.
+///
+/// `change` gets a path that steps cannot redirect, the recorded state, and the metadata of `note`,
+/// whose owner is the host user's ID as seen in this container.
+fn change_recorded(
+    directory: &Path,
+    note: &Path,
+    change: impl FnOnce(&Path, &LentDirectory, &Metadata) -> io::Result<()>,
+) -> io::Result<()> {
     let lent = LentDirectory::decode(&fs::read(note)?).map_err(io::Error::other)?;
-    Ok((lent, fs::metadata(note)?))
+    let directory = lent.open_pinned(directory)?;
+    // The path in /proc is a link. With the dot, calls that follow no links still reach the directory.
+    change(&descriptor_path(&directory).join("."), &lent, &fs::metadata(note)?)
 }
 
 fn report_result(directory: &Path, result: io::Result<()>) -> ExitCode {
@@ -219,6 +228,10 @@ struct TakeBack<'a> {
 
 impl<'a> TakeBack<'a> {
     fn new(directory: &'a Path, lent: &'a LentDirectory, user: &'a Metadata) -> io::Result<Self> {
+        // Files that belong to the directory's owner are skipped, so undo a step's change of that owner.
+        if lent.belongs_to_user && fs::metadata(directory)?.uid() != user.uid() {
+            std::os::unix::fs::chown(directory, Some(user.uid()), None)?;
+        }
         let top = fs::metadata(directory)?;
         Ok(Self { directory, lent, top, user, linked: Mutex::default() })
     }
@@ -348,6 +361,33 @@ mod tests {
         }
         assert_eq!(is(Path::new("/etc/passwd")).0, 0);
         assert_eq!(is(&outside).0, 0);
+    }
+
+    #[test]
+    fn a_directory_that_has_replaced_the_recorded_one_does_not_change() {
+        let base = tempfile::tempdir().unwrap();
+        let path = |name: &str| base.path().join(name);
+        for name in ["project", "outside"] {
+            fs::create_dir(path(name)).unwrap();
+        }
+        fs::write(path("outside/private"), "").unwrap();
+        chown(path("outside/private"), Some(4242), None).unwrap();
+        let mut lent = LentDirectory::look(&path("project"), "", 0).unwrap();
+        let _pinned = lent.pin().unwrap();
+        fs::write(path("note"), lent.encode()).unwrap();
+        fs::rename(path("project"), path("moved")).unwrap();
+        symlink("outside", path("project")).unwrap();
+        let before = ["outside", "outside/private"].map(|it| is(&path(it)));
+
+        assert!(!lent.has_left(0).unwrap() && lent.pin().is_err());
+        // In a container, the helper only sees the target of the link.
+        for directory in ["project", "outside"] {
+            assert_eq!(lend(&path(directory), &path("note")), ExitCode::FAILURE);
+            assert_eq!(take_back(&path(directory), &path("note")), ExitCode::FAILURE);
+        }
+        assert_eq!(["outside", "outside/private"].map(|it| is(&path(it))), before);
+        assert_eq!(lend(&path("moved"), &path("note")), ExitCode::SUCCESS);
+        assert_eq!(is(&path("moved")).2 & 0o070, 0o070);
     }
 
     #[test]

@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
+use tenon_confined::{ConfinedDir, descriptor_path};
+
 pub use self::walk::{FoundFile, walk};
 use crate::wire::{DecodeError, Decoder, Encoder};
 
@@ -39,6 +41,18 @@ pub struct LentDirectory {
     /// The files that belonged to other users before the steps started. Their owner must not
     /// change.
     pub others: FilesOfOthers,
+    /// Whether the directory itself belonged to the user before the steps started.
+    pub belongs_to_user: bool,
+    /// The directory that [`LentDirectory::pin`] has found. `None` if steps cannot replace it.
+    pub pinned: Option<DirectoryId>,
+}
+
+/// Identifies an open directory, also for a helper in a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectoryId {
+    device: u64,
+    inode: u64,
+    creation_time: u64,
 }
 
 /// A set of files owned by other users, as a map from inode number to creation time in nanoseconds.
@@ -54,8 +68,9 @@ impl LentDirectory {
     /// Fails if the directory itself cannot be listed.
     pub fn look(path: &Path, borrower: &str, user: u32) -> io::Result<Self> {
         let others = Mutex::new(HashMap::new());
-        let top = fs::metadata(path)?;
-        walk(path, &|file| {
+        let directory = ConfinedDir::open(path)?;
+        let top = directory.find(".")?.metadata;
+        walk(&descriptor_path(&directory), &|file| {
             let is_others = file.is_closed || !is_owned_by(file.metadata, &top, user);
             if is_others {
                 let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
@@ -64,21 +79,60 @@ impl LentDirectory {
             !is_others
         })?;
         let others = FilesOfOthers(others.into_inner().unwrap_or_else(PoisonError::into_inner));
-        Ok(Self { borrower: borrower.to_owned(), path: path.to_owned(), open: false, others })
+        let (borrower, path) = (borrower.to_owned(), path.to_owned());
+        let belongs_to_user = top.uid() == user;
+        Ok(Self { borrower, path, open: false, others, belongs_to_user, pinned: None })
+    }
+
+    /// Opens the directory without following links, and records it for [`Self::open_pinned`]. The
+    /// handle must stay open until the helper has ended.
+    ///
+    /// # Errors
+    /// Fails if the directory is missing, or if a step has replaced it with a link.
+    pub fn pin(&mut self) -> io::Result<ConfinedDir> {
+        let directory = ConfinedDir::open_without_links(&self.path)?;
+        let meta = fs::metadata(descriptor_path(&directory))?;
+        let creation_time = creation_time(&meta);
+        self.pinned = Some(DirectoryId { device: meta.dev(), inode: meta.ino(), creation_time });
+        Ok(directory)
+    }
+
+    /// Opens the pinned directory at `path`, which is a mount point if the caller runs in a container.
+    /// A step with access to a parent can replace the directory at any time, so callers must only work
+    /// through the returned handle.
+    ///
+    /// # Errors
+    /// Fails if `path` now leads to another directory, or to none.
+    pub fn open_pinned(&self, path: &Path) -> io::Result<ConfinedDir> {
+        let directory = ConfinedDir::open(path)?;
+        let found = fs::metadata(descriptor_path(&directory))?;
+        // The device differs in a virtual machine, and overlayfs can change the creation time.
+        let is_same = |pinned: DirectoryId| {
+            found.ino() == pinned.inode
+                && (found.dev() == pinned.device || has_creation_time(&found, pinned.creation_time))
+        };
+        if !self.pinned.is_none_or(is_same) {
+            return Err(io::Error::other("the directory has been replaced"));
+        }
+        Ok(directory)
     }
 
     /// Returns whether the directory contains files whose owner or permissions must be restored
-    /// after the steps.
+    /// after the steps. Returns false if the directory has been removed or replaced with a link.
     ///
     /// # Errors
     /// Fails if the directory itself cannot be listed.
     pub fn has_left(&self, user: u32) -> io::Result<bool> {
-        let top = fs::metadata(&self.path)?;
+        let Ok(directory) = ConfinedDir::open_without_links(&self.path) else { return Ok(false) };
         if self.open {
             return Ok(true);
         }
-        let found = AtomicBool::new(false);
-        walk(&self.path, &|file| {
+        let path = descriptor_path(&directory);
+        let (top, found) = (fs::metadata(&path)?, AtomicBool::new(false));
+        if self.belongs_to_user && top.uid() != user {
+            return Ok(true);
+        }
+        walk(&path, &|file| {
             let is_others = self.others.has(file.metadata);
             if !is_others && (file.is_closed || !is_owned_by(file.metadata, &top, user)) {
                 found.store(true, Ordering::Relaxed);
@@ -102,6 +156,10 @@ impl LentDirectory {
             e.u64(**number);
             e.u64(**creation_time);
         });
+        e.bool(self.belongs_to_user);
+        e.option(self.pinned, |e, id| {
+            [id.device, id.inode, id.creation_time].into_iter().for_each(|number| e.u64(number));
+        });
         e.bytes
     }
 
@@ -117,12 +175,20 @@ impl LentDirectory {
                 "the record of the shared directory has an unsupported version",
             ));
         }
-        let lent = Self {
+        let mut lent = Self {
             borrower: d.str()?,
             path: PathBuf::from(std::ffi::OsStr::from_bytes(d.bytes()?)),
             open: d.bool()?,
             others: FilesOfOthers(d.list(|d| Ok((d.u64()?, d.u64()?)))?.into_iter().collect()),
+            ..Self::default()
         };
+        // The records of older releases end here.
+        if !d.is_at_end() {
+            lent.belongs_to_user = d.bool()?;
+            lent.pinned = d.option(|d| {
+                Ok(DirectoryId { device: d.u64()?, inode: d.u64()?, creation_time: d.u64()? })
+            })?;
+        }
         d.end()?;
         Ok(lent)
     }
@@ -132,12 +198,14 @@ impl FilesOfOthers {
     /// Returns whether the file with this metadata is in the set.
     #[must_use]
     pub fn has(&self, meta: &Metadata) -> bool {
-        // Not all file systems store creation times, and some containers cannot read them. The
-        // value is 0 in this case.
-        let is_same =
-            |known: &u64| *known == creation_time(meta) || *known == 0 || creation_time(meta) == 0;
-        self.0.get(&meta.ino()).is_some_and(is_same)
+        self.0.get(&meta.ino()).is_some_and(|created| has_creation_time(meta, *created))
     }
+}
+
+fn has_creation_time(meta: &Metadata, expected: u64) -> bool {
+    // Not all file systems store creation times, and some containers cannot read them. The value is
+    // 0 in this case.
+    creation_time(meta) == expected || expected == 0 || creation_time(meta) == 0
 }
 
 /// Returns whether a file is owned by `user` or by the owner of the top-level directory `top`.
@@ -185,10 +253,12 @@ mod tests {
     #[test]
     fn an_incomplete_file_is_rejected() {
         let others = FilesOfOthers([(7, 8)].into());
-        let bytes =
-            LentDirectory { borrower: "b".into(), path: "/x".into(), open: true, others }.encode();
+        let (borrower, path) = ("b".into(), "/x".into());
+        let bytes = LentDirectory { borrower, path, others, ..LentDirectory::default() }.encode();
+        let older_length = bytes.len() - 2;
         for length in 0..bytes.len() {
-            assert!(LentDirectory::decode(&bytes[..length]).is_err(), "cut at {length}");
+            let is_accepted = LentDirectory::decode(&bytes[..length]).is_ok();
+            assert_eq!(is_accepted, length == older_length, "cut at {length}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The executor of the custom task `Wait`.
 
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -102,20 +102,22 @@ impl WaitExecutor {
     }
 }
 
-/// Checks a file in a workspace. `directory` had no links in its path when the run started.
+/// Checks a file in a workspace. `directory` had no links in its path when the run started, but a
+/// step with access to a parent can replace it at any time.
 fn check_file(directory: &Path, path: &Path, content: &ContentCondition) -> CheckResult {
     let shown = path.display();
-    let Ok(file) = directory.join(path).canonicalize() else {
-        return CheckResult::NotMet(format!("{shown} does not exist"));
-    };
-    let Ok(relative) = file.strip_prefix(directory) else {
-        let message = format!("{shown} is a link to a path outside of the workspace");
-        return CheckResult::Impossible { reason: "NoFilesHere", message };
+    let file = match ConfinedDir::open_without_links(directory).and_then(|root| root.find(path)) {
+        Ok(file) => file,
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            let message = format!("{shown} is a link to a path outside of the workspace");
+            return CheckResult::Impossible { reason: "NoFilesHere", message };
+        }
+        Err(_) => return CheckResult::NotMet(format!("{shown} does not exist")),
     };
     if content.accepts_all() {
         return CheckResult::Met(None);
     }
-    if !file.is_file() {
+    if !file.metadata.is_file() {
         // Reading from a pipe or a device could block forever.
         return CheckResult::Impossible {
             reason: "NoFilesHere",
@@ -123,9 +125,8 @@ fn check_file(directory: &Path, path: &Path, content: &ContentCondition) -> Chec
         };
     }
     let mut text = Vec::new();
-    let read = ConfinedDir::open(directory)
-        .and_then(|workspace| workspace.open_file(relative))
-        .and_then(|file| file.take(MAX_CONTENT_SIZE as u64).read_to_end(&mut text));
+    let read =
+        file.open_file().and_then(|file| file.take(MAX_CONTENT_SIZE as u64).read_to_end(&mut text));
     match read {
         Err(error) => CheckResult::NotMet(format!("cannot read {shown}: {error}")),
         Ok(_) => match content.check(&String::from_utf8_lossy(&text)) {
@@ -190,5 +191,25 @@ impl Executor for WaitExecutor {
 
     async fn kill(&self, _: &Task, _: &str) -> Result<Ended, Trouble> {
         Ok(Ended::Gone)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_link_in_place_of_the_workspace_does_not_even_reveal_which_files_exist() {
+        let base = tempfile::tempdir().unwrap();
+        let (outside, workspace) = (base.path().join("outside"), base.path().join("workspace"));
+        fs::create_dir(&outside).unwrap();
+        fs::write(outside.join("private"), "").unwrap();
+        std::os::unix::fs::symlink(&outside, &workspace).unwrap();
+        for name in ["private", "missing"] {
+            let result = check_file(&workspace, Path::new(name), &ContentCondition::default());
+            assert!(matches!(result, CheckResult::Impossible { .. }), "{name}");
+        }
     }
 }

@@ -77,7 +77,37 @@ pub fn create_policy(
 /// Records the workspace directories of a run in a policy, and allows their copies.
 pub fn add_workspaces(policy: &mut Policy, state_dir: &Path, id: RunId, run: &RunObject) {
     let copies = copies_directory(state_dir, id);
-    policy.grants.push(HostPermission::HostPath(copies.display().to_string()));
-    policy.workspace_directories.push(copies);
+    let bindings = match run {
+        RunObject::PipelineRun(run) => &run.spec.workspaces,
+        RunObject::TaskRun(run) => &run.spec.workspaces,
+    };
+    // The parent of the copies is not allowed, because a step could then replace them with links.
+    for name in bindings.iter().map(|binding| Path::new(&binding.name)) {
+        if name.file_name() == Some(name.as_os_str()) {
+            let copy = copies.join(name);
+            policy.grants.push(HostPermission::HostPath(copy.display().to_string()));
+            policy.workspace_directories.push(copy);
+        }
+    }
     policy.workspace_directories.extend(local_directories(run).into_iter().map(Into::into));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_may_mount_the_copies_of_workspaces_but_not_their_parent() {
+        let state_dir = tempfile::tempdir().unwrap();
+        let workspaces =
+            ["source", "..", ".", "/", ""].map(|name| serde_json::json!({"name": name}));
+        let run = serde_json::json!({"TaskRun": {"spec": {"workspaces": workspaces}}});
+        let id: RunId = "01ARZ3NDEKTSV4RRFFQ69G5FAV".parse().unwrap();
+        let mut policy = Policy::default();
+        add_workspaces(&mut policy, state_dir.path(), id, &serde_json::from_value(run).unwrap());
+
+        let copies = copies_directory(state_dir.path(), id);
+        assert!(policy.check_path("", &copies.join("source")).is_ok());
+        assert!(policy.check_path("", &copies).is_err());
+    }
 }

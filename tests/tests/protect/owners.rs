@@ -120,6 +120,17 @@ spec:
 }
 
 #[test]
+fn a_step_that_changes_the_owner_of_the_workspace_keeps_no_file() {
+    let tenon = Tenon::docker().of_user(USER);
+    let dir = repository(&tenon);
+    let script = task("touch program; chmod 4755 program; chown 0 .");
+    tenon.run(&script.replace("image: x", "image: alpine"), &["-w", "source=project"]).expect(0);
+    let after = owners(&dir);
+    assert!(after.values().all(|(owner, _)| *owner == USER), "{after:?}");
+    assert_eq!(after[Path::new("program")].1, 0o755);
+}
+
+#[test]
 fn what_a_killed_run_has_left_is_the_users_after_the_next_one() {
     let tenon = Tenon::docker().of_user(USER);
     let dir = repository(&tenon);
