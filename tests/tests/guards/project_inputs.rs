@@ -63,6 +63,31 @@ fn a_selected_file_gives_a_step_no_data_from_behind_a_link() {
     for path in ["generated/data/dev.yaml", "generated/data"] {
         assert_refuses_link(&checkout, &[&run[..], &[path]].concat());
     }
+
+    // The home directory is no project, so only the workspace marks the boundary.
+    let files = ["-f", "outside/task.yaml", "-f", "clone/generated/data/dev.yaml"];
+    let mut command = checkout.0.command(&[&["run", "-w", "source=clone"], &files[..]].concat());
+    let refused = finish(command.env("HOME", checkout.0.dir()).spawn().unwrap()).expect(2);
+    assert!(refused.stderr.contains("[project/outside]"), "{refused:?}");
+}
+
+#[test]
+fn a_rerun_follows_no_link_out_of_the_workspace_that_it_inherits() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK), ("dev.yaml", &secret("public"))]);
+    checkout.0.file("clone/private/dev.yaml", &secret("private"));
+    let run = ["run", "-f", "pipeline.yaml", "-f", "dev.yaml", "-w", "source=src"];
+    assert_prints(&checkout, &run, PUBLIC);
+    checkout.link("src/link", "../private");
+    for option in [
+        ["-f", "src/link/dev.yaml"],
+        ["--secret", "dev:k=@src/link/dev.yaml"],
+        ["-w", "source=src/link"],
+    ] {
+        let error = checkout.tenon(&[&["runs", "rerun", "latest"], &option[..]].concat()).expect(2);
+        assert!(error.stderr.contains("[project/outside]"), "{error:?}");
+    }
+    let error = checkout.tenon(&["run", "-f", "pipeline.yaml", "-f", "src", "-w", "source=src"]);
+    assert!(error.expect(2).stderr.contains("[project/outside]"));
 }
 
 #[test]
@@ -287,8 +312,7 @@ fn names_in_a_project_do_not_change_the_meaning_of_a_tilde() {
 #[test]
 fn a_pipeline_file_in_a_workspace_can_link_into_the_project_without_trust() {
     let config = "run.workspace = 'source=src'\nrun.file = 'src/pipeline.yaml'";
-    let text = format!("{TASK}---\n{}", secret("public"));
-    let checkout = Checkout::new(&[("ci/pipeline.yaml", &text), ("tenon.toml", config)]);
+    let checkout = Checkout::new(&[("ci/pipeline.yaml", TASK), ("tenon.toml", config)]);
     checkout.link("src/pipeline.yaml", "../ci/pipeline.yaml");
-    assert_prints(&checkout, &["run"], PUBLIC);
+    assert_prints(&checkout, &["run", "--secret", "dev:k=@src/marker"], PUBLIC);
 }

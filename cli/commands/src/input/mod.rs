@@ -24,7 +24,7 @@ pub use default_paths::{default_paths, may_define};
 pub use project_directory::{
     ProjectDirectory, is_special_file, stays_below, target_outside_project,
 };
-pub use source_files::read_sources;
+pub use source_files::{bound_directories, read_sources, read_sources_of_run};
 pub use text_file::{decode_text, expand_home, read_limited, read_text};
 
 /// Reads and validates the pipeline files that the user has selected. The result also contains

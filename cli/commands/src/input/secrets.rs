@@ -45,6 +45,14 @@ pub fn add_secrets(sources: Vec<Source>, args: &SecretArgs) -> Result<Vec<Source
     Ok(replace_secrets(sources, create_secrets(flags, read_environment)?))
 }
 
+/// Returns the paths of the files that `--secret` names.
+pub fn secret_files(args: &SecretArgs) -> impl Iterator<Item = &str> {
+    args.secret.iter().filter_map(|flag| match parse_flag(flag).ok()?.from {
+        ValueSource::File(path) => Some(path),
+        ValueSource::Variable(_) => None,
+    })
+}
+
 /// Adds the Secrets from `--secret` to the pipeline files. They replace Secrets with the same names
 /// in these files, which are often only placeholders.
 fn replace_secrets(sources: Vec<Source>, secrets: Vec<Source>) -> Vec<Source> {

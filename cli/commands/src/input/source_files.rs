@@ -20,6 +20,11 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Reads the pipeline files at these paths, which can be files or directories. Without any path,
 /// reads the default files of the project.
 pub fn read_sources(paths: &[PathBuf]) -> Result<Vec<Source>, Failure> {
+    read_sources_of_run(paths, &[])
+}
+
+/// Like [`read_sources`], for a run whose steps could have made links in the directories `bound`.
+pub fn read_sources_of_run(paths: &[PathBuf], bound: &[PathBuf]) -> Result<Vec<Source>, Failure> {
     let found;
     let paths = if paths.is_empty() {
         found = default_paths()?;
@@ -46,20 +51,29 @@ pub fn read_sources(paths: &[PathBuf]) -> Result<Vec<Source>, Failure> {
             )));
         } else {
             let found = if path.is_dir() { read_directory(path)? } else { vec![read_file(path)?] };
-            reject_linked_data(path, &found)?;
+            found.iter().try_for_each(|source| reject_linked_data(source, bound))?;
             sources.extend(found);
         }
     }
     Ok(sources)
 }
 
-/// Fails if a link leads `path` out of the project, to files with Secrets or ConfigMaps. The author
-/// of a clone could use such a link to pass the user's private data to a step.
+/// Returns the real paths of the directories in the values of `-w`.
+pub fn bound_directories(workspaces: &[String]) -> Vec<PathBuf> {
+    let sources = workspaces.iter().filter_map(|workspace| Some(workspace.split_once('=')?.1));
+    let directories = sources.filter(|source| tenon_intake::is_directory(source));
+    let real_path = |source| Path::new(tenon_intake::directory(source).0).canonicalize().ok();
+    directories.filter_map(real_path).collect()
+}
+
+/// Fails if a file with Secrets or ConfigMaps was read through a link that leaves the project. The
+/// author of a clone could use such a link to pass the user's private data to a step.
 ///
 /// Other objects are allowed, because tools such as Bazel and Nix put pipelines behind links.
-fn reject_linked_data(path: &Path, sources: &[Source]) -> Result<(), Failure> {
-    let Some(target) = target_outside_project(path, &[]) else { return Ok(()) };
-    let objects = load(sources, &FeatureFlags::default()).bundle;
+fn reject_linked_data(source: &Source, bound: &[PathBuf]) -> Result<(), Failure> {
+    let path = Path::new(&source.name);
+    let Some(target) = target_outside_project(path, bound) else { return Ok(()) };
+    let objects = load(std::slice::from_ref(source), &FeatureFlags::default()).bundle;
     let has_data =
         ["Secret", "ConfigMap"].iter().any(|kind| objects.of_kind(kind).next().is_some());
     if has_data { Err(link_failure(path, &target, "file")) } else { Ok(()) }

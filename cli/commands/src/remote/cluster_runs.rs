@@ -284,7 +284,7 @@ impl RunSource for ClusterRuns {
     }
 
     fn rerun(&self, run: &Run, args: &RunsRerunArgs) -> Result<Exit, Failure> {
-        let named = parse_changes(args)?.workspaces;
+        let named = parse_changes(args, &[])?.workspaces;
         self.print_workspace_origins(run, &named, args)?;
         let workspaces = self.ask(async {
             let mut signals = Signals::listen()?;

@@ -66,7 +66,12 @@ pub fn execute_command(
         return watch::watch_files(&args, server, &state_dir);
     }
     let stored = server.filter(|_| runs_stored_pipeline(&args));
-    let files = if stored.is_some() { Vec::new() } else { input::read_sources(&args.files.file)? };
+    let bound = input::bound_directories(&args.workspace);
+    let files = if stored.is_some() {
+        Vec::new()
+    } else {
+        input::read_sources_of_run(&args.files.file, &bound)?
+    };
     let sources = input::secrets::add_secrets(files, &args.secrets)?;
     input::feature_flags::add_policies(&mut args.files.feature_flag, &sources)?;
     let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;

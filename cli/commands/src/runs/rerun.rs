@@ -171,13 +171,34 @@ struct RunDefaults {
 }
 
 /// Parses the flags of `tenon runs rerun` that replace workspaces and Secrets of the original run.
-pub fn parse_changes(args: &RunsRerunArgs) -> Result<intake::RunRequest, Failure> {
-    let mut asked = create_request(&args.file, &args.workspace)?;
+///
+/// `inherited` contains the directories to which the steps of the original run could write. No path
+/// may leave them through a link.
+pub fn parse_changes(
+    args: &RunsRerunArgs,
+    inherited: &[PathBuf],
+) -> Result<intake::RunRequest, Failure> {
+    let bindings = args.workspace.iter().filter_map(|workspace| workspace.split_once('='));
+    let directories = bindings.filter(|(_, source)| intake::is_directory(source));
+    let directories = directories.map(|(_, source)| ("workspace", intake::directory(source).0));
+    let secret_files = input::secrets::secret_files(&args.secrets).map(|path| ("secret", path));
+    for (option, path) in directories.chain(secret_files) {
+        let path = PathBuf::from(input::expand_home(path));
+        if let Some(target) = input::target_outside_project(&path, inherited) {
+            return Err(link_failure(&path, &target, option));
+        }
+    }
+    let mut asked = create_request(&args.file, &args.workspace, inherited)?;
     asked.sources = input::secrets::add_secrets(asked.sources, &args.secrets)?;
     Ok(asked)
 }
 
-fn create_request(files: &[PathBuf], workspaces: &[String]) -> Result<intake::RunRequest, Failure> {
+fn create_request(
+    files: &[PathBuf],
+    workspaces: &[String],
+    inherited: &[PathBuf],
+) -> Result<intake::RunRequest, Failure> {
+    let bound = [&input::bound_directories(workspaces), inherited].concat();
     let defaults = RunDefaults::parse_from(["run"]).run;
     let settings = RunSettings {
         args: RunArgs { workspace: workspaces.to_vec(), ..defaults },
@@ -186,7 +207,8 @@ fn create_request(files: &[PathBuf], workspaces: &[String]) -> Result<intake::Ru
         secrets: BTreeMap::new(),
         reported_errors: Vec::new(),
     };
-    let sources = if files.is_empty() { Vec::new() } else { input::read_sources(files)? };
+    let sources =
+        if files.is_empty() { Vec::new() } else { input::read_sources_of_run(files, &bound)? };
     prepare::create_request(&settings, sources)
 }
 
@@ -203,7 +225,8 @@ pub fn rerun(
     })?;
     request.check_allowed_paths()?;
     let StoredRequest { mut original, backend, kube, image_map, mut policy, protect, .. } = request;
-    let asked = parse_changes(args)?;
+    let inherited: Vec<PathBuf> = uncopied_directories(&original.submission).collect();
+    let asked = parse_changes(args, &inherited)?;
     // The stored policy lets steps mount each bound directory. If `-w` replaces a directory, remove
     // its entry. A second entry from the user's own `--allow-host-path` stays.
     let replaced = asked.workspaces.iter().map(|(name, _)| name);
@@ -278,14 +301,17 @@ fn rerun_failure(run: &Summary, why: RerunError) -> Failure {
 }
 
 /// Loads the Secrets of a stored run again, because their values are never stored. Reads them from
-/// `files`, or from the original files if `files` is empty.
+/// `files`, or from the original files if `files` is empty. For `inherited`, see [`parse_changes`].
 pub fn load_secrets(
     known: &BTreeMap<String, String>,
     files: &[PathBuf],
+    inherited: &[PathBuf],
 ) -> Result<BTreeMap<String, Secret>, Failure> {
     match known.is_empty() {
         true => Ok(BTreeMap::new()),
-        false => find_secrets(known, create_request(files, &[])?).map(|(values, _)| values),
+        false => {
+            find_secrets(known, create_request(files, &[], inherited)?).map(|(values, _)| values)
+        }
     }
 }
 

@@ -104,10 +104,12 @@ fn open_for_ended_run(
     let shown = store.objects(run.id)?.unwrap_or_default();
     crate::protect::check_bound_directories(&request.original.submission)?;
     let stored_backend = request.backend(state_dir, run.id)?;
+    let bound: Vec<_> =
+        crate::protect::uncopied_directories(&request.original.submission).collect();
     let past = EndedRun::new(request.original, stored.as_deref(), &shown);
     let past = past.map_err(|error| Failure::new(Exit::Internal, error))?;
     let selected = select_step(past.objects(), &tenon_common::shown::summary(run), args)?;
-    let secrets = rerun::load_secrets(past.secrets(), &args.file)?;
+    let secrets = rerun::load_secrets(past.secrets(), &args.file, &bound)?;
     let (claims, _held) = claim_directories(state_dir)?;
     let name = &selected.task_run.metadata.name;
     let number = (selected.attempt, latest_placement(state_dir, run.id, name, selected.attempt));

@@ -55,7 +55,7 @@ pub fn watch_files(
         let files = FileWatcher::start(WatchedPaths::new(find_inputs(args), state_dir))?;
         let count = files.count();
         terminal::note(&format!("watching {count} {}", if count == 1 { "file" } else { "files" }));
-        let bound = resolve_directories(args);
+        let bound = input::bound_directories(&args.workspace);
         let mut session = WatchSession {
             pipeline_files: PinnedFiles::current(&args.files, &bound),
             bound,
@@ -290,14 +290,6 @@ fn listen_for_enter() -> mpsc::Receiver<()> {
         });
     }
     receiver
-}
-
-/// Returns the real paths of the directories in the `-w` options.
-fn resolve_directories(args: &RunArgs) -> Vec<PathBuf> {
-    let sources = args.workspace.iter().filter_map(|workspace| Some(workspace.split_once('=')?.1));
-    let directories = sources.filter(|source| tenon_intake::is_directory(source));
-    let real_path = |source| Path::new(tenon_intake::directory(source).0).canonicalize().ok();
-    directories.filter_map(real_path).collect()
 }
 
 /// Formats the first few paths for a message to the user, relative to the directory `here`.
