@@ -59,16 +59,26 @@ pub struct SharedClaim {
     /// Set if the files are lost, until they return or a task has written new ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<LostFiles>,
-    /// The repository whose main branch uses the claim. Manual runs then get a private copy.
+    /// One of the repositories whose main branch reserves the claim. Manual runs then get a private
+    /// copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_by: Option<String>,
-    /// The repository and run that have last decided whether to reserve the claim.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    decided_by: Option<(String, RunId)>,
+    /// The decision of each repository whose main branch has used the claim.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    decisions: BTreeMap<String, ReservationDecision>,
     /// The runs that currently need the PersistentVolumeClaim. Each run is mapped to the indexes of
     /// its TaskRuns that are using the claim now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     holders: BTreeMap<RunId, BTreeSet<usize>>,
+}
+
+/// Whether the main branch of one repository lets manual runs write to a claim.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ReservationDecision {
+    /// The run that has decided. `None` until a run of the branch's current commit has used the claim.
+    run: Option<RunId>,
+    is_shared: bool,
 }
 
 impl SharedClaim {
@@ -304,22 +314,24 @@ impl SharedClaims {
 
 impl SharedClaim {
     /// Records that the main branch of a repository uses the claim. If `is_shared` is set, the
-    /// repository gives up its reservation instead. A run cannot undo the decision of a newer one.
+    /// repository gives up its own reservation instead. A run cannot undo the decision of a newer one.
     fn reserve(&mut self, main: &VerifiedOrigin, run: RunId, is_shared: bool) {
+        // An older release may have stored a reservation without a decision.
+        if let Some(repository) = self.reserved_by.clone() {
+            self.decisions.entry(repository).or_default();
+        }
         // A nested run belongs to the commit of its outermost run, so compare that run's age.
-        let run = main.root.unwrap_or(run);
-        let decision = self.decided_by.as_ref().filter(|(owner, _)| *owner == main.repository);
-        if decision.is_some_and(|(_, decider)| run < *decider || !main.is_representative()) {
-            return;
-        }
+        let run = Some(main.root.unwrap_or(run));
         if main.is_representative() {
-            self.decided_by = Some((main.repository.clone(), run));
+            let decision = self.decisions.entry(main.repository.clone()).or_default();
+            if decision.run <= run {
+                *decision = ReservationDecision { run, is_shared };
+            }
+        } else if !is_shared {
+            self.decisions.entry(main.repository.clone()).or_default();
         }
-        if !is_shared {
-            self.reserved_by = Some(main.repository.clone());
-        } else if main.is_representative() {
-            self.reserved_by.take_if(|owner| *owner == main.repository);
-        }
+        let reserving = self.decisions.iter().find(|(_, decision)| !decision.is_shared);
+        self.reserved_by = reserving.map(|(repository, _)| repository.clone());
     }
 
     /// Updates the location of the claim's files after a task with write access has ended. See
@@ -362,7 +374,7 @@ impl Engine {
             place: None,
             lost: None,
             reserved_by: None,
-            decided_by: None,
+            decisions: BTreeMap::new(),
             holders: BTreeMap::new(),
         };
         shared.claims.insert(key, claim);

@@ -327,6 +327,27 @@ fn a_main_branch_can_share_its_claims_with_manual_runs() {
 }
 
 #[test]
+fn a_repository_only_gives_up_its_own_reservation() {
+    let main = |run, repository: &str, scope: &str| {
+        let repository = repository.to_owned();
+        let origin = tenon_engine::VerifiedOrigin { repository, ..origins::main_branch() };
+        let mut submission = origins::with(origin, build(run));
+        let annotations = &mut submission.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/claim-scope".into(), scope.into());
+        submission
+    };
+    let mut test = ClaimTest::default();
+    test.make();
+    test.execute(main(1, "app", "repositories"), "main");
+    test.execute(main(2, "lib", "repositories"), "main");
+    for (run, repository, last_writer) in [(3, "lib", "main"), (5, "app", "manual")] {
+        test.execute(main(run, repository, "namespace"), "main");
+        test.execute(origins::with(origins::manual(), build(run + 1)), "manual");
+        assert_eq!(test.claim().place.unwrap().snapshot(), Some(last_writer));
+    }
+}
+
+#[test]
 fn an_older_commit_does_not_change_whether_the_main_branch_shares_a_claim() {
     let main = |run, is_outdated, scope: &str| {
         let origin = tenon_engine::VerifiedOrigin { is_outdated, ..origins::main_branch() };

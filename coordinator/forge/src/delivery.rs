@@ -280,8 +280,9 @@ impl Delivery {
         let Some(name) = has(of).filter(|_| has(rerun).is_none()).map(|it| it.name.clone()) else {
             return false;
         };
-        let is_its = |it: &&mut StatusReport| {
-            it.run.is_some() && it.name.rsplit(" / ").next() == Some(name.as_str())
+        // Find the status by its run, because its name can end with a suffix for the pull request.
+        let is_its = |report: &&mut StatusReport| {
+            report.run.as_deref().and_then(has).is_some_and(|finding| finding.name == name)
         };
         let Some(report) = self.reports.iter_mut().find(is_its) else { return false };
         // If there are several reruns, the latest one counts. Run IDs are sorted by time.

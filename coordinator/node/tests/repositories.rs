@@ -207,7 +207,7 @@ async fn pull_requests_from_forks_need_an_approval() {
         (".tekton/d.yaml", &deploy),
     ]);
     repository.git(&["checkout", "--quiet", "-b", "topic"]);
-    let first = repository.commit(&[("a", "1")]);
+    let first = repository.propose(&[("a", "1")]);
     let mut nodes = cluster_with(1, with_key).await;
     let _duties = process_repositories(&nodes);
     let node = &nodes[0];

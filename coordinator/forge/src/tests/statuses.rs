@@ -178,7 +178,7 @@ fn a_rerun_updates_the_status_of_the_original_run() {
     let mut delivery = Delivery {
         stage: Stage::Done,
         findings: vec![finding("unit", "01A", ""), finding("lint", "01B", "")],
-        reports: vec![report("unit", "01A"), report("lint", "01B")],
+        reports: vec![report("unit", "01A"), report("lint (pull request 7)", "01B")],
         ..Delivery::default()
     };
     assert!(!delivery.add_rerun("01X", "01C"), "somebody else's run");

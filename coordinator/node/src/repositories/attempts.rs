@@ -11,6 +11,7 @@ use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 
 use super::failures::{StepError, record_failure};
+use super::main_statuses::name_with_source;
 use super::outcome::MAX_ERROR_STATUSES;
 use super::{LEADER_CHECK_INTERVAL, RepositoryWorker};
 use crate::object_keys::delivery_key;
@@ -118,11 +119,14 @@ fn give_up(repository: &Repository, delivery: &mut Delivery) {
          tenon repos deliveries {} --again {}",
         repository.name, delivery.id
     );
-    let events = delivery.events.iter().filter(|event| !event.commit.is_empty());
-    delivery.reports.extend(events.take(MAX_ERROR_STATUSES).map(|event| StatusReport {
-        verdict: Some(CommitState::Failed),
-        text: why.clone(),
-        ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
+    // The commit of a comment or pull request may belong to the main branch. To protect its statuses,
+    // comments get no status, and pull requests get one with a name of its own.
+    let events = delivery.events.iter().filter(|it| !it.commit.is_empty() && !it.is_comment());
+    delivery.reports.extend(events.take(MAX_ERROR_STATUSES).map(|event| {
+        let report = StatusReport::new(event, &event.commit, repository.commit_status_name(None));
+        let name =
+            report.request.map_or_else(|| report.name.clone(), |_| name_with_source(&report));
+        StatusReport { name, verdict: Some(CommitState::Failed), text: why.clone(), ..report }
     }));
     delivery.begun_by.clear();
     record_failure(delivery, &StepError::Permanent(why), now().0);

@@ -89,6 +89,12 @@ impl Revision {
     }
 }
 
+/// A branch with its latest commit.
+pub struct BranchHead {
+    pub branch: String,
+    pub commit: String,
+}
+
 impl Checkout {
     /// Fetches a commit into a new directory. `fork` is the URL of the source repository of a pull
     /// request. It is needed if the target repository may not contain the commit.
@@ -200,11 +206,16 @@ impl Checkout {
 
     /// Returns the branch to which `HEAD` of the repository refers, if there is one.
     pub async fn find_default_branch(&self) -> Result<Option<String>, StepError> {
+        Ok(self.find_default_head().await?.map(|head| head.branch))
+    }
+
+    /// Returns the branch to which `HEAD` of the repository refers, with its latest commit.
+    pub async fn find_default_head(&self) -> Result<Option<BranchHead>, StepError> {
         let refs = self.list_remote_refs(&["HEAD"]).await?;
-        let target = |line: &str| {
-            Some(line.strip_prefix("ref: refs/heads/")?.strip_suffix("\tHEAD")?.to_owned())
-        };
-        Ok(refs.lines().find_map(target))
+        let targets = || refs.lines().filter_map(|line| line.strip_suffix("\tHEAD"));
+        let branch = targets().find_map(|target| target.strip_prefix("ref: refs/heads/"));
+        let commit = targets().find(|target| !target.starts_with("ref: ")).unwrap_or_default();
+        Ok(branch.map(|branch| BranchHead { branch: branch.to_owned(), commit: commit.to_owned() }))
     }
 
     /// Returns the paths of all files of the commit.

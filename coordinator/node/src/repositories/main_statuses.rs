@@ -6,9 +6,12 @@
 use std::collections::BTreeSet;
 
 use tenon_fault::Result;
-use tenon_forge::{Delivery, Repository, StatusReport};
+use tenon_forge::{Delivery, Event, EventKind, Repository, StatusReport};
 
 use super::RepositoryWorker;
+use super::checkout::BranchHead;
+use super::outcome::DeliveryOutcome;
+use super::verified_origin::is_main_branch;
 
 impl RepositoryWorker {
     /// Changes the statuses that pull requests would set on commits of the main branch. The status
@@ -16,18 +19,16 @@ impl RepositoryWorker {
     pub(super) async fn protect_statuses_of_main_branch(
         &self,
         repository: &Repository,
-        reports: &mut Vec<StatusReport>,
+        outcome: &mut DeliveryOutcome,
     ) -> Result<()> {
+        let DeliveryOutcome { reports, default_head, .. } = outcome;
         if reports.iter().all(|report| report.request.is_none()) {
             return Ok(());
         }
         let deliveries = self.deliveries_of(&repository.name).await?;
-        let is_on_main_branch = |commit: &str| {
-            let mut earlier = deliveries.iter().flat_map(|delivery| &delivery.reports);
-            earlier.any(|report| report.is_of_main_branch && report.commit == commit)
-        };
+        let main_commits = find_main_commits(&deliveries, default_head.as_ref());
         reports.retain_mut(|report| {
-            if report.request.is_none() || !is_on_main_branch(&report.commit) {
+            if report.request.is_none() || !main_commits.contains(&*report.commit) {
                 return true;
             }
             report.name = name_with_source(report);
@@ -35,6 +36,25 @@ impl RepositoryWorker {
         });
         Ok(())
     }
+}
+
+/// Returns the known commits of the main branch: its head, and those of stored pushes, even if they
+/// have started no run.
+fn find_main_commits<'a>(
+    deliveries: &'a [Delivery],
+    head: Option<&'a BranchHead>,
+) -> BTreeSet<&'a str> {
+    // A comment on a commit also has the kind `Push`, but its author chooses the commit.
+    let is_push_to_main = |event: &&Event| {
+        event.kind == EventKind::Push
+            && !event.anew
+            && !event.is_comment()
+            && is_main_branch(&event.full_ref(), head.map(|head| &*head.branch))
+    };
+    let pushes = deliveries.iter().flat_map(|delivery| &delivery.events).filter(is_push_to_main);
+    let reports = deliveries.iter().flat_map(|delivery| &delivery.reports);
+    let started = reports.filter(|report| report.is_of_main_branch).map(|report| &*report.commit);
+    pushes.map(|push| &*push.commit).chain(started).chain(head.map(|head| &*head.commit)).collect()
 }
 
 /// Returns the name under which a status is sent now. If the main branch has a status with the
@@ -57,7 +77,7 @@ pub(super) fn current_status_name(deliveries: &[Delivery], report: &StatusReport
 }
 
 /// Returns the name of a status together with its pull request, tag or branch.
-fn name_with_source(report: &StatusReport) -> String {
+pub(super) fn name_with_source(report: &StatusReport) -> String {
     match (report.request, report.branch.strip_prefix("refs/tags/")) {
         (Some(number), _) => format!("{} (pull request {number})", report.name),
         (None, Some(tag)) => format!("{} (tag {tag})", report.name),

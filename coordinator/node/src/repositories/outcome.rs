@@ -5,6 +5,7 @@ use std::fmt::Display;
 use tenon_forge::{CommitState, Event, StatusReport, TriggerResult};
 
 use super::StepError;
+use super::checkout::BranchHead;
 
 /// The maximum number of runs that one delivery starts.
 const MAX_RUNS: usize = 500;
@@ -25,6 +26,8 @@ pub struct DeliveryOutcome {
     pub findings: Vec<TriggerResult>,
     pub reports: Vec<StatusReport>,
     pub message: String,
+    /// The repository's default branch. Only the events of pull requests look it up.
+    pub default_head: Option<BranchHead>,
     /// The reason why at least one run could not start yet. The delivery is processed again later.
     pub waiting_reason: Option<String>,
     /// The number of runs that have exceeded their budget at their start.

@@ -28,6 +28,7 @@ use super::start_statuses::{
     announce_later_start, create_failed_status, report_error, reports_errors, require_approval,
 };
 use super::submit::{DELIVERY_LABEL, RunTrigger, repository_urls, run_name_label, to_label_value};
+use super::verified_origin::is_main_branch;
 use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 
 /// The message for an event that starts no runs because of its commit message.
@@ -54,7 +55,7 @@ impl RepositoryWorker {
             self.process_event(repository, delivery, event, &mut outcome).await?;
             outcome.truncate();
         }
-        self.protect_statuses_of_main_branch(repository, &mut outcome.reports).await?;
+        self.protect_statuses_of_main_branch(repository, &mut outcome).await?;
         for report in &mut outcome.reports {
             let is_it =
                 |it: &&StatusReport| (&it.commit, &it.name) == (&report.commit, &report.name);
@@ -123,6 +124,9 @@ impl RepositoryWorker {
             }
         };
         event.commit.clone_from(&checkout.commit);
+        if event.kind != EventKind::Push {
+            outcome.default_head = checkout.find_default_head().await?;
+        }
         let (admission, history) = self.admit(repository, delivery, event, &checkout).await?;
         // Some webhooks do not contain the commit message, and neither does a comparison of
         // branches.
@@ -277,7 +281,10 @@ impl RepositoryWorker {
         if runs.is_empty() {
             return Ok(());
         }
-        if event.kind == EventKind::Push && !event.anew {
+        let main_branch = find_main_branch(checkout, event).await?;
+        // The run of a pull request cannot replace that of the main branch.
+        let is_main = is_main_branch(&event.full_ref(), main_branch.as_deref());
+        if event.kind == EventKind::Push && !event.anew && !is_main {
             self.leave_runs_to_pull_request(
                 repository, delivery, event, checkout, &mut runs, outcome,
             )
@@ -300,7 +307,6 @@ impl RepositoryWorker {
         for remark in tokio::task::block_in_place(find_remarks) {
             outcome.add_message(event, remark);
         }
-        let main_branch = find_main_branch(checkout, event).await?;
         let is_outdated = self.is_outdated_push(repository, delivery, event, checkout).await?;
         let _slot = match slot {
             None if runs.iter().any(SelectedRun::adds_files) => {

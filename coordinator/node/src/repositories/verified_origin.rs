@@ -52,11 +52,18 @@ pub fn verified_origin(
         commit_url: repository.commit_url(delivery.forge, &checkout.commit).unwrap_or_default(),
         number: None,
     };
-    origin.is_main_branch = match trigger.main_branch {
-        Some(name) => origin.git_ref == format!("refs/heads/{name}"),
-        None => origin.has_usual_main_branch_name(),
-    };
+    origin.is_main_branch = is_main_branch(&origin.git_ref, trigger.main_branch);
     origin
+}
+
+/// Returns whether a full ref is the main branch. `default_branch` is the branch that the Git server
+/// names, if any.
+pub(super) fn is_main_branch(git_ref: &str, default_branch: Option<&str>) -> bool {
+    match default_branch {
+        Some(name) => git_ref == format!("refs/heads/{name}"),
+        None => VerifiedOrigin { git_ref: git_ref.to_owned(), ..VerifiedOrigin::default() }
+            .has_usual_main_branch_name(),
+    }
 }
 
 /// Returns the address of a repository without protocol and credentials.

@@ -108,13 +108,13 @@ async fn only_an_approval_of_the_commit_starts_the_code_of_a_fork() {
     let check = run("check", &[ON_REQUEST[0], ON_REQUEST[1], ("on-comment", ".")]);
     let files = [(".tekton/check.yaml", &*check), (".tekton/broken.yaml", "a: [\n")];
     let mut project = Project::add(&files).await.process();
-    let first = project.repository.commit(&[]);
+    let first = project.repository.propose(&[]);
     let held = project.deliver("open", request(&first, 7, "open", true)).await;
     assert!(!held.to_string().contains("broken.yaml"), "no file is read yet: {held:#}");
 
     // The author closes the request, so that it begins to wait anew with another commit.
     project.deliver("close", request(&first, 7, "close", true)).await;
-    let second = project.repository.commit(&[]);
+    let second = project.repository.propose(&[]);
     project.deliver("reopen", request(&second, 7, "reopen", true)).await;
     project.wait_for_description(&format!("/ok-to-test {second}")).await;
     let approves_first = format!("/ok-to-test {first}");
@@ -143,7 +143,7 @@ async fn only_an_approval_of_the_commit_starts_the_code_of_a_fork() {
 async fn an_approved_commit_never_looks_green_before_its_runs_have_ended() {
     let check = run("check", &ON_REQUEST);
     let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    let commit = project.repository.commit(&[]);
+    let commit = project.repository.propose(&[]);
     project.deliver("open", request(&commit, 7, "open", true)).await;
     project.wait_for_description("/ok-to-test").await;
     project.deliver("ok", maintainer_comment(&commit, &format!("/ok-to-test {commit}"))).await;
@@ -214,7 +214,7 @@ async fn a_fork_cannot_run_on_kubernetes_even_with_all_secrets_of_the_namespace(
     let shown = project.configure(json!({"allowForkSecrets": ["*"]})).await;
     assert_eq!(shown["repository"]["forkSecrets"], json!(["*"]), "{shown:#}");
 
-    let commit = project.repository.commit(&[]);
+    let commit = project.repository.propose(&[]);
     project.deliver("open", request(&commit, 7, "open", true)).await;
     let approved = project.deliver("approve", maintainer_comment(&commit, "/ok-to-test")).await;
     assert!(started(&approved).is_empty(), "{approved:#}");
@@ -254,7 +254,7 @@ async fn an_approved_commit_stays_pending_until_a_run_has_started() {
     let files = [(".tekton/deploy.yaml", &*deploy), (".tekton/e2e.yaml", &e2e)];
     for is_pushed in [false, true] {
         let mut project = Project::add(&files).await.process();
-        let commit = project.repository.commit(&[]);
+        let commit = project.repository.propose(&[]);
         project.deliver("open", request(&commit, 7, "open", true)).await;
         project.wait_for_description("Pending approval").await;
         let is_green = || {
@@ -332,6 +332,20 @@ async fn a_restricted_repository_cannot_connect_to_a_private_address() {
         assert!(text(&check["message"]).contains("has a private address"), "{tested:#}");
     }
     assert_eq!(*project.forge.heard.lock().unwrap(), []);
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_request_that_is_given_up_gets_a_status_of_its_own() {
+    let mut project = Project::add(&[]).await;
+    let head = project.repository.commit(&[]);
+    tell(&project.node.url, "app", "open", &request(&head, 7, "open", true)).await;
+    project.set_field(delivery_key("app", "open"), "begunBy", json!([1, 2, 3])).await;
+    project = project.process();
+    project.wait_for_description("a coordinator stopped 3 times").await;
+    let statuses = project.forge.statuses(&head);
+    assert!(statuses.iter().all(|(name, _)| name.ends_with("(pull request 7)")), "{statuses:?}");
+    project.workers.shutdown().await;
     project.node.stop().await;
 }
 

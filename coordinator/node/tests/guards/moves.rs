@@ -16,7 +16,7 @@ use crate::support::{text, wait_until};
 async fn project_with_waiting_fork() -> (Project, String) {
     let check = run("check", &ON_REQUEST);
     let project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
-    let commit = project.repository.commit(&[]);
+    let commit = project.repository.propose(&[]);
     project.deliver("open", request(&commit, 7, "open", true)).await;
     (project, commit)
 }

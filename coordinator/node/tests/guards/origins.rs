@@ -249,6 +249,26 @@ async fn a_pull_request_for_a_commit_of_the_main_branch_leaves_its_statuses_alon
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_commit_of_the_main_branch_is_also_protected_if_it_has_no_run() {
+    let team = Team::start().await;
+    let file = build("", "").replace("[push, pull_request]", "[pull_request]");
+    let unmatched = team.commit("main", &file);
+    tell(&team.node().url, "app", "push", &push("refs/heads/main", "", &unmatched)).await;
+    assert!(started(&outcome(team.node(), "app", "push").await).is_empty());
+    let unreported_head = team.commit("main", &file);
+    for (number, commit) in [(7, &unmatched), (8, &unreported_head)] {
+        let id = format!("fork-{number}");
+        tell(&team.node().url, "app", &id, &request(commit, number, "open", true)).await;
+        wait_until("the end of the delivery", async || {
+            (outcome(team.node(), "app", &id).await["state"] == "done").then_some(())
+        })
+        .await;
+        assert_eq!(team.forge.statuses(commit), []);
+    }
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_a_fast_forward_only_the_main_branch_changes_its_statuses() {
     const NAME: &str = "Pipelines as Code CI / build";
     let team = Team::start().await;

@@ -165,6 +165,14 @@ impl Repository {
         self.git(&["commit", "--quiet", "--allow-empty", "--message=Change it"]);
         self.git(&["rev-parse", "HEAD"])
     }
+
+    /// Like [`Repository::commit`], for a pull request. A further commit follows, because pull requests
+    /// cannot set statuses on the head of the main branch.
+    pub fn propose(&self, files: &[(&str, &str)]) -> String {
+        let commit = self.commit(files);
+        self.commit(&[]);
+        commit
+    }
 }
 
 fn git(dir: &Path, args: &[&str]) -> String {
