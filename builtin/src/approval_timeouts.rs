@@ -14,6 +14,9 @@ use crate::approval::ApprovalConditions;
 use crate::check::task_fields;
 use crate::{TaskTime, codes};
 
+/// The maximum number of warnings, and of approvals that are compared with each run.
+const MAX_CHECKED: usize = 100;
+
 /// An `Approval` task whose deadline is a duration.
 struct TimedApproval<'a> {
     task: &'a PipelineTask,
@@ -38,7 +41,7 @@ pub(crate) fn check(documents: &[Document], flags: &FeatureFlags) -> Vec<Diagnos
             (timeout.0 < approval.deadline.0).then(|| warn(document, approval, timeout, setting))
         })
     };
-    documents.iter().filter_map(check_run).collect()
+    documents.iter().filter_map(check_run).take(MAX_CHECKED).collect()
 }
 
 fn find_approvals(spec: &PipelineSpec) -> Vec<TimedApproval<'_>> {
@@ -48,6 +51,7 @@ fn find_approvals(spec: &PipelineSpec) -> Vec<TimedApproval<'_>> {
         .filter_map(|(task, is_finally)| {
             Some(TimedApproval { task, deadline: read_deadline(task)?, is_finally })
         })
+        .take(MAX_CHECKED)
         .collect()
 }
 

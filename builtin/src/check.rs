@@ -18,6 +18,8 @@ use crate::fields::{FieldError, TaskFields, has_variables};
 use crate::wait::WaitOptions;
 
 const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
+/// The number of errors after which the remaining tasks are not checked.
+const MAX_ERRORS: usize = 1_000;
 
 /// Returns the errors and warnings about all built-in tasks of the documents.
 pub fn check(documents: &[Document], flags: &FeatureFlags) -> Vec<Diagnostic> {
@@ -28,8 +30,11 @@ pub fn check(documents: &[Document], flags: &FeatureFlags) -> Vec<Diagnostic> {
 
 /// Checks documents with one budget for the validation of all `Run` tasks.
 fn check_within(documents: &[Document], flags: &FeatureFlags, budget: &Budget) -> Vec<Diagnostic> {
-    let mut found = Vec::new();
+    let (mut found, mut errors) = (Vec::new(), Vec::new());
     for document in documents {
+        if found.len() >= MAX_ERRORS {
+            break;
+        }
         let (spec, path) = match &document.object {
             Object::Pipeline(pipeline) => (&pipeline.spec, "spec"),
             Object::PipelineRun(run) => match &run.spec.pipeline_spec {
@@ -38,13 +43,11 @@ fn check_within(documents: &[Document], flags: &FeatureFlags, budget: &Budget) -
             },
             _ => continue,
         };
-        let mut report = |located: LocatedError| {
-            let LocatedError { path, error, code } = located;
-            let mut diagnostic = document.diagnostic(code, error.message, path);
-            diagnostic.help = error.help;
-            found.push(diagnostic);
-        };
-        check_spec(spec, path, flags, budget, &mut report);
+        check_spec(spec, path, flags, budget, &mut errors);
+        found.extend(errors.drain(..).map(|LocatedError { path, error, code }| Diagnostic {
+            help: error.help,
+            ..document.diagnostic(code, error.message, path)
+        }));
     }
     found
 }
@@ -61,14 +64,17 @@ fn check_spec(
     path: &str,
     flags: &FeatureFlags,
     budget: &Budget,
-    report: &mut dyn FnMut(LocatedError),
+    errors: &mut Vec<LocatedError>,
 ) {
     for (field, tasks) in [("tasks", &spec.tasks), ("finally", &spec.finally)] {
         for (index, task) in tasks.iter().enumerate() {
+            if errors.len() >= MAX_ERRORS {
+                return;
+            }
             let path = format!("{path}.{field}[{index}]");
-            check_task(task, &path, flags, budget, report);
+            check_task(task, &path, flags, budget, &mut |error| errors.push(error));
             if let Some(spec) = &task.pipeline_spec {
-                check_spec(spec, &format!("{path}.pipelineSpec"), flags, budget, report);
+                check_spec(spec, &format!("{path}.pipelineSpec"), flags, budget, errors);
             }
         }
     }

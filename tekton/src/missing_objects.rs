@@ -2,6 +2,8 @@
 //! ConfigMaps that are not in the documents, missing keys in them, and volumes that are not
 //! declared.
 
+use std::collections::BTreeMap;
+
 use crate::codes;
 use crate::load::{Bundle, Diagnostic, Document, Node, Severity, Span, Value, nearest};
 use crate::object::Object;
@@ -23,16 +25,22 @@ pub fn check(bundle: &Bundle) -> Vec<Diagnostic> {
         text.contains("podTemplate") || text.contains("PodTemplate")
     });
     let mut found = Vec::new();
-    let mut work = 0;
+    let (mut work, mut keys) = (0, BTreeMap::new());
     for document in &bundle.documents {
         if matches!(
             document.object,
             Object::Task(_) | Object::Pipeline(_) | Object::TaskRun(_) | Object::PipelineRun(_)
         ) {
-            let mut check =
-                MissingObjectCheck { bundle, document, has_pod_template, work, found: Vec::new() };
+            let mut check = MissingObjectCheck {
+                bundle,
+                document,
+                has_pod_template,
+                work,
+                keys,
+                found: Vec::new(),
+            };
             check.visit(&document.root);
-            work = check.work;
+            (work, keys) = (check.work, check.keys);
             found.append(&mut check.found);
         }
     }
@@ -45,6 +53,8 @@ struct MissingObjectCheck<'b> {
     has_pod_template: bool,
     /// The work for all documents so far. The check ends at [`MAX_WORK`].
     work: usize,
+    /// The keys of the objects that were looked up so far, by kind and name.
+    keys: BTreeMap<(&'static str, &'b str), Vec<String>>,
     found: Vec<Diagnostic>,
 }
 
@@ -107,7 +117,8 @@ impl MissingObjectCheck<'_> {
         let Some((place, key)) = key.and_then(|key| Some((key.span, key.as_str()?))) else {
             return;
         };
-        let keys = data_keys(&there.object);
+        let keys =
+            self.keys.entry((kind, there.name())).or_insert_with(|| data_keys(&there.object));
         self.work += keys.iter().map(|key| key.len() + 1).sum::<usize>();
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         if !keys.contains(&key) && there.source.name != ASSUMED_SOURCE {

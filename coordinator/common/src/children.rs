@@ -191,9 +191,14 @@ fn to_text<T: Serialize>(of: &BTreeMap<String, T>, name: &str) -> Option<String>
 }
 
 fn describe_error(error: &intake::Error) -> String {
+    const MAX_LISTED_ERRORS: usize = 20;
     let intake::Error::Documents(found) = error else { return error.to_string() };
     let errors = found.iter().filter(|it| it.severity == Severity::Error);
-    errors.map(tenon_tekton::load::Diagnostic::text).collect::<Vec<_>>().join("; ")
+    errors
+        .take(MAX_LISTED_ERRORS)
+        .map(tenon_tekton::load::Diagnostic::text)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// Finds the objects of the parent run that the new run refers to by name.

@@ -10,6 +10,11 @@ use tenon_proto::control::v1::{Detail, Error as Wire};
 use tenon_tekton::load::{Diagnostic, Severity};
 use tenon_trust::ChangeError;
 
+/// The maximum number of errors and warnings about documents in one response.
+pub const MAX_DETAILS: usize = 250;
+/// The maximum length of a text from a diagnostic, in bytes. It can quote large parts of a request.
+const MAX_TEXT_BYTES: usize = 4 << 10;
+
 /// The result of a client's request: a response or an error.
 pub type Result<T, E = Fault> = std::result::Result<T, E>;
 
@@ -125,14 +130,17 @@ impl From<intake::Error> for Fault {
                 let mut fault = fault.hint("`tenon validate` shows the lines with the errors");
                 let (errors, first) = {
                     let mut errors = found.iter().filter(|it| it.severity == Severity::Error);
-                    let first = errors.next().map(|it| it.message.clone());
+                    let first = errors.next().map(|it| shorten(&it.message));
                     (usize::from(first.is_some()) + errors.count(), first.unwrap_or_default())
                 };
                 fault.0.message = match errors {
                     1 => first,
                     _ => format!("{errors} errors in the documents; the first one is: {first}"),
                 };
-                fault.0.details = found.iter().map(detail).collect();
+                // Warnings must not displace errors.
+                let has_room = found.len() <= MAX_DETAILS;
+                let shown = found.iter().filter(|it| has_room || it.severity == Severity::Error);
+                fault.0.details = shown.take(MAX_DETAILS).map(detail).collect();
                 fault
             }
             intake::Error::Request { field, hint, .. } => {
@@ -147,20 +155,27 @@ impl From<intake::Error> for Fault {
 /// response.
 pub fn detail(found: &Diagnostic) -> Detail {
     Detail {
-        file: found.source.name.clone(),
+        file: shorten(&found.source.name),
         line: found.span.line,
         column: found.span.column,
-        field: found.path.clone(),
+        field: shorten(&found.path),
         code: found.code.to_owned(),
         message: match found.details.is_empty() {
-            true => found.message.clone(),
-            false => format!("{}\n{}", found.message, found.details),
+            true => shorten(&found.message),
+            false => format!("{}\n{}", shorten(&found.message), shorten(&found.details)),
         },
         severity: match found.severity {
             Severity::Error => "error",
             Severity::Warning => "warning",
         }
         .to_owned(),
-        hint: found.help.clone().unwrap_or_default(),
+        hint: shorten(found.help.as_deref().unwrap_or_default()),
+    }
+}
+
+fn shorten(text: &str) -> String {
+    match text.len() > MAX_TEXT_BYTES {
+        true => format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]),
+        false => text.to_owned(),
     }
 }

@@ -45,6 +45,11 @@ impl ThreadLimit {
         ThreadLimit(Source::Client(client, None))
     }
 
+    /// Creates a thread limit under which all blocking work keeps these permits until it has ended.
+    pub(crate) fn keeping(permits: Permits) -> ThreadLimit {
+        ThreadLimit(Source::Permits(permits))
+    }
+
     /// Applies this thread limit to all blocking work of `future`.
     pub fn scope<F: Future>(self, future: F) -> TaskLocalFuture<ThreadLimit, F> {
         THREAD_LIMIT.scope(self, future)
@@ -92,7 +97,7 @@ pub async fn with_permit<T>(
 ) -> Result<T> {
     let mut permits = acquire_permits().await?;
     permits.push(Arc::new(pool.clone().acquire_owned().await.map_err(Fault::internal)?));
-    ThreadLimit(Source::Permits(permits)).scope(work).await
+    ThreadLimit::keeping(permits).scope(work).await
 }
 
 /// Runs a function that can block, such as disk access, on a separate thread. Returns the result of

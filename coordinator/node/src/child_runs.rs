@@ -1,5 +1,6 @@
 //! Runs that are started by the tasks of other runs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -35,7 +36,7 @@ const IDEMPOTENCY_REQUEST: &str = "started by a task";
 /// Starts child runs on behalf of tasks, and reports their status. The semaphore limits how many of
 /// them start at the same time, because each can need the memory of a whole budget, and delays other
 /// requests while it is applied.
-struct NodeRuns(Handle, Semaphore);
+struct NodeRuns(Handle, Arc<Semaphore>);
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn to_trouble(fault: Fault) -> Trouble {
@@ -76,8 +77,10 @@ impl Handle {
         let (link, end) = ExecutorLink::pair();
         self.executor(link);
         let surroundings = ExecutorPermissions { hosts, is_own_machine: false };
-        let executors =
-            executors(NodeRuns(self.clone(), Semaphore::new(MAX_PREPARATIONS)), surroundings);
+        let executors = executors(
+            NodeRuns(self.clone(), Arc::new(Semaphore::new(MAX_PREPARATIONS))),
+            surroundings,
+        );
         self.shared.runtime.spawn(converse(executors, end));
     }
 }
@@ -149,9 +152,11 @@ impl ChildRunControl for NodeRuns {
         // has failed.
         let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
         let deadline = Instant::now() + within;
-        let permit = timeout_at(deadline, self.1.acquire()).await;
-        let _permit = permit.map_err(|_| Trouble::new("other runs are being prepared"))?;
-        let prepared = blocking(prepare).await.map_err(to_trouble)?;
+        let permit = timeout_at(deadline, Arc::clone(&self.1).acquire_owned()).await;
+        let permit = permit.map_err(|_| Trouble::new("other runs are being prepared"))?;
+        // Move the permit into the thread, which keeps running if this future is dropped.
+        let prepared = blocking(move || Ok((prepare()?, permit))).await;
+        let (prepared, _permit) = prepared.map_err(to_trouble)?;
         let (prepared, origin) = match prepared {
             Ok(prepared) => prepared,
             Err(why) => return Ok(Err(why)),

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tenon_fault::{Fault, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::ThreadLimit;
+
 /// The default number of slots that one namespace can use.
 const NAMESPACE_SLOTS: usize = 4;
 /// The number of namespaces that can use all their slots at the same time.
@@ -22,7 +24,14 @@ pub struct FetchSlots {
 
 /// An occupied slot. Dropping this value frees it.
 pub struct FetchSlot {
-    _permits: [OwnedSemaphorePermit; 2],
+    permits: [Arc<OwnedSemaphorePermit>; 2],
+}
+
+impl FetchSlot {
+    /// Runs `work`. If it is dropped while one of its threads still runs, that thread keeps the slot.
+    pub async fn run<T>(&self, work: impl Future<Output = T>) -> T {
+        ThreadLimit::keeping(self.permits.to_vec()).scope(work).await
+    }
 }
 
 impl Default for FetchSlots {
@@ -42,7 +51,7 @@ impl FetchSlots {
         // The namespace's permit comes first, so that one namespace cannot fill the shared queue.
         let own = self.slots_of(namespace).acquire_owned().await.map_err(Fault::internal)?;
         let shared = Arc::clone(&self.total).acquire_owned().await.map_err(Fault::internal)?;
-        Ok(FetchSlot { _permits: [own, shared] })
+        Ok(FetchSlot { permits: [own, shared].map(Arc::new) })
     }
 
     /// Returns whether a namespace would have to wait for a slot.
@@ -64,6 +73,19 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     use super::*;
+
+    #[tokio::test]
+    async fn the_thread_of_cancelled_work_keeps_its_slot() {
+        let slots = FetchSlots::new(1);
+        let slot = slots.acquire("web").await.unwrap();
+        let (finish, finished) = std::sync::mpsc::channel::<()>();
+        let work = slot.run(crate::blocking(move || Ok(finished.recv())));
+        assert!(futures_util::FutureExt::now_or_never(work).is_none());
+        drop(slot);
+        assert!(slots.is_full("web"));
+        drop(finish);
+        slots.acquire("web").await.unwrap();
+    }
 
     #[test]
     fn a_busy_namespace_leaves_slots_for_others() {

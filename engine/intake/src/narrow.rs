@@ -1,6 +1,8 @@
 //! Allows a request to run an object even if other documents contain errors, as long as the object
 //! does not use them.
 
+use std::collections::{BTreeSet, HashSet};
+
 use tenon_tekton::load::{
     Diagnostic, Document, Severity, Source, Span, WrittenObject, remove_objects, written_object,
 };
@@ -52,10 +54,11 @@ pub(super) fn omit_unused_documents(
     };
     let request = RunRequest { sources, run, ..request.clone() };
     let used = used_documents(&request, &rest);
+    let used_words: HashSet<&str> = used.iter().flat_map(|it| words(text_of(it))).collect();
     let is_needed = |found: &&Diagnostic| {
         let WrittenObject { kind, name } = identify(input, found);
         let is_run = kind.is_some_and(|kind| kind.ends_with("Run"));
-        !is_run && name.is_none_or(|name| used.iter().any(|document| contains(document, &name)))
+        !is_run && name.is_none_or(|name| words(&name).all(|word| used_words.contains(word)))
     };
     if used.is_empty() || errors.iter().any(is_needed) {
         return None;
@@ -82,13 +85,15 @@ fn find_run(all: &LoadedDocuments, index: usize, rest: &LoadedDocuments) -> Opti
 fn used_documents<'i>(request: &RunRequest, input: &'i LoadedDocuments) -> Vec<&'i Document> {
     let documents = &input.bundle.documents;
     let name = |document: &&Document| as_code::run_name(document).to_owned();
+    let is_wanted = |name: &String| request.task.as_ref() == Some(name);
+    let with_task = pipeline_tasks(&input.bundle, None).filter(|it| is_wanted(&it.task.name));
+    let with_task: BTreeSet<&str> = with_task.map(|candidate| candidate.name).collect();
     let is_selected = |document: &&Document| match (&request.pipeline, &request.task) {
         (Some(pipeline), _) => name(document) == *pipeline,
         (None, Some(task)) if input.bundle.find("Task", task).is_some() => {
             document.object.kind() == "Task" && name(document) == *task
         }
-        (None, Some(task)) => pipeline_tasks(&input.bundle, Some(&name(document)))
-            .any(|candidate| candidate.task.name == *task),
+        (None, Some(_)) => with_task.contains(&*name(document)),
         (None, None) => false,
     };
     let mut next: Vec<&Document> = match request.run {
@@ -97,9 +102,9 @@ fn used_documents<'i>(request: &RunRequest, input: &'i LoadedDocuments) -> Vec<&
         }
         None => documents.iter().filter(is_selected).collect(),
     };
-    let mut used: Vec<&Document> = Vec::new();
+    let (mut used, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some(document) = next.pop() {
-        if used.iter().any(|known| std::ptr::eq(*known, document)) {
+        if !seen.insert(std::ptr::from_ref(document)) {
             continue;
         }
         used.push(document);
@@ -124,15 +129,15 @@ fn identify(input: &LoadedDocuments, found: &Diagnostic) -> WrittenObject {
     }
 }
 
-/// Returns whether a document contains a name as a separate word.
-fn contains(document: &Document, name: &str) -> bool {
+fn text_of(document: &Document) -> &str {
     let span = document.root.span;
-    let text = document.source.text.get(span.start as usize..span.end as usize).unwrap_or_default();
+    document.source.text.get(span.start as usize..span.end as usize).unwrap_or_default()
+}
+
+/// Splits a text at the characters that cannot be part of an object's name.
+fn words(text: &str) -> impl Iterator<Item = &str> {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
-    text.match_indices(name).any(|(at, _)| {
-        !text[..at].ends_with(is_part_of_name)
-            && !text[at + name.len()..].starts_with(is_part_of_name)
-    })
+    text.split(move |c| !is_part_of_name(c)).filter(|word| !word.is_empty())
 }
 
 #[cfg(test)]

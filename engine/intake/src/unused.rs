@@ -17,6 +17,8 @@ pub struct UnusedArgument {
 
 /// Returns the params and workspaces of the request that none of the runs uses.
 pub fn unasked(request: &RunRequest, prepared: &[PreparedRun]) -> Vec<UnusedArgument> {
+    /// Maximum number of undeclared names to search in the whole run. Further names count as used.
+    const MAX_SEARCHES: usize = 30;
     if request.params.is_empty() && request.workspaces.is_empty() {
         return Vec::new();
     }
@@ -24,8 +26,13 @@ pub fn unasked(request: &RunRequest, prepared: &[PreparedRun]) -> Vec<UnusedArgu
         prepared.iter().map(|run| known_names(&run.submission)).collect()
     };
     let mut all: Vec<UnusedArgument> = Vec::new();
+    let mut searches = 0;
     let mut check_name = |runs: &[KnownNames], what: &str, name: &str, given: String| {
-        if runs.iter().any(|run| run.contains(name)) {
+        if searches >= MAX_SEARCHES || runs.iter().any(|run| run.declares(name)) {
+            return;
+        }
+        searches += 1;
+        if runs.iter().any(|run| run.mentions(name)) {
             return;
         }
         let declared: Vec<&str> =
@@ -89,10 +96,12 @@ struct KnownNames {
 }
 
 impl KnownNames {
-    fn contains(&self, name: &str) -> bool {
-        self.accepts_all
-            || self.declared.iter().any(|declared| declared == name)
-            || self.spec.as_ref().is_some_and(|spec| mentions(spec, self.prefixes, name))
+    fn declares(&self, name: &str) -> bool {
+        self.accepts_all || self.declared.iter().any(|declared| declared == name)
+    }
+
+    fn mentions(&self, name: &str) -> bool {
+        self.spec.as_ref().is_some_and(|spec| mentions(spec, self.prefixes, name))
     }
 }
 

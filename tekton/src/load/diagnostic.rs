@@ -194,14 +194,13 @@ impl Diagnostic {
     }
 }
 
-/// Converts findings to diagnostics. The error that Tekton would report comes first, and the rest
-/// are sorted by position.
-pub(super) fn sort_findings(mut found: Vec<Finding>, source: &Arc<Source>) -> Vec<Diagnostic> {
+/// Puts the error that Tekton would report first, and sorts the other findings by position.
+pub(super) fn sort_findings(mut found: Vec<Finding>) -> impl Iterator<Item = Finding> {
     let aborting = found.iter().position(|found| found.aborts);
     let first = aborting.or_else(|| found.iter().position(|found| !found.warning));
     let first = first.map(|at| found.remove(at));
     found.sort_by_key(|found| found.span.start);
-    first.into_iter().chain(found).map(|found| Diagnostic::from_decode(found, source)).collect()
+    first.into_iter().chain(found)
 }
 
 fn format_position(source: &Source, span: Span) -> String {

@@ -23,6 +23,7 @@ mod locate;
 mod node;
 mod other_systems;
 mod placeholders;
+mod problems;
 mod scalar;
 mod schema;
 mod secret;
@@ -38,6 +39,7 @@ use std::sync::Arc;
 
 use foreign_objects::IgnoredObjects;
 use placeholders::is_in_tekton_directory;
+use problems::Problems;
 use yaml_budget::YamlBudget;
 
 pub use bundle::Bundle;
@@ -135,22 +137,26 @@ pub fn load_filled(
         flags,
         value,
         is_pipelines_as_code: is_for_pipelines_as_code(sources),
-        loaded: LoadResult::default(),
+        bundle: Bundle::default(),
+        problems: Problems::default(),
         ignored: IgnoredObjects::default(),
         external_secrets: Vec::new(),
         budget: Budget::new(),
         yaml_budget: YamlBudget::for_files(),
     };
     for source in sources {
-        loader.load_source(&Arc::new(source.clone()));
+        if !loader.problems.is_full() {
+            loader.load_source(&Arc::new(source.clone()));
+        }
     }
     for placeholder in loader.external_secrets {
         // A Secret with the same name takes precedence.
-        let _ = loader.loaded.bundle.insert(placeholder);
+        let _ = loader.bundle.insert(placeholder);
     }
-    loader.loaded.diagnostics.extend(loader.ignored.into_warning());
-    loader.loaded.yaml_size = MAX_YAML_SIZE - loader.yaml_budget.bytes_left();
-    loader.loaded
+    let mut diagnostics = loader.problems.found;
+    diagnostics.extend(loader.ignored.into_warning());
+    let yaml_size = MAX_YAML_SIZE - loader.yaml_budget.bytes_left();
+    LoadResult { bundle: loader.bundle, diagnostics, yaml_size }
 }
 
 struct Loader<'a> {
@@ -159,7 +165,8 @@ struct Loader<'a> {
     /// True if the files are written for Pipelines-as-Code, which replaces placeholders such as
     /// `{{ revision }}`.
     is_pipelines_as_code: bool,
-    loaded: LoadResult,
+    bundle: Bundle,
+    problems: Problems,
     ignored: IgnoredObjects,
     /// The placeholder Secrets for the ExternalSecrets in the files.
     external_secrets: Vec<Document>,
@@ -192,12 +199,12 @@ impl Loader<'_> {
             {
                 self.ignored.add(kind, source, finding.span);
             }
-            _ => self.loaded.diagnostics.push(Diagnostic::from_yaml(finding, source)),
+            _ => self.problems.add_yaml_finding(finding, source),
         }
     }
 
     fn load_document(&mut self, source: &Arc<Source>, index: usize, mut root: Node) {
-        if root.is_null() || self.budget.is_exceeded() {
+        if root.is_null() || self.budget.is_exceeded() || self.problems.is_full() {
             return;
         }
         if external_secrets::is_external_secret(&root) {
@@ -212,7 +219,7 @@ impl Loader<'_> {
             return;
         }
         if let Some(found) = other_systems::check(&root) {
-            self.loaded.diagnostics.push(Diagnostic::from_decode(found, source));
+            self.problems.add_finding(found, source);
             return;
         }
         if !self.fill_placeholders(source, &mut root) {
@@ -221,8 +228,7 @@ impl Loader<'_> {
         let mut decoded = match kinds::decode(&root, &source.text) {
             Ok(decoded) => decoded,
             Err(found) => {
-                let found = Diagnostic::from_decode(found, source);
-                self.loaded.diagnostics.push(found);
+                self.problems.add_finding(found, source);
                 return;
             }
         };
@@ -238,7 +244,7 @@ impl Loader<'_> {
             let limit = budget::MAX_SIZE >> 20;
             let message = format!("the objects in the files exceed the size limit of {limit} MiB");
             let found = kinds::reject(codes::TOO_LARGE_EXPANSION, message, "", root.span);
-            self.loaded.diagnostics.push(Diagnostic::from_decode(found, source));
+            self.problems.add_finding(found, source);
             return;
         }
         // Pipelines-as-Code ignores unknown fields, so they are only warnings.
@@ -249,8 +255,10 @@ impl Loader<'_> {
         }
         decoded.found.extend(base64_values::check(&decoded.object, &root));
         let refused = decoded.found.iter().any(|found| !found.warning);
-        self.loaded.diagnostics.extend(diagnostic::sort_findings(decoded.found, source));
-        if refused {
+        for found in diagnostic::sort_findings(decoded.found) {
+            self.problems.add_finding(found, source);
+        }
+        if refused || self.problems.is_full() {
             return;
         }
         let mut object = decoded.object;
@@ -264,9 +272,8 @@ impl Loader<'_> {
             declared_api_version: decoded.api_version,
             v1beta1_fields: decoded.v1beta1_fields,
         };
-        if let Err((document, first)) = self.loaded.bundle.insert(document) {
-            let found = Diagnostic::duplicate(&document, first);
-            self.loaded.diagnostics.push(found);
+        if let Err((document, first)) = self.bundle.insert(document) {
+            self.problems.add(Diagnostic::duplicate(&document, first));
         }
     }
 
@@ -280,7 +287,7 @@ impl Loader<'_> {
                 declared_api_version: "v1".to_owned(),
                 v1beta1_fields: Vec::new(),
             }),
-            Err(found) => self.loaded.diagnostics.push(Diagnostic::from_decode(found, source)),
+            Err(found) => self.problems.add_finding(found, source),
         }
     }
 
@@ -297,8 +304,7 @@ impl Loader<'_> {
         });
         let found = open.into_findings(root);
         let is_template = found.iter().any(|found| !found.warning);
-        let found = found.into_iter().map(|found| Diagnostic::from_decode(found, source));
-        self.loaded.diagnostics.extend(found);
+        found.into_iter().for_each(|found| self.problems.add_finding(found, source));
         !is_template
     }
 }
@@ -386,11 +392,16 @@ impl Document {
         message: impl Into<String>,
         field_path: impl Into<String>,
     ) -> Diagnostic {
-        let path = field_path.into();
+        /// Longer messages are cut, because many of them can quote the same large value.
+        const MAX_MESSAGE_BYTES: usize = 16 << 10;
+        let (mut message, path) = (message.into(), field_path.into());
+        if message.len() > MAX_MESSAGE_BYTES {
+            message = format!("{}…", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]);
+        }
         Diagnostic {
             code,
             severity: Severity::Error,
-            message: message.into(),
+            message,
             span: self.locate(&path),
             path,
             details: String::new(),

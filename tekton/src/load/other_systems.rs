@@ -112,12 +112,14 @@ fn any(node: &Node, keys: &[&str]) -> bool {
 /// Recognises files that are not YAML, such as a Dockerfile, by their first line. Returns `None`
 /// for other files.
 pub fn describe_text(text: &str) -> Option<LikelyCause> {
+    /// Maximum number of leading lines to examine, because this is repeated for each error.
+    const MAX_LINES: usize = 500;
     const COMMENTS: [&str; 3] = ["//", "/*", "*"];
     let is_comment = |line: &str| {
         COMMENTS.iter().any(|mark| line.starts_with(mark))
             || line.starts_with('#') && !line.starts_with("#!")
     };
-    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let mut lines = text.trim_start_matches('\u{feff}').lines().take(MAX_LINES).map(str::trim);
     let line = lines.find(|line| !line.is_empty() && !is_comment(line))?;
     let begins = |beginnings: &[&str]| beginnings.iter().any(|it| line.starts_with(it));
     let (message, help) = if begins(&["pipeline {", "node {", "node(", "@Library", "#!groovy"]) {

@@ -20,6 +20,8 @@ const MASK: &str = "q~~~~";
 
 /// Maximum number of warnings about placeholders without a value in one document.
 const MAX_WARNINGS: usize = 100;
+/// Maximum number of characters of a param's name in each help text.
+const MAX_QUOTED_NAME: usize = 253;
 
 /// A YAML text in which each placeholder `{{ name }}` is temporarily replaced with a plain word of
 /// the same length, so that the YAML parser accepts the text.
@@ -70,7 +72,8 @@ impl<'t> MaskedText<'t> {
 }
 
 fn mask(length: usize) -> String {
-    format!("{MASK:~<length$}")
+    // `format!` would panic for a width above 65,535.
+    MASK.to_owned() + &"~".repeat(length.saturating_sub(MASK.len()))
 }
 
 /// Returns true if the placeholder's text is unaffected by YAML quoting and escaping rules.
@@ -378,7 +381,7 @@ impl<'t> MissingValues<'t> {
             };
             for found in self.found.iter_mut().filter(inside) {
                 let name = name.as_str().unwrap_or_default();
-                found.help = Some(format!("set the param with -p {name}=…"));
+                found.help = Some(format!("set the param with -p {name:.MAX_QUOTED_NAME$}=…"));
             }
         }
         self.found

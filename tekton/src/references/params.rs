@@ -2,6 +2,8 @@
 //!
 //! Tekton only reports these errors when the task starts.
 
+use std::collections::BTreeSet;
+
 use crate::codes;
 use crate::load::{Bundle, Diagnostic, Document, Severity};
 use crate::object::Object;
@@ -9,6 +11,8 @@ use crate::v1::{ParamSpec, PipelineSpec, PipelineTask};
 
 /// Maximum number of warnings, and of params in one warning.
 const MAX_LISTED: usize = 20;
+/// Maximum number of params of a Task or Pipeline that are checked. Each reference repeats the check.
+const MAX_CHECKED: usize = 500;
 
 /// Returns a warning for each task of a Pipeline that does not set a required param of the Task or
 /// Pipeline that it refers to.
@@ -67,9 +71,11 @@ fn check_task(
         Object::Pipeline(it) => &it.spec.params,
         _ => return None,
     };
+    let given = given_params(task);
     let missing: Vec<&str> = declared
         .iter()
-        .filter(|param| param.default.is_none() && !sets_param(task, &param.name))
+        .take(MAX_CHECKED)
+        .filter(|param| param.default.is_none() && !given.contains(&*param.name))
         .map(|param| &*param.name)
         .take(MAX_LISTED)
         .collect();
@@ -86,12 +92,12 @@ fn check_task(
     })
 }
 
-/// Returns true if a task of a Pipeline sets this param, directly or through its matrix.
-fn sets_param(task: &PipelineTask, name: &str) -> bool {
+/// Returns the names of the params that a task of a Pipeline sets, directly or through its matrix.
+fn given_params(task: &PipelineTask) -> BTreeSet<&str> {
     let of_matrix = task.matrix.iter().flat_map(|matrix| {
         matrix.params.iter().chain(matrix.include.iter().flat_map(|include| &include.params))
     });
-    task.params.iter().chain(of_matrix).any(|param| param.name == name)
+    task.params.iter().chain(of_matrix).map(|param| &*param.name).collect()
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ use crate::load::{Diagnostic, Document, Node, RelatedPosition, Span, Value, near
 
 /// Maximum number of validation errors that are shown for a document.
 const MAX_ERRORS: usize = 100;
+/// The number of validation errors after which the remaining documents are not validated.
+const MAX_TOTAL_ERRORS: usize = 1_000;
 /// Maximum number of additional source positions that are shown for a validation error.
 const MAX_POSITIONS: usize = 20;
 
@@ -32,6 +34,11 @@ pub fn check_within<'a>(
     let mut found = Vec::new();
     let documents: Vec<&Document> = documents.into_iter().collect();
     for document in &documents {
+        if found.len() >= MAX_TOTAL_ERRORS {
+            let message = format!("after {MAX_TOTAL_ERRORS} errors, the rest was not checked");
+            found.push(document.diagnostic(codes::VALIDATE_MORE, message, ""));
+            break;
+        }
         let errors = match validate_document_within(document, flags, budget) {
             Ok(errors) => errors,
             Err(exceeded) => {

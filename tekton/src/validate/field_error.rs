@@ -136,47 +136,61 @@ impl FieldError {
 
 /// Maximum number of errors in a list. An error in a `stepTemplate` is repeated for each step.
 const MAX_COLLECTED_ERRORS: usize = 10_000;
+/// Maximum size of the texts in a list of errors, in bytes. Many errors can quote one large value.
+const MAX_COLLECTED_BYTES: usize = 8 << 20;
 
 /// A list of validation errors. It allocates no memory while it is empty.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FieldErrors(Vec<FieldError>);
+pub(crate) struct FieldErrors {
+    list: Vec<FieldError>,
+    /// The size of the errors when they were created. Parent fields add little to their paths.
+    bytes: usize,
+}
 
 impl From<FieldError> for FieldErrors {
     fn from(error: FieldError) -> Self {
-        FieldErrors(vec![error])
+        let FieldError { message, paths, details, place, subject, help, .. } = &error;
+        let texts = [message, details, subject].into_iter().chain(paths).chain(place).chain(help);
+        FieldErrors { bytes: texts.map(String::len).sum(), list: vec![error] }
     }
 }
 
 impl From<Option<FieldError>> for FieldErrors {
     fn from(error: Option<FieldError>) -> Self {
-        FieldErrors(error.into_iter().collect())
+        error.map(FieldErrors::from).unwrap_or_default()
     }
 }
 
 impl FieldErrors {
     /// Appends errors to the list.
     pub(crate) fn also(&mut self, errors: impl Into<FieldErrors>) {
-        if self.0.len() > MAX_COLLECTED_ERRORS {
+        if self.list.len() > MAX_COLLECTED_ERRORS || self.bytes > MAX_COLLECTED_BYTES {
             return;
         }
-        self.0.append(&mut errors.into().0);
-        if self.0.len() > MAX_COLLECTED_ERRORS {
-            self.0.truncate(MAX_COLLECTED_ERRORS);
+        let mut added = errors.into();
+        self.list.append(&mut added.list);
+        self.bytes += added.bytes;
+        if self.list.len() > MAX_COLLECTED_ERRORS {
+            self.list.truncate(MAX_COLLECTED_ERRORS);
             let message =
                 format!("the validation stops at the limit of {MAX_COLLECTED_ERRORS} errors");
-            self.0.push(FieldError::about(message, []));
+            self.list.push(FieldError::about(message, []));
+        } else if self.bytes > MAX_COLLECTED_BYTES {
+            let limit = MAX_COLLECTED_BYTES >> 20;
+            let message = format!("the validation stops at the limit of {limit} MiB of errors");
+            self.list.push(FieldError::about(message, []));
         }
     }
 
     /// Returns true if there are no errors.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.list.is_empty()
     }
 
     /// Puts the name of the parent field in front of the paths of all errors, such as `spec` before
     /// `steps`.
     pub(crate) fn via_field(mut self, field: &str) -> Self {
-        for error in &mut self.0 {
+        for error in &mut self.list {
             for path in error.paths.iter_mut().chain(&mut error.place) {
                 *path = join(field, path);
             }
@@ -187,7 +201,7 @@ impl FieldErrors {
     /// Sets the field to highlight for each error that does not have one yet. `place` maps the
     /// error's first path to that field.
     pub(crate) fn with_default_place(mut self, place: impl Fn(&str) -> String) -> Self {
-        for error in self.0.iter_mut().filter(|error| error.place.is_none()) {
+        for error in self.list.iter_mut().filter(|error| error.place.is_none()) {
             error.place = Some(place(error.paths.first().map_or("", String::as_str)));
         }
         self
@@ -218,7 +232,7 @@ impl FieldErrors {
     /// their paths are sorted.
     pub(crate) fn into_merged(self) -> Vec<FieldError> {
         let mut by_text: BTreeMap<(String, String), FieldError> = BTreeMap::new();
-        for mut error in self.0 {
+        for mut error in self.list {
             let text = (error.message.clone(), error.details.clone());
             if let Some(known) = by_text.get_mut(&text) {
                 known.paths.append(&mut error.paths);
@@ -253,6 +267,14 @@ fn join(prefix: &str, path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_that_quote_a_large_value_stop_at_a_total_size() {
+        let mut errors = FieldErrors::default();
+        (0..100).for_each(|_| errors.also(FieldError::missing("x".repeat(1 << 20))));
+        assert_eq!(errors.list.len(), 9);
+        assert!(errors.list[8].message.contains("8 MiB"));
+    }
 
     #[test]
     fn paths_are_joined_like_in_knative() {

@@ -1,7 +1,7 @@
 //! Validates the matrix of PipelineTasks: its size, its names, and how other tasks use the results
 //! of a task with a matrix.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::Context;
 use super::field_error::{FieldError, FieldErrors};
@@ -124,32 +124,29 @@ fn check_consumers(tasks: &[PipelineTask]) -> FieldErrors {
             return errors;
         }
     }
-    let mut errors = FieldErrors::default();
-    for (producer, result) in used {
-        errors.also(check_is_string(&by_name, producer, &result));
-    }
-    errors
+    check_are_strings(&by_name, &used)
 }
 
-fn check_is_string(
+/// Checks the types of the results in `used`, each of which is paired with its matrix task.
+fn check_are_strings(
     by_name: &HashMap<&str, &PipelineTask>,
-    producer: &PipelineTask,
-    result: &str,
+    used: &[(&PipelineTask, String)],
 ) -> FieldErrors {
-    // As in Tekton, the name in a `taskRef` is treated as the name of a PipelineTask, so the types
-    // of referenced Tasks are usually not checked.
-    let specified = match &producer.task_ref {
-        Some(reference) => by_name.get(reference.name.as_str()).copied(),
-        None => Some(producer),
-    };
-    let results = specified
-        .and_then(|task| task.task_spec.as_ref())
-        .map_or(&[][..], |embedded| &embedded.task_spec.results);
+    let mut results_by_task: BTreeMap<&str, HashSet<&str>> = BTreeMap::new();
+    for (producer, result) in used {
+        // As in Tekton, the name in a `taskRef` is treated as the name of a PipelineTask, so the
+        // types of referenced Tasks are usually not checked.
+        let task = producer.task_ref.as_ref().map_or(&producer.name, |reference| &reference.name);
+        results_by_task.entry(task).or_default().insert(result);
+    }
     let mut errors = FieldErrors::default();
-    for declared in results.iter().filter(|declared| declared.name == result) {
-        if declared.r#type != "string" {
-            let given = &declared.r#type;
-            errors.also(FieldError::invalid(format!("Matrixed PipelineTasks emitting results must have an underlying type string, but result {result} has type {given} in pipelineTask"), ""));
+    for (task, used) in results_by_task {
+        let embedded = by_name.get(task).and_then(|task| task.task_spec.as_ref());
+        for declared in embedded.iter().flat_map(|embedded| &embedded.task_spec.results) {
+            let (result, given) = (&declared.name, &declared.r#type);
+            if given != "string" && used.contains(result.as_str()) {
+                errors.also(FieldError::invalid(format!("Matrixed PipelineTasks emitting results must have an underlying type string, but result {result} has type {given} in pipelineTask"), ""));
+            }
         }
     }
     errors

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::Context;
-use super::field_error::{FieldError, FieldErrors};
+use super::field_error::{FieldError, FieldErrors, MAX_KEY_LENGTH};
 use super::text::list;
 use super::variables::{PARAMS, VariablePrefix, find_prohibited_whole, find_unknown, references};
 use crate::v1::{Param, ParamSpec, ParamValue, PropertySpec};
@@ -62,6 +62,7 @@ impl<'a> ParamScope<'a> {
     pub(crate) fn check_objects_have_properties(&self) -> FieldErrors {
         let mut errors = FieldErrors::default();
         for name in &self.bare_objects {
+            let name = &name[..name.floor_char_boundary(MAX_KEY_LENGTH)];
             errors.also(FieldError::missing(format!("{name}.properties")));
         }
         errors

@@ -4,6 +4,7 @@
 //! Fields without a validation rule are not merged.
 
 use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
 
 use super::Version;
 use crate::k8s::{EnvVar, VolumeMount};
@@ -92,8 +93,12 @@ fn merge_lists<T: Clone>(
     key: impl Fn(&T) -> &String,
     combine: impl Fn(&T, &T) -> T,
 ) -> Vec<T> {
-    let place = |item: &T| template.iter().position(|other| key(other) == key(item));
-    let is_own = |item: &T| step.iter().any(|other| key(other) == key(item));
+    // The first item with a key wins, so it is inserted last.
+    let places: HashMap<&String, usize> =
+        template.iter().enumerate().rev().map(|(at, item)| (key(item), at)).collect();
+    let own_keys: HashSet<&String> = step.iter().map(&key).collect();
+    let place = |item: &T| places.get(key(item)).copied();
+    let is_own = |item: &T| own_keys.contains(key(item));
     let mut inherited = template.iter().enumerate().filter(|(_, item)| !is_own(item)).peekable();
     let mut merged = Vec::with_capacity(template.len() + step.len());
     for item in step {

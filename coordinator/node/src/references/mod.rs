@@ -78,7 +78,7 @@ impl Handle {
         let handle = self.clone();
         let read_namespace = move || Ok(handle.get_run(run)?.map(|run| run.namespace));
         let Some(namespace) = blocking(read_namespace).await? else { return Ok(None) };
-        let _slot = self.shared.reference_slots.acquire(&namespace).await?;
+        let slot = self.shared.reference_slots.acquire(&namespace).await?;
         if !self.is_resolving(run).await {
             return Ok(None);
         }
@@ -92,7 +92,7 @@ impl Handle {
         let outcome = match draft {
             Some(draft) => tokio::select! {
                 () = cancellation => return Ok(None),
-                outcome = self.complete_run(*draft, run, &namespace) => outcome,
+                outcome = slot.run(self.complete_run(*draft, run, &namespace)) => outcome,
             },
             None => Err(Fault::internal("the stored documents of the run are missing")),
         };

@@ -26,6 +26,40 @@ fn repeating_run(uses: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_errors_about_a_request_stay_small() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let submit = async |name: String| {
+        let run =
+            "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {generateName: a}, spec: {}}";
+        let text = format!("apiVersion: v1\nkind: List\nitems: [{}]", vec![run; 2_000].join(","));
+        node.post("/v1/runs", json!({"files": [{"name": name, "text": text}]})).await
+    };
+    assert_eq!(submit("x".repeat(5_000)).await.fault(), (413, "too-large/manifest".to_owned()));
+    let refused = submit("runs.yaml".to_owned()).await;
+    assert!(refused.text().contains("1001 errors"), "{:.500}", refused.text());
+    assert_eq!(refused.text().matches("runs.yaml").count(), tenon_fault::MAX_DETAILS);
+    node.stop().await;
+}
+
+#[test]
+fn many_objects_that_quote_one_large_name_cause_few_and_short_diagnostics() {
+    let builtin = |name: &str, kind: &str, spec| json!({"name": name, "taskSpec": {"apiVersion": "tenon.dev/v1", "kind": kind, "spec": spec}});
+    let object = |kind: &str, name: &str, spec| json!({"apiVersion": "tekton.dev/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let mut tasks = vec![builtin(&"a".repeat(100_000), "Approval", json!({"deadline": "100h"}))];
+    tasks
+        .extend((0..300).map(|n| builtin(&format!("t{n}"), "Run", json!({"params": vec![1; 50]}))));
+    let mut items = vec![object("Pipeline", "p", json!({"tasks": tasks}))];
+    let run = |n| object("PipelineRun", &format!("r{n}"), json!({"pipelineRef": {"name": "p"}}));
+    items.extend((0..500).map(run));
+    let text = json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string().into();
+
+    let source = tenon_tekton::load::Source { name: "a.json".to_owned(), text };
+    let found = tenon_intake::check(&[source], &Default::default()).diagnostics;
+    assert!((1_000..1_300).contains(&found.len()), "{}", found.len());
+    assert!(found.iter().all(|it| it.message.len() < 17_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_grows_too_much_is_refused_or_fails_alone() {
     let mut node = cluster_with(1, with_key).await.remove(0);
     let refused = node.post("/v1/runs", json!({"manifest": repeating_run(20_000)})).await;

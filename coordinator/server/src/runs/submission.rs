@@ -16,6 +16,8 @@ use tenon_tekton::load::Source;
 use super::resolved;
 use crate::access::now;
 
+/// The maximum length of the name of a submitted file, as for a path on Linux.
+const MAX_FILE_NAME_BYTES: usize = 4096;
 /// The prefixes of the idempotency keys with which coordinators start runs themselves.
 const COORDINATOR_KEY_PREFIXES: [&str; 3] = ["repository-", "schedule-", "task-"];
 
@@ -57,6 +59,10 @@ pub fn prepare_run(
             .push(Source { name: "manifest".to_owned(), text: request.manifest.as_str().into() });
     }
     for file in &request.files {
+        if file.name.len() > MAX_FILE_NAME_BYTES {
+            let message = format!("a file name exceeds the limit of {MAX_FILE_NAME_BYTES} bytes");
+            return Err(Fault::new(codes::TOO_LARGE_MANIFEST, message).field("files"));
+        }
         sources.push(Source { name: file.name.clone(), text: file.text.as_str().into() });
     }
     let resolved = request.resolved.iter().cloned().map(resolved::parse);
@@ -104,7 +110,9 @@ pub fn prepare_run(
     let mut random = || ulid::Ulid::new().random() as u64;
     let mut warnings = Vec::new();
     let mut remark = |remark: RequestNotice| {
-        if let RequestNotice::Warning(warning) = remark {
+        if let RequestNotice::Warning(warning) = remark
+            && warnings.len() < tenon_fault::MAX_DETAILS
+        {
             warnings.push(tenon_fault::detail(&warning));
         }
     };

@@ -222,6 +222,8 @@ impl Scheduler {
     /// Explains to users why these attempts are waiting for an agent. Attempts that are not in the
     /// queue are ignored.
     pub fn explain(&self, attempts: &[AttemptId]) -> Vec<WaitExplanation> {
+        /// Longer explanations are cut. They quote the task's node selector, which has no size limit.
+        const MAX_EXPLANATION_BYTES: usize = 2 << 10;
         let mut known: BTreeMap<&Arc<Requirements>, (String, bool)> = BTreeMap::new();
         let (mut explanations, mut blockers) = (Vec::new(), BTreeMap::new());
         for attempt in attempts {
@@ -237,7 +239,9 @@ impl Scheduler {
                     let holder = holder.filter(|holder| *holder != attempt);
                     (agent, holder)
                 });
-                messages::explain(agents, &requirements, seat)
+                let (mut message, could_fit) = messages::explain(agents, &requirements, seat);
+                message.truncate(message.floor_char_boundary(MAX_EXPLANATION_BYTES));
+                (message, could_fit)
             };
             let (message, could_fit) =
                 known.entry(&waiting.requirements).or_insert_with(explain).clone();

@@ -1,6 +1,9 @@
 //! The path from the root of a document to a value. It is a linked list on the stack, which is only
 //! converted to text for an error message.
 
+/// Maximum length of a key in the text of a path, which is copied into each error.
+const MAX_KEY_BYTES: usize = 512;
+
 /// The path to a value in a document, such as `spec.steps[0].image`, stored as a linked list of
 /// segments.
 pub(super) enum Path<'p> {
@@ -23,7 +26,7 @@ impl Path<'_> {
                 if !text.is_empty() {
                     text.push('.');
                 }
-                text.push_str(name);
+                text.push_str(&name[..name.floor_char_boundary(MAX_KEY_BYTES)]);
                 text
             }
             Path::Index(parent, index) => format!("{}[{index}]", parent.path_text()),
