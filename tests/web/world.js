@@ -263,7 +263,11 @@ async function describeOpenPages() {
 
 /** Opens a URL. Chromium aborts requests when the network of this machine changes, so this may reload the page. */
 export async function loadPage(page, url) {
-  await page.goto(url);
+  const goTo = (retries) => page.goto(url).catch((error) => {
+    if (retries === 0 || !error.message.includes('ERR_NETWORK_CHANGED')) throw error;
+    return goTo(retries - 1);
+  });
+  await goTo(5);
   const isRendered = () => page.evaluate(() => Boolean(document.querySelector('#page > main')) || !document.querySelector('#page'));
   for (let tries = 0; tries < 5 && !await isRendered(); tries += 1) {
     await page.locator('#page > main').waitFor({ state: 'attached', timeout: 3000 }).catch(() => page.reload());
