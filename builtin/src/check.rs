@@ -18,7 +18,7 @@ use crate::fields::{FieldError, TaskFields, has_variables};
 use crate::wait::WaitOptions;
 
 const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
-/// The number of errors after which the remaining tasks are not checked.
+/// The check skips the remaining tasks after it has found this many errors.
 const MAX_ERRORS: usize = 1_000;
 
 /// Returns the errors and warnings about all built-in tasks of the documents.

@@ -59,8 +59,8 @@ pub struct SharedClaim {
     /// Set if the files are lost, until they return or a task has written new ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<LostFiles>,
-    /// One of the repositories whose main branch reserves the claim. Manual runs then get a private
-    /// copy.
+    /// A repository whose main branch has reserved the claim; there can be others. While this is
+    /// set, manual runs get a private copy of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_by: Option<String>,
     /// The decision of each repository whose main branch has used the claim.

@@ -102,8 +102,9 @@ impl WaitExecutor {
     }
 }
 
-/// Checks a file in a workspace. `directory` had no links in its path when the run started, but a
-/// step with access to a parent can replace it at any time.
+/// Checks whether a file in the workspace `directory` exists and has the expected content.
+///
+/// The workspace is opened without following links, because a step could replace it with one.
 fn check_file(directory: &Path, path: &Path, content: &ContentCondition) -> CheckResult {
     let shown = path.display();
     let file = match ConfinedDir::open_without_links(directory).and_then(|root| root.find(path)) {

@@ -134,7 +134,7 @@ fn text_of(document: &Document) -> &str {
     document.source.text.get(span.start as usize..span.end as usize).unwrap_or_default()
 }
 
-/// Splits a text at the characters that cannot be part of an object's name.
+/// Returns the words of a text that could be names of objects, such as `build-app`.
 fn words(text: &str) -> impl Iterator<Item = &str> {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
     text.split(move |c| !is_part_of_name(c)).filter(|word| !word.is_empty())

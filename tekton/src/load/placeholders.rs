@@ -20,7 +20,7 @@ const MASK: &str = "q~~~~";
 
 /// Maximum number of warnings about placeholders without a value in one document.
 const MAX_WARNINGS: usize = 100;
-/// Maximum number of characters of a param's name in each help text.
+/// A help text quotes at most this many characters of a param's name.
 const MAX_QUOTED_NAME: usize = 253;
 
 /// A YAML text in which each placeholder `{{ name }}` is temporarily replaced with a plain word of

@@ -1,4 +1,4 @@
-//! Collects the errors and warnings of all files of one [`super::load`], and limits their number.
+//! Collects the errors and warnings that occur while files are loaded, and limits their number.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use super::yaml::YamlFinding;
 use super::{Diagnostic, Source, Span, kinds};
 use crate::codes;
 
-/// The maximum number of errors and warnings in all files.
+/// Loading stops with an error if the files together have more errors and warnings than this.
 const MAX_PROBLEMS: usize = 10_000;
 /// The maximum number of bytes that are searched for the causes of errors. Each search counts as the
 /// size of its file.

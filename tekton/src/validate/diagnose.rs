@@ -11,7 +11,7 @@ use crate::load::{Diagnostic, Document, Node, RelatedPosition, Span, Value, near
 
 /// Maximum number of validation errors that are shown for a document.
 const MAX_ERRORS: usize = 100;
-/// The number of validation errors after which the remaining documents are not validated.
+/// Validation skips the remaining documents after it has found this many errors.
 const MAX_TOTAL_ERRORS: usize = 1_000;
 /// Maximum number of additional source positions that are shown for a validation error.
 const MAX_POSITIONS: usize = 20;

@@ -69,7 +69,7 @@ pub fn bound_directories(workspaces: &[String]) -> Vec<PathBuf> {
 /// Fails if a file with Secrets or ConfigMaps was read through a link that leaves the project. The
 /// author of a clone could use such a link to pass the user's private data to a step.
 ///
-/// Other objects are allowed, because tools such as Bazel and Nix put pipelines behind links.
+/// Pipelines and Tasks may be behind such a link, because Bazel and Nix link to their output files.
 fn reject_linked_data(source: &Source, bound: &[PathBuf]) -> Result<(), Failure> {
     let path = Path::new(&source.name);
     let Some(target) = target_outside_project(path, bound) else { return Ok(()) };

@@ -16,7 +16,7 @@ use tenon_tekton::load::Source;
 use super::resolved;
 use crate::access::now;
 
-/// The maximum length of the name of a submitted file, as for a path on Linux.
+/// The maximum length of a submitted file's name, in bytes. Linux has the same limit for paths.
 const MAX_FILE_NAME_BYTES: usize = 4096;
 /// The prefixes of the idempotency keys with which coordinators start runs themselves.
 const COORDINATOR_KEY_PREFIXES: [&str; 3] = ["repository-", "schedule-", "task-"];
