@@ -12,6 +12,7 @@ use super::ConfigFile;
 use super::project_trust::{LinkedPath, examine_project};
 use crate::codes;
 use crate::exit::{Exit, Failure};
+use crate::input::ResolvedPath;
 use crate::input::project_config::path_in_value;
 
 /// Commands that operate a machine. Their working directory is not a project.
@@ -51,11 +52,12 @@ pub fn check_linked_paths(
     let options = || command.get_arguments().chain(globals.get_arguments());
     let workspace = options().find(|option| option.get_long() == Some("workspace"));
     let bound = workspace.map(|option| paths_of(option, matches)).unwrap_or_default();
-    let bound: Vec<PathBuf> = bound.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let bound: Vec<PathBuf> = bound.iter().map(|path| ResolvedPath::pinned(path).real).collect();
     for option in options() {
         let Some(name) = option.get_long().filter(|name| is_checked(name)) else { continue };
         for path in paths_of(option, matches) {
-            if let Some(link) = LinkedPath::find(path, &bound)
+            let target = ResolvedPath::pinned(&path).target_outside_project(&bound);
+            if let Some(link) = target.map(|target| LinkedPath { path, target })
                 && !trust.as_ref().is_some_and(|trust| trust.covers(name, &link))
             {
                 return Err(link_failure(&link.path, &link.target, name));

@@ -26,7 +26,7 @@ use crate::args::TrustProjectArgs;
 use crate::exit::{Exit, Failure};
 use crate::input::confirmation::confirm;
 use crate::input::project_config::path_in_value;
-use crate::input::{ProjectDirectory, target_outside_project};
+use crate::input::{ProjectDirectory, ResolvedPath};
 use crate::{codes, terminal};
 
 /// The commands that connect to no cluster and change no stored runs. They ignore untrusted global
@@ -67,8 +67,9 @@ pub struct LinkedPath {
 
 impl LinkedPath {
     /// Resolves `path` if it leaves a project, or one of the directories in `bound`, through a link.
-    pub fn find(path: PathBuf, bound: &[PathBuf]) -> Option<LinkedPath> {
-        target_outside_project(&path, bound).map(|target| LinkedPath { path, target })
+    fn find(path: PathBuf, bound: &[PathBuf]) -> Option<LinkedPath> {
+        let target = ResolvedPath::current(&path).target_outside_project(bound)?;
+        Some(LinkedPath { path, target })
     }
 }
 

@@ -48,7 +48,12 @@ impl ProjectDirectory {
     /// Resolves the links in an existing path, and returns it relative to the root. Fails if it is
     /// outside the project.
     pub fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        match path.canonicalize()?.strip_prefix(&self.root) {
+        self.relative_path(&path.canonicalize()?)
+    }
+
+    /// Makes an absolute path without links relative to the root. Fails if it is outside.
+    pub fn relative_path(&self, real: &Path) -> io::Result<PathBuf> {
+        match real.strip_prefix(&self.root) {
             Ok(relative) => Ok(relative.to_owned()),
             Err(_) => Err(io::Error::other(format!(
                 "the path leads out of the project [{}]",
@@ -144,7 +149,7 @@ impl ProjectDirectory {
 
 /// Returns the root of the repository, project or working directory that contains a directory.
 /// `directory` must be an absolute path without links.
-fn find_root(directory: &Path) -> Option<PathBuf> {
+pub(super) fn find_root(directory: &Path) -> Option<PathBuf> {
     let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
     let is_repository =
         |parent: &&Path| REPOSITORY_ENTRIES.iter().any(|name| parent.join(name).exists());
@@ -157,59 +162,6 @@ fn find_root(directory: &Path) -> Option<PathBuf> {
         [directory.ancestors().find(is_repository), project.marked_root(), current.as_deref()];
     let mut roots = roots.into_iter().flatten();
     roots.find(|root| root.parent().is_some() && home.as_deref() != Some(root)).map(Path::to_owned)
-}
-
-/// Returns the target of a path if it passes through a link that is in a project and leads out of
-/// it. A step or the author of a cloned repository could have made such a link.
-///
-/// The real paths in `workspaces` count as projects too, because steps can remove the entries that
-/// mark a project. If several projects contain a link, it must stay inside the innermost one.
-pub fn target_outside_project(path: &Path, workspaces: &[PathBuf]) -> Option<PathBuf> {
-    let project_of = |link: &Path| {
-        let directory = link.parent()?.canonicalize().ok()?;
-        let roots = workspaces.iter().filter(|root| directory.starts_with(root)).cloned();
-        ProjectDirectory::open(&roots.chain(find_root(&directory)).max()?).ok()
-    };
-    let mut links = find_links(&std::path::absolute(path).ok()?).into_iter();
-    let link =
-        links.find(|link| project_of(link).is_some_and(|project| !project.contains(link)))?;
-    let target = path.canonicalize().or_else(|_| link.canonicalize()).or_else(|_| link.read_link());
-    Some(target.unwrap_or(link))
-}
-
-/// Returns the links in an absolute path, and those in their targets.
-fn find_links(path: &Path) -> Vec<PathBuf> {
-    /// Linux refuses a path that passes through more links.
-    const MAX_LINKS: usize = 40;
-    let links_in = |path: &Path| {
-        let path = skip_missing_directories(path);
-        path.ancestors().filter(|part| part.is_symlink()).map(Path::to_owned).collect::<Vec<_>>()
-    };
-    let mut links = links_in(path);
-    for position in 0..MAX_LINKS {
-        let Some(link) = links.get(position) else { break };
-        let Ok(target) = link.read_link() else { continue };
-        for next in links_in(&link.with_file_name(target)) {
-            if !links.contains(&next) {
-                links.push(next);
-            }
-        }
-    }
-    links
-}
-
-/// Removes what would hide a link in a path: a slash at its end, and `name/..` if `name` does not
-/// exist yet.
-fn skip_missing_directories(path: &Path) -> PathBuf {
-    let mut visited = PathBuf::new();
-    for part in path.components() {
-        if part == Component::ParentDir && visited.symlink_metadata().is_err() {
-            visited.pop();
-        } else {
-            visited.push(part);
-        }
-    }
-    visited
 }
 
 /// Returns whether a path is a named pipe, a socket or a device. Reading these can block forever.

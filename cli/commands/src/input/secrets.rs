@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
@@ -106,7 +105,8 @@ fn create_secrets<'t>(
             }
             ValueSource::File(path) => {
                 let path = &*super::expand_home(path);
-                let value = File::open(path).and_then(|file| read_limited(file, MAX_INPUT_BYTES));
+                let file = super::open_selected(Path::new(path));
+                let value = file.and_then(|file| read_limited(file, MAX_INPUT_BYTES));
                 let value = value.map_err(|error| {
                     Failure::new(Exit::Usage, format!("{shown}: cannot read {path}: {error}"))
                 })?;

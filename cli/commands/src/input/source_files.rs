@@ -1,7 +1,7 @@
 //! Reads the pipeline files from paths, directories or stdin.
 
 use std::collections::HashSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, holds_objects, load};
 
 use super::secrets::is_secret_flag;
-use super::{ProjectDirectory, default_paths, expand_home, read_limited, target_outside_project};
+use super::{ProjectDirectory, ResolvedPath, default_paths, expand_home, read_limited};
 use crate::config::link_failure;
 use crate::exit::{Exit, Failure};
 use crate::{codes, input, terminal};
@@ -49,10 +49,10 @@ pub fn read_sources_of_run(paths: &[PathBuf], bound: &[PathBuf]) -> Result<Vec<S
                 "download it first: curl -fsSL {} | tenon COMMAND -f -",
                 path.display()
             )));
+        } else if path.is_dir() {
+            sources.extend(read_directory(path, bound)?);
         } else {
-            let found = if path.is_dir() { read_directory(path)? } else { vec![read_file(path)?] };
-            found.iter().try_for_each(|source| reject_linked_data(source, bound))?;
-            sources.extend(found);
+            sources.push(read_file(path, bound)?);
         }
     }
     Ok(sources)
@@ -62,28 +62,31 @@ pub fn read_sources_of_run(paths: &[PathBuf], bound: &[PathBuf]) -> Result<Vec<S
 pub fn bound_directories(workspaces: &[String]) -> Vec<PathBuf> {
     let sources = workspaces.iter().filter_map(|workspace| Some(workspace.split_once('=')?.1));
     let directories = sources.filter(|source| tenon_intake::is_directory(source));
-    let real_path = |source| Path::new(tenon_intake::directory(source).0).canonicalize().ok();
-    directories.filter_map(real_path).collect()
+    let paths = directories.map(|source| Path::new(tenon_intake::directory(source).0));
+    paths.map(|path| ResolvedPath::pinned(path).real).collect()
 }
 
 /// Fails if a file with Secrets or ConfigMaps was read through a link that leaves the project. The
 /// author of a clone could use such a link to pass the user's private data to a step.
 ///
 /// Pipelines and Tasks may be behind such a link, because Bazel and Nix link to their output files.
-fn reject_linked_data(source: &Source, bound: &[PathBuf]) -> Result<(), Failure> {
-    let path = Path::new(&source.name);
-    let Some(target) = target_outside_project(path, bound) else { return Ok(()) };
-    let objects = load(std::slice::from_ref(source), &FeatureFlags::default()).bundle;
+fn reject_linked_data(path: &Path, source: &Source, bound: &[PathBuf]) -> Result<(), Failure> {
+    let Some(target) = ResolvedPath::pinned(path).target_outside_project(bound) else {
+        return Ok(());
+    };
+    let loaded = load(std::slice::from_ref(source), &FeatureFlags::default());
     let has_data =
-        ["Secret", "ConfigMap"].iter().any(|kind| objects.of_kind(kind).next().is_some());
-    if has_data { Err(link_failure(path, &target, "file")) } else { Ok(()) }
+        ["Secret", "ConfigMap"].iter().any(|kind| loaded.bundle.of_kind(kind).next().is_some());
+    let is_incomplete =
+        loaded.diagnostics.iter().any(|found| found.code == tenon_tekton::codes::YAML_LIMIT);
+    if has_data || is_incomplete { Err(link_failure(path, &target, "file")) } else { Ok(()) }
 }
 
 /// Reads all files in a directory that contain Tekton objects.
-fn read_directory(dir: &Path) -> Result<Vec<Source>, Failure> {
+fn read_directory(dir: &Path, bound: &[PathBuf]) -> Result<Vec<Source>, Failure> {
     // Fails if the top directory itself is unreadable. Unreadable files inside it are only skipped.
     fs::read_dir(dir).map_err(|error| cannot_read(dir, &error))?;
-    let mut found = DirectoryContent::default();
+    let mut found = DirectoryContent { bound, ..DirectoryContent::default() };
     let project = ProjectDirectory::containing(dir).map_err(|error| cannot_read(dir, &error))?;
     found.read_dir(&project, dir);
     let DirectoryContent { sources, unread, fault, .. } = found;
@@ -149,7 +152,9 @@ pub(super) fn contains_text(path: &Path, text: &str) -> bool {
 
 /// The files that were found in a directory and its subdirectories.
 #[derive(Default)]
-struct DirectoryContent {
+struct DirectoryContent<'a> {
+    /// The real paths of the workspace directories.
+    bound: &'a [PathBuf],
     seen: HashSet<PathBuf>,
     sources: Vec<Source>,
     /// The names of files that cannot be read, each with the reason.
@@ -159,7 +164,7 @@ struct DirectoryContent {
     fault: Option<Failure>,
 }
 
-impl DirectoryContent {
+impl DirectoryContent<'_> {
     /// Reads the files of a directory and its subdirectories in alphabetical order, except hidden
     /// files. If links lead to the same directory several times, it is only read once. Links that
     /// lead out of the project are skipped.
@@ -190,13 +195,17 @@ impl DirectoryContent {
     /// only an error if the file appears to contain Tekton objects.
     fn read_file(&mut self, project: &ProjectDirectory, path: &Path) {
         let name = path.display().to_string();
-        let bytes =
-            match project.open_file(path).and_then(|file| read_limited(file, MAX_FILE_BYTES)) {
-                Ok(bytes) => bytes,
-                Err(error) => return self.unread.push(format!("{name} ({error})")),
-            };
+        let relative = project.relative_path(&ResolvedPath::pinned(path).real);
+        let file = relative.and_then(|relative| project.open_without_links(&relative));
+        let bytes = match file.and_then(|file| read_limited(file, MAX_FILE_BYTES)) {
+            Ok(bytes) => bytes,
+            Err(error) => return self.unread.push(format!("{name} ({error})")),
+        };
         match Source::from_bytes(&name, &bytes) {
-            Ok(source) => self.sources.push(source),
+            Ok(source) => match reject_linked_data(path, &source, self.bound) {
+                Ok(()) => self.sources.push(source),
+                Err(fault) => _ = self.fault.get_or_insert(fault),
+            },
             Err(fault) if holds_objects(&String::from_utf8_lossy(&bytes)) => {
                 self.fault.get_or_insert_with(|| input::diagnostics_failure(&[*fault]));
             }
@@ -205,9 +214,11 @@ impl DirectoryContent {
     }
 }
 
-fn read_file(path: &Path) -> Result<Source, Failure> {
-    let file = File::open(path).map_err(|error| cannot_read(path, &error))?;
-    read_from(&path.display().to_string(), file)
+fn read_file(path: &Path, bound: &[PathBuf]) -> Result<Source, Failure> {
+    let file = ResolvedPath::pinned(path).open().map_err(|error| cannot_read(path, &error))?;
+    let source = read_from(&path.display().to_string(), file)?;
+    reject_linked_data(path, &source, bound)?;
+    Ok(source)
 }
 
 fn read_from(name: &str, input: impl Read) -> Result<Source, Failure> {

@@ -6,21 +6,24 @@ use std::path::{Path, PathBuf};
 
 use tenon_reporter::pretty::escape_controls;
 
+use super::ResolvedPath;
 use crate::codes;
 use crate::exit::{Exit, Failure};
 
 /// Returns the path to store for a file that was just read.
 pub fn path_to_store(path: &Path) -> PathBuf {
+    let real = ResolvedPath::pinned(path).real;
     // A pipe from the shell has no real path.
-    path.canonicalize().or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned())
+    if real.starts_with("/proc") { std::path::absolute(path).unwrap_or(real) } else { real }
 }
 
 /// Fails if a stored path now passes through a link. `option` is the flag with which the user can
 /// select the file anyway.
 pub fn check_stored_path(path: &Path, option: &str) -> Result<(), Failure> {
-    let is_suspect = |part: &&Path| part.is_symlink() && *part != Path::new("/dev/stdin");
-    let Some(link) = path.ancestors().find(is_suspect) else { return Ok(()) };
-    let link = link.to_string_lossy();
+    if !ResolvedPath::pinned(path).has_links() || path == Path::new("/dev/stdin") {
+        return Ok(());
+    }
+    let link = path.ancestors().find(|part| part.is_symlink()).unwrap_or(path).to_string_lossy();
     let message =
         format!("cannot read a Secret again: {} is a symbolic link", escape_controls(&link));
     Err(Failure::new(Exit::Usage, message).code(codes::PROJECT_LINK).hint(format!(

@@ -1,7 +1,6 @@
 //! Reads text files in all encodings that editors and shells commonly use, and expands `~` in
 //! paths.
 
-use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -30,7 +29,7 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     decode_file(&if is_stdin {
         read_limited(io::stdin(), MAX_INPUT_BYTES)?
     } else {
-        read_limited(fs::File::open(path)?, MAX_INPUT_BYTES)?
+        read_limited(super::open_selected(path)?, MAX_INPUT_BYTES)?
     })
 }
 
@@ -62,6 +61,8 @@ pub fn decode_text(bytes: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

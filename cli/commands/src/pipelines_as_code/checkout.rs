@@ -14,7 +14,7 @@ use tenon_tekton::load::Source;
 use super::assumed_payload::{Commit, UNKNOWN_NUMBER, create_payload, known_values};
 use super::ci_environment::{CiJob, find_job};
 use super::project_git::{ProjectGit, find_working_tree};
-use crate::input::{ProjectDirectory, stays_below, target_outside_project};
+use crate::input::{ProjectDirectory, ResolvedPath, stays_below};
 use crate::{machine, terminal};
 
 /// The assumed target branch of pull requests, if the default branch of the repository is unknown.
@@ -52,10 +52,10 @@ impl Checkout {
     /// Finds the repository that contains the first existing file of `sources`. Files behind a link
     /// out of the project do not count, because annotations could then read the link's repository.
     pub fn containing(sources: &[Source]) -> Checkout {
-        let file = sources
-            .iter()
-            .map(|source| Path::new(&source.name))
-            .find(|path| path.is_file() && target_outside_project(path, &[]).is_none());
+        let mut paths = sources.iter().map(|source| Path::new(&source.name));
+        let file = paths.find(|path| {
+            path.is_file() && ResolvedPath::pinned(path).target_outside_project(&[]).is_none()
+        });
         let dir = match file.and_then(Path::parent) {
             Some(dir) if !dir.as_os_str().is_empty() => dir,
             _ => Path::new("."),

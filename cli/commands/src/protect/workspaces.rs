@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use tenon_engine::Submission;
 use tenon_engine::command::RunObject;
-use tenon_intake::COPIED;
+use tenon_intake::{COPIED, directory};
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 use tenon_tekton::v1::{PipelineSpec, PipelineTask, TaskSpec, WorkspaceBinding};
 
 use crate::codes;
 use crate::exit::{Exit, Failure};
+use crate::input::ResolvedPath;
 
 /// Whether the tasks of a run can change the files in a workspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +69,27 @@ fn has_path_volume(json: &Value) -> bool {
         Value::Array(items) => items.iter().any(has_path_volume),
         _ => false,
     }
+}
+
+/// Fails if a run would not use the directories that were checked when the command started, because
+/// a step of another run has changed a link since. `workspaces` contains the values of `-w`.
+pub fn check_selected_directories(
+    workspaces: &[(String, String)],
+    submission: &Submission,
+) -> Result<(), Failure> {
+    for BoundDirectory { name, path, .. } in bound_directories(submission) {
+        let sources = workspaces.iter().filter(|(selected, _)| *selected == name);
+        let mut checked = sources
+            .map(|(_, source)| ResolvedPath::pinned(Path::new(directory(source).0)).real)
+            .peekable();
+        if checked.peek().is_some() && checked.all(|checked| checked != path) {
+            let message = format!("cannot use the workspace {name}: its path has just changed");
+            return Err(Failure::new(Exit::Usage, message).code(codes::WORKSPACE_LINK).hint(
+                "a step of another run may have made a link; check the path, and try again",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Applies [`check_bound_directory`] to all local directories of a run.
@@ -197,9 +219,7 @@ mod tests {
 
     use super::*;
 
-    fn access_in(yaml: &str, workspace: &str) -> Access {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().canonicalize().unwrap();
+    fn submission_with(yaml: &str, workspace: &str, path: &Path) -> Submission {
         let request = RunRequest {
             repository: None,
             inherited_directories: Vec::new(),
@@ -220,10 +240,31 @@ mod tests {
             front: RequestOrigin::CommandLine,
         };
         let mut chance = RunSeed { now: Time(0), random: &mut || 7 };
-        let prepared = prepare(&request, &mut chance, &mut |_| {}).unwrap();
-        let bound = bound_directories(&prepared[0].submission);
+        prepare(&request, &mut chance, &mut |_| {}).unwrap().remove(0).submission
+    }
+
+    fn access_in(yaml: &str, workspace: &str) -> Access {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().canonicalize().unwrap();
+        let bound = bound_directories(&submission_with(yaml, workspace, &path));
         assert_eq!((bound[0].name.as_str(), bound[0].path.as_path()), (workspace, path.as_path()));
         bound[0].access
+    }
+
+    #[test]
+    fn a_directory_that_becomes_a_link_after_its_check_is_refused() {
+        let (project, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = project.path().join("source");
+        std::fs::create_dir(&path).unwrap();
+        let task = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\n\
+                    spec: {workspaces: [{name: w}], steps: [{name: s, image: x, script: ls}]}";
+        let selected = [("w".to_owned(), path.display().to_string())];
+        let check = || check_selected_directories(&selected, &submission_with(task, "w", &path));
+        check().unwrap();
+
+        std::fs::remove_dir(&path).unwrap();
+        std::os::unix::fs::symlink(outside.path(), &path).unwrap();
+        assert!(check().unwrap_err().message.contains("its path has just changed"));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use tenon_reporter::pretty::format_size;
 use super::Remote;
 use super::transfer::{TransferError, transfer};
 use crate::exit::{Exit, Failure};
+use crate::input::ResolvedPath;
 use crate::signals::Signals;
 use crate::{input, terminal};
 
@@ -74,9 +75,10 @@ async fn upload_directory(
     quiet: bool,
     signals: &mut Signals,
 ) -> Result<SaveResult, Failure> {
+    let from = ResolvedPath::pinned(dir).real;
     let ignore = ignored_files(dir, secrets)?;
-    let options = Options { shared: true, ignore, ..Options::default() };
-    let (progress, from) = (options.progress.clone(), PathBuf::from(dir));
+    let options = Options { shared: true, ignore, refuses_links: true, ..Options::default() };
+    let progress = options.progress.clone();
     let work = move |store: &dyn ChunkStore, options: &Options| save(&from, store, None, options);
     let text = |sent| {
         let [files, all, read] = [&progress.files, &progress.bytes, &progress.read]

@@ -17,7 +17,7 @@ use crate::args::CommandLineOptions;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::is_secret_flag;
 use crate::input::stored_paths::path_to_store;
-use crate::protect::{Access, workspace_access};
+use crate::protect::{Access, check_selected_directories, workspace_access};
 use crate::references::RemarkPrinter;
 use crate::{references, terminal};
 
@@ -58,6 +58,9 @@ impl PreparedRequests {
             &settings.state_dir,
             &mut self.printer,
         )?;
+        for run in &prepared {
+            check_selected_directories(&request.workspaces, &run.submission)?;
+        }
         self.requests.push(PreparedRequest { request, answers, runs: prepared.len() });
         self.runs.extend(prepared);
         Ok(())

@@ -23,10 +23,11 @@ use crate::args::{BackendChoice, KubeArgs, PolicyArgs, ProtectArgs, RunArgs, Run
 use crate::claims::claim_directories;
 use crate::config::link_failure;
 use crate::exit::{Exit, Failure};
+use crate::input::ResolvedPath;
 use crate::input::secrets::is_secret_flag;
 use crate::input::stored_paths::path_to_store;
 use crate::policy::{add_workspaces, create_policy};
-use crate::protect::{find_uncopied_directory, uncopied_directories};
+use crate::protect::{check_selected_directories, find_uncopied_directory, uncopied_directories};
 use crate::run::backend::BackendConfig;
 use crate::run::{RunSettings, execute, granted_directories, prepare};
 use crate::{input, pipelines_as_code, random, terminal};
@@ -89,7 +90,7 @@ impl StoredRequest {
             }
         }
         for path in allowed {
-            if let Some(target) = input::target_outside_project(&path, &bound)
+            if let Some(target) = ResolvedPath::pinned(&path).target_outside_project(&bound)
                 && !self.allowed_targets.contains(&target)
             {
                 return Err(link_failure(&path, &target, "allow-host-path"));
@@ -184,7 +185,7 @@ pub fn parse_changes(
     let secret_files = input::secrets::secret_files(&args.secrets).map(|path| ("secret", path));
     for (option, path) in directories.chain(secret_files) {
         let path = PathBuf::from(input::expand_home(path));
-        if let Some(target) = input::target_outside_project(&path, inherited) {
+        if let Some(target) = ResolvedPath::pinned(&path).target_outside_project(inherited) {
             return Err(link_failure(&path, &target, option));
         }
     }
@@ -237,6 +238,7 @@ pub fn rerun(
         }
     }
     rebind(asked.front, &asked.workspaces, &mut original.submission.run)?;
+    check_selected_directories(&asked.workspaces, &original.submission)?;
     if let Some(mode) = args.cache.mode() {
         original.submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.to_owned());
     }

@@ -1,6 +1,5 @@
 //! Reads the value of a Secret from a file, an environment variable, stdin or a hidden prompt.
 
-use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -24,7 +23,7 @@ const DELETE: u8 = 0x7f;
 /// variables, because the user may have passed the value in their place.
 pub fn read_value(args: &SecretsSetArgs) -> Result<Vec<u8>, Failure> {
     let (source, value) = match (&args.from_file, &args.from_env) {
-        (Some(file), _) => ("--from-file", File::open(file).and_then(read_bytes)),
+        (Some(file), _) => ("--from-file", crate::input::open_selected(file).and_then(read_bytes)),
         (None, Some(variable)) => ("--from-env", read_variable(variable)),
         (None, None) if io::stdin().is_terminal() => ("the terminal", prompt(&args.secret)),
         (None, None) => ("stdin", read_bytes(io::stdin()).map(trim_single_line)),

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use crate::args::FileArgs;
 use crate::config::link_failure;
 use crate::exit::Failure;
-use crate::input::target_outside_project;
+use crate::input::ResolvedPath;
 
 /// The selected pipeline files, each with its target if a link leads it out of the project.
 pub(super) struct PinnedFiles(Vec<(PathBuf, Option<PathBuf>)>);
@@ -17,13 +17,14 @@ impl PinnedFiles {
     /// `bound` contains the real paths of the workspace directories.
     pub(super) fn current(args: &FileArgs, bound: &[PathBuf]) -> PinnedFiles {
         let paths = args.file.iter().chain(&args.path);
-        PinnedFiles(paths.map(|path| (path.clone(), target_outside_project(path, bound))).collect())
+        let target = |path| ResolvedPath::current(path).target_outside_project(bound);
+        PinnedFiles(paths.map(|path| (path.clone(), target(path.as_path()))).collect())
     }
 
     /// Fails if a new or changed link leads one of the files out of the project.
     pub(super) fn check(&self, bound: &[PathBuf]) -> Result<(), Failure> {
         for (path, pinned) in &self.0 {
-            if let Some(target) = target_outside_project(path, bound)
+            if let Some(target) = ResolvedPath::current(path).target_outside_project(bound)
                 && pinned.as_ref() != Some(&target)
             {
                 return Err(link_failure(path, &target, "file"));
