@@ -169,6 +169,22 @@ fn a_template_for_many_steps() {
 }
 
 #[test]
+fn a_step_that_repeats_a_variable_or_mount_of_its_template() {
+    let template = json!({
+        "image": "busybox",
+        "env": [param("A", text(200))],
+        "volumeMounts": [{"name": "v", "mountPath": "/a", "subPath": text(200)}],
+    });
+    for step in [
+        json!({"env": vec![json!({"name": "A"}); 1_000]}),
+        json!({"volumeMounts": vec![json!({"mountPath": "/a"}); 1_000]}),
+    ] {
+        let spec = json!({"stepTemplate": template, "steps": [step]});
+        is_refused_and_fails_alone(task_run(json!({"taskSpec": spec})));
+    }
+}
+
+#[test]
 fn a_large_task_with_many_references() {
     let reference =
         |name: &String| json!({"name": format!("t{name}"), "taskRef": {"name": "large"}});

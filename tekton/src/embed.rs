@@ -170,12 +170,11 @@ fn replace_in_text(text: &str, variables: &BTreeMap<String, String>, name: &str)
             continue;
         }
         done.push_str("$(");
-        // The map is searched backwards, so that `params.a.b` is found before its prefix
-        // `params.a`.
-        let known = variables.iter().rev().find_map(|(old, new)| {
-            let after = rest.strip_prefix(old.as_str())?;
-            after.starts_with([')', '[', '.']).then_some((new, after))
-        });
+        // The longest name comes first, so that `params.a.b` is found before its prefix `params.a`.
+        let variable = rest.split_inclusive([')', '$']).next().unwrap_or_default();
+        let known = variable
+            .rmatch_indices([')', '[', '.'])
+            .find_map(|(end, _)| Some((variables.get(&rest[..end])?, &rest[end..])));
         if let Some((new, after)) = known {
             done.push_str(new);
             rest = after;

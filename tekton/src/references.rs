@@ -6,7 +6,7 @@
 mod params;
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::codes;
 use crate::load::{
@@ -205,11 +205,14 @@ pub fn select_relevant(
     texts: &[String],
 ) -> RunDiagnostics {
     let used = used_documents(bundle, runs, texts);
+    // The order is reversed, so that the first copy of a file that was selected twice remains.
+    let documents = bundle.documents.iter().enumerate().rev();
+    let by_position: BTreeMap<(&str, u32), usize> =
+        documents.map(|(at, it)| ((it.source.name.as_str(), it.root.span.start), at)).collect();
     let home = |source: &Source, span: Span| {
-        bundle.documents.iter().position(|document| {
-            let around = document.root.span;
-            (around.start..=around.end).contains(&span.start) && *document.source == *source
-        })
+        let (_, &at) = by_position.range(..=(source.name.as_str(), span.start)).next_back()?;
+        let document = &bundle.documents[at];
+        (span.start <= document.root.span.end && *document.source == *source).then_some(at)
     };
     let mut relevant = RunDiagnostics::default();
     for mut found in warnings {

@@ -1,6 +1,7 @@
 //! Loads and validates documents. The rules are in the crate `tekton` and in the crates for single
 //! features.
 
+use tenon_tekton::budget::Budget;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{self, Bundle, Diagnostic, Severity, Source, is_for_pipelines_as_code};
 use tenon_tekton::{references, suspicious_text, validate};
@@ -29,12 +30,21 @@ impl LoadedDocuments {
 
 /// Loads and validates the YAML documents of a request.
 pub fn check(sources: &[Source], flags: &FeatureFlags) -> LoadedDocuments {
+    check_within(sources, flags, &Budget::new())
+}
+
+/// Like [`check`], for callers that validate many parts of one request.
+pub(super) fn check_within(
+    sources: &[Source],
+    flags: &FeatureFlags,
+    budget: &Budget,
+) -> LoadedDocuments {
     let mut loaded = load::load(sources, flags);
     if is_for_pipelines_as_code(sources) {
         loaded.bundle.documents.iter_mut().for_each(as_code::allow_long_name);
     }
     let mut diagnostics = loaded.diagnostics;
-    diagnostics.extend(validate::check(&loaded.bundle.documents, flags));
+    diagnostics.extend(validate::check_within(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(references::check(&loaded.bundle));
     diagnostics.extend(suspicious_text::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_builtin::check(&loaded.bundle.documents, flags));

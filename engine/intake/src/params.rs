@@ -13,6 +13,15 @@ use crate::codes;
 /// Maximum number of params in one request. Each name is searched in the whole run.
 const MAX_PARAMS: usize = 1_000;
 
+/// Returns the texts that a request sets for each param. An array has one text for each item.
+pub(super) fn texts_by_name(request: &RunRequest) -> BTreeMap<&str, Vec<&str>> {
+    let mut texts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, text) in &request.params {
+        texts.entry(name).or_default().push(text);
+    }
+    texts
+}
+
 /// Adds the request's params to a run, replacing any with the same name. `declared` is `None` for
 /// an embedded Pipeline or Task, which also accepts undeclared params.
 pub(super) fn apply(
@@ -20,25 +29,18 @@ pub(super) fn apply(
     declared: Option<&[ParamSpec]>,
     params: &mut Vec<Param>,
 ) -> Result<()> {
-    let mut order: Vec<&str> = Vec::new();
-    let mut texts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (key, value) in &request.params {
-        if key.is_empty() {
-            return Err(param_error("the name of a param is empty".to_owned()));
-        }
-        let texts = texts.entry(key).or_default();
-        if texts.is_empty() {
-            order.push(key);
-        }
-        texts.push(value);
+    let mut texts = texts_by_name(request);
+    if texts.contains_key("") {
+        return Err(param_error("the name of a param is empty".to_owned()));
     }
-    if order.len() > MAX_PARAMS {
+    if texts.len() > MAX_PARAMS {
         return Err(param_error(format!("the request exceeds the limit of {MAX_PARAMS} params")));
     }
-    for key in order {
+    // The run lists its params in the order of the request.
+    for (key, texts) in request.params.iter().filter_map(|(key, _)| texts.remove_entry(&**key)) {
         let declaration = declared.and_then(|specs| specs.iter().find(|spec| spec.name == key));
         let type_name = declaration.map(|spec| spec.r#type.as_str()).unwrap_or_default();
-        let value = parse_value(request.front, key, type_name, &texts[key])?;
+        let value = parse_value(request.front, key, type_name, &texts)?;
         match params.iter_mut().find(|param| param.name == key) {
             Some(param) => param.value = value,
             None => params.push(Param { name: key.to_owned(), value }),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::{RunId, RunObject, Submission};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::{EmptyDirVolumeSource, Secret};
 use tenon_tekton::load::{Bundle, Node, Value};
@@ -50,10 +51,11 @@ pub fn probes(
     let runs = bundle.documents.iter().filter_map(|document| create_run(&document.object));
     runs.map(|run| {
         let mut submission = create_submission(&request, bundle, RunId(ulid::Ulid::nil()), run);
+        let budget = Budget::new();
         // A Pipeline or Task that was fetched for the run can declare further params.
-        add_answers(&mut submission, answers);
+        add_answers(&mut submission, answers, &budget);
         add_missing_inputs(&mut submission);
-        add_answers(&mut submission, answers);
+        add_answers(&mut submission, answers, &budget);
         (submission, collect_materials(bundle).secrets)
     })
     .collect()

@@ -12,7 +12,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source};
 use tenon_tekton::object::Object;
 
-use super::documents::check;
+use super::documents::check_within;
 use super::error::Result;
 use super::{
     PreparedRun, RequestNotice, RequestOrigin, RunRequest, RunSeed, StoredObjects, checkout,
@@ -62,7 +62,7 @@ pub fn prepare_with(
         let budget = Budget::new();
         let submission = &mut run.submission;
         let mut add_all = |submission: &mut Submission| -> Result<()> {
-            add_answers(submission, answers);
+            add_answers(submission, answers, &budget);
             match &mut shelf {
                 Some(shelf) => add_stored(submission, answers, &mut **shelf, &budget),
                 None => Ok(()),
@@ -74,7 +74,7 @@ pub fn prepare_with(
         // contain them.
         add_all(submission)?;
         checkout::add_task(request, submission)?;
-        add_answers(submission, answers);
+        add_answers(submission, answers, &budget);
         native::offer_repository_credentials(request, &run.materials, submission);
         submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
@@ -84,7 +84,11 @@ pub fn prepare_with(
 
 /// Adds the fetched objects that the submission references, including objects that those reference
 /// in turn.
-pub(super) fn add_answers(submission: &mut Submission, answers: &FetchedReferencesByKey) {
+pub(super) fn add_answers(
+    submission: &mut Submission,
+    answers: &FetchedReferencesByKey,
+    budget: &Budget,
+) {
     loop {
         let (native, references): (Vec<_>, Vec<_>) =
             submission.unresolved().into_iter().partition(native::is_native);
@@ -97,7 +101,9 @@ pub(super) fn add_answers(submission: &mut Submission, answers: &FetchedReferenc
         if known.is_empty() && !has_native {
             return;
         }
-        known.into_iter().for_each(|(reference, found)| add_answer(submission, reference, found));
+        known
+            .into_iter()
+            .for_each(|(reference, found)| add_answer(submission, reference, found, budget));
     }
 }
 
@@ -119,7 +125,7 @@ fn add_stored(
             };
             // References that differ in any param get their own copy of the same object.
             budget.charge_size(found.text.as_ref().map_or(0, String::len) * STORED_TEXT_COPIES)?;
-            add_answer(submission, &reference, &found);
+            add_answer(submission, &reference, &found, budget);
             let key = reference.key();
             budget.charge(&(
                 submission.tasks.get(&key),
@@ -131,7 +137,7 @@ fn add_stored(
         if !has_added {
             return Ok(());
         }
-        add_answers(submission, answers);
+        add_answers(submission, answers, budget);
     }
 }
 
@@ -146,12 +152,17 @@ fn check_source(source: &serde_json::Value) -> std::result::Result<(), String> {
     Err(format!("the address of the object exceeds the limit of {} KiB", MAX_BYTES >> 10))
 }
 
-fn add_answer(submission: &mut Submission, reference: &Reference, found: &FetchedReference) {
+fn add_answer(
+    submission: &mut Submission,
+    reference: &Reference,
+    found: &FetchedReference,
+    budget: &Budget,
+) {
     let key = reference.key();
     let checked = check_source(&found.source);
     let source = if checked.is_ok() { found.source.clone() } else { serde_json::Value::Null };
     let text = checked.and_then(|()| found.text.clone());
-    let object = text.and_then(|text| parse_object(&found.what, &text, &submission.flags));
+    let object = text.and_then(|text| parse_object(&found.what, &text, &submission.flags, budget));
     let error = match (reference.kind, object) {
         ("Task", Ok(Object::Task(task))) => {
             submission.tasks.insert(key.clone(), *task);
@@ -203,9 +214,10 @@ fn parse_object(
     what: &str,
     text: &str,
     flags: &FeatureFlags,
+    budget: &Budget,
 ) -> std::result::Result<Object, String> {
     let source = Source { name: what.to_owned(), text: first_document(text).into() };
-    let input = check(&[source], flags);
+    let input = check_within(&[source], flags, budget);
     let name = input.bundle.documents.first().map(|document| document.name().to_owned());
     if let Some(diagnostic) = input.diagnostics.iter().find(|it| it.severity == Severity::Error) {
         let path = if diagnostic.path.is_empty() {
@@ -272,7 +284,9 @@ mod tests {
 
     #[test]
     fn errors_name_the_object_and_the_field() {
-        let why = |text: &str| parse_object("x", text, &FeatureFlags::default()).unwrap_err();
+        let why = |text: &str| {
+            parse_object("x", text, &FeatureFlags::default(), &Budget::new()).unwrap_err()
+        };
         assert!(why("apiVersion: v1\nkind: [\n").contains("invalid runtime object"));
         let task = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\nspec: {x: 1}\n";
         assert!(why(task).contains("unknown field"), "{}", why(task));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tenon_tekton::budget::{Budget, Exceeded};
-use tenon_tekton::load::{Bundle, Document};
+use tenon_tekton::load::{Bundle, Document, MAX_NAME_BYTES};
 use tenon_tekton::matrix::combinations;
 use tenon_tekton::object::Object;
 use tenon_tekton::resultref::{ResultRef, expressions, parse};
@@ -129,14 +129,13 @@ impl TaskInPipeline<'_> {
         task: &PipelineTask,
     ) -> Result<SelectedValues> {
         let mut selected = SelectedValues::new();
+        let mut requested = params::texts_by_name(request);
+        for declared in &self.spec.params {
+            requested.remove(declared.name.as_str());
+        }
         for param in task.matrix.iter().flat_map(params_of_matrix) {
             let name = &param.name;
-            let texts = request.params.iter().filter(|(given, _)| given == name);
-            let texts: Vec<&str> = texts.map(|(_, text)| text.as_str()).collect();
-            let is_declared = self.spec.params.iter().any(|declared| declared.name == *name);
-            if texts.is_empty() || is_declared {
-                continue;
-            }
+            let Some(texts) = requested.remove(name.as_str()) else { continue };
             let values = match params::parse_value(request.front, name, "", &texts)? {
                 ParamValue::String(value) => vec![value],
                 ParamValue::Array(values) => values,
@@ -277,7 +276,9 @@ fn select_combinations(
             include.params.iter().all(|param| combination.params.contains(param))
         });
         let names: Vec<&str> = all.map(|include| include.name.as_str()).collect();
-        IncludeParams { name: names.join(" ").trim().to_owned(), params: combination.params }
+        let names = names.join(" ");
+        let name = names[..names.floor_char_boundary(MAX_NAME_BYTES)].trim().to_owned();
+        IncludeParams { name, params: combination.params }
     });
     Ok(Some(Matrix { params: Vec::new(), include: include.collect() }))
 }
@@ -345,11 +346,10 @@ impl RequiredResults {
     ) -> Result<(BTreeMap<String, ParamValue>, Vec<String>)> {
         let mut given = BTreeMap::new();
         let mut missing = Vec::new();
+        let requested = params::texts_by_name(request);
         for name in self.names() {
-            let texts = request.params.iter().filter(|(known, _)| *known == name);
-            let texts: Vec<&str> = texts.map(|(_, text)| text.as_str()).collect();
-            if !texts.is_empty() {
-                let value = params::parse_value(request.front, &name, "", &texts)?;
+            if let Some(texts) = requested.get(name.as_str()) {
+                let value = params::parse_value(request.front, &name, "", texts)?;
                 given.insert(name, value);
             } else if self.outcomes.contains(&name) {
                 given.insert(name, DEFAULT_STATUS.into());

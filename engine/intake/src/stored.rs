@@ -12,13 +12,13 @@ use tenon_engine::resolved::Reference;
 use tenon_steps::{RESOLVER, visit_native_params};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::external_secret::{self, ExternalSecret};
-use tenon_tekton::load::{Bundle, Document, Node, Source, Value, parse_values};
+use tenon_tekton::load::{Bundle, Document, Node, Source, Value, load, parse_values};
 use tenon_tekton::object::Object;
 use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::references;
 use tenon_tekton::signed::checksum;
 
-use super::documents::check;
+use super::documents::check_within;
 use super::error::Result;
 use super::native::find_native_secrets;
 use super::resolved::{FetchedReference, FetchedReferencesByKey, first_document};
@@ -74,7 +74,7 @@ pub(super) fn add_referred(
     bundle.documents.iter().for_each(|document| collect_references(document, &mut references));
     for (found, text) in answers.values().filter_map(|it| Some((it, it.text.as_ref().ok()?))) {
         let text = first_document(text).into();
-        let input = check(&[Source { name: found.what.clone(), text }], &request.flags);
+        let input = load(&[Source { name: found.what.clone(), text }], &request.flags);
         input
             .bundle
             .documents
@@ -114,7 +114,7 @@ fn add_objects(
         }
         budget.charge_operations(SEARCH_OPERATIONS * bundle.documents.len())?;
         let Some(source) = shelf.get(namespace, kind, &name) else { continue };
-        let input = check(&[source], &request.flags);
+        let input = check_within(&[source], &request.flags, &budget);
         check_diagnostics(&input)?;
         for document in input.bundle.documents {
             collect_references(&document, &mut references);
@@ -167,7 +167,7 @@ fn add_external_secrets(
     }
     for name in names {
         let Some(source) = shelf.get(namespace, external_secret::KIND, &name) else { continue };
-        for document in check(&[source], &request.flags).bundle.documents {
+        for document in load(&[source], &request.flags).bundle.documents {
             if missing.iter().any(|wanted| can_match(document.name(), wanted)) {
                 // An existing document takes precedence.
                 let _ = bundle.insert(document);

@@ -318,6 +318,38 @@ fn diagnostics_do_not_multiply_the_input() {
 }
 
 #[test]
+fn an_error_counts_for_each_field_that_it_names() {
+    let task = |number: usize| {
+        let spec = serde_json::json!({
+            "params": [{"name": "a", "type": "array"}],
+            "stepTemplate": {"image": "a", "args": vec!["x$(params.a)"; 40]},
+            "steps": vec![serde_json::json!({}); 40],
+        });
+        format!(
+            "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t{number}}}\nspec: {spec}"
+        )
+    };
+    let request = request(&(0..5).map(task).collect::<Vec<_>>().join("\n---\n"));
+    let found = check(&request.sources, &request.flags).diagnostics;
+    assert!(found.iter().all(|found| found.path.len() < 17_000));
+    assert!(found.iter().any(|found| found.message.contains("the rest was not checked")));
+}
+
+#[test]
+fn the_names_of_selected_matrix_combinations_have_a_limit() {
+    let include = vec![serde_json::json!({"name": "n".repeat(1_000)}); 10];
+    let matrix = serde_json::json!({"params": [{"name": "a", "value": ["x"]}], "include": include});
+    let mut request = request(&format!(
+        "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata: {{name: p}}\n\
+         spec: {{tasks: [{{name: t, matrix: {matrix}, taskSpec: {{steps: [{{image: a}}]}}}}]}}"
+    ));
+    request.task = Some("t".to_owned());
+    request.params = vec![("a".to_owned(), "x".to_owned())];
+    let spec = only(&request).spec.pipeline_spec.unwrap();
+    assert_eq!(spec.tasks[0].matrix.as_ref().unwrap().include[0].name.len(), 1_024);
+}
+
+#[test]
 fn many_runs_cannot_copy_large_objects() {
     let run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {generateName: r-}\nspec: {taskRef: {name: a}}\n---\n";
     let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: ";

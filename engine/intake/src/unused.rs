@@ -1,5 +1,7 @@
 //! Finds params, values and workspaces of a request that no run uses. They are probably misspelled.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use tenon_engine::command::{RunObject, Submission};
 use tenon_tekton::v1::{ParamValue, PipelineSpec, TaskSpec};
@@ -46,7 +48,8 @@ pub fn unasked(request: &RunRequest, prepared: &[PreparedRun]) -> Vec<UnusedArgu
         }
     };
     let runs = for_each_run(known_params);
-    for (name, _) in &request.params {
+    let mut seen = BTreeSet::new();
+    for (name, _) in request.params.iter().filter(|(name, _)| seen.insert(name)) {
         check_name(&runs, "param", name, request.front.param(name));
     }
     let runs = for_each_run(known_workspaces);

@@ -20,6 +20,7 @@ mod go;
 mod kinds;
 mod likely_cause;
 mod locate;
+mod name_lengths;
 mod node;
 mod other_systems;
 mod placeholders;
@@ -47,6 +48,7 @@ pub(crate) use defaults::pipeline_run as pipeline_run_defaults;
 pub use diagnostic::{Diagnostic, RelatedPosition, Severity};
 pub use edit::{fill_placeholders, remove_objects, replace_cluster_tasks};
 pub use foreign_objects::{WrittenObject, holds_objects, written_object};
+pub use name_lengths::MAX_NAME_BYTES;
 pub use node::{Entry, Node, Span, Value};
 pub(crate) use placeholders::with_annotations;
 pub use placeholders::{PIPELINES_AS_CODE_PREFIX, Placeholder, is_for_pipelines_as_code};
@@ -159,6 +161,15 @@ pub fn load_filled(
     LoadResult { bundle: loader.bundle, diagnostics, yaml_size }
 }
 
+/// Cuts a text for a diagnostic, because many of them can quote the same large value.
+pub(crate) fn limit_length(text: String) -> String {
+    const MAX_BYTES: usize = 16 << 10;
+    if text.len() <= MAX_BYTES {
+        return text;
+    }
+    format!("{}…", &text[..text.floor_char_boundary(MAX_BYTES)])
+}
+
 struct Loader<'a> {
     flags: &'a FeatureFlags,
     value: &'a dyn Fn(&str) -> Option<String>,
@@ -225,6 +236,10 @@ impl Loader<'_> {
         if !self.fill_placeholders(source, &mut root) {
             return;
         }
+        if let Some(found) = name_lengths::check(&root) {
+            self.problems.add_finding(found, source);
+            return;
+        }
         let mut decoded = match kinds::decode(&root, &source.text) {
             Ok(decoded) => decoded,
             Err(found) => {
@@ -278,7 +293,8 @@ impl Loader<'_> {
     }
 
     fn load_external_secret(&mut self, source: &Arc<Source>, index: usize, root: Node) {
-        match external_secrets::to_placeholder(&root) {
+        let checked = name_lengths::check(&root).map_or(Ok(()), Err);
+        match checked.and_then(|()| external_secrets::to_placeholder(&root)) {
             Ok(secret) => self.external_secrets.push(Document {
                 source: Arc::clone(source),
                 index,
@@ -392,12 +408,7 @@ impl Document {
         message: impl Into<String>,
         field_path: impl Into<String>,
     ) -> Diagnostic {
-        /// Longer messages are cut, because many of them can quote the same large value.
-        const MAX_MESSAGE_BYTES: usize = 16 << 10;
-        let (mut message, path) = (message.into(), field_path.into());
-        if message.len() > MAX_MESSAGE_BYTES {
-            message = format!("{}…", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]);
-        }
+        let (message, path) = (limit_length(message.into()), field_path.into());
         Diagnostic {
             code,
             severity: Severity::Error,

@@ -92,11 +92,11 @@ mod tests {
 
     #[test]
     fn long_keys_and_placeholders_give_short_errors() {
-        let long = "x".repeat(70_000);
+        let (long, key) = ("x".repeat(70_000), "k".repeat(1_020));
         let found = load_text(format!(
             "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t}}\nspec:\n  \
              description: a {{{{ revision {long} }}}}\n  params:\n  - name: p\n    properties:\n      \
-             ? {long}\n      : {{unknown: 1}}\n"
+             ? {key}\n      : {{unknown: 1}}\n"
         ));
         let unknown = found.iter().find(|it| it.code == codes::DECODE_UNKNOWN_FIELD).unwrap();
         assert!(unknown.path.len() < 1_000);

@@ -3,6 +3,8 @@
 //! The fields of a step override those of the template. `env` and resources are merged by name, and
 //! mounts and devices by path. `command`, `args` and `envFrom` are replaced as a whole.
 
+use std::collections::{HashMap, HashSet};
+
 use super::NATIVE_IMAGE;
 use crate::k8s::{EnvVar, ResourceRequirements, SecurityContext, VolumeDevice, VolumeMount};
 use crate::object::Absent;
@@ -12,6 +14,24 @@ fn set_if_absent<T: Absent + Clone>(own: &mut T, base: &T) {
     if own.is_absent() {
         own.clone_from(base);
     }
+}
+
+/// Returns the maximum number of copies that the steps get of any value of a `stepTemplate`. A step
+/// that repeats the name of a variable or the path of a mount gets one copy for each repetition.
+pub(crate) fn count_template_copies(steps: &[Step]) -> usize {
+    let copies = |step: &Step| {
+        let variables = count_repetitions(step.env.iter().map(|variable| &variable.name));
+        let mounts = count_repetitions(step.volume_mounts.iter().map(|mount| &mount.mount_path));
+        variables.max(mounts).max(1)
+    };
+    steps.iter().map(copies).sum()
+}
+
+/// Returns how often the most frequent key occurs.
+fn count_repetitions<'a>(keys: impl Iterator<Item = &'a String>) -> usize {
+    let mut counts: HashMap<&String, usize> = HashMap::new();
+    keys.for_each(|key| *counts.entry(key).or_default() += 1);
+    counts.into_values().max().unwrap_or_default()
 }
 
 /// Adds the fields of the `stepTemplate` to every step that does not set them itself.
@@ -101,7 +121,7 @@ fn merge_mount(base: &VolumeMount, own: &VolumeMount) -> VolumeMount {
 
 /// Merges two lists by key, as Kubernetes does. Items with the same key are merged. Items found
 /// only in `base` are inserted before the next shared item, or at the end.
-fn merge_lists<T: Clone>(
+pub(crate) fn merge_lists<T: Clone>(
     base: &[T],
     own: &[T],
     key: impl Fn(&T) -> &str,
@@ -110,15 +130,15 @@ fn merge_lists<T: Clone>(
     if base.is_empty() {
         return own.to_vec();
     }
-    let position = |name: &str| base.iter().position(|item| key(item) == name);
-    let mut base_only = base
-        .iter()
-        .enumerate()
-        .filter(|(_, item)| !own.iter().any(|other| key(other) == key(item)))
-        .peekable();
+    // The order is reversed, so that the first of several items with the same key remains.
+    let positions: HashMap<&str, usize> =
+        base.iter().enumerate().rev().map(|(at, item)| (key(item), at)).collect();
+    let own_keys: HashSet<&str> = own.iter().map(&key).collect();
+    let mut base_only =
+        base.iter().enumerate().filter(|(_, item)| !own_keys.contains(key(item))).peekable();
     let mut merged = Vec::with_capacity(base.len() + own.len());
     for item in own {
-        match position(key(item)) {
+        match positions.get(key(item)).copied() {
             None => merged.push(item.clone()),
             Some(at) => {
                 while let Some((_, before)) = base_only.next_if(|(i, _)| *i < at) {

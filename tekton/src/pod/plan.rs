@@ -201,7 +201,7 @@ fn build(
         budget.charge_copies(default_resources, steps.len() + spec.sidecars.len())?;
     }
     if let Some(step_template) = &spec.step_template {
-        budget.charge_copies(step_template, steps.len())?;
+        budget.charge_copies(step_template, merge::count_template_copies(&steps))?;
         merge::merge_template(step_template, &mut steps);
     }
     override_steps(&mut steps, &task_run.spec.step_specs, budget)?;

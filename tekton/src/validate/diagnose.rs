@@ -1,5 +1,6 @@
 //! Converts Tekton's validation errors to diagnostics with source positions and help texts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::field_error::FieldError;
@@ -7,11 +8,14 @@ use super::{help_texts, validate_document_within};
 use crate::budget::Budget;
 use crate::codes;
 use crate::flags::FeatureFlags;
-use crate::load::{Diagnostic, Document, Node, RelatedPosition, Span, Value, nearest};
+use crate::load::{
+    Diagnostic, Document, Node, RelatedPosition, Span, Value, limit_length, nearest,
+};
 
 /// Maximum number of validation errors that are shown for a document.
 const MAX_ERRORS: usize = 100;
-/// Validation skips the remaining documents after it has found this many errors.
+/// Validation skips the remaining documents after it has found this many errors. An error counts
+/// once for each of its fields.
 const MAX_TOTAL_ERRORS: usize = 1_000;
 /// Maximum number of additional source positions that are shown for a validation error.
 const MAX_POSITIONS: usize = 20;
@@ -31,10 +35,10 @@ pub fn check_within<'a>(
     flags: &FeatureFlags,
     budget: &Budget,
 ) -> Vec<Diagnostic> {
-    let mut found = Vec::new();
+    let (mut found, mut total) = (Vec::new(), 0);
     let documents: Vec<&Document> = documents.into_iter().collect();
     for document in &documents {
-        if found.len() >= MAX_TOTAL_ERRORS {
+        if total >= MAX_TOTAL_ERRORS {
             let message = format!("after {MAX_TOTAL_ERRORS} errors, the rest was not checked");
             found.push(document.diagnostic(codes::VALIDATE_MORE, message, ""));
             break;
@@ -50,6 +54,7 @@ pub fn check_within<'a>(
                 break;
             }
         };
+        total += errors.iter().map(|error| error.paths.len().max(1)).sum::<usize>();
         let more = errors.len().saturating_sub(MAX_ERRORS);
         let told = errors.into_iter().take(MAX_ERRORS);
         found.extend(told.map(|error| locate(document, &documents, error)));
@@ -77,7 +82,7 @@ fn locate(document: &Document, all: &[&Document], error: FieldError) -> Diagnost
         diagnostic.span = find_subject(&document.root, text, diagnostic.span, &subject)
             .unwrap_or(diagnostic.span);
     }
-    Diagnostic { path: paths.join(", "), details, help, ..diagnostic }
+    Diagnostic { path: limit_length(paths.join(", ")), details, help, ..diagnostic }
 }
 
 /// Adds the source positions of the other fields if a validation error is about several fields.
@@ -98,16 +103,15 @@ fn add_related_positions(document: &Document, paths: &[String], diagnostic: &mut
 fn cluster_task_help(document: &Document, all: &[&Document]) -> Option<String> {
     let mut names = Vec::new();
     collect_cluster_tasks(&document.root, &mut names);
-    let is_there = |name: &&str| {
-        all.iter().any(|other| other.object.kind() == "Task" && other.name() == *name)
-    };
     let first = names.first()?;
-    let missing: Vec<&str> = names.iter().copied().filter(|name| !is_there(name)).collect();
+    let tasks = all.iter().filter(|other| other.object.kind() == "Task");
+    let mut known: BTreeSet<&str> = tasks.map(|task| task.name()).collect();
+    let missing: Vec<&str> = names.iter().copied().filter(|name| known.insert(name)).collect();
     let then = match missing[..] {
         [] => format!("the Task {first:?} in the files is then used"),
         _ => format!(
             "add the files that define these Tasks, or fetch them from Artifact Hub with --fetch-tasks: {}",
-            missing.join(", ")
+            limit_length(missing.join(", "))
         ),
     };
     Some(format!("Tekton no longer has ClusterTasks; remove `kind: ClusterTask`; {then}"))
@@ -121,7 +125,6 @@ fn collect_cluster_tasks<'n>(node: &'n Node, names: &mut Vec<&'n str>) {
         Value::Map(entries) => {
             if node.get("kind").and_then(Node::as_str) == Some("ClusterTask")
                 && let Some(name) = node.get("name").and_then(Node::as_str)
-                && !names.contains(&name)
             {
                 names.push(name);
             }

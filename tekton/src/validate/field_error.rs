@@ -143,7 +143,7 @@ const MAX_COLLECTED_BYTES: usize = 8 << 20;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FieldErrors {
     list: Vec<FieldError>,
-    /// The size of the errors when they were created. Parent fields add little to their paths.
+    /// The size of all texts in the errors.
     bytes: usize,
 }
 
@@ -193,6 +193,7 @@ impl FieldErrors {
         for error in &mut self.list {
             for path in error.paths.iter_mut().chain(&mut error.place) {
                 *path = join(field, path);
+                self.bytes += field.len();
             }
         }
         self

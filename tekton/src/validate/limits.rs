@@ -64,10 +64,11 @@ fn charge_pipeline(spec: &PipelineSpec, budget: &Budget) -> Result<(), Exceeded>
 
 fn charge_task(spec: &TaskSpec, budget: &Budget) -> Result<(), Exceeded> {
     if let Some(template) = &spec.step_template {
-        budget.charge_copies(template, spec.steps.len())?;
+        let copies = crate::pod::count_template_copies(&spec.steps);
+        budget.charge_copies(template, copies)?;
         // Several rules search each copy for variables, and can create an error for each text.
         let size = budget.charge_reading(template)?;
-        budget.charge_operations(size.saturating_mul(TEMPLATE_READS * spec.steps.len()))?;
+        budget.charge_operations(size.saturating_mul(TEMPLATE_READS * copies))?;
     }
     spec.steps.iter().try_for_each(|step| charge_conditions(&step.when, budget))
 }

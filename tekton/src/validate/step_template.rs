@@ -4,10 +4,10 @@
 //! Fields without a validation rule are not merged.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
 
 use super::Version;
 use crate::k8s::{EnvVar, VolumeMount};
+use crate::pod::merge_lists;
 use crate::v1::{Step, StepTemplate};
 
 /// Returns the steps of a Task after the fields of the `stepTemplate` were added. Steps that refer
@@ -82,36 +82,6 @@ fn merge_mount(template: &VolumeMount, step: &VolumeMount) -> VolumeMount {
     let mut merged = step.clone();
     fill(&mut merged.name, &template.name);
     fill(&mut merged.sub_path, &template.sub_path);
-    merged
-}
-
-/// Merges two lists by key, as Kubernetes does. Items with the same key are merged. Items found
-/// only in `template` are inserted before the next shared item, or at the end.
-fn merge_lists<T: Clone>(
-    template: &[T],
-    step: &[T],
-    key: impl Fn(&T) -> &String,
-    combine: impl Fn(&T, &T) -> T,
-) -> Vec<T> {
-    // The first item with a key wins, so it is inserted last.
-    let places: HashMap<&String, usize> =
-        template.iter().enumerate().rev().map(|(at, item)| (key(item), at)).collect();
-    let own_keys: HashSet<&String> = step.iter().map(&key).collect();
-    let place = |item: &T| places.get(key(item)).copied();
-    let is_own = |item: &T| own_keys.contains(key(item));
-    let mut inherited = template.iter().enumerate().filter(|(_, item)| !is_own(item)).peekable();
-    let mut merged = Vec::with_capacity(template.len() + step.len());
-    for item in step {
-        let Some(at) = place(item) else {
-            merged.push(item.clone());
-            continue;
-        };
-        while let Some((_, earlier)) = inherited.next_if(|(index, _)| *index < at) {
-            merged.push(earlier.clone());
-        }
-        merged.push(combine(&template[at], item));
-    }
-    merged.extend(inherited.map(|(_, item)| item.clone()));
     merged
 }
 

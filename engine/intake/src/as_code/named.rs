@@ -61,7 +61,8 @@ pub fn named(
             ));
         }
         let own = |text| AnnotationReference { kind, key: name.to_owned(), text };
-        all.extend(items.into_iter().filter(|text| !text.is_empty()).map(own));
+        let items = items.into_iter().filter(|text| !text.is_empty());
+        all.extend(items.take(MAX_REFERENCES + 1).map(own));
         if all.len() > MAX_REFERENCES {
             let message =
                 format!("the annotations exceed the limit of {MAX_REFERENCES} references");
