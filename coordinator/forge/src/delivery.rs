@@ -23,6 +23,9 @@ use crate::webhook::{WebhookContent, WebhookRequest, hash};
 const MAX_PAYLOAD_BYTES: usize = 1 << 20;
 /// The maximum length, in characters, of the reason why a delivery starts nothing.
 const MAX_IGNORED_REASON_CHARS: usize = 1000;
+/// The beginning of the remark about a rerun, before the ID of the repeated run. Stored deliveries
+/// contain it.
+const RERUN_PREFIX: &str = "repeats run ";
 
 /// The processing stage of a webhook delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +112,7 @@ pub struct StatusReport {
     pub request: Option<u64>,
     /// The project ID of the fork that the commit comes from. Only used for GitLab.
     pub source_project: String,
-    /// Whether a push to the main branch has caused this status.
+    /// Whether an event of the main branch has caused this status.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_of_main_branch: bool,
     /// The run that this commit status tracks, or `None` if the status is final.
@@ -280,10 +283,10 @@ impl Delivery {
         let Some(name) = has(of).filter(|_| has(rerun).is_none()).map(|it| it.name.clone()) else {
             return false;
         };
-        // Find the status by its run, because its name can end with a suffix for the pull request.
-        let is_its = |report: &&mut StatusReport| {
-            report.run.as_deref().and_then(has).is_some_and(|finding| finding.name == name)
-        };
+        // Names are ambiguous, because a delivery can start the same PipelineRun for several refs.
+        let first_run = |id: &str| find_first_run(&self.findings, id).to_owned();
+        let original = Some(first_run(of));
+        let is_its = |report: &&mut StatusReport| report.run.as_deref().map(first_run) == original;
         let Some(report) = self.reports.iter_mut().find(is_its) else { return false };
         // If there are several reruns, the latest one counts. Run IDs are sorted by time.
         if report.run.as_deref() < Some(rerun) {
@@ -293,7 +296,7 @@ impl Delivery {
             report.shown_as.clear();
             self.stage = Stage::Started;
         }
-        let why = format!("repeats run {of}");
+        let why = format!("{RERUN_PREFIX}{of}");
         self.findings.push(TriggerResult { name, run: Some(rerun.to_owned()), why, failed: false });
         true
     }
@@ -303,6 +306,15 @@ impl Delivery {
     pub fn has_failed(&self) -> bool {
         self.stage != Stage::Waiting && self.findings.iter().any(|it| it.failed)
     }
+}
+
+/// Returns the ID of the run that the event has started, for this run or any of its reruns.
+fn find_first_run<'a>(findings: &'a [TriggerResult], id: &'a str) -> &'a str {
+    // Each rerun is listed after the run that it repeats.
+    findings.iter().rev().fold(id, |id, finding| {
+        let repeated = finding.why.strip_prefix(RERUN_PREFIX);
+        repeated.filter(|_| finding.run.as_deref() == Some(id)).unwrap_or(id)
+    })
 }
 
 /// Formats a webhook request's headers and body for storage, omitting tokens and signatures.

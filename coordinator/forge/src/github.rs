@@ -190,8 +190,9 @@ fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
     let target_branch =
         request.map_or_else(|| branch.clone(), |request| from_branch(&text(request, "base.ref")));
     // The name of a check has the form `PREFIX / PIPELINERUN`, see
-    // `Repository::commit_status_name`.
+    // `Repository::commit_status_name`. A source such as `(branch test)` may follow.
     let check = text(body, "check_run.name");
+    let run = check.rsplit_once(" / ").and_then(|(_, rest)| rest.split(" (").next());
     let repository = text(body, "repository.html_url");
     let sender = text(body, "sender.login");
     Ok(Event {
@@ -206,7 +207,7 @@ fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
         source_url: repository.clone(),
         target_url: repository,
         standing: AuthorTrust::Trusted,
-        only: check.rsplit_once(" / ").map(|(_, run)| run.to_owned()).unwrap_or_default(),
+        only: run.unwrap_or_default().to_owned(),
         anew: true,
         is_rerun: true,
         ..Event::default()

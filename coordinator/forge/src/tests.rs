@@ -313,6 +313,9 @@ fn the_button_for_rerunning_a_check_starts_its_run() {
         (it.kind, it.number, &*it.target_branch, &*it.only),
         (EventKind::Push, None, "topic", "unit")
     );
+    let mut with_source = run("rerequested", json!([]));
+    with_source["check_run"]["name"] = json!("Pipelines as Code CI / unit (branch topic)");
+    assert_eq!(event(header, &with_source).only, "unit");
     assert!(matches!(meaning(header, &run("completed", json!([]))), WebhookContent::Nothing(_)));
     let all = json!({"action": "rerequested", "check_suite": suite(requests)});
     assert_eq!(event(("x-github-event", "check_suite"), &all).only, "");

@@ -193,6 +193,15 @@ fn a_rerun_updates_the_status_of_the_original_run() {
     assert!(delivery.add_rerun("01D", "01F") && delivery.add_rerun("01B", "01E"));
     assert_eq!(shown(&delivery).0, "01F");
 
+    // A push of two branches starts the same PipelineRun twice.
+    let mut both = Delivery {
+        findings: vec![finding("unit", "01A", ""), finding("unit", "01B", "")],
+        reports: vec![report("unit", "01A"), report("unit", "01B")],
+        ..Delivery::default()
+    };
+    assert!(both.add_rerun("01B", "01C") && both.add_rerun("01B", "01D"));
+    assert_eq!((&both.reports[0], shown(&both).0), (&report("unit", "01A"), "01D".to_owned()));
+
     // A duplicate delivery of the same push reports no status.
     let why = "was started by an earlier delivery for the same event";
     let mut other = Delivery { findings: vec![finding("unit", "01A", why)], ..Delivery::default() };

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use tenon_fault::Result;
 use tenon_forge::{Delivery, Event, EventKind, Repository, StatusReport};
 
-use super::RepositoryWorker;
-use super::checkout::BranchHead;
+use super::checkout::{BranchHead, Checkout};
 use super::outcome::DeliveryOutcome;
 use super::verified_origin::is_main_branch;
+use super::{RepositoryWorker, StepError};
 
 impl RepositoryWorker {
     /// Changes the statuses that pull requests would set on commits of the main branch. The status
@@ -36,6 +36,22 @@ impl RepositoryWorker {
         });
         Ok(())
     }
+}
+
+/// Marks the statuses without a run, such as errors and skipped runs, if their event belongs to the
+/// main branch. The status of a run gets this mark from the run's origin.
+pub(super) async fn mark_statuses_of_main_branch(
+    reports: &mut [StatusReport],
+    checkout: &Checkout,
+    event: &Event,
+) -> Result<(), StepError> {
+    if event.kind == EventKind::Push && reports.iter().any(|report| report.run.is_none()) {
+        let default_branch = checkout.find_default_branch().await?;
+        let is_main = is_main_branch(&event.full_ref(), default_branch.as_deref());
+        let without_run = reports.iter_mut().filter(|report| report.run.is_none());
+        without_run.for_each(|report| report.is_of_main_branch = is_main);
+    }
+    Ok(())
 }
 
 /// Returns the known commits of the main branch: its head, and those of stored pushes, even if they
@@ -63,16 +79,9 @@ pub(super) fn current_status_name(deliveries: &[Delivery], report: &StatusReport
     if report.is_of_main_branch {
         return report.name.clone();
     }
-    let all = || deliveries.iter().flat_map(|delivery| &delivery.reports);
-    // Only the statuses of started runs are marked, so the others are recognised by the branch.
-    let main_branches: BTreeSet<&str> =
-        all().filter(|other| other.is_of_main_branch).map(|other| &*other.branch).collect();
-    let is_of_main_branch =
-        |other: &StatusReport| other.request.is_none() && main_branches.contains(&*other.branch);
-    let is_same_status =
-        |other: &&StatusReport| other.commit == report.commit && other.name == report.name;
-    let is_taken =
-        !is_of_main_branch(report) && all().filter(is_same_status).any(is_of_main_branch);
+    let is_taken = deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
+        other.is_of_main_branch && other.commit == report.commit && other.name == report.name
+    });
     if is_taken { name_with_source(report) } else { report.name.clone() }
 }
 
@@ -82,5 +91,26 @@ pub(super) fn name_with_source(report: &StatusReport) -> String {
         (Some(number), _) => format!("{} (pull request {number})", report.name),
         (None, Some(tag)) => format!("{} (tag {tag})", report.name),
         (None, None) => format!("{} (branch {})", report.name, report.branch),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_former_main_branch_does_not_replace_a_status_of_the_current_one() {
+        let report = |branch: &str, commit: &str, is_of_main_branch| StatusReport {
+            name: "ci".to_owned(),
+            commit: commit.to_owned(),
+            branch: branch.to_owned(),
+            is_of_main_branch,
+            ..StatusReport::default()
+        };
+        let reports = vec![report("master", "old", true), report("trunk", "new", true)];
+        let deliveries = [Delivery { reports, ..Delivery::default() }];
+        let name = |report| current_status_name(&deliveries, &report);
+        assert_eq!(name(report("master", "new", false)), "ci (branch master)");
+        assert_eq!(name(report("trunk", "new", true)), "ci");
     }
 }

@@ -18,6 +18,7 @@ use super::checkout::{Checkout, Revision};
 use super::comment_text::has_free_text;
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{can_commenter_write, complete_comment_event, fetch_pull_request};
+use super::main_statuses::mark_statuses_of_main_branch;
 use super::outcome::DeliveryOutcome;
 use super::path_filters::create_skipped_statuses;
 use super::registration::ARRIVED_BEFORE_MOVE;
@@ -57,8 +58,9 @@ impl RepositoryWorker {
         }
         self.protect_statuses_of_main_branch(repository, &mut outcome).await?;
         for report in &mut outcome.reports {
-            let is_it =
-                |it: &&StatusReport| (&it.commit, &it.name) == (&report.commit, &report.name);
+            let is_it = |it: &&StatusReport| {
+                (&it.commit, &it.name, &it.branch) == (&report.commit, &report.name, &report.branch)
+            };
             if let Some(before) = delivery.reports.iter().find(is_it) {
                 report.shown_as.clone_from(&before.shown_as);
                 // The forge already shows this state.
@@ -227,7 +229,8 @@ impl RepositoryWorker {
             let added = outcome.reports.split_off(earlier_reports.min(outcome.reports.len()));
             outcome.reports.extend(added.into_iter().filter(|report| report.run.is_some()));
         }
-        Ok(())
+        let added = outcome.reports.get_mut(earlier_reports..).unwrap_or_default();
+        mark_statuses_of_main_branch(added, checkout, event).await
     }
 
     /// Reads the files of an admitted event, and starts the runs that match it.
