@@ -29,9 +29,9 @@ pub fn root_path(number: usize) -> String {
 /// Checks that `mounted` is the directory that `path` names in the volume `root`.
 ///
 /// # Errors
-/// Fails if it is another directory, or if `path` leads outside of the volume.
+/// Fails if it is another directory, or if `path` contains a symbolic link.
 pub fn check(mounted: &Path, root: &Path, path: &Path) -> io::Result<()> {
-    let expected = ConfinedDir::open(root)?.find(path)?.metadata;
+    let expected = ConfinedDir::open(root)?.find_without_links(path)?.metadata;
     let mounted = std::fs::metadata(mounted)?;
     if (expected.dev(), expected.ino()) != (mounted.dev(), mounted.ino()) {
         return Err(io::Error::other(format!("{path:?} was replaced")));
@@ -54,5 +54,7 @@ mod tests {
         check(&sub, &volume, "sub".as_ref()).unwrap();
         assert!(check(&outside, &volume, "link".as_ref()).is_err(), "the link still exists");
         assert!(check(&outside, &volume, "sub".as_ref()).is_err(), "the link was swapped back");
+        std::os::unix::fs::symlink("sub", volume.join("inside")).unwrap();
+        assert!(check(&sub, &volume, "inside".as_ref()).is_err(), "the plan has no links");
     }
 }

@@ -74,9 +74,8 @@ impl Workspace {
 
     /// Opens the real directory.
     pub fn open(&self) -> io::Result<Tree> {
-        let directory =
-            ConfinedDir::open(as_path(&self.base))?.subdirectory(as_path(&self.rest))?;
-        Node::of(directory).map(Tree::new)
+        let found = ConfinedDir::open(as_path(&self.base))?.find_without_links(as_path(&self.rest));
+        Node::of(found?.into_directory()?).map(Tree::new)
     }
 
     /// Returns the path in this workspace that a container mounts, or `None` for another volume.
@@ -135,7 +134,7 @@ pub fn find_workspaces(
         let Some((outer, directory)) = outermost else { continue };
         let known = workspaces.iter().position(|it| it.directory() == directory);
         let index = known.unwrap_or_else(|| {
-            let base = outer.split_source().0;
+            let base = outer.split_at_project().0;
             workspaces.push(Workspace {
                 base: base.as_os_str().as_bytes().to_vec(),
                 rest: directory.strip_prefix(base).map(to_bytes).unwrap_or_default(),

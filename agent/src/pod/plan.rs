@@ -300,6 +300,10 @@ pub struct Bind {
     /// be opened or mounted by its path.
     #[serde(default)]
     pub confinement: Option<Confinement>,
+    /// Set if the volume is a local directory: the project that contains it, or else the volume
+    /// itself. Steps of other runs can replace any directory inside the project with a link.
+    #[serde(default)]
+    pub project: Option<PathBuf>,
 }
 
 /// The directory that the source of a mount must not leave.
@@ -315,7 +319,15 @@ impl Bind {
     /// Creates the mount of a file or directory of the agent, which tasks cannot replace.
     pub fn new(source: PathBuf, target: &str, read_only: bool) -> Bind {
         let target = target.to_owned();
-        Bind { source, target, read_only, on_host: false, size_limit: None, confinement: None }
+        Bind {
+            source,
+            target,
+            read_only,
+            on_host: false,
+            size_limit: None,
+            confinement: None,
+            project: None,
+        }
     }
 
     /// Splits the source into the part that tasks cannot replace, and the rest.
@@ -324,10 +336,24 @@ impl Bind {
         (root, self.source.strip_prefix(root).unwrap_or(&self.source))
     }
 
+    /// Like [`Bind::split_source`], but the first part is also safe from the steps of other runs.
+    pub fn split_at_project(&self) -> (&Path, &Path) {
+        let root = self.project.as_deref().unwrap_or(self.split_source().0);
+        (root, self.source.strip_prefix(root).unwrap_or(&self.source))
+    }
+
+    fn open_root(&self, root: &Path) -> io::Result<ConfinedDir> {
+        if self.project.is_some() {
+            ConfinedDir::open_without_links(root)
+        } else {
+            ConfinedDir::open(root)
+        }
+    }
+
     /// Opens the source, which must be a directory or have a [`Confinement`].
     pub fn open_source(&self) -> io::Result<Entry> {
         let (root, rest) = self.split_source();
-        ConfinedDir::open(root)?.find(rest)
+        self.open_root(root)?.find(rest)
     }
 
     /// Opens the source. Fails if it is not a directory.
@@ -337,7 +363,7 @@ impl Bind {
 
     /// Sets the source to `path` below the directory `root`, and creates missing directories.
     pub fn confine(&mut self, root: &Path, path: &Path) -> io::Result<()> {
-        let entry = ConfinedDir::open(root)?.find_or_create_shared(path)?;
+        let entry = self.open_root(root)?.find_or_create_shared(path)?;
         self.source = root.iter().chain(&entry.path).collect();
         let is_directory = entry.metadata.is_dir();
         self.confinement =

@@ -40,6 +40,8 @@ pub struct VolumeLocation {
     /// The outermost directory above `source` that tasks can also mount, if there is one. They can
     /// then replace `source` with a link.
     shared_parent: Option<PathBuf>,
+    /// See [`Bind::project`].
+    project: Option<PathBuf>,
 }
 
 impl VolumeLocation {
@@ -51,6 +53,7 @@ impl VolumeLocation {
             size_limit: None,
             is_generated: false,
             shared_parent: None,
+            project: None,
         }
     }
 
@@ -71,12 +74,22 @@ impl VolumeLocation {
         VolumeLocation { shared_parent, ..VolumeLocation::new(source, read_only) }
     }
 
+    /// Returns the location of a local directory. `source` must contain no symbolic links.
+    fn of_directory(source: PathBuf, read_only: bool, machine: &MachineContext) -> VolumeLocation {
+        let location = VolumeLocation::of_user(source, read_only, machine);
+        let root = location.shared_parent.as_ref().unwrap_or(&location.source);
+        let projects = machine.policy.project_directories.iter();
+        let project = projects.filter(|it| root.starts_with(it) && machine.can_mount(it)).min();
+        VolumeLocation { project: Some(project.unwrap_or(root).clone()), ..location }
+    }
+
     /// Returns the mount of `sub_path` in this volume, and creates missing directories. An empty
     /// path stands for the whole volume.
     pub fn bind(&self, target: &str, sub_path: &Path, read_only: bool) -> io::Result<Bind> {
         let mut bind = Bind {
             on_host: self.on_host,
             size_limit: self.size_limit,
+            project: self.project.clone(),
             ..Bind::new(self.source.clone(), target, read_only || self.read_only)
         };
         let root = self.shared_parent.as_ref().unwrap_or(&self.source);
@@ -179,7 +192,7 @@ fn make_one(
             return Err(remote_directory_error(volume, &source));
         }
         machine.policy.check_path(&format!("the volume \"{}\"", volume.name), &source)?;
-        return Ok(VolumeLocation::of_user(source, csi.read_only == Some(true), machine));
+        return Ok(VolumeLocation::of_directory(source, csi.read_only == Some(true), machine));
     }
     if let Some(kind) = cluster_only_type(volume) {
         return Err(BuildError::Refused(PodRefusal {

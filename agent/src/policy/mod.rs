@@ -55,6 +55,9 @@ pub struct Policy {
     /// other allowed paths, these are paths of the agent, which a Docker daemon may not share. They
     /// had no symbolic links when they were bound.
     pub workspace_directories: Vec<PathBuf>,
+    /// The real paths of the projects that contain the workspace directories. Pods may not mount them,
+    /// but those of other runs can.
+    pub project_directories: Vec<PathBuf>,
 }
 
 impl Default for Policy {
@@ -69,6 +72,7 @@ impl Default for Policy {
             socket: None,
             host_ports: Vec::new(),
             workspace_directories: Vec::new(),
+            project_directories: Vec::new(),
         }
     }
 }

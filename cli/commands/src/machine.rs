@@ -1,5 +1,7 @@
 //! Properties of this machine, such as its name, CPUs and memory.
 
+use std::path::{Path, PathBuf};
+
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 
 /// Returns the host name of this machine.
@@ -32,6 +34,15 @@ pub fn umask() -> u16 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let octal = status.lines().find_map(|line| line.strip_prefix("Umask:"));
     octal.and_then(|octal| u16::from_str_radix(octal.trim(), 8).ok()).unwrap_or(0o022)
+}
+
+/// Returns whether a file system is mounted somewhere inside a directory, given by its real path.
+pub fn has_mounts_below(directory: &Path) -> bool {
+    let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = String::from_utf8_lossy(&mounts);
+    let paths = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+    let mut paths = paths.map(|path| PathBuf::from(path.replace("\\040", " ")));
+    paths.any(|path| path.starts_with(directory) && path != directory)
 }
 
 /// Raises this process's open file limit as far as allowed, and returns the new limit.

@@ -1,7 +1,7 @@
 //! Creates the policy that defines what tasks may access on this machine, from the `--allow-*`
 //! flags.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tenon_agent::backends::docker::endpoint::{Endpoint, endpoint};
 use tenon_agent::policy::{Policy, is_capability};
@@ -12,6 +12,8 @@ use tenon_tekton::pod::HostPermission;
 
 use crate::args::{BackendChoice, PolicyArgs};
 use crate::exit::{Exit, Failure};
+use crate::input::find_root;
+use crate::machine;
 use crate::protect::copies_directory;
 
 /// Creates the policy for what tasks may access on this machine. Error messages suggest flags of
@@ -66,6 +68,7 @@ pub fn create_policy(
         total_memory: None,
         host_ports,
         workspace_directories: Vec::new(),
+        project_directories: Vec::new(),
         socket: match endpoint() {
             Ok(Endpoint::Unix(path)) => Some(path),
             // The Docker daemon runs on another machine, or its address is invalid.
@@ -89,7 +92,11 @@ pub fn add_workspaces(policy: &mut Policy, state_dir: &Path, id: RunId, run: &Ru
             policy.workspace_directories.push(copy);
         }
     }
-    policy.workspace_directories.extend(local_directories(run).into_iter().map(Into::into));
+    let directories: Vec<PathBuf> = local_directories(run).into_iter().map(Into::into).collect();
+    // Docker would omit nested mounts from a directory that is protected against other runs.
+    let protected = directories.iter().filter(|directory| !machine::has_mounts_below(directory));
+    policy.project_directories.extend(protected.filter_map(|path| find_root(path.parent()?)));
+    policy.workspace_directories.extend(directories);
 }
 
 #[cfg(test)]

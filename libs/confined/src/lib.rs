@@ -76,6 +76,17 @@ impl ConfinedDir {
         resolve::resolve(self, path.as_ref(), Missing::Fail)
     }
 
+    /// Finds a file by a path that is already resolved. Fails if it now contains a symbolic link.
+    pub fn find_without_links(&self, path: impl AsRef<Path>) -> io::Result<Entry> {
+        let path = path.as_ref();
+        let entry = self.find(path)?;
+        if entry.path.iter().eq(path.iter().filter(|name| *name != "/" && *name != ".")) {
+            Ok(entry)
+        } else {
+            Err(invalid_path(path, "contains a symbolic link"))
+        }
+    }
+
     /// Finds a file of any type, and creates the missing parts of its path as directories.
     pub fn find_or_create(&self, path: impl AsRef<Path>) -> io::Result<Entry> {
         resolve::resolve(self, path.as_ref(), Missing::Create)

@@ -132,6 +132,36 @@ fn a_host_path_below_an_allowed_directory_cannot_be_replaced() {
 }
 
 #[test]
+fn a_workspace_that_another_run_replaces_never_leads_to_the_machine() {
+    for tenon in [Tenon::docker(), Tenon::host(), Tenon::containers()] {
+        let outside = Outside::new(&tenon);
+        let [sub, old] = ["sub", "old"].map(|name| tenon.dir().join(name));
+        fs::create_dir(&sub).unwrap();
+        fs::write(sub.join("marker.xml"), "original\n").unwrap();
+        let mut steps = vec![step("touch /w/ready; until [ -e /w/go ]; do sleep 0.1; done", &[])];
+        steps.extend(std::iter::repeat_n(step("true", &[]), 12));
+        steps.push(step("cat /w/marker.xml; touch /w/written", &[]));
+        let task = json!({"workspaces": [{"name": "w", "mountPath": "/w"}], "steps": steps});
+        let run = task_run(&json!({"taskSpec": task, "timeout": "60s"}));
+
+        let output = std::thread::scope(|scope| {
+            // This is what a step can do if its run has the whole project as a workspace.
+            scope.spawn(|| {
+                wait_until("the first step runs", || sub.join("ready").exists());
+                fs::rename(&sub, &old).unwrap();
+                std::os::unix::fs::symlink(outside.path(), &sub).unwrap();
+                fs::write(old.join("go"), "").unwrap();
+            });
+            tenon.run(&run, &["-w", "w=sub", "-o", "json"])
+        });
+        outside.assert_untouched(&output);
+        let is_refused =
+            !tenon.is_docker() && output.stdout.contains("leads outside of its volume");
+        assert!(is_refused || output.log() == ["original"], "{}", output.stdout);
+    }
+}
+
+#[test]
 fn a_mount_point_inside_of_a_volume_is_never_created_on_the_machine() {
     let tenon = Tenon::host();
     let outside = Outside::new(&tenon);

@@ -145,9 +145,9 @@ fn stage(source: &Source, staged: &str) -> io::Result<()> {
     if read_only { make_read_only(staged) } else { Ok(()) }
 }
 
-/// Opens the source of a [`Source::Confined`].
+/// Opens the source of a [`Source::Confined`]. `root` must contain no symbolic links.
 pub fn open_confined(root: &str, path: &str) -> io::Result<Entry> {
-    let found = ConfinedDir::open(Path::new(root))?.find(path);
+    let found = ConfinedDir::open_without_links(Path::new(root)).and_then(|root| root.find(path));
     found.map_err(|error| io::Error::other(format!("{SOURCE_CHANGED}: {error}")))
 }
 

@@ -49,10 +49,10 @@ impl PinnedMounts {
     /// `root` is the directory of the attempt.
     pub fn find(plan: &PodPlan, name: String, root: &Path) -> PinnedMounts {
         let mut pinned = PinnedMounts { name, root: root.to_owned(), ..PinnedMounts::default() };
-        for bind in plan.containers().flat_map(|container| &container.binds) {
-            let Some(confinement) = &bind.confinement else { continue };
-            let known =
-                if confinement.is_directory { &mut pinned.directories } else { &mut pinned.files };
+        let binds = plan.containers().flat_map(|container| &container.binds);
+        for bind in binds.filter(|bind| is_replaceable(bind)) {
+            let is_directory = bind.confinement.as_ref().is_none_or(|it| it.is_directory);
+            let known = if is_directory { &mut pinned.directories } else { &mut pinned.files };
             match known.iter_mut().find(|other| other.source == bind.source) {
                 Some(same) => same.read_only &= bind.read_only,
                 None => known.push(bind.clone()),
@@ -117,7 +117,8 @@ impl PinnedMounts {
             let source = daemon_path(bind, &bind.source);
             // If the agent runs in a container, the source can be in another mount than its parents.
             let parents = bind.source.ancestors();
-            let parents = parents.take_while(|parent| parent.starts_with(bind.split_source().0));
+            let parents =
+                parents.take_while(|parent| parent.starts_with(bind.split_at_project().0));
             let parents = parents.map(|parent| daemon_path(bind, parent));
             let (root, rest) = parents
                 .filter_map(|parent| Some((source.strip_prefix(&parent).ok()?, parent)))
@@ -196,8 +197,12 @@ fn file_name(number: usize) -> String {
     format!("pinned-file-{number}")
 }
 
+fn is_replaceable(bind: &Bind) -> bool {
+    bind.split_at_project().0 != bind.source
+}
+
 fn position(known: &[Bind], bind: &Bind) -> Option<usize> {
-    known.iter().position(|other| bind.confinement.is_some() && other.source == bind.source)
+    known.iter().position(|other| is_replaceable(bind) && other.source == bind.source)
 }
 
 fn refusal(message: &str) -> Failure {

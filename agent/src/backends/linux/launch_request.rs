@@ -159,8 +159,9 @@ pub fn bind(target: &str, path: String, read_only: bool) -> Mount {
 pub fn mount_of(one: &Bind) -> io::Result<Mount> {
     let (root, rest) = one.split_source();
     #[expect(clippy::disallowed_methods, reason = "tasks cannot replace this part of the path")]
-    let root = path_to_text(&fs::canonicalize(root)?)?;
-    if one.confinement.is_none() {
+    let root = if one.project.is_some() { root.to_owned() } else { fs::canonicalize(root)? };
+    let root = path_to_text(&root)?;
+    if one.confinement.is_none() && one.project.is_none() {
         return Ok(bind(&one.target, root, one.read_only));
     }
     let source = Source::Confined { root, path: path_to_text(rest)?, read_only: one.read_only };

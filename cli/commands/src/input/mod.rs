@@ -22,7 +22,7 @@ use crate::exit::{Exit, Failure};
 use crate::{pipelines_as_code, terminal};
 
 pub use default_paths::{default_paths, may_define};
-pub use project_directory::{ProjectDirectory, is_special_file, stays_below};
+pub use project_directory::{ProjectDirectory, find_root, is_special_file, stays_below};
 pub use resolved_path::{ResolvedPath, open_selected};
 pub use source_files::{bound_directories, read_sources, read_sources_of_run};
 pub use text_file::{decode_text, expand_home, read_limited, read_text};

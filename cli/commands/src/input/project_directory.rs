@@ -149,7 +149,7 @@ impl ProjectDirectory {
 
 /// Returns the root of the repository, project or working directory that contains a directory.
 /// `directory` must be an absolute path without links.
-pub(super) fn find_root(directory: &Path) -> Option<PathBuf> {
+pub fn find_root(directory: &Path) -> Option<PathBuf> {
     let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
     let is_repository =
         |parent: &&Path| REPOSITORY_ENTRIES.iter().any(|name| parent.join(name).exists());

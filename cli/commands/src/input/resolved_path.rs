@@ -36,6 +36,13 @@ struct Link {
     target: Option<PathBuf>,
 }
 
+impl Link {
+    fn leaves(&self, root: &Path) -> bool {
+        self.directory.starts_with(root)
+            && self.target.as_ref().is_none_or(|target| !target.starts_with(root))
+    }
+}
+
 impl ResolvedPath {
     /// Resolves a path as it is now.
     pub fn current(path: &Path) -> ResolvedPath {
@@ -61,12 +68,16 @@ impl ResolvedPath {
     /// The real paths in `workspaces` count as projects too, because steps can remove the entries
     /// that mark a project. If several projects contain a link, it must stay inside the innermost.
     pub fn target_outside_project(&self, workspaces: &[PathBuf]) -> Option<PathBuf> {
-        let leaves_project = |Link { directory, target }: &Link| {
-            let roots = workspaces.iter().filter(|root| directory.starts_with(root)).cloned();
-            let root = roots.chain(find_root(directory)).max();
-            root.is_some_and(|root| target.as_ref().is_none_or(|path| !path.starts_with(root)))
+        let leaves_project = |link: &Link| {
+            let mut roots = workspaces.iter().cloned().chain(find_root(&link.directory));
+            roots.any(|root| link.leaves(&root))
         };
         self.links.iter().any(leaves_project).then(|| self.real.clone())
+    }
+
+    /// Returns whether a link that is in a directory leads out of it. `root` is its real path.
+    pub fn leaves(&self, root: &Path) -> bool {
+        self.links.iter().any(|link| link.leaves(root))
     }
 
     /// Opens the file for reading. Fails if its real path now contains a link.
@@ -76,12 +87,10 @@ impl ResolvedPath {
         }
         let path = shorten(&self.real);
         let start = Path::new(if path.is_absolute() { "/" } else { "." });
-        match ConfinedDir::open(start)?.find(path) {
-            Ok(entry) if start.join(&entry.path) == start.join(path) => {
-                File::open(descriptor_path(&entry))
-            }
+        match ConfinedDir::open(start)?.find_without_links(path) {
+            Ok(entry) => File::open(descriptor_path(&entry)),
             Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
-            _ => Err(io::Error::other(format!(
+            Err(_) => Err(io::Error::other(format!(
                 "the path contains a new symbolic link, or too many links [{}]",
                 codes::PROJECT_LINK
             ))),

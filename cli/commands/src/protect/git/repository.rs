@@ -9,6 +9,7 @@ use tenon_blobs::Ignore;
 use tenon_confined::ConfinedDir;
 
 use super::index::tracked_paths;
+use crate::input::{ResolvedPath, read_limited};
 
 /// Maximum size in bytes of a file of a repository. The index is the largest one.
 const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -34,20 +35,21 @@ impl Repository {
             // In a worktree or submodule, `.git` is a file that contains the path of the
             // repository.
             false => {
-                let text = read_text(&git).ok()?;
+                let text = read_text(&git, root).ok()?;
                 root.join(text.strip_prefix("gitdir:")?.trim())
             }
         };
         // Several worktrees share this directory.
-        let common = read_text(git.join("commondir"));
+        let common = read_text(&git.join("commondir"), root);
         let common = common.map_or_else(|_| git.clone(), |path| git.join(path.trim()));
-        let read =
-            |path: PathBuf| Ignore::parse(&read_file(path).unwrap_or_default()).unwrap_or_default();
-        let everywhere = find_excludes_file(&common).map(read).unwrap_or_default();
+        let read = |path: PathBuf| {
+            Ignore::parse(&read_file(&path, root).unwrap_or_default()).unwrap_or_default()
+        };
+        let everywhere = find_excludes_file(&common, root).map(read).unwrap_or_default();
         Some(Repository {
             root: root.to_owned(),
             excludes: vec![read(common.join("info/exclude")), everywhere],
-            tracked: tracked_paths(&read_file(git.join("index")).unwrap_or_default()),
+            tracked: tracked_paths(&read_file(&git.join("index"), root).unwrap_or_default()),
         })
     }
 
@@ -73,7 +75,7 @@ impl Repository {
 
 /// Returns the path of the user's global Git ignore file: `core.excludesFile` if set, or else Git's
 /// default.
-fn find_excludes_file(repository: &Path) -> Option<PathBuf> {
+fn find_excludes_file(repository: &Path, root: &Path) -> Option<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let config = std::env::var_os("XDG_CONFIG_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);
     let config = config.or_else(|| Some(home.as_ref()?.join(".config")));
@@ -82,7 +84,7 @@ fn find_excludes_file(repository: &Path) -> Option<PathBuf> {
         config.as_ref().map(|it| it.join("git/config")),
     ];
     let files = std::iter::once(Some(repository.join("config"))).chain(of_user).flatten();
-    let named = files.filter_map(|file| read_text(file).ok()).find_map(|text| {
+    let named = files.filter_map(|file| read_text(&file, root).ok()).find_map(|text| {
         let value = parse_excludes_file(&text)?;
         Some(match value.strip_prefix("~/") {
             Some(inner) => home.as_ref()?.join(inner),
@@ -110,13 +112,37 @@ fn parse_excludes_file(config: &str) -> Option<String> {
     value
 }
 
-/// Reads a regular file. A step can put a named pipe or a link to a device in the place of any file.
-fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    let path = path.as_ref().canonicalize()?;
-    let (directory, name) = ConfinedDir::containing(&path)?;
-    directory.read(name, MAX_FILE_BYTES)
+/// Reads a regular file, unless a link leads its path out of the working tree `root`. A step can put
+/// a named pipe or a link in the place of any file there.
+fn read_file(path: &Path, root: &Path) -> io::Result<Vec<u8>> {
+    let resolved = ResolvedPath::current(path);
+    if resolved.leaves(&root.canonicalize()?) {
+        return Err(io::Error::other("a symbolic link leads out of the repository"));
+    }
+    let entry = ConfinedDir::open(Path::new("/"))?.find_without_links(&resolved.real)?;
+    read_limited(entry.open_file()?, MAX_FILE_BYTES)
 }
 
-fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
-    String::from_utf8(read_file(path)?).map_err(io::Error::other)
+fn read_text(path: &Path, root: &Path) -> io::Result<String> {
+    String::from_utf8(read_file(path, root)?).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn files_of_git_are_not_read_through_a_link_out_of_the_repository() {
+        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let [index, exclude] = ["index", "exclude"].map(|name| root.path().join(name));
+        fs::write(root.path().join("file"), "inside").unwrap();
+        fs::write(outside.path().join("file"), "outside").unwrap();
+        symlink("file", &exclude).unwrap();
+        symlink(outside.path().join("file"), &index).unwrap();
+        assert_eq!(read_text(&exclude, root.path()).unwrap(), "inside");
+        assert!(read_text(&index, root.path()).is_err());
+    }
 }
