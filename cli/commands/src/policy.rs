@@ -95,13 +95,32 @@ pub fn add_workspaces(policy: &mut Policy, state_dir: &Path, id: RunId, run: &Ru
     let directories: Vec<PathBuf> = local_directories(run).into_iter().map(Into::into).collect();
     // Docker would omit nested mounts from a directory that is protected against other runs.
     let protected = directories.iter().filter(|directory| !machine::has_mounts_below(directory));
-    policy.project_directories.extend(protected.filter_map(|path| find_root(path.parent()?)));
+    // Only the outermost project is safe, because a step can make any directory look like one.
+    let outermost = |path: &PathBuf| path.ancestors().filter_map(find_root).min();
+    policy.project_directories.extend(protected.filter_map(outermost));
     policy.workspace_directories.extend(directories);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_that_looks_like_a_repository_does_not_hide_the_project_around_it() {
+        let project = tempfile::tempdir().unwrap();
+        let root = project.path().canonicalize().unwrap();
+        for path in [".git", "app/.git", "app/source"] {
+            std::fs::create_dir_all(root.join(path)).unwrap();
+        }
+        let attributes = serde_json::json!({"path": root.join("app/source")});
+        let csi =
+            serde_json::json!({"driver": "directory.tenon.dev", "volumeAttributes": attributes});
+        let run =
+            serde_json::json!({"TaskRun": {"spec": {"workspaces": [{"name": "w", "csi": csi}]}}});
+        let (id, mut policy) = ("01ARZ3NDEKTSV4RRFFQ69G5FAV".parse().unwrap(), Policy::default());
+        add_workspaces(&mut policy, &root, id, &serde_json::from_value(run).unwrap());
+        assert_eq!(policy.project_directories, [root]);
+    }
 
     #[test]
     fn tasks_may_mount_the_copies_of_workspaces_but_not_their_parent() {

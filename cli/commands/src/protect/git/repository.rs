@@ -21,8 +21,9 @@ pub struct Repository {
     /// The repository-wide ignore patterns, with one set per file that defines them. The first set
     /// with a match takes precedence.
     pub excludes: Vec<Ignore>,
-    /// The paths of all files that Git tracks, relative to `root`, sorted.
-    tracked: Vec<Vec<u8>>,
+    /// The paths of all files that Git tracks, relative to `root`, sorted. `None` if the index cannot
+    /// be read. All files then count as tracked, so that they are saved.
+    tracked: Option<Vec<Vec<u8>>>,
 }
 
 impl Repository {
@@ -49,24 +50,28 @@ impl Repository {
         Some(Repository {
             root: root.to_owned(),
             excludes: vec![read(common.join("info/exclude")), everywhere],
-            tracked: tracked_paths(&read_file(&git.join("index"), root).unwrap_or_default()),
+            tracked: match read_file(&git.join("index"), root) {
+                Ok(index) => Some(tracked_paths(&index)),
+                Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Vec::new),
+            },
         })
     }
 
     /// Creates a repository without tracked files and patterns, for a directory that Git does not
     /// manage.
     pub fn empty(root: &Path) -> Repository {
-        Repository { root: root.to_owned(), excludes: Vec::new(), tracked: Vec::new() }
+        Repository { root: root.to_owned(), excludes: Vec::new(), tracked: Some(Vec::new()) }
     }
 
     /// Returns whether Git tracks a file. For a directory, returns whether Git tracks any file in
     /// it. The path is relative to `root`.
     pub fn tracks(&self, path: &Path) -> bool {
+        let Some(all) = &self.tracked else { return true };
         let path = path.as_os_str().as_bytes();
         let inside = [path, b"/"].concat();
         let has = |from: &[u8], is: &dyn Fn(&[u8]) -> bool| {
-            let at = self.tracked.partition_point(|tracked| &tracked[..] < from);
-            self.tracked.get(at).is_some_and(|tracked| is(tracked))
+            let at = all.partition_point(|tracked| &tracked[..] < from);
+            all.get(at).is_some_and(|tracked| is(tracked))
         };
         has(path, &|tracked| tracked == path)
             || has(&inside, &|tracked| tracked.starts_with(&inside))
@@ -144,5 +149,10 @@ mod tests {
         symlink(outside.path().join("file"), &index).unwrap();
         assert_eq!(read_text(&exclude, root.path()).unwrap(), "inside");
         assert!(read_text(&index, root.path()).is_err());
+
+        fs::create_dir(root.path().join(".git")).unwrap();
+        assert!(!Repository::open(root.path()).unwrap().tracks(Path::new("file")));
+        fs::rename(&index, root.path().join(".git/index")).unwrap();
+        assert!(Repository::open(root.path()).unwrap().tracks(Path::new("file")));
     }
 }
