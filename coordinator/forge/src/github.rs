@@ -208,6 +208,7 @@ fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
         target_url: repository,
         standing: AuthorTrust::Trusted,
         only: run.unwrap_or_default().to_owned(),
+        check,
         anew: true,
         is_rerun: true,
         ..Event::default()

@@ -11,6 +11,7 @@ use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
 use tenon_fault::{Fault, Result, codes};
+use tenon_query::{is_unrepresentative, pipeline_key};
 use tenon_replica::command::{Command, Deliver, SINK};
 use tenon_replica::event_log::events_of;
 use tenon_replica::replica::{RunIndex, StoredObject};
@@ -257,6 +258,24 @@ impl RunLookup for NodeRunLookup {
         }
         let (_, objects) = self.last.as_ref()?;
         objects.iter().find(|object| object["metadata"]["name"] == name).cloned()
+    }
+
+    fn is_overtaken(&mut self, run: RunId) -> bool {
+        let Ok(Some(own)) = self.handle.get_run(run) else { return false };
+        let (key, mut is_overtaken) = (pipeline_key(&own), false);
+        // If the runs cannot be read, the chat still gets its message.
+        let _ = self.handle.visit_runs(None, &mut |later| {
+            if later.id <= own.id {
+                return ControlFlow::Break(());
+            }
+            is_overtaken = later.ended_at.is_some()
+                && later.ended_at < own.ended_at
+                && later.status != "cancelled"
+                && !is_unrepresentative(&later)
+                && pipeline_key(&later) == key;
+            if is_overtaken { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        is_overtaken
     }
 
     fn failure_cause(&mut self, run: RunId) -> Option<FailureCause> {

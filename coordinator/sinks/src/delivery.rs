@@ -43,6 +43,12 @@ pub trait RunLookup {
     /// exist anymore.
     fn object(&mut self, run: RunId, name: &str) -> Option<Value>;
 
+    /// Returns whether a later run of the same pipeline had a result before this run ended. The
+    /// result of this run then no longer shows whether the pipeline works.
+    fn is_overtaken(&mut self, _run: RunId) -> bool {
+        false
+    }
+
     /// Describes why a run has failed. `None` if this is unknown.
     fn failure_cause(&mut self, _run: RunId) -> Option<FailureCause> {
         None
@@ -218,7 +224,9 @@ impl Delivery {
             let Some(origin) = self.find_reported_origin(event, runs) else { continue };
             let name = event.pipeline_name().unwrap_or_default();
             let pipeline = PipelineKey::new(&origin, name).to_string();
-            if known.broken.contains(&pipeline) == is_broken {
+            if known.broken.contains(&pipeline) == is_broken
+                || event.run_id.is_some_and(|run| runs.is_overtaken(run))
+            {
                 continue;
             }
             let cause = event.run_id.filter(|_| is_broken).and_then(|run| runs.failure_cause(run));

@@ -22,11 +22,15 @@ impl RunLookup for StoredRuns<'_> {
     fn origin(&mut self, run: RunId) -> Option<VerifiedOrigin> {
         let (repository, branch, pull_request, _) = self.0[usize::try_from(run.0.0).unwrap()];
         let has_params_of_submitter = branch.ends_with(" with params");
-        let branch = branch.trim_end_matches(" with params");
+        let branch = branch.trim_end_matches(" with params").trim_end_matches(" overtaken");
         let labels = [("repository", repository), ("pull-request", pull_request)]
             .map(|(key, value)| (format!("pipelinesascode.tekton.dev/{key}"), value.to_owned()));
         let origin = VerifiedOrigin::estimate_from_labels("web", &labels.into(), Some(branch));
         Some(VerifiedOrigin { has_params_of_submitter, ..origin })
+    }
+
+    fn is_overtaken(&mut self, run: RunId) -> bool {
+        self.0[usize::try_from(run.0.0).unwrap()].1.ends_with(" overtaken")
     }
 
     fn object(&mut self, _: RunId, _: &str) -> Option<Value> {
@@ -69,6 +73,7 @@ fn only_a_success_of_the_same_repository_and_branch_fixes_a_pipeline() {
         ("shop", "topic", "", Succeeded),
         ("shop", "main", "7", Succeeded),
         ("shop", "main with params", "", Succeeded),
+        ("shop", "main overtaken", "", Succeeded),
         ("", "", "", Succeeded),
         ("shop", "main", "", Failed),
         ("shop", "main", "", Succeeded),

@@ -15,6 +15,7 @@ mod attempts;
 mod backlog;
 mod branches;
 mod check;
+mod check_reruns;
 mod checkout;
 mod comment_text;
 mod commit_statuses;

@@ -14,6 +14,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::annotation_event::{to_annotation_event, to_complete_annotation_event};
+use super::check_reruns::restore_source;
 use super::checkout::{Checkout, Revision};
 use super::comment_text::has_free_text;
 use super::existing_runs::RelatedRuns;
@@ -76,6 +77,7 @@ impl RepositoryWorker {
             let reported: Vec<&StatusReport> = others.flat_map(|it| &it.reports).collect();
             let is_same = |one: &StatusReport, other: &StatusReport| {
                 (&one.commit, &one.name, &one.text) == (&other.commit, &other.name, &other.text)
+                    && (other.is_of_main_branch || !one.is_of_main_branch)
             };
             outcome
                 .reports
@@ -100,6 +102,12 @@ impl RepositoryWorker {
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let forge = delivery.forge;
+        if !event.check.is_empty()
+            && let Err(why) = restore_source(event, &self.valid_deliveries_of(repository).await?)
+        {
+            outcome.add_message(event, why);
+            return Ok(());
+        }
         self.remove_outdated_request(repository, delivery, event).await?;
         if event.kind == EventKind::Deleted {
             outcome.add_message(event, "deleted branches start no runs");
