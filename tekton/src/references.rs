@@ -158,7 +158,7 @@ fn check_reference(
     let Reference { kind, name, path } = to;
     // References with variables or resolvers are only known at run time. For references with a
     // `bundle`, there is already another warning.
-    let has_bundle = || document.v1beta1_fields.contains(&format!("{path}.bundle"));
+    let has_bundle = || document.v1beta1_fields.binary_search(&format!("{path}.bundle")).is_ok();
     if is_unresolved(name) || has_bundle() || bundle.find(kind, name).is_some() {
         return None;
     }

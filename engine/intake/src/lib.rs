@@ -167,6 +167,7 @@ fn prepare_documents(
     chance: &mut RunSeed<'_>,
     remark: &mut dyn FnMut(RequestNotice),
 ) -> Result<Vec<PreparedRun>> {
+    params::check_names(request)?;
     let mut input = check(&request.sources, &request.flags);
     let narrowed =
         if input.has_errors() { narrow::omit_unused_documents(request, &input) } else { None };

@@ -22,6 +22,18 @@ pub(super) fn texts_by_name(request: &RunRequest) -> BTreeMap<&str, Vec<&str>> {
     texts
 }
 
+/// Fails if a request sets too many params, or one without a name.
+pub(super) fn check_names(request: &RunRequest) -> Result<()> {
+    let texts = texts_by_name(request);
+    if texts.contains_key("") {
+        return Err(param_error("the name of a param is empty".to_owned()));
+    }
+    if texts.len() > MAX_PARAMS {
+        return Err(param_error(format!("the request exceeds the limit of {MAX_PARAMS} params")));
+    }
+    Ok(())
+}
+
 /// Adds the request's params to a run, replacing any with the same name. `declared` is `None` for
 /// an embedded Pipeline or Task, which also accepts undeclared params.
 pub(super) fn apply(
@@ -30,12 +42,6 @@ pub(super) fn apply(
     params: &mut Vec<Param>,
 ) -> Result<()> {
     let mut texts = texts_by_name(request);
-    if texts.contains_key("") {
-        return Err(param_error("the name of a param is empty".to_owned()));
-    }
-    if texts.len() > MAX_PARAMS {
-        return Err(param_error(format!("the request exceeds the limit of {MAX_PARAMS} params")));
-    }
     // The run lists its params in the order of the request.
     for (key, texts) in request.params.iter().filter_map(|(key, _)| texts.remove_entry(&**key)) {
         let declaration = declared.and_then(|specs| specs.iter().find(|spec| spec.name == key));

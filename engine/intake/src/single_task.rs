@@ -27,6 +27,8 @@ use crate::codes;
 
 /// The default status assumed for the other tasks of a Pipeline when only one task is run.
 const DEFAULT_STATUS: &str = "Succeeded";
+/// The number of operations to compare two names or values.
+const OPERATIONS_PER_PAIR: usize = 32;
 
 /// A task, and the Pipeline that contains it.
 pub(super) struct TaskInPipeline<'b> {
@@ -78,6 +80,10 @@ impl TaskInPipeline<'_> {
         // The whole task is searched for each param and workspace of the Pipeline.
         let names = self.spec.params.len() + self.spec.workspaces.len();
         budget.charge_operations(budget.charge_reading(&task)?.saturating_mul(8 * names))?;
+        // So are the params and workspaces that the request and the run set.
+        let of_run = self.run.map_or(0, |run| run.params.len() + run.workspaces.len());
+        let inputs = request.params.len() + request.workspaces.len() + of_run;
+        budget.charge_operations(inputs.saturating_mul(names * OPERATIONS_PER_PAIR))?;
         let selected = self.read_selected_values(request, &task)?;
         if let Some(matrix) = &mut task.matrix
             && !selected.is_empty()
@@ -95,8 +101,9 @@ impl TaskInPipeline<'_> {
         let declared = self.spec.params.iter().map(|spec| self.declare_param(spec, &task));
         // Declare the results and the selected values of the matrix as params too, so that they are
         // not reported as unknown params.
+        let requested = params::texts_by_name(request);
         let others = required.names().chain(selected.keys().cloned()).map(|name| {
-            let times = request.params.iter().filter(|(given, _)| *given == name).count();
+            let times = requested.get(name.as_str()).map_or(0, Vec::len);
             let (kind, default) =
                 if times > 1 { ("array", json!([])) } else { ("string", json!("")) };
             json!({"name": name, "type": kind, "default": default})
@@ -222,6 +229,13 @@ fn select_combinations(
     selected: &SelectedValues,
     budget: &Budget,
 ) -> Result<Option<Matrix>, Exceeded> {
+    // Each param can get a copy of its selected values, and is compared with all of them.
+    for param in params_of_matrix(matrix) {
+        let Some(values) = selected.get(&param.name) else { continue };
+        budget.charge(values)?;
+        let size = budget.charge_reading(values)? + budget.charge_reading(param)?;
+        budget.charge_operations(size.saturating_mul(values.len()))?;
+    }
     let mut matrix = matrix.clone();
     for param in &mut matrix.params {
         let mut values = match &param.value {
@@ -250,6 +264,8 @@ fn select_combinations(
         })
     };
     let mut kept = combinations(&matrix, budget)?;
+    // Each combination is compared with the whole matrix.
+    budget.charge_operations(budget.charge_reading(&matrix)?.saturating_mul(kept.len()))?;
     kept.retain(|combination| {
         let has_param = |name: &String| combination.params.iter().any(|it| it.name == *name);
         selected.keys().all(has_param) && combination.params.iter().all(is_selected)
@@ -423,6 +439,15 @@ fn split_task(task: &PipelineTask) -> (Value, Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_selected_value_is_charged_before_it_is_copied() {
+        let include = vec![json!({"params": [{"name": "a", "value": "$(params.b)"}]}); 100];
+        let matrix = serde_json::from_value(json!({"include": include})).unwrap();
+        let selected = [("a".to_owned(), vec!["x".repeat(1 << 20)])].into();
+        let budget = Budget::new();
+        assert_eq!(select_combinations(&matrix, &selected, &budget), Err(Exceeded::Size));
+    }
 
     /// The combinations of a matrix that the params select, or `None` if there are none.
     fn selected(matrix: Value, params: &[(&str, &str)]) -> Option<Vec<String>> {

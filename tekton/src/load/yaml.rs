@@ -258,6 +258,9 @@ impl<'a> Builder<'a> {
             && !open.merges.is_empty()
         {
             merge_into(entries, open.merges)?;
+            // Nested merges copy each key again.
+            let bytes = entries.iter().map(|entry| entry.key.len()).sum();
+            self.budget.charge(entries.len(), bytes).map_err(|why| limit_error(why, border))?;
         }
         // The parser reports the end of a block collection at the next token. The end of the last
         // child is more precise.

@@ -62,6 +62,15 @@ mod tests {
     use crate::load::{Source, load};
 
     #[test]
+    fn nested_merges_count_as_copies() {
+        let keys: Vec<String> = (0..20_000).map(|number| format!("k{number}")).collect();
+        let text = format!("{}{{{}{}", "{<<: ".repeat(60), keys.join(","), "}".repeat(61));
+        let found =
+            load(&[Source { name: "a".to_owned(), text: text.into() }], &Default::default());
+        assert!(found.diagnostics.iter().any(|it| it.message.contains("all files")));
+    }
+
+    #[test]
     fn the_aliases_of_many_files_share_a_limit() {
         let (long, aliases) = ("x".repeat(10_000), "*a,".repeat(300));
         let text = format!("apiVersion: v1\nkind: Service\nspec: [&a {long}, {aliases}]");

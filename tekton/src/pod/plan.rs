@@ -1,6 +1,6 @@
 //! Creates the Pod for one attempt of a TaskRun.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use super::{Dns, Pod, check, merge, quantity, stepaction, usage, workspaces};
 use crate::budget::{Budget, Exceeded};
@@ -241,8 +241,9 @@ fn build(
 
     let mut volumes = spec.volumes;
     volumes.extend(template.volumes);
+    let mut names = HashSet::new();
     for (i, volume) in volumes.iter().enumerate() {
-        if volumes[..i].iter().any(|other| other.name == volume.name) {
+        if !names.insert(&volume.name) {
             let error = format!(
                 "translating TaskSpec to Pod: multiple volumes with same name {:?}: [{i}].name",
                 volume.name

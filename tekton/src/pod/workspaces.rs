@@ -23,7 +23,10 @@ pub(super) fn charge(
     budget: &Budget,
 ) -> Result<(), Exceeded> {
     let workspaces = spec.workspaces.len().max(bindings.len());
-    let parts = workspaces + spec.volumes.len() + spec.steps.len() + spec.sidecars.len();
+    let of_steps = spec.steps.iter().map(|step| &step.workspaces);
+    let containers = of_steps.chain(spec.sidecars.iter().map(|sidecar| &sidecar.workspaces));
+    let usages: usize = containers.map(|usages| usages.len().max(1)).sum();
+    let parts = workspaces + spec.volumes.len() + usages;
     budget.charge_operations(workspaces.saturating_mul(parts).saturating_mul(OPERATIONS_PER_PAIR))
 }
 

@@ -90,6 +90,7 @@ fn match_field(
         };
         if let Some(found) = found {
             let path = Path::Field(parent.path, key).path_text();
+            parent.context.size.update(|size| size + size_of::<String>() + path.len());
             parent.context.v1beta1_fields.borrow_mut().push(path);
             return found;
         }

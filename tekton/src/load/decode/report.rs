@@ -8,6 +8,9 @@ use crate::load::{field_hints, go, scalar};
 
 impl Decoder<'_, '_> {
     pub(super) fn note(&self, code: &'static str, message: String, aborts: bool) {
+        if !self.context.wants(aborts) {
+            return;
+        }
         self.push(Finding {
             code,
             message,
@@ -20,14 +23,15 @@ impl Decoder<'_, '_> {
     }
 
     fn push(&self, found: Finding) {
-        if self.context.wants(found.aborts) {
-            self.context.found.borrow_mut().push(found);
-        }
+        self.context.found.borrow_mut().push(found);
     }
 
     /// Warns if YAML changes a param value during parsing. For example, an unquoted `yes` becomes
     /// `true`.
     pub(super) fn warn_about_param_type(&self) {
+        if !self.context.wants(false) {
+            return;
+        }
         let (at, message) = match &self.node.value {
             Value::Seq(items) => (
                 items.iter().find(is_not_string),
@@ -83,6 +87,9 @@ impl Decoder<'_, '_> {
     /// Adds an error about a value of the wrong type. `go_type` is the expected type, as Tekton's
     /// message shows it.
     pub(super) fn report_type_mismatch(&self, go_type: &str) {
+        if !self.context.wants(false) {
+            return;
+        }
         let what = match &self.node.value {
             Value::Null => "null".to_owned(),
             Value::Bool(_) => "bool".to_owned(),

@@ -1,5 +1,8 @@
 //! Finds the correct place of a field that is in the wrong struct.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
 use super::types::{FieldType, StructTypes};
 
 /// All structs that a document can contain, such as a Task and its steps. The first entry is the
@@ -21,7 +24,15 @@ struct ContainedStruct {
 const MAX_DISTANCE: usize = 3;
 
 impl StructTree {
-    pub(super) fn of<'de, T: serde::Deserialize<'de>>() -> Self {
+    /// Returns the tree of a type. It is only built once, because many documents can need it.
+    pub(super) fn of<'de, T: serde::Deserialize<'de>>() -> Arc<StructTree> {
+        static TREES: Mutex<BTreeMap<&str, Arc<StructTree>>> = Mutex::new(BTreeMap::new());
+        let mut trees = TREES.lock().unwrap_or_else(PoisonError::into_inner);
+        let tree = trees.entry(std::any::type_name::<T>());
+        Arc::clone(tree.or_insert_with(|| Arc::new(StructTree::build::<T>())))
+    }
+
+    fn build<'de, T: serde::Deserialize<'de>>() -> StructTree {
         let mut types = StructTypes::default();
         let mut tree = StructTree(Vec::new());
         if let FieldType::Struct(name) = types.add::<T>() {
