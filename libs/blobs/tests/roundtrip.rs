@@ -339,6 +339,20 @@ fn restore_with_umask_changes_owner_and_permissions() {
 }
 
 #[test]
+fn the_deepest_allowed_tree_is_restored_and_a_deeper_one_is_refused() {
+    let (home, away) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let deepest = "d/".repeat(511);
+    write(&home.path().join(&deepest).join("file"), b"deep");
+    let (store, options) = (ObjectStore::new("memory:///", []).unwrap(), Options::default());
+    let saved = save(home.path(), &store, None, &options).unwrap();
+    restore(saved.id, away.path(), &store, None, &options).unwrap();
+    assert_eq!(std::fs::read(away.path().join(&deepest).join("file")).unwrap(), b"deep");
+
+    std::fs::create_dir(home.path().join(&deepest).join("d")).unwrap();
+    assert!(matches!(save(home.path(), &store, None, &options), Err(Error::TooDeep { .. })));
+}
+
+#[test]
 fn single_path_can_be_restored() {
     let home = tempfile::tempdir().unwrap();
     for name in ["a/first", "b/c/deep", "b/c/other", "b/c0", "b/d", "c/deep", "top"] {

@@ -66,6 +66,16 @@ pub(crate) fn join_path(dir: &[u8], name: &[u8]) -> Vec<u8> {
     if dir.is_empty() { name.to_vec() } else { [dir, b"/", name].concat() }
 }
 
+/// A directory whose entries are being listed.
+struct OpenDirectory {
+    dir: OwnedFd,
+    /// The path, relative to the saved directory.
+    path: Arc<[u8]>,
+    depth: usize,
+    /// The names of the remaining entries.
+    names: std::vec::IntoIter<Vec<u8>>,
+}
+
 pub(crate) struct DirectoryWalk<'a> {
     pub items: Vec<Item>,
     pub skipped: u64,
@@ -97,80 +107,95 @@ impl<'a> DirectoryWalk<'a> {
             budget: SnapshotBudget::default(),
         };
         let stat = rustix::fs::fstat(dir).map_err(Error::io("read the metadata", root))?;
-        walk.directory(dir, Vec::new(), b"", &stat, 0)?;
+        let top = dir.try_clone().map_err(Error::io("open", root))?;
+        // Recursion could overflow the thread's stack before it reaches the limit for the depth.
+        let mut open = vec![walk.enter(top, Vec::new(), Vec::new(), &stat, 0)?];
+        while let Some(directory) = open.last_mut() {
+            match directory.names.next() {
+                Some(name) => {
+                    let inner = walk.visit(directory, name)?;
+                    open.extend(inner);
+                }
+                None => {
+                    open.pop();
+                    let end = Item { name: Vec::new(), meta: Meta::default(), what: ItemKind::End };
+                    walk.items.push(end);
+                }
+            }
+        }
         Ok(walk)
     }
 
-    fn directory(
+    /// Records a directory, and reads the names of its entries.
+    fn enter(
         &mut self,
-        dir: &OwnedFd,
+        dir: OwnedFd,
         name: Vec<u8>,
-        path: &[u8],
+        path: Vec<u8>,
         stat: &Stat,
         depth: usize,
-    ) -> Result<()> {
+    ) -> Result<OpenDirectory> {
         self.options.check()?;
-        let here = || sys::path_of(self.root, path);
+        let here = || sys::path_of(self.root, &path);
         if depth >= MAX_DEPTH {
             return Err(Error::TooDeep { path: here() });
         }
         let mut meta = sys::meta(stat);
-        meta.xattrs = sys::xattrs(dir)
+        meta.xattrs = sys::xattrs(&dir)
             .map_err(|error| Error::io("read the extended attributes", &here())(error))?;
-        let names = sys::names(dir).map_err(|error| Error::io("list", &here())(error))?;
+        let names = sys::names(&dir).map_err(|error| Error::io("list", &here())(error))?;
         self.items.push(Item { name, meta, what: ItemKind::Directory });
-        let shared: Arc<[u8]> = path.into();
-        for name in names {
-            if depth == 0 && name == restore::MARKER.as_bytes() {
-                match self.options.unfinished {
-                    true => continue,
-                    false => return Err(Error::Unfinished { dir: self.root.to_owned() }),
-                }
-            }
-            let stat = match sys::stat(dir, &name) {
-                Ok(stat) => stat,
-                Err(Errno::NOENT) => {
-                    self.changed += 1;
-                    continue;
-                }
-                Err(Errno::ACCESS) if !self.options.shared => {
-                    self.refused(path, &name);
-                    continue;
-                }
-                Err(error) => {
-                    let path = sys::path_of(self.root, &join_path(path, &name));
-                    return Err(Error::io("read the metadata", &path)(error));
-                }
+        Ok(OpenDirectory { dir, path: path.into(), depth, names: names.into_iter() })
+    }
+
+    /// Records an entry of a directory. Returns it if it is a directory whose entries come next.
+    fn visit(&mut self, parent: &OpenDirectory, name: Vec<u8>) -> Result<Option<OpenDirectory>> {
+        let OpenDirectory { dir, path, depth, .. } = parent;
+        if *depth == 0 && name == restore::MARKER.as_bytes() {
+            return match self.options.unfinished {
+                true => Ok(None),
+                false => Err(Error::Unfinished { dir: self.root.to_owned() }),
             };
-            let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-            let is_left_out = self.options.ignore.leaves_out(path, &name, is_directory)
-                || !self.is_included(path, &name, &stat, is_directory);
-            if is_left_out {
-                self.ignored += 1;
-                continue;
+        }
+        let stat = match sys::stat(dir, &name) {
+            Ok(stat) => stat,
+            Err(Errno::NOENT) => {
+                self.changed += 1;
+                return Ok(None);
             }
-            self.budget.charge_path(path.len() + name.len())?;
-            if is_directory {
-                match sys::open_dir(dir, &name) {
-                    Ok(dir) => {
-                        let path = join_path(path, &name);
-                        self.directory(&dir, name, &path, &stat, depth + 1)?;
-                    }
-                    Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => self.changed += 1,
-                    Err(Errno::ACCESS | Errno::PERM) if !self.options.shared => {
-                        self.refused(path, &name);
-                    }
-                    Err(error) => {
-                        let path = sys::path_of(self.root, &join_path(path, &name));
-                        return Err(Error::io("open", &path)(error));
-                    }
-                }
-            } else {
-                self.entry(dir, &shared, name, &stat)?;
+            Err(Errno::ACCESS) if !self.options.shared => {
+                self.refused(path, &name);
+                return Ok(None);
+            }
+            Err(error) => {
+                let path = sys::path_of(self.root, &join_path(path, &name));
+                return Err(Error::io("read the metadata", &path)(error));
+            }
+        };
+        let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        let is_left_out = self.options.ignore.leaves_out(path, &name, is_directory)
+            || !self.is_included(path, &name, &stat, is_directory);
+        if is_left_out {
+            self.ignored += 1;
+            return Ok(None);
+        }
+        self.budget.charge_path(path.len() + name.len())?;
+        if !is_directory {
+            return self.entry(dir, path, name, &stat).map(|()| None);
+        }
+        match sys::open_dir(dir, &name) {
+            Ok(inner) => {
+                let path = join_path(path, &name);
+                return self.enter(inner, name, path, &stat, depth + 1).map(Some);
+            }
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => self.changed += 1,
+            Err(Errno::ACCESS | Errno::PERM) if !self.options.shared => self.refused(path, &name),
+            Err(error) => {
+                let path = sys::path_of(self.root, &join_path(path, &name));
+                return Err(Error::io("open", &path)(error));
             }
         }
-        self.items.push(Item { name: Vec::new(), meta: Meta::default(), what: ItemKind::End });
-        Ok(())
+        Ok(None)
     }
 
     /// Returns whether an entry passes the configured filter.
