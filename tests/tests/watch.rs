@@ -154,6 +154,26 @@ fn a_selected_file_that_becomes_a_link_out_of_the_project_starts_no_run() {
 }
 
 #[test]
+fn a_resolver_that_steps_can_change_is_refused() {
+    let tenon = Tenon::host();
+    create_project(&tenon, PRINT_INPUT);
+    let inside = format!("company={}", tenon.file("app/resolve.sh", "").display());
+    let outside = format!("company={}", tenon.file("resolve.sh", "").display());
+    for resolver in ["company=./resolve.sh", &inside, &format!("{outside} script.py")] {
+        let terminal = Terminal::start(watch_command(&tenon, &["--resolver", resolver]));
+        let error = terminal.finish().expect(2).stdout;
+        assert!(error.contains("resolver company"), "{error}");
+    }
+    for options in [&["--resolver", &outside][..], &["--resolver", &inside, "-w", "source=.:copy"]]
+    {
+        let mut terminal = Terminal::start(watch_command(&tenon, options));
+        terminal.until("saw first");
+        terminal.until(IDLE);
+        exit(terminal);
+    }
+}
+
+#[test]
 fn a_replaced_project_directory_is_used_for_the_next_run() {
     let tenon = Tenon::host();
     let path = |name: &str| tenon.dir().join(name);

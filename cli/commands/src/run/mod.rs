@@ -60,6 +60,9 @@ pub fn execute_command(
 ) -> Result<Exit, Failure> {
     shell::check_terminal(&args.on_failure, server)?;
     kubernetes_flags::check_flags(&args, server)?;
+    if server.is_none() && (args.watch || watch::is_watched()) {
+        watch::check_resolver_commands(&args)?;
+    }
     if watch::is_watched() {
         watch::report_inputs(&args);
     } else if args.watch {

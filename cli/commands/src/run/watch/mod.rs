@@ -10,6 +10,7 @@ mod file_watcher;
 mod history_limit;
 mod pinned_config;
 mod pinned_files;
+mod resolver_commands;
 mod run_process;
 mod run_reports;
 mod watched_paths;
@@ -36,6 +37,7 @@ use crate::exit::{Exit, Failure};
 use crate::signals::{ShutdownMode, Signals, listen};
 use crate::{input, remote, terminal};
 
+pub use resolver_commands::check_resolver_commands;
 pub use run_reports::{is_watched, report_inputs, report_run};
 
 /// The maximum number of files that a note lists by name.
