@@ -182,7 +182,8 @@ fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
     let part = |name: &str| text(body, &format!("{suite}.{name}"));
     let request = value_at(body, &format!("{suite}.pull_requests.0"));
     let branch = from_branch(&part("head_branch"));
-    if branch.is_empty() {
+    // The branch of a single check is later taken from its stored status.
+    if branch.is_empty() && name != "check_run" {
         return Err("checks of a pull request from a fork cannot be repeated with this button; \
              comment /retest on the pull request instead"
             .to_owned());

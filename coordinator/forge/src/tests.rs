@@ -316,6 +316,8 @@ fn the_button_for_rerunning_a_check_starts_its_run() {
     let mut with_source = run("rerequested", json!([]));
     with_source["check_run"]["name"] = json!("Pipelines as Code CI / unit (branch topic)");
     assert_eq!(event(header, &with_source).only, "unit");
+    with_source["check_run"]["check_suite"]["head_branch"] = Value::Null;
+    assert_eq!(event(header, &with_source).check, "Pipelines as Code CI / unit (branch topic)");
     assert!(matches!(meaning(header, &run("completed", json!([]))), WebhookContent::Nothing(_)));
     let all = json!({"action": "rerequested", "check_suite": suite(requests)});
     assert_eq!(event(("x-github-event", "check_suite"), &all).only, "");

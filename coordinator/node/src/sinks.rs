@@ -260,7 +260,7 @@ impl RunLookup for NodeRunLookup {
         objects.iter().find(|object| object["metadata"]["name"] == name).cloned()
     }
 
-    fn is_overtaken(&mut self, run: RunId) -> bool {
+    fn is_overtaken(&mut self, run: RunId, labels: &BTreeMap<String, String>) -> bool {
         let Ok(Some(own)) = self.handle.get_run(run) else { return false };
         let (key, mut is_overtaken) = (pipeline_key(&own), false);
         // If the runs cannot be read, the chat still gets its message.
@@ -272,7 +272,8 @@ impl RunLookup for NodeRunLookup {
                 && later.ended_at < own.ended_at
                 && later.status != "cancelled"
                 && !is_unrepresentative(&later)
-                && pipeline_key(&later) == key;
+                && pipeline_key(&later) == key
+                && labels.iter().all(|(name, value)| later.labels.get(name) == Some(value));
             if is_overtaken { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         is_overtaken

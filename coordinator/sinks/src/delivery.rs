@@ -43,9 +43,9 @@ pub trait RunLookup {
     /// exist anymore.
     fn object(&mut self, run: RunId, name: &str) -> Option<Value>;
 
-    /// Returns whether a later run of the same pipeline had a result before this run ended. The
-    /// result of this run then no longer shows whether the pipeline works.
-    fn is_overtaken(&mut self, _run: RunId) -> bool {
+    /// Returns whether a later run of the same pipeline with all these labels had a result before
+    /// this run ended. This run then no longer shows whether the pipeline works.
+    fn is_overtaken(&mut self, _run: RunId, _labels: &BTreeMap<String, String>) -> bool {
         false
     }
 
@@ -225,7 +225,7 @@ impl Delivery {
             let name = event.pipeline_name().unwrap_or_default();
             let pipeline = PipelineKey::new(&origin, name).to_string();
             if known.broken.contains(&pipeline) == is_broken
-                || event.run_id.is_some_and(|run| runs.is_overtaken(run))
+                || event.run_id.is_some_and(|run| runs.is_overtaken(run, &self.sink.labels))
             {
                 continue;
             }

@@ -29,7 +29,7 @@ impl RunLookup for StoredRuns<'_> {
         Some(VerifiedOrigin { has_params_of_submitter, ..origin })
     }
 
-    fn is_overtaken(&mut self, run: RunId) -> bool {
+    fn is_overtaken(&mut self, run: RunId, _: &BTreeMap<String, String>) -> bool {
         self.0[usize::try_from(run.0.0).unwrap()].1.ends_with(" overtaken")
     }
 

@@ -115,6 +115,40 @@ fn lists_chat_messages_and_retention_keep_repositories_apart() {
 }
 
 #[test]
+fn a_chat_ignores_a_run_that_ends_after_a_newer_one_with_the_selected_labels() {
+    let world = World::start();
+    let url = world.fleet.tenon.file("chat.url", &format!("{}/chat", world.forge.url));
+    let url = format!("@{}", url.display());
+    let add = ["sinks", "add", "chat", "--to", "slack", "--url", &url, "--label", "env=prod"];
+    world.fleet.ask(&add).expect(0);
+    let (shop, blog) = (world.repository("shop", &[], &[]), world.repository("blog", &[], &[]));
+    let labelled = |env: &str, script: &str| {
+        build(script, "").replace("metadata:", &format!("metadata:\n  labels: {{env: {env}}}"))
+    };
+    let approval = "{name: ask, taskRef: {apiVersion: tenon.dev/v1, kind: Approval}}";
+    let tasks = format!("tasks: [{approval}, {{runAfter: [ask], ");
+    let waiting = |script: &str| labelled("prod", script).replace("tasks: [{", &tasks);
+    let finish = |run: &str| {
+        wait_until("the approval", || {
+            world.fleet.ask(&["runs", "explain", run]).stdout.contains("waits for approval")
+        });
+        world.fleet.ask(&["runs", "approve", run]).expect(0);
+        world.ended(run);
+    };
+
+    let older = push(&shop, "main", &waiting("true"), "Add the cart");
+    world.ended(&push(&shop, "main", &labelled("prod", "false"), "Break the cart"));
+    finish(&older);
+    let older = push(&blog, "main", &waiting("false"), "Break the feed");
+    world.ended(&push(&blog, "main", &labelled("test", "true"), "Try a theme"));
+    finish(&older);
+
+    wait_until("two chat messages", || chat_headlines(&world).len() >= 2);
+    let expected = ["shop", "blog"].map(|name| format!("default/build ({name}, main) is broken"));
+    assert_eq!(chat_headlines(&world), expected);
+}
+
+#[test]
 fn a_push_only_cancels_the_older_runs_of_its_own_pull_request() {
     let world = World::start();
     let (shop, blog) = (world.repository("shop", &[], &[]), world.repository("blog", &[], &[]));

@@ -6,6 +6,7 @@
 
 use tenon_forge::{Delivery, Event, EventKind};
 
+use super::commit_statuses::is_withheld;
 use super::main_statuses::current_status_name;
 
 /// Gives a request to repeat a check the ref or pull request of the check's own event. Returns the
@@ -34,6 +35,7 @@ fn find_original<'a>(rerun: &Event, deliveries: &'a [Delivery]) -> Option<&'a Ev
             report.commit == rerun.commit
                 && rerun.check.starts_with(&report.name)
                 && rerun.check == current_status_name(deliveries, report)
+                && !is_withheld(deliveries, report)
         })?;
         let source = (&report.branch, report.request);
         delivery.events.iter().find(|event| (&event.source_branch, event.number) == source)
@@ -58,11 +60,14 @@ mod tests {
 
     #[test]
     fn a_check_is_repeated_for_its_own_ref_and_never_for_a_fork() {
+        let mut skipped = delivery(EventKind::Request, "topic", Some(8), "release");
+        skipped.reports[0].is_skipped = true;
         let deliveries = [
             delivery(EventKind::Push, "topic", None, "ci"),
             delivery(EventKind::Push, "main", None, "ci"),
             delivery(EventKind::Push, "refs/tags/v1", None, "release"),
             delivery(EventKind::Request, "main", Some(7), "ci (pull request 7)"),
+            skipped,
         ];
         let branch_of = |check: &str| {
             let (commit, check) = ("c1".to_owned(), check.to_owned());

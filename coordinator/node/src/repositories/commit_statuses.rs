@@ -61,12 +61,13 @@ fn describe_wait_for_person(handle: &Handle, id: RunId) -> Result<Option<String>
     }))
 }
 
-/// Returns whether another event has given the report's commit a status with the same name. The
-/// status "skipped" must not replace it, because it could hide a failure.
-fn has_result(deliveries: &[Delivery], report: &StatusReport) -> bool {
-    deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
-        !other.is_skipped && other.commit == report.commit && other.name == report.name
-    })
+/// Returns whether a status "skipped" is withheld, because another event has given its commit a
+/// status with the same name. It could otherwise hide a failure.
+pub(super) fn is_withheld(deliveries: &[Delivery], report: &StatusReport) -> bool {
+    report.is_skipped
+        && deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
+            !other.is_skipped && other.commit == report.commit && other.name == report.name
+        })
 }
 
 /// Returns whether an event from the repository's current namespace has a status with the report's
@@ -164,7 +165,7 @@ impl RepositoryWorker {
                 stored = Some(self.deliveries_of(&repository.name).await?);
             }
             let deliveries: &[Delivery] = stored.as_deref().unwrap_or_default();
-            let is_outdated = report.is_skipped && has_result(deliveries, report)
+            let is_outdated = is_withheld(deliveries, report)
                 || is_of_former_owner && has_current_status(&repository, deliveries, report);
             if report.refused.is_empty() && !is_outdated {
                 let status_name = current_status_name(deliveries, report);

@@ -269,6 +269,24 @@ async fn a_commit_of_the_main_branch_is_also_protected_if_it_has_no_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_error_is_only_reported_again_if_the_commit_reaches_the_main_branch() {
+    let team = Team::start().await;
+    let commit = team.commit("main", "invalid: [\n");
+    for branch in ["first", "second", "main"] {
+        team.repository.git(&["update-ref", &format!("refs/heads/{branch}"), &commit]);
+        let event = push(&format!("refs/heads/{branch}"), "", &commit);
+        tell(&team.node().url, "app", branch, &event).await;
+        wait_until("the end of the delivery", async || {
+            (outcome(team.node(), "app", branch).await["state"] == "done").then_some(())
+        })
+        .await;
+        let expected = if branch == "main" { 2 } else { 1 };
+        assert_eq!(team.forge.statuses(&commit).len(), expected, "{branch}");
+    }
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_a_fast_forward_only_the_main_branch_changes_its_statuses() {
     const NAME: &str = "Pipelines as Code CI / build";
     let team = Team::start().await;
