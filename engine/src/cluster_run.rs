@@ -287,8 +287,7 @@ impl Submission {
         budget.charge_operations(
             size.saturating_mul(names.min(around.params.len() + around.workspaces.len())),
         )?;
-        embed_task(task, &found, around);
-        Ok(())
+        Ok(embed_task(task, &found, around, budget)?)
     }
 
     /// Inlines the StepActions that the steps reference. `rows` holds the params of each TaskRun,
@@ -342,7 +341,7 @@ impl Submission {
             whole.metadata.annotations.entry(key).or_insert(value);
         }
         whole.spec.task_spec = Some(match &found.name {
-            Some(name) => replace_task_name(found.spec, name),
+            Some(name) => replace_task_name(found.spec, name, budget)?,
             None => found.spec,
         });
         self.mark_uploaded_directories(&mut whole.spec.workspaces);

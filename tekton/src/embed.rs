@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use crate::budget::{Budget, Exceeded};
 use crate::params::TASK_PATTERNS;
 use crate::pipelinerun::ResolvedTask;
 use crate::v1::{EmbeddedTask, Param, PipelineTask, PipelineTaskMetadata, TaskSpec};
@@ -26,7 +27,12 @@ pub struct OuterNames {
 
 /// Inlines a referenced Task into a pipeline task, replacing its `taskRef`. `around` lists the
 /// Pipeline's param and workspace names, so that name conflicts can be avoided.
-pub fn embed_task(task: &mut PipelineTask, found: &ResolvedTask, around: &OuterNames) {
+pub fn embed_task(
+    task: &mut PipelineTask,
+    found: &ResolvedTask,
+    around: &OuterNames,
+    budget: &Budget,
+) -> Result<(), Exceeded> {
     let mut spec = found.spec.clone();
     let mut variables = BTreeMap::new();
     for (old, new) in rename_params(task, &mut spec, around) {
@@ -44,15 +50,20 @@ pub fn embed_task(task: &mut PipelineTask, found: &ResolvedTask, around: &OuterN
     if !name.is_empty() {
         metadata.labels.insert("tekton.dev/task".to_owned(), name.clone());
     }
-    let task_spec = replace_variables(spec, &variables, &name);
+    let task_spec = replace_variables(spec, &variables, &name, budget)?;
     task.task_spec = Some(EmbeddedTask { metadata, task_spec, ..EmbeddedTask::default() });
     task.task_ref = None;
+    Ok(())
 }
 
 /// Substitutes `name` for `$(context.task.name)` in a Task. This preserves the value when the Task
 /// is inlined into a Pipeline, where Tekton would use a different name.
-pub fn replace_task_name(spec: TaskSpec, name: &str) -> TaskSpec {
-    replace_variables(spec, &BTreeMap::new(), name)
+pub fn replace_task_name(
+    spec: TaskSpec,
+    name: &str,
+    budget: &Budget,
+) -> Result<TaskSpec, Exceeded> {
+    replace_variables(spec, &BTreeMap::new(), name, budget)
 }
 
 /// Renames Task params whose names conflict with Pipeline params. A param that just receives the
@@ -134,30 +145,39 @@ fn unused_name(name: &str, taken: &[&BTreeSet<String>]) -> String {
     new
 }
 
-fn replace_variables(spec: TaskSpec, variables: &BTreeMap<String, String>, name: &str) -> TaskSpec {
-    let Ok(mut value) = serde_json::to_value(&spec) else { return spec };
-    replace_in_value(&mut value, variables, name);
-    crate::json::from_value(&value).unwrap_or(spec)
+fn replace_variables(
+    spec: TaskSpec,
+    variables: &BTreeMap<String, String>,
+    name: &str,
+    budget: &Budget,
+) -> Result<TaskSpec, Exceeded> {
+    let Ok(mut value) = serde_json::to_value(&spec) else { return Ok(spec) };
+    replace_in_value(&mut value, &|text| replace_in_text(text, variables, name, budget))?;
+    Ok(crate::json::from_value(&value).unwrap_or(spec))
 }
 
-fn replace_in_value(value: &mut Value, variables: &BTreeMap<String, String>, name: &str) {
+fn replace_in_value(
+    value: &mut Value,
+    replace: &dyn Fn(&str) -> Result<String, Exceeded>,
+) -> Result<(), Exceeded> {
     match value {
-        Value::String(text) if text.contains("$(") => {
-            *text = replace_in_text(text, variables, name);
-        }
-        Value::Array(items) => {
-            items.iter_mut().for_each(|it| replace_in_value(it, variables, name));
-        }
+        Value::String(text) if text.contains("$(") => replace(text).map(|new| *text = new),
+        Value::Array(items) => items.iter_mut().try_for_each(|it| replace_in_value(it, replace)),
         Value::Object(entries) => {
-            entries.values_mut().for_each(|it| replace_in_value(it, variables, name));
+            entries.values_mut().try_for_each(|it| replace_in_value(it, replace))
         }
-        _ => {}
+        _ => Ok(()),
     }
 }
 
 /// Rewrites variable references in `text` using the old-to-new name map `variables`. Also
 /// substitutes `name` for `$(context.task.name)`.
-fn replace_in_text(text: &str, variables: &BTreeMap<String, String>, name: &str) -> String {
+fn replace_in_text(
+    text: &str,
+    variables: &BTreeMap<String, String>,
+    name: &str,
+    budget: &Budget,
+) -> Result<String, Exceeded> {
     const TASK_NAME_VARIABLE: &str = "context.task.name)";
     let mut done = String::with_capacity(text.len());
     let mut rest = text;
@@ -165,6 +185,7 @@ fn replace_in_text(text: &str, variables: &BTreeMap<String, String>, name: &str)
         done.push_str(&rest[..at]);
         rest = &rest[at + 2..];
         if let Some(after) = rest.strip_prefix(TASK_NAME_VARIABLE).filter(|_| !name.is_empty()) {
+            budget.charge_size(name.len())?;
             done.push_str(name);
             rest = after;
             continue;
@@ -176,11 +197,12 @@ fn replace_in_text(text: &str, variables: &BTreeMap<String, String>, name: &str)
             .rmatch_indices([')', '[', '.'])
             .find_map(|(end, _)| Some((variables.get(&rest[..end])?, &rest[end..])));
         if let Some((new, after)) = known {
+            budget.charge_size(new.len())?;
             done.push_str(new);
             rest = after;
         }
     }
-    done + rest
+    Ok(done + rest)
 }
 
 #[cfg(test)]
@@ -188,6 +210,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn each_inserted_name_is_charged() {
+        let long = "x".repeat(1_000);
+        let variables = [("params.a".to_owned(), long.clone())].into();
+        for variable in ["$(params.a)", "$(context.task.name)"] {
+            let text = variable.repeat(100_000);
+            let replaced = replace_in_text(&text, &variables, &long, &Budget::new());
+            assert_eq!(replaced.err(), Some(Exceeded::Size));
+        }
+    }
 
     #[test]
     fn conflicting_names_are_changed() {
@@ -216,7 +249,7 @@ mod tests {
             workspaces: names(&["out", "src", "other"]),
         };
 
-        embed_task(&mut task, &found, &around);
+        embed_task(&mut task, &found, &around, &Budget::new()).unwrap();
 
         let task = serde_json::to_value(task).unwrap();
         assert_eq!(task["taskRef"], json!(null));

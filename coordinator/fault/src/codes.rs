@@ -178,7 +178,6 @@ pub const INVALID_SECRET_LIMITS: &str = "invalid/secret-limits"; // The limits o
 pub const INVALID_SECRET_NAME: &str = "invalid/secret-name"; // The name of a Secret is invalid, or cannot be used here.
 pub const INVALID_SECRET_VALUE: &str = "invalid/secret-value"; // The value of the Secret is invalid.
 pub const INVALID_SELECTOR: &str = "invalid/selector"; // The label selector for agents is invalid.
-pub const INVALID_SEVERAL_RUNS: &str = "invalid/several-runs"; // The documents contain several runs, but only one can start.
 pub const INVALID_SHELL: &str = "invalid/shell"; // The first message of a shell is invalid.
 pub const INVALID_SINCE: &str = "invalid/since"; // The event at which the stream should continue does not exist yet.
 pub const INVALID_SINK: &str = "invalid/sink"; // A setting of the sink is invalid.

@@ -50,6 +50,13 @@ pub(super) fn select_runs(
         }
         return Ok(vec![runs.swap_remove(index)]);
     }
+    if runs.len() > 1 && request.front == RequestOrigin::Api {
+        let count = runs.len();
+        let message =
+            format!("the manifest contains {count} runs, but a request can only start one");
+        return Err(Error::request("run", codes::INVALID_SEVERAL_RUNS, message)
+            .hint("select a run with the field \"run\"; 0 is the first one"));
+    }
     if !runs.is_empty() {
         return Ok(runs);
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use tenon_engine::command::{RunObject, Submission};
 use tenon_engine::task_cache::recipe::MODE;
 use tenon_engine::{RunId, trace_state};
-use tenon_tekton::budget::Budget;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::load::Bundle;
@@ -34,15 +33,8 @@ pub(super) fn create_submissions(
         })?),
         None => None,
     };
-    // Each run gets its own copy of all other objects.
-    let budget = Budget::new();
     let mut prepared: Vec<PreparedRun> = Vec::new();
     for object in runs {
-        if let Some(PreparedRun { submission, materials }) =
-            prepared.last().filter(|_| request.front == RequestOrigin::Api)
-        {
-            budget.charge(&(submission, materials))?;
-        }
         let run_id = chance.run_id();
         let mut run = match object {
             Object::PipelineRun(mut run) => {

@@ -1,9 +1,11 @@
 //! Loads and validates documents. The rules are in the crate `tekton` and in the crates for single
 //! features.
 
-use tenon_tekton::budget::Budget;
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{self, Bundle, Diagnostic, Severity, Source, is_for_pipelines_as_code};
+use tenon_tekton::load::{
+    self, Bundle, Diagnostic, LoadResult, Severity, Source, is_for_pipelines_as_code,
+};
 use tenon_tekton::{references, suspicious_text, validate};
 
 use super::{as_code, checkout};
@@ -30,7 +32,7 @@ impl LoadedDocuments {
 
 /// Loads and validates the YAML documents of a request.
 pub fn check(sources: &[Source], flags: &FeatureFlags) -> LoadedDocuments {
-    check_within(sources, flags, &Budget::new())
+    check_loaded(load::load(sources, flags), sources, flags, &Budget::new())
 }
 
 /// Like [`check`], for callers that validate many parts of one request.
@@ -38,8 +40,28 @@ pub(super) fn check_within(
     sources: &[Source],
     flags: &FeatureFlags,
     budget: &Budget,
+) -> Result<LoadedDocuments, Exceeded> {
+    Ok(check_loaded(load_within(sources, flags, budget)?, sources, flags, budget))
+}
+
+/// Loads one of many parts of a request. The loader's own limits only apply to each part.
+pub(super) fn load_within(
+    sources: &[Source],
+    flags: &FeatureFlags,
+    budget: &Budget,
+) -> Result<LoadResult, Exceeded> {
+    budget.check()?;
+    let loaded = load::load(sources, flags);
+    budget.charge_size(loaded.yaml_size + loaded.objects_size)?;
+    Ok(loaded)
+}
+
+fn check_loaded(
+    mut loaded: LoadResult,
+    sources: &[Source],
+    flags: &FeatureFlags,
+    budget: &Budget,
 ) -> LoadedDocuments {
-    let mut loaded = load::load(sources, flags);
     if is_for_pipelines_as_code(sources) {
         loaded.bundle.documents.iter_mut().for_each(as_code::allow_long_name);
     }

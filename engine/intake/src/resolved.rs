@@ -15,8 +15,8 @@ use tenon_tekton::object::Object;
 use super::documents::check_within;
 use super::error::Result;
 use super::{
-    PreparedRun, RequestNotice, RequestOrigin, RunRequest, RunSeed, StoredObjects, checkout,
-    cluster, native, params, prepare_documents, stored,
+    PreparedRun, RequestNotice, RunRequest, RunSeed, StoredObjects, checkout, cluster, native,
+    params, prepare_documents, stored,
 };
 
 /// How often the text of a stored object counts for the budget. Copying and parsing cost more
@@ -54,10 +54,6 @@ pub fn prepare_with(
     let mut shelf = shelf;
     let shelf_for_documents = shelf.as_mut().map(|shelf| &mut **shelf as &mut dyn StoredObjects);
     let mut prepared = prepare_documents(request, answers, shelf_for_documents, chance, remark)?;
-    if request.front == RequestOrigin::Api && prepared.len() > 1 {
-        // The caller refuses several runs. Each of them could use up a whole budget.
-        return Ok(prepared);
-    }
     for run in &mut prepared {
         let budget = Budget::new();
         let submission = &mut run.submission;
@@ -126,12 +122,7 @@ fn add_stored(
             // References that differ in any param get their own copy of the same object.
             budget.charge_size(found.text.as_ref().map_or(0, String::len) * STORED_TEXT_COPIES)?;
             add_answer(submission, &reference, &found, budget);
-            let key = reference.key();
-            budget.charge(&(
-                submission.tasks.get(&key),
-                submission.pipelines.get(&key),
-                submission.step_actions.get(&key),
-            ))?;
+            budget.check()?;
             has_added = true;
         }
         if !has_added {
@@ -217,7 +208,7 @@ fn parse_object(
     budget: &Budget,
 ) -> std::result::Result<Object, String> {
     let source = Source { name: what.to_owned(), text: first_document(text).into() };
-    let input = check_within(&[source], flags, budget);
+    let input = check_within(&[source], flags, budget).map_err(|why| why.to_string())?;
     let name = input.bundle.documents.first().map(|document| document.name().to_owned());
     if let Some(diagnostic) = input.diagnostics.iter().find(|it| it.severity == Severity::Error) {
         let path = if diagnostic.path.is_empty() {
@@ -293,6 +284,19 @@ mod tests {
         let task = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\nspec: {}\n";
         assert!(why(task).contains("referenced object t: missing field(s)"), "{}", why(task));
         assert!(why("").contains("empty"));
+    }
+
+    #[test]
+    fn the_aliases_of_all_fetched_objects_share_a_limit() {
+        let (long, aliases) = ("x".repeat(10_000), "*a,".repeat(300));
+        let task = format!(
+            "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t}}\n\
+             spec: {{steps: [{{image: i, args: [&a {long}, {aliases}]}}]}}\n"
+        );
+        let (flags, budget) = (FeatureFlags::default(), Budget::new());
+        assert!(parse_object("x", &task, &flags, &budget).is_ok());
+        let why = (0..30).find_map(|_| parse_object("x", &task, &flags, &budget).err()).unwrap();
+        assert!(why.contains("size limit of 64 MiB"), "{why}");
     }
 
     #[test]

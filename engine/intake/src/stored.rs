@@ -18,7 +18,7 @@ use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::references;
 use tenon_tekton::signed::checksum;
 
-use super::documents::check_within;
+use super::documents::{check_within, load_within};
 use super::error::Result;
 use super::native::find_native_secrets;
 use super::resolved::{FetchedReference, FetchedReferencesByKey, first_document};
@@ -72,9 +72,11 @@ pub(super) fn add_referred(
     // Runs without a service account use this one.
     let mut references = vec![("ServiceAccount", "default".to_owned())];
     bundle.documents.iter().for_each(|document| collect_references(document, &mut references));
+    let budget = Budget::new();
     for (found, text) in answers.values().filter_map(|it| Some((it, it.text.as_ref().ok()?))) {
         let text = first_document(text).into();
-        let input = load(&[Source { name: found.what.clone(), text }], &request.flags);
+        let source = Source { name: found.what.clone(), text };
+        let input = load_within(&[source], &request.flags, &budget)?;
         input
             .bundle
             .documents
@@ -114,7 +116,7 @@ fn add_objects(
         }
         budget.charge_operations(SEARCH_OPERATIONS * bundle.documents.len())?;
         let Some(source) = shelf.get(namespace, kind, &name) else { continue };
-        let input = check_within(&[source], &request.flags, &budget);
+        let input = check_within(&[source], &request.flags, &budget)?;
         check_diagnostics(&input)?;
         for document in input.bundle.documents {
             collect_references(&document, &mut references);

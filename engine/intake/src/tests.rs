@@ -110,6 +110,8 @@ fn one_of_several_run_objects_can_be_selected() {
         )
     };
     let mut request = request(&format!("{PIPELINE}{}{}", run("one"), run("two")));
+    assert_eq!(prepared(&request).0.err().unwrap().code(), "invalid/several-runs");
+    request.front = RequestOrigin::CommandLine;
     assert_eq!(prepared(&request).0.unwrap().len(), 2);
     request.run = Some(1);
     assert_eq!(only(&request).metadata.name, "two");
@@ -356,6 +358,6 @@ fn many_runs_cannot_copy_large_objects() {
     let text = format!("{}{map}{}\n", run.repeat(200), "x".repeat(500_000));
     assert_eq!(
         prepared(&request(&text)).0.err().map(|error| error.code()),
-        Some(codes::TOO_LARGE_EXPANSION)
+        Some(codes::INVALID_SEVERAL_RUNS)
     );
 }

@@ -109,6 +109,8 @@ pub struct LoadResult {
     /// The size in bytes of all YAML values, with the copies of anchors and aliases. If it has reached
     /// [`MAX_YAML_SIZE`], further files were not read.
     pub yaml_size: usize,
+    /// The size in bytes of all decoded objects, without their texts.
+    pub objects_size: usize,
 }
 
 impl LoadResult {
@@ -158,7 +160,8 @@ pub fn load_filled(
     let mut diagnostics = loader.problems.found;
     diagnostics.extend(loader.ignored.into_warning());
     let yaml_size = MAX_YAML_SIZE - loader.yaml_budget.bytes_left();
-    LoadResult { bundle: loader.bundle, diagnostics, yaml_size }
+    let objects_size = loader.budget.check().map_or(budget::MAX_SIZE, |()| loader.budget.size());
+    LoadResult { bundle: loader.bundle, diagnostics, yaml_size, objects_size }
 }
 
 /// Cuts a text for a diagnostic, because many of them can quote the same large value.

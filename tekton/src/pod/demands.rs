@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -167,7 +168,7 @@ pub struct PermissionRequest {
     pub demand: HostPermission,
     /// The part of the Pod that requires the permission, as messages show it: `the step "build"`,
     /// `the volume "cache"` or `the pod`.
-    pub who: String,
+    pub who: Arc<str>,
     /// The field that makes the permission necessary, such as `securityContext.privileged`.
     pub field: &'static str,
 }
@@ -177,20 +178,21 @@ impl Pod {
     /// necessary.
     pub fn permission_requests(&self) -> Vec<PermissionRequest> {
         let mut asked = Vec::new();
-        let mut ask = |demand, who: &str, field| {
-            asked.push(PermissionRequest { demand, who: who.to_owned(), field });
+        let mut ask = |demand, who: &Arc<str>, field| {
+            asked.push(PermissionRequest { demand, who: Arc::clone(who), field });
         };
+        let pod = Arc::from("the pod");
         if self.host_network {
-            ask(HostPermission::HostNetwork, "the pod", "podTemplate.hostNetwork");
+            ask(HostPermission::HostNetwork, &pod, "podTemplate.hostNetwork");
         }
         if let Some(shared) = &self.security_context {
             if is_unconfined(&shared.seccomp_profile) {
                 let field = "podTemplate.securityContext.seccompProfile";
-                ask(HostPermission::Unconfined, "the pod", field);
+                ask(HostPermission::Unconfined, &pod, field);
             }
             if replaces_app_armor_profile(&shared.app_armor_profile) {
                 let field = "podTemplate.securityContext.appArmorProfile";
-                ask(HostPermission::Unconfined, "the pod", field);
+                ask(HostPermission::Unconfined, &pod, field);
             }
         }
         let steps = self.steps.iter().map(|step| ("step", &step.name, &step.security_context));
@@ -198,11 +200,11 @@ impl Pod {
         let sidecars = sidecars.map(|it| ("sidecar", &it.name, &it.security_context));
         for (kind, name, security) in steps.chain(sidecars) {
             let Some(security) = security else { continue };
-            let who = format!("the {kind} \"{name}\"");
+            let who = format!("the {kind} \"{name}\"").into();
             container_demands(security, &mut |demand, field| ask(demand, &who, field));
         }
         for volume in &self.volumes {
-            let who = format!("the volume \"{}\"", volume.name);
+            let who = format!("the volume \"{}\"", volume.name).into();
             let (path, field) = match host_path(volume) {
                 Some(found) => found,
                 None => continue,

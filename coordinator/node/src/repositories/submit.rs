@@ -296,16 +296,10 @@ impl Handle {
             draft.add(namespace, "Secret", &name, secret);
         }
         let (draft, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
-        match (runs.pop(), runs.is_empty()) {
-            (Some(mut run), true) => {
-                draft.leave_to_cluster(&mut run);
-                run.materials.limited = secrets.limited;
-                Ok(run)
-            }
-            _ => {
-                Err(Fault::new(codes::INVALID_SEVERAL_RUNS, "the files contain more than one run"))
-            }
-        }
+        let mut run = runs.pop().ok_or(tenon_intake::Error::NothingToRun)?;
+        draft.leave_to_cluster(&mut run);
+        run.materials.limited = secrets.limited;
+        Ok(run)
     }
 
     /// Sets the name, labels and annotations of a run.

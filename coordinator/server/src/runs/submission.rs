@@ -118,21 +118,10 @@ pub fn prepare_run(
     };
     let mut draft = RequestDraft::new(request, Time(now()));
     draft.answers = answers;
-    let mut prepared = draft.prepare(Some(shelf), &mut random, &mut remark)?;
-    match prepared.len() {
-        1 => {
-            let mut prepared = prepared.remove(0);
-            draft.leave_to_cluster(&mut prepared);
-            Ok((prepared, warnings))
-        }
-        several => {
-            let message =
-                format!("the manifest contains {several} runs, but a request can only start one");
-            Err(Fault::new(codes::INVALID_SEVERAL_RUNS, message)
-                .hint("select a run with the field \"run\"; 0 is the first one")
-                .field("run"))
-        }
-    }
+    let prepared = draft.prepare(Some(shelf), &mut random, &mut remark)?.pop();
+    let mut prepared = prepared.ok_or(intake::Error::NothingToRun)?;
+    draft.leave_to_cluster(&mut prepared);
+    Ok((prepared, warnings))
 }
 
 /// Checks the field `cache` of a request, and returns the value for the annotation of the run.
