@@ -157,20 +157,18 @@ fn a_selected_file_that_becomes_a_link_out_of_the_project_starts_no_run() {
 fn a_resolver_that_steps_can_change_is_refused() {
     let tenon = Tenon::host();
     create_project(&tenon, PRINT_INPUT);
-    let inside = format!("company={}", tenon.file("app/resolve.sh", "").display());
-    let outside = format!("company={}", tenon.file("resolve.sh", "").display());
-    for resolver in ["company=./resolve.sh", &inside, &format!("{outside} script.py")] {
-        let terminal = Terminal::start(watch_command(&tenon, &["--resolver", resolver]));
-        let error = terminal.finish().expect(2).stdout;
-        assert!(error.contains("resolver company"), "{error}");
-    }
-    for options in [&["--resolver", &outside][..], &["--resolver", &inside, "-w", "source=.:copy"]]
-    {
+    let resolver = ["--resolver", "company=/usr/bin/true"];
+    let with_copy = [&resolver[..], &["-w", "source=.:copy"]].concat();
+    let host_path = ["--allow-host-path", tenon.dir().to_str().unwrap()];
+    for options in [&resolver[..], &[&with_copy[..], &host_path].concat()] {
         let mut terminal = Terminal::start(watch_command(&tenon, options));
-        terminal.until("saw first");
-        terminal.until(IDLE);
-        exit(terminal);
+        terminal.until("cannot use --resolver");
+        terminal.finish().expect(2);
     }
+    let mut terminal = Terminal::start(watch_command(&tenon, &with_copy));
+    terminal.until("saw first");
+    terminal.until(IDLE);
+    exit(terminal);
 }
 
 #[test]
