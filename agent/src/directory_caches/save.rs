@@ -188,6 +188,9 @@ impl PendingSave {
         let too_large = |bytes| {
             format!("its files have {}, but {}", format_size(bytes), self.request.limit_message)
         };
+        if used == u64::MAX {
+            return Err("it has more than 128 levels of directories".to_owned());
+        }
         if used > self.request.max_bytes {
             return Err(too_large(used));
         }

@@ -41,6 +41,8 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
     log::start_logging(args.log);
     kubernetes::check_flags(args)?;
     departure::check_flags(args)?;
+    // Saving a workspace keeps one directory open for each level.
+    machine::raise_open_file_limit();
     let servers = urls(&[server.ok_or_else(|| needs_cluster("agent"))?])?;
     let name = args.name.clone().unwrap_or_else(machine::name);
     let data_dir = create_data_dir(args, &name, state_dir)?;

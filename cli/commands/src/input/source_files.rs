@@ -16,6 +16,8 @@ use crate::{codes, input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
+/// The maximum number of parts in the path of a directory with pipeline files.
+const MAX_DIRECTORY_DEPTH: usize = 64;
 
 /// Reads the pipeline files at these paths, which can be files or directories. Without any path,
 /// reads the default files of the project.
@@ -169,6 +171,10 @@ impl DirectoryContent<'_> {
     /// files. If links lead to the same directory several times, it is only read once. Links that
     /// lead out of the project are skipped.
     fn read_dir(&mut self, project: &ProjectDirectory, dir: &Path) {
+        if dir.iter().count() > MAX_DIRECTORY_DEPTH {
+            let reason = format!("more than {MAX_DIRECTORY_DEPTH} levels deep");
+            return self.unread.push(format!("{} ({reason})", dir.display()));
+        }
         let entries = project.resolve(dir).and_then(|real| Ok((real, fs::read_dir(dir)?)));
         let (real, entries) = match entries {
             Ok(found) => found,
@@ -250,7 +256,8 @@ mod tests {
     #[test]
     fn directories_are_read_in_order_without_hidden_files() {
         let dir = tempfile::tempdir().unwrap();
-        for name in ["b.yaml", "a.yml", "sub/c.json", ".hidden.yaml", "notes.txt"] {
+        let too_deep = format!("{}e.yaml", "d/".repeat(MAX_DIRECTORY_DEPTH));
+        for name in ["b.yaml", "a.yml", "sub/c.json", ".hidden.yaml", "notes.txt", &too_deep] {
             let path = dir.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{{apiVersion: v1, kind: {name}}}")).unwrap();

@@ -25,6 +25,8 @@ const MAX_DEPTH: usize = 4;
 /// The file count at which the project scan stops. More files would rarely change which tools are
 /// detected.
 const MAX_FILES: usize = 5000;
+/// How many levels of subdirectories are searched for source files.
+const MAX_SOURCE_DEPTH: usize = 64;
 /// Maximum size of a source file in bytes. Larger files are usually generated.
 const MAX_SOURCE_FILE_BYTES: u64 = 1 << 20;
 /// The directories that contain none of the project's own code, even if Git tracks them.
@@ -61,8 +63,8 @@ pub fn list_files_below(directory: &str) -> impl Iterator<Item = String> {
     list_files(Path::new(directory)).into_iter().map(move |name| format!("{directory}/{name}"))
 }
 
-/// Returns the relative paths of the project's own files at any depth, except for links and the
-/// files that Git ignores. Stops after the first file beyond [`MAX_SOURCE_FILES`].
+/// Returns the relative paths of the project's own files, except for links and the files that Git
+/// ignores. Stops after the first file beyond [`MAX_SOURCE_FILES`].
 pub fn list_source_files() -> Vec<String> {
     let mut files = Vec::new();
     let Ok(root) = Path::new(".").canonicalize() else { return files };
@@ -81,7 +83,8 @@ pub fn list_source_files() -> Vec<String> {
             if rules.is_ignored(&root.join(&path), metadata.is_dir()) {
                 continue;
             }
-            if metadata.is_dir() && !FOREIGN_DIRECTORIES.split(' ').any(|listed| listed == name) {
+            let is_foreign = FOREIGN_DIRECTORIES.split(' ').any(|listed| listed == name);
+            if metadata.is_dir() && !is_foreign && path.split('/').count() <= MAX_SOURCE_DEPTH {
                 directories.push_back(format!("{path}/"));
             } else if metadata.is_file() && metadata.len() <= MAX_SOURCE_FILE_BYTES {
                 files.push(path);
