@@ -253,6 +253,23 @@ fn candidates_come_from_the_own_scope_and_then_from_the_main_branch() {
 }
 
 #[test]
+fn a_fork_gets_no_result_that_can_come_from_a_cached_directory() {
+    let build = annotated("build", json!({INPUTS: "src", CACHE_PATHS: "/cache"}));
+    let of = |origin: VerifiedOrigin| origins::with(origin, run_of(vec![build.clone()]));
+    let mut sim = Sim::new(of(origins::main_branch()));
+    sim.execute("main");
+    let mut offered = |origin| {
+        sim.push(of(origin));
+        let attempt = sim.start_next();
+        sim.offered_digests(&attempt)
+    };
+    assert_eq!(offered(origins::pull_request(7)), ["main"]);
+    assert!(offered(origins::fork(8)).is_empty());
+    let with_params = VerifiedOrigin { has_params_of_submitter: true, ..origins::main_branch() };
+    assert!(offered(with_params).is_empty());
+}
+
+#[test]
 fn a_hit_needs_an_offered_candidate_with_the_same_inputs() {
     let mut sim = Sim::new(run_of(vec![build()]));
     let key = sim.execute("one").key;

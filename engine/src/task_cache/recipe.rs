@@ -190,6 +190,7 @@ impl Run {
             counts["inputs"] = json!(inputs);
             counts["outputs"] = declared_outputs(task_run, &self.materials.budget)?;
         }
+        let has_cache_paths = counts.get("cachePaths").is_some();
         let counts = counts.to_string();
         if counts.contains(HIDDEN_SECRET_MARK) {
             return Err("a param or a variable contains a part of a Secret".to_owned());
@@ -199,6 +200,9 @@ impl Run {
         fingerprint.key = scope.clone().map_or_else(|| hash(&["task", &counts], 32), key_in_scope);
         // The result of the main branch may depend on an ignored Secret, which a fork must not get.
         let reader = origin.filter(|origin| !origin.from_fork || ignored.is_empty());
+        // It may also come from a cached directory that a task with a Secret has filled.
+        let reader =
+            reader.filter(|it| !has_cache_paths || !it.from_fork && !it.has_params_of_submitter);
         let main_scope = reader.and_then(VerifiedOrigin::main_cache_scope);
         fingerprint.main_key = main_scope.clone().map(key_in_scope);
         let project = self.header.project().map(str::to_owned);
