@@ -145,6 +145,16 @@ fn thousands_of_workspaces() {
     fails_alone(Sim::new(submission), "million operations");
 }
 
+#[test]
+fn each_row_of_a_matrix_is_charged_for_the_workspaces_of_the_run() {
+    let workspaces: Vec<Value> =
+        (0..5_000).map(|number| json!({"name": format!("w{number}"), "emptyDir": {}})).collect();
+    let matrix = json!({"matrix": {"params": [param("n", numbers(250))]}});
+    let tasks = ["a", "b", "c", "d"].map(|name| task(name, &[], matrix.clone()));
+    let spec = json!({"workspaces": workspaces, "pipelineSpec": {"tasks": tasks}});
+    fails_alone(Sim::new(pipeline_run(spec)), "million operations");
+}
+
 /// If each beginning were followed to the `)`, this test would not end within its timeout.
 #[test]
 fn many_beginnings_of_variables_with_one_end_are_read_once() {

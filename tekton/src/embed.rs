@@ -136,11 +136,14 @@ fn rename_workspaces(
     renamed
 }
 
-/// Adds a suffix to `name`, so that it differs from all names in `taken`.
+/// Adds a suffix to `name`, so that it differs from all names in `taken`. The suffix is short,
+/// because many fields can contain the name.
 fn unused_name(name: &str, taken: &[&BTreeSet<String>]) -> String {
     let mut new = format!("{name}-of-task");
+    let mut number = 1;
     while taken.iter().any(|names| names.contains(&new)) {
-        new.push_str("-too");
+        number += 1;
+        new = format!("{name}-of-task-{number}");
     }
     new
 }
@@ -255,7 +258,7 @@ mod tests {
         assert_eq!(task["taskRef"], json!(null));
         assert_eq!(task["params"][0]["name"], "a-of-task");
         assert_eq!(task["params"][1]["name"], "same");
-        assert_eq!(task["matrix"]["params"][0]["name"], "b-of-task-too");
+        assert_eq!(task["matrix"]["params"][0]["name"], "b-of-task-2");
         assert_eq!(task["workspaces"][0], json!({"name": "out-of-task", "workspace": "other"}));
         let spec = &task["taskSpec"];
         assert_eq!(spec["metadata"]["labels"]["tekton.dev/task"], "build");
@@ -263,7 +266,7 @@ mod tests {
         let step = &spec["steps"][0];
         assert_eq!(
             step["args"],
-            json!(["$(params.b-of-task-too[*])", "$(params['a-of-task'])", "$(params.ab)"])
+            json!(["$(params.b-of-task-2[*])", "$(params['a-of-task'])", "$(params.ab)"])
         );
         assert_eq!(
             step["script"],

@@ -96,7 +96,8 @@ pub fn task_params(
             go_list(missing)
         ));
     }
-    let type_of = |name: &str| specs.iter().rfind(|spec| spec.name == name).map(declared_type);
+    let types: BTreeMap<&str, _> = specs.iter().map(|it| (&*it.name, declared_type(it))).collect();
+    let type_of = |name: &str| types.get(name).copied();
     let wrong = params
         .iter()
         .filter(|param| match type_of(&param.name) {

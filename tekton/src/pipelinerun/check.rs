@@ -196,21 +196,16 @@ fn check_optional_workspaces(
     all: &[&PipelineTask],
     tasks: &BTreeMap<String, ResolvedTask>,
 ) -> Result<(), Rejection> {
+    let optional = spec.workspaces.iter().filter(|declared| declared.optional);
+    let optional: BTreeSet<&str> = optional.map(|declared| &*declared.name).collect();
     for task in all {
         let Some(resolved) = tasks.get(&task.name) else {
             continue;
         };
+        let required = resolved.spec.workspaces.iter().filter(|declared| !declared.optional);
+        let required: BTreeSet<&str> = required.map(|declared| &*declared.name).collect();
         for given in &task.workspaces {
-            let is_optional = spec
-                .workspaces
-                .iter()
-                .any(|declared| declared.optional && declared.name == given.workspace);
-            let is_required = resolved
-                .spec
-                .workspaces
-                .iter()
-                .any(|declared| declared.name == given.name && !declared.optional);
-            if is_optional && is_required {
+            if optional.contains(&*given.workspace) && required.contains(&*given.name) {
                 return Err(Rejection::user(
                     "RequiredWorkspaceMarkedOptional",
                     format!(

@@ -3,7 +3,7 @@
 //! An embedded `taskSpec` automatically gets the workspaces that its variables refer to. A
 //! `volumeClaimTemplate` becomes a claim that all tasks of the PipelineRun share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::ChildInput;
 use crate::k8s::PersistentVolumeClaimVolumeSource;
@@ -12,6 +12,9 @@ use crate::pipelinerun::context_replacements;
 use crate::rejection::Rejection;
 use crate::resultref::{variables_after, visit_value};
 use crate::v1::{TaskSpec, WorkspaceBinding, WorkspacePipelineTaskBinding};
+
+/// The number of operations to add a name to an index, or to find it there.
+const OPERATIONS_PER_NAME: usize = 128;
 
 /// Joins two paths, and removes `.`, `..` and duplicate slashes from the result.
 fn join_paths(first: &str, second: &str) -> String {
@@ -113,22 +116,23 @@ pub(super) fn child_workspaces(input: &ChildInput<'_>) -> Result<Vec<WorkspaceBi
     let pipeline = input.run.spec.pipeline_ref.as_ref();
     let contexts =
         context_replacements(pipeline.map_or("", |p| p.name.as_str()), input.run, input.budget);
+    let declared = input.resolved.map_or(&[][..], |resolved| &resolved.spec.workspaces);
+    let of_run = input.workspaces.iter().map(|bound| &bound.name);
+    let of_task = wanted.iter().flat_map(|given| [&given.name, &given.workspace]);
+    let names = of_run.chain(of_task).chain(declared.iter().map(|it| &it.name));
+    input.budget.charge_operations(names.map(|name| OPERATIONS_PER_NAME + name.len()).sum())?;
+    // If there are several workspaces with the same name, the last one is used, as in Tekton.
+    let by_name: BTreeMap<&str, _> = input.workspaces.iter().map(|it| (&*it.name, it)).collect();
+    let optional: BTreeSet<&str> =
+        declared.iter().filter(|it| it.optional).map(|it| &*it.name).collect();
     let mut bindings = Vec::with_capacity(wanted.len());
     for given in &wanted {
         let of_run = match given.workspace.as_str() {
             "" => given.name.as_str(),
             name => name,
         };
-        // If there are several workspaces with the same name, the last one is used, as in Tekton.
-        let Some(bound) = input.workspaces.iter().rfind(|b| b.name == of_run) else {
-            let is_optional = input.resolved.is_some_and(|resolved| {
-                resolved
-                    .spec
-                    .workspaces
-                    .iter()
-                    .any(|declared| declared.name == given.name && declared.optional)
-            });
-            if is_optional {
+        let Some(&bound) = by_name.get(of_run) else {
+            if optional.contains(&*given.name) {
                 continue;
             }
             return Err(failed(format!(
