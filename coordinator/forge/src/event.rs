@@ -108,7 +108,8 @@ pub struct Event {
     /// Restricts the event to the PipelineRun with this name, which starts even if its triggers do
     /// not match. If empty, all matching PipelineRuns start.
     pub only: String,
-    /// The full name of the GitHub check whose "Re-run" button has triggered the event.
+    /// If a user has clicked "Re-run" on a single GitHub check, the name of this check, such as
+    /// `Pipelines as Code CI / build`. Otherwise empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub check: String,
     /// The ID of the first delivery that reported this event. Later deliveries of the same event

@@ -43,8 +43,8 @@ pub trait RunLookup {
     /// exist anymore.
     fn object(&mut self, run: RunId, name: &str) -> Option<Value>;
 
-    /// Returns whether a later run of the same pipeline with all these labels had a result before
-    /// this run ended. This run then no longer shows whether the pipeline works.
+    /// Returns whether a newer run of the same pipeline has ended before this one, whose result is
+    /// then outdated. Only newer runs that have all these labels and were not cancelled count.
     fn is_overtaken(&mut self, _run: RunId, _labels: &BTreeMap<String, String>) -> bool {
         false
     }

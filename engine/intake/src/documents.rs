@@ -44,7 +44,8 @@ pub(super) fn check_within(
     Ok(check_loaded(load_within(sources, flags, budget)?, sources, flags, budget))
 }
 
-/// Loads one of many parts of a request. The loader's own limits only apply to each part.
+/// Loads documents, such as a fetched Task, and charges their size to `budget`. The shared budget
+/// limits the total size if one request loads many documents separately.
 pub(super) fn load_within(
     sources: &[Source],
     flags: &FeatureFlags,

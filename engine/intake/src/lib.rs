@@ -147,8 +147,8 @@ pub struct PreparedRun {
     pub materials: RunMaterials,
 }
 
-/// Creates the requested runs in order: at least one, and exactly one for the API. Warnings and
-/// notes are passed to `remark`, even if this function fails.
+/// Creates the requested runs in order, always at least one. Fails if a request from the API
+/// selects several runs. Warnings and notes are passed to `remark`, even if this function fails.
 ///
 /// For command-line requests, the caller must also check for unused params and workspaces with
 /// [`unasked`].

@@ -27,7 +27,7 @@ use crate::codes;
 
 /// The default status assumed for the other tasks of a Pipeline when only one task is run.
 const DEFAULT_STATUS: &str = "Succeeded";
-/// The number of operations to compare two names or values.
+/// The operations that the budget is charged for comparing two names.
 const OPERATIONS_PER_PAIR: usize = 32;
 
 /// A task, and the Pipeline that contains it.
@@ -80,7 +80,7 @@ impl TaskInPipeline<'_> {
         // The whole task is searched for each param and workspace of the Pipeline.
         let names = self.spec.params.len() + self.spec.workspaces.len();
         budget.charge_operations(budget.charge_reading(&task)?.saturating_mul(8 * names))?;
-        // So are the params and workspaces that the request and the run set.
+        // Each of these names is also compared with each input of the request and the run.
         let of_run = self.run.map_or(0, |run| run.params.len() + run.workspaces.len());
         let inputs = request.params.len() + request.workspaces.len() + of_run;
         budget.charge_operations(inputs.saturating_mul(names * OPERATIONS_PER_PAIR))?;

@@ -200,7 +200,8 @@ impl Run {
         fingerprint.key = scope.clone().map_or_else(|| hash(&["task", &counts], 32), key_in_scope);
         // The result of the main branch may depend on an ignored Secret, which a fork must not get.
         let reader = origin.filter(|origin| !origin.from_fork || ignored.is_empty());
-        // It may also come from a cached directory that a task with a Secret has filled.
+        // If the task has cached directories, the main branch's result may contain files that
+        // another task has saved there with a Secret.
         let reader =
             reader.filter(|it| !has_cache_paths || !it.from_fork && !it.has_params_of_submitter);
         let main_scope = reader.and_then(VerifiedOrigin::main_cache_scope);

@@ -109,7 +109,8 @@ pub struct LoadResult {
     /// The size in bytes of all YAML values, with the copies of anchors and aliases. If it has reached
     /// [`MAX_YAML_SIZE`], further files were not read.
     pub yaml_size: usize,
-    /// The size in bytes of all decoded objects, without their texts.
+    /// The estimated memory of all decoded objects in bytes, excluding the content of strings. It
+    /// is [`budget::MAX_SIZE`] if loading has stopped at this limit.
     pub objects_size: usize,
 }
 

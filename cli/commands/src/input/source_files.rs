@@ -16,7 +16,7 @@ use crate::{codes, input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// The maximum number of parts in the path of a directory with pipeline files.
+/// The search for pipeline files skips a directory whose path has more levels than this.
 const MAX_DIRECTORY_DEPTH: usize = 64;
 
 /// Reads the pipeline files at these paths, which can be files or directories. Without any path,

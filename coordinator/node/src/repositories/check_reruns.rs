@@ -1,16 +1,15 @@
-//! Finds the branch, tag or pull request for which the "Re-run" button of a GitHub check starts a
-//! run.
+//! Finds the branch, tag or pull request of a GitHub check when a user clicks its "Re-run" button.
 //!
-//! GitHub names one branch for all checks of a commit, even if they belong to different refs. Only
-//! the stored status shows which event has caused a check.
+//! GitHub's webhook names the same branch for all checks of a commit, even if they belong to
+//! different refs. Tenon therefore looks up the stored delivery that created the check.
 
 use tenon_forge::{Delivery, Event, EventKind};
 
 use super::commit_statuses::is_withheld;
 use super::main_statuses::current_status_name;
 
-/// Gives a request to repeat a check the ref or pull request of the check's own event. Returns the
-/// reason if it cannot be repeated.
+/// Copies the ref or pull request of the event that created a check to the "Re-run" event `event`.
+/// Fails with a message for the user if that event is unknown or belongs to a fork.
 pub(super) fn restore_source(event: &mut Event, deliveries: &[Delivery]) -> Result<(), String> {
     let original = find_original(event, deliveries).filter(|original| original.is_own_code());
     let original = original.ok_or_else(|| {

@@ -72,7 +72,7 @@ struct OpenDirectory {
     /// The path, relative to the saved directory.
     path: Arc<[u8]>,
     depth: usize,
-    /// The names of the remaining entries.
+    /// The names of this directory's entries that have not been visited yet.
     names: std::vec::IntoIter<Vec<u8>>,
 }
 
@@ -148,7 +148,8 @@ impl<'a> DirectoryWalk<'a> {
         Ok(OpenDirectory { dir, path: path.into(), depth, names: names.into_iter() })
     }
 
-    /// Records an entry of a directory. Returns it if it is a directory whose entries come next.
+    /// Adds the entry `name` of `parent` to the items, unless it is ignored. If the entry is a
+    /// subdirectory, opens and returns it, so that the caller can visit its entries.
     fn visit(&mut self, parent: &OpenDirectory, name: Vec<u8>) -> Result<Option<OpenDirectory>> {
         let OpenDirectory { dir, path, depth, .. } = parent;
         if *depth == 0 && name == restore::MARKER.as_bytes() {

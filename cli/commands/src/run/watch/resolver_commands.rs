@@ -1,7 +1,8 @@
-//! Keeps steps from changing code that the next run of `tenon run --watch` executes on the machine.
+//! Refuses custom resolvers in `tenon run --watch` if steps can write to the user's files.
 //!
-//! A custom resolver is a shell command, and Tenon cannot tell which files it loads. Even an
-//! installed program can import modules from the working directory.
+//! A custom resolver is a shell command that runs outside of any container. If a step changed its
+//! code, the next run would execute that code automatically. Tenon cannot tell which files a
+//! resolver loads: even an installed program can import modules from the working directory.
 
 use crate::args::RunArgs;
 use crate::exit::{Exit, Failure};
