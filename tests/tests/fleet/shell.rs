@@ -1,6 +1,7 @@
 //! Tests of `tenon shell` on a cluster: the shell has the environment of the step, and closes if
 //! either side disconnects.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
 
@@ -64,8 +65,8 @@ fn command(tenon: &Tenon, shell: &[String], more: &[&str]) -> Command {
     tenon.command(&args)
 }
 
-/// Returns the containers and directories of a run. The agent keeps the files of a failed run.
-fn things_of(fleet: &Fleet, run: &str) -> Vec<String> {
+/// Returns the containers and directories of a run and of its shells.
+fn things_of(fleet: &Fleet, run: &str) -> BTreeSet<String> {
     let mut command = Command::new("docker");
     command.args(["ps", "-aq", "--filter", &format!("label=tenon.run={run}")]);
     let containers = match fleet.tenon.is_docker() {
@@ -83,7 +84,8 @@ fn a_shell_has_what_the_step_had_on_its_agent() {
         let fleet = Fleet::start_on(tenon, 1, &[]);
         let shell = fail(&fleet);
         let (tenon, run) = (&fleet.tenon, &shell[1]);
-        let before = things_of(&fleet, run);
+        // The agent cleans up after it has reported the end, so some of these can still disappear.
+        let of_the_run = things_of(&fleet, run);
         let look = "echo $VERSION $WORD; pwd; cat LOG /tekton/results/digest; echo mine > LOG";
         let want = "1.2 open-sesame\n/workspace/source\nsent\nlog\nabc";
         // A shell does not see the changes of an earlier shell.
@@ -124,10 +126,10 @@ fn a_shell_has_what_the_step_had_on_its_agent() {
         let mut sleeping = command(tenon, &shell, &["--", "sh", "-c", "echo here; sleep 864000"]);
         let child = sleeping.stdout(File::create(&out).unwrap()).spawn().unwrap();
         wait_until("the command", || fs::read_to_string(&out).unwrap().contains("here"));
-        assert_ne!(things_of(&fleet, run), before);
+        assert!(!things_of(&fleet, run).is_subset(&of_the_run));
         signal(child.id(), Signal::KILL);
         finish(child).expect(137);
-        wait_until("it to be removed", || things_of(&fleet, run) == before);
+        wait_until("all shells to be removed", || things_of(&fleet, run).is_subset(&of_the_run));
     });
 }
 
