@@ -198,6 +198,23 @@ impl RunClaims {
         }
     }
 
+    /// Adds the missing PersistentVolumeClaims of all `volumeClaimTemplate` workspaces. Other users
+    /// can predict their names, so a shared claim with such a name must not take their place.
+    pub(crate) fn add_templates(
+        &mut self,
+        namespace: &str,
+        uid: &str,
+        workspaces: &[WorkspaceBinding],
+    ) {
+        for binding in workspaces {
+            let Some(template) = &binding.volume_claim_template else { continue };
+            let key = claim_key(namespace, &claim_name(template, &binding.name, uid));
+            if !self.contains(&key) {
+                self.add_unused(key);
+            }
+        }
+    }
+
     /// Returns all PersistentVolumeClaims that have files on an agent or in a snapshot.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Claim)> {
         let there = |claim: &Claim| !claim.home.is_empty() || claim.snapshot().is_some();

@@ -5,7 +5,7 @@
 //! A run *holds* the claim from the time when one of its attempts waits for an agent until the run
 //! has ended. During this time, the claim cannot be removed. The name of a claim therefore has the
 //! same meaning for the whole run. If a run already uses its own claim, it ignores a shared claim
-//! that is created later with the same name.
+//! that is created later with the same name. A `volumeClaimTemplate` never refers to a shared claim.
 //!
 //! Depending on its origin, a run gets a private copy of a shared claim instead, which is then the
 //! run's own claim.

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::origins;
-use super::sim::task_run;
+use super::sim::{pipeline_run, task_run};
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::plan::{Agent, Packing, Scheduler, WaitingAttempt};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::shared::{RemoveClaimError, UnusedDirectory};
 use tenon_engine::{AttemptId, Command, Engine, RunId, SharedClaim, Submission, Time, Work};
+use tenon_tekton::names::claim_name;
 
 const NOW: Time = Time(1_700_000_000_000);
 
@@ -221,6 +222,31 @@ fn a_claim_name_has_the_same_meaning_during_the_whole_run() {
     assert_eq!(fleet.claim().holders().collect::<Vec<_>>(), [id(2)]);
     fleet.ends(2, Some("s"));
     assert_eq!(fleet.claim().holders().count(), 0);
+}
+
+#[test]
+fn a_shared_claim_cannot_take_the_place_of_a_claim_template() {
+    let spec = json!({
+        "workspaces": [{"name": "w"}],
+        "steps": [{"name": "s", "image": "busybox", "script": "echo"}],
+    });
+    let workspaces = json!([{"name": "w", "volumeClaimTemplate": {"spec": {}}}]);
+    let task = json!({"name": "a", "workspaces": [{"name": "w"}], "taskSpec": spec});
+    let pipeline = json!({"workspaces": [{"name": "w"}], "tasks": [task]});
+    for mut submission in [
+        task_run(json!({"workspaces": workspaces, "taskSpec": spec})),
+        pipeline_run(json!({"workspaces": workspaces, "pipelineSpec": pipeline})),
+    ] {
+        submission.run_id = id(1);
+        submission.run.metadata_mut().uid = "known-to-others".to_owned();
+        let name = claim_name(&Default::default(), "w", "known-to-others");
+        let mut fleet = ClaimTest::default();
+        fleet.engine.make_claim(NOW, "default", &name, None);
+        fleet.engine.apply(Command::Submit { time: NOW, submission: Box::new(submission) });
+        assert!(fleet.place(1, "x"));
+        assert_eq!((fleet.uses(1).name, fleet.uses(1).owner), (name, id(1)));
+        assert_eq!(fleet.claim().holders().count(), 0);
+    }
 }
 
 #[test]

@@ -156,6 +156,10 @@ impl Run {
         );
         let uid = earlier.map_or(&metadata.uid, |claims| &claims.uid);
         claims.add_initial_snapshots(&metadata.namespace, uid, workspaces);
+        // A Kubernetes cluster creates the other claims of a delegated run itself.
+        if !materials.delegated {
+            claims.add_templates(&metadata.namespace, uid, workspaces);
+        }
         Run {
             header,
             name: metadata.name.clone(),
