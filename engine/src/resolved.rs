@@ -330,16 +330,26 @@ impl Submission {
     /// Returns all remote objects that still have to be fetched, without duplicates. Fetched
     /// objects can refer to further ones, so the caller must repeat this call after adding them.
     pub fn unresolved(&self) -> Vec<Reference> {
+        self.unresolved_within(&Budget::new())
+    }
+
+    /// Like [`Submission::unresolved`], but charges the operations of the search to `shared`, which
+    /// limits the total cost of repeated searches. The result does not depend on `shared`, so the
+    /// caller must check it.
+    pub fn unresolved_within(&self, shared: &Budget) -> Vec<Reference> {
         if !self.names_resolver() {
             return Vec::new();
         }
-        let mut found = FoundReferences { all: Vec::new(), budget: &Budget::new() };
+        let budget = &Budget::new();
+        let mut found = FoundReferences { all: Vec::new(), budget };
         // If the search ends early, the run fails when it exceeds its own budget or needs an object
         // that was not fetched.
         let _ = match &self.run {
             RunObject::PipelineRun(run) => self.collect_from_pipeline_run(run, 0, &mut found),
             RunObject::TaskRun(run) => self.collect_from_task_run(run, &mut found),
         };
+        // The search frees all of its copies again, which costs about as much as making them.
+        let _ = shared.charge_operations(budget.operations().saturating_add(budget.size()));
         let mut found = found.all;
         let mut seen = BTreeSet::new();
         found.retain(|reference| {

@@ -14,7 +14,7 @@ use tenon_tekton::v1::{
 };
 
 use super::complete::{collect_materials, create_submission};
-use super::resolved::add_answers;
+use super::resolved::add_referenced;
 use super::{FetchedReferencesByKey, RequestOrigin, RunRequest};
 
 /// Creates a trial submission for each run, Pipeline and Task in the documents, paired with the
@@ -53,9 +53,9 @@ pub fn probes(
         let mut submission = create_submission(&request, bundle, RunId(ulid::Ulid::nil()), run);
         let budget = Budget::new();
         // A Pipeline or Task that was fetched for the run can declare further params.
-        add_answers(&mut submission, answers, &budget);
+        add_referenced(&mut submission, answers, None, &budget);
         add_missing_inputs(&mut submission);
-        add_answers(&mut submission, answers, &budget);
+        add_referenced(&mut submission, answers, None, &budget);
         (submission, collect_materials(bundle).secrets)
     })
     .collect()

@@ -57,12 +57,10 @@ pub fn prepare_with(
     for run in &mut prepared {
         let budget = Budget::new();
         let submission = &mut run.submission;
-        let mut add_all = |submission: &mut Submission| -> Result<()> {
-            add_answers(submission, answers, &budget);
-            match &mut shelf {
-                Some(shelf) => add_stored(submission, answers, &mut **shelf, &budget),
-                None => Ok(()),
-            }
+        let mut add_all = |submission: &mut Submission| {
+            let shelf = shelf.as_mut().map(|shelf| &mut **shelf as &mut dyn StoredObjects);
+            add_referenced(submission, answers, shelf, &budget);
+            budget.check()
         };
         add_all(submission)?;
         apply_declared_types(request, submission)?;
@@ -70,7 +68,7 @@ pub fn prepare_with(
         // contain them.
         add_all(submission)?;
         checkout::add_task(request, submission)?;
-        add_answers(submission, answers, &budget);
+        add_all(submission)?;
         native::offer_repository_credentials(request, &run.materials, submission);
         submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
@@ -78,57 +76,48 @@ pub fn prepare_with(
     Ok(prepared)
 }
 
-/// Adds the fetched objects that the submission references, including objects that those reference
-/// in turn.
-pub(super) fn add_answers(
+/// Adds the available objects that the submission references, including objects that those
+/// reference in turn. An object that was fetched takes precedence over a stored one.
+///
+/// Once `budget` is exceeded, fetched objects are recorded as errors, and stored ones are not read.
+pub(super) fn add_referenced(
     submission: &mut Submission,
     answers: &FetchedReferencesByKey,
+    mut shelf: Option<&mut dyn StoredObjects>,
     budget: &Budget,
 ) {
     loop {
-        let (native, references): (Vec<_>, Vec<_>) =
-            submission.unresolved().into_iter().partition(native::is_native);
-        let has_native = !native.is_empty();
-        native.into_iter().for_each(|reference| native::add(submission, &reference));
-        let known: Vec<_> = references
-            .iter()
-            .filter_map(|reference| Some((reference, answers.get(&reference.key())?)))
-            .collect();
-        if known.is_empty() && !has_native {
+        let resolved_before = submission.resolved.len();
+        for reference in submission.unresolved_within(budget) {
+            if native::is_native(&reference) {
+                native::add(submission, &reference);
+            } else if let Some(found) = answers.get(&reference.key()) {
+                add_answer(submission, &reference, found, budget);
+            } else if let Some(shelf) = shelf.as_mut().filter(|_| !budget.is_exceeded()) {
+                add_stored(submission, &reference, &mut **shelf, budget);
+            }
+        }
+        if submission.resolved.len() == resolved_before {
             return;
         }
-        known
-            .into_iter()
-            .for_each(|(reference, found)| add_answer(submission, reference, found, budget));
     }
 }
 
-/// Adds the stored objects that the submission references through Tekton's `cluster` resolver. An
-/// object that the client has already fetched from another cluster takes precedence.
+/// Adds the stored object of a reference that uses Tekton's `cluster` resolver. Ignores references
+/// with other resolvers.
 fn add_stored(
     submission: &mut Submission,
-    answers: &FetchedReferencesByKey,
+    reference: &Reference,
     shelf: &mut dyn StoredObjects,
     budget: &Budget,
-) -> Result<()> {
-    let namespace = submission.run.metadata().namespace.clone();
-    loop {
-        let mut has_added = false;
-        for reference in submission.unresolved() {
-            let Some(found) = stored::resolve_cluster_reference(&reference, &namespace, shelf)
-            else {
-                continue;
-            };
-            // References that differ in any param get their own copy of the same object.
-            budget.charge_size(found.text.as_ref().map_or(0, String::len) * STORED_TEXT_COPIES)?;
-            add_answer(submission, &reference, &found, budget);
-            budget.check()?;
-            has_added = true;
-        }
-        if !has_added {
-            return Ok(());
-        }
-        add_answers(submission, answers, budget);
+) {
+    let namespace = &submission.run.metadata().namespace;
+    let Some(found) = stored::resolve_cluster_reference(reference, namespace, shelf) else {
+        return;
+    };
+    // References that differ in any param get their own copy of the same object.
+    if budget.charge_size(found.text.as_ref().map_or(0, String::len) * STORED_TEXT_COPIES).is_ok() {
+        add_answer(submission, reference, &found, budget);
     }
 }
 

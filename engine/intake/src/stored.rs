@@ -12,7 +12,7 @@ use tenon_engine::resolved::Reference;
 use tenon_steps::{RESOLVER, visit_native_params};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::external_secret::{self, ExternalSecret};
-use tenon_tekton::load::{Bundle, Document, Node, Source, Value, load, parse_values};
+use tenon_tekton::load::{Bundle, Document, Node, Source, Value, parse_values};
 use tenon_tekton::object::Object;
 use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::references;
@@ -169,7 +169,7 @@ fn add_external_secrets(
     }
     for name in names {
         let Some(source) = shelf.get(namespace, external_secret::KIND, &name) else { continue };
-        for document in load(&[source], &request.flags).bundle.documents {
+        for document in load_within(&[source], &request.flags, budget)?.bundle.documents {
             if missing.iter().any(|wanted| can_match(document.name(), wanted)) {
                 // An existing document takes precedence.
                 let _ = bundle.insert(document);

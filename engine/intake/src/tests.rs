@@ -259,6 +259,42 @@ fn many_names_with_variables_are_not_compared_with_many_stored_objects() {
 }
 
 #[test]
+fn the_searches_for_all_levels_of_references_share_a_limit() {
+    use serde_json::json;
+    let reference = |level: usize| {
+        let name = json!({"name": "name", "value": format!("p{level}")});
+        json!({"resolver": "cluster", "params": [name]})
+    };
+    let link = |level: usize| {
+        let spec = json!({"tasks": [{"name": "next", "pipelineRef": reference(level + 1)}]});
+        ("Pipeline", &*format!("p{level}").leak(), &*format!("spec: {spec}").leak())
+    };
+    let prepare_with_copies = |copies: usize| {
+        // Each search expands this task, in addition to the next level.
+        let step = json!({"image": "i", "args": vec!["$(params.text)"; copies]});
+        let tasks = json!([
+            {"name": "large", "taskSpec": {"steps": [step]}},
+            {"name": "chain", "pipelineRef": reference(0)},
+        ]);
+        let params = json!([{"name": "text", "default": "x".repeat(100_000)}]);
+        let run = json!({
+            "apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": {"name": "r"},
+            "spec": {"pipelineSpec": {"params": params, "tasks": tasks}},
+        });
+        let mut asked = request(&run.to_string());
+        asked.flags.enable_api_fields = tenon_tekton::flags::ApiFields::Alpha;
+        let mut stored = Stored((0..14).map(link).collect());
+        let answers = FetchedReferencesByKey::new();
+        let mut chance = RunSeed { now: Time(1), random: &mut || 7 };
+        prepare_with(&asked, &answers, Some(&mut stored), &mut chance, &mut drop)
+    };
+    assert_eq!(prepare_with_copies(1).unwrap()[0].submission.pipelines.len(), 14);
+    let error = prepare_with_copies(150).err().unwrap();
+    assert_eq!(error.code(), codes::TOO_LARGE_EXPANSION);
+    assert!(error.to_string().contains("million operations"), "{error}");
+}
+
+#[test]
 fn a_stored_pipeline_runs_only_in_its_namespace() {
     let mut asked = request("");
     asked.pipeline = Some("all".to_owned());
