@@ -94,8 +94,15 @@ impl Pattern {
     /// Returns whether the pattern matches a part of the text.
     pub fn is_match(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
         meter.charge(2 * text.len())?;
+        self.search(text, meter)
+    }
+
+    /// Like [`Self::is_match`], but does not charge for reading the text. The caller must limit the
+    /// total length of the texts, for example with a deadline.
+    pub fn search(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
+        meter.check()?;
         let before = self.cache.memory_usage();
-        let found = self.try_match(text);
+        let found = self.search_with_dfa(text, meter)?;
         meter.charge(BUILD_COST * self.cache.memory_usage().saturating_sub(before))?;
         if let Some(is_match) = found {
             return Ok(is_match);
@@ -104,10 +111,34 @@ impl Pattern {
         Ok(self.nfa.is_match(&mut self.nfa.create_cache(), text))
     }
 
-    /// Like [`Self::is_match`], but only uses the DFA. Returns `None` if the search needs the NFA.
-    pub fn try_match(&mut self, text: &str) -> Option<bool> {
-        let found = self.dfa.try_search_fwd(&mut self.cache, &Input::new(text).earliest(true));
-        Some(found.ok()?.is_some())
+    /// Charges each transition that the DFA has to build, which can visit all states of the NFA.
+    /// Returns `None` if the search needs the NFA.
+    fn search_with_dfa(&mut self, text: &str, meter: &Meter) -> Result<Option<bool>, Limit> {
+        let transition_cost = self.worst_cost("");
+        let Pattern { dfa, cache, .. } = self;
+        let Ok(mut state) = dfa.start_state_forward(cache, &Input::new(text)) else {
+            return Ok(None);
+        };
+        for (position, byte) in text.bytes().enumerate() {
+            // Only states that end the search have a tag.
+            if state.is_tagged() {
+                break;
+            }
+            let known = dfa.next_state_untagged(cache, state, byte);
+            state = if known.is_unknown() {
+                meter.charge(transition_cost)?;
+                let Ok(built) = dfa.next_state(cache, state, byte) else { return Ok(None) };
+                built
+            } else {
+                known
+            };
+            // The DFA also finds empty matches inside a character, which do not count.
+            if state.is_match() && !text.is_char_boundary(position) {
+                return Ok(None);
+            }
+        }
+        let last = if state.is_tagged() { Ok(state) } else { dfa.next_eoi_state(cache, state) };
+        Ok(last.ok().filter(|last| !last.is_quit()).map(|last| last.is_match()))
     }
 
     /// Returns the cost of searching the text with the NFA, in the worst case.
@@ -132,4 +163,41 @@ fn invalid(error: &dyn std::error::Error) -> PatternError {
     let description = error.source().unwrap_or(error).to_string();
     // The last line describes the error. The lines before it show the position.
     PatternError::Invalid(description.lines().next_back().unwrap_or_default().trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CostBudget;
+
+    #[test]
+    fn the_dfa_agrees_with_the_nfa() {
+        let patterns =
+            ["", "a", "^a$", "é$", r"\bb\b", r"(?-u:\B)", "(?i)É", "(?m)^b", "a*$", r"[^\s\S]"];
+        let meter = CostBudget::default().meter();
+        for source in patterns {
+            let mut pattern = Pattern::new(source, &meter).unwrap();
+            for text in ["", "a", "ba", "a b", "aéa", "é b", "é", "a\nb"] {
+                let expected = pattern.nfa.is_match(&mut pattern.nfa.create_cache(), text);
+                assert_eq!(pattern.is_match(text, &meter), Ok(expected), "{source:?} {text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_new_transition_between_known_states_is_charged() {
+        let letters: String = ('a'..='z').chain('A'..='Z').collect();
+        // Each letter is new to each of the 7 states that count the position.
+        let source = format!("(?:[ -z]*){{2000}}~{letters}|^(?:[ -z]{{7}})*~");
+        let mut pattern = Pattern::new(&source, &CostBudget::default().meter()).unwrap();
+        let meter_with_room = |units| {
+            let meter = CostBudget::default().meter();
+            meter.charge(crate::meter::MAX_COST - units).unwrap();
+            meter
+        };
+        assert_eq!(pattern.search(&"a".repeat(20), &meter_with_room(50_000_000)), Ok(false));
+        assert_eq!(pattern.search(&"a".repeat(10_000), &meter_with_room(0)), Ok(false));
+        let found = pattern.search(&letters.repeat(7), &meter_with_room(1_000_000));
+        assert_eq!(found, Err(Limit::Cost));
+    }
 }

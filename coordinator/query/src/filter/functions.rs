@@ -24,10 +24,9 @@ pub(super) fn evaluate_unary<'a>(function: &FilterFunction, value: Value<'a>) ->
             _ => Value::Null,
         },
         FilterFunction::Matches(pattern, meter) => match &value {
-            Value::Text(text) if meter.check().is_ok() => {
+            Value::Text(text) => {
                 let mut pattern = pattern.lock().unwrap_or_else(PoisonError::into_inner);
-                let found = pattern.try_match(text).or_else(|| pattern.is_match(text, meter).ok());
-                found.map_or(Value::Null, Value::Bool)
+                pattern.search(text, meter).map_or(Value::Null, Value::Bool)
             }
             _ => Value::Null,
         },
