@@ -27,15 +27,12 @@ const REPOSITORY_BATCH_RUNS: usize = 256;
 /// The search index of all runs, shared by all requests.
 #[derive(Default)]
 pub struct SearchIndex {
-    known: RwLock<Option<IndexState>>,
+    /// A long search can block this lock, so async code must not take it.
+    index: RwLock<Index>,
+    /// The Raft log index up to which the search index is current. `None` until it is created.
+    version: Mutex<Option<u64>>,
     /// A lock that prevents two updates at the same time.
     update_lock: Mutex<()>,
-}
-
-struct IndexState {
-    index: Index,
-    /// The Raft log index up to which the search index is current.
-    version: u64,
 }
 
 impl SearchIndex {
@@ -68,13 +65,9 @@ impl SearchIndex {
     }
 
     /// Calls `read` with the search index. The caller must update it with [`SearchIndex::catch_up`]
-    /// before.
+    /// before. Blocks the thread.
     pub fn read<T>(&self, read: impl FnOnce(&Index) -> T) -> T {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        match &*known {
-            Some(known) => read(&known.index),
-            None => read(&Index::default()),
-        }
+        read(&self.index.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Like [`Handle::visit_runs`], but only reads the runs of one repository. The caller must update
@@ -110,8 +103,11 @@ impl SearchIndex {
     }
 
     fn version(&self) -> Option<u64> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        known.as_ref().map(|known| known.version)
+        *self.version.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_version(&self, version: u64) {
+        *self.version.lock().unwrap_or_else(PoisonError::into_inner) = Some(version);
     }
 
     fn update(&self, node: &Handle) -> Result<()> {
@@ -128,8 +124,8 @@ impl SearchIndex {
                 facts_with_children(&run, children).iter().for_each(|facts| index.load(facts));
             })?;
             index.sort();
-            *self.known.write().unwrap_or_else(PoisonError::into_inner) =
-                Some(IndexState { index, version });
+            *self.index.write().unwrap_or_else(PoisonError::into_inner) = index;
+            self.set_version(version);
             return Ok(());
         };
         let runs: BTreeSet<RunId> = changed
@@ -146,26 +142,24 @@ impl SearchIndex {
             label_bytes += facts.as_ref().map_or(0, RunFacts::label_bytes);
             batch.push((run, facts));
             if label_bytes > MAX_BATCH_LABEL_BYTES {
-                self.apply(std::mem::take(&mut batch), None);
+                self.apply(std::mem::take(&mut batch));
                 label_bytes = 0;
             }
         }
-        self.apply(batch, Some(version));
+        self.apply(batch);
+        self.set_version(version);
         Ok(())
     }
 
-    /// Updates runs in the search index, and removes those whose facts are `None`. `version` is the
-    /// new version of the index, and is only set for the last batch of an update.
-    fn apply(&self, batch: Vec<(RunId, Option<RunFacts>)>, version: Option<u64>) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        let Some(known) = &mut *known else { return };
+    /// Updates runs in the search index, and removes those whose facts are `None`.
+    fn apply(&self, batch: Vec<(RunId, Option<RunFacts>)>) {
+        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         for (run, facts) in batch {
             match facts {
-                Some(facts) => known.index.put(&facts),
-                None => known.index.remove(run),
+                Some(facts) => index.put(&facts),
+                None => index.remove(run),
             }
         }
-        known.version = version.unwrap_or(known.version);
     }
 }
 
@@ -177,4 +171,20 @@ async fn has_repositories(node: &Handle) -> bool {
 fn facts_with_children(run: &Run, children: Option<Children>) -> Option<RunFacts> {
     let facts = RunFacts::of(run)?;
     Some(RunFacts { children: children.or(facts.children), ..facts })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_available_while_the_index_is_locked() {
+        let search_index = Arc::new(SearchIndex::default());
+        search_index.set_version(7);
+        let _locked = search_index.index.write().unwrap();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let shared = search_index.clone();
+        std::thread::spawn(move || sender.send(shared.version()));
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(60)), Ok(Some(7)));
+    }
 }
