@@ -182,6 +182,8 @@ fn replace_in_text(
     budget: &Budget,
 ) -> Result<String, Exceeded> {
     const TASK_NAME_VARIABLE: &str = "context.task.name)";
+    /// The number of operations to look up a name in `variables`.
+    const LOOKUP_OPERATIONS: usize = 256;
     let mut done = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find("$(") {
@@ -196,13 +198,13 @@ fn replace_in_text(
         done.push_str("$(");
         // The longest name comes first, so that `params.a.b` is found before its prefix `params.a`.
         let variable = rest.split_inclusive([')', '$']).next().unwrap_or_default();
-        let known = variable
-            .rmatch_indices([')', '[', '.'])
-            .find_map(|(end, _)| Some((variables.get(&rest[..end])?, &rest[end..])));
-        if let Some((new, after)) = known {
+        for (end, _) in variable.rmatch_indices([')', '[', '.']) {
+            budget.charge_operations(LOOKUP_OPERATIONS)?;
+            let Some(new) = variables.get(&rest[..end]) else { continue };
             budget.charge_size(new.len())?;
             done.push_str(new);
-            rest = after;
+            rest = &rest[end..];
+            break;
         }
     }
     Ok(done + rest)
@@ -223,6 +225,13 @@ mod tests {
             let replaced = replace_in_text(&text, &variables, &long, &Budget::new());
             assert_eq!(replaced.err(), Some(Exceeded::Size));
         }
+    }
+
+    #[test]
+    fn each_possible_end_of_a_name_is_charged() {
+        let text = format!("$(z{}", ".".repeat(2_000_000));
+        let replaced = replace_in_text(&text, &BTreeMap::new(), "", &Budget::new());
+        assert_eq!(replaced.err(), Some(Exceeded::Operations));
     }
 
     #[test]

@@ -207,7 +207,7 @@ impl<'t> Parser<'t> {
             }
             Token::Sign("[") => {
                 let items = self.parse_list("]")?;
-                Value::List(items).check_depth(at)
+                self.check_depth(Value::List(items), at)
             }
             Token::Sign("{") => self.parse_map(at),
             Token::Name(name) => self.parse_name(name, at),
@@ -247,7 +247,13 @@ impl<'t> Parser<'t> {
                 break;
             }
         }
-        Value::Map(entries).check_depth(at)
+        self.check_depth(Value::Map(entries), at)
+    }
+
+    /// Like [`Value::check_depth`], but also charges for the check, which visits all elements.
+    fn check_depth(&mut self, value: Value, at: usize) -> Result<Value> {
+        self.add_cost(value.weight() / 4)?;
+        value.check_depth(at)
     }
 
     fn parse_name(&mut self, name: &'t str, at: usize) -> Result<Value> {

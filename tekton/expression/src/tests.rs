@@ -90,3 +90,15 @@ fn time_and_depth_are_limited() {
     let long = vec!["'a' == 'a'"; 5_000].join(" && ");
     assert_eq!(is_true(&long), Ok(true));
 }
+
+#[test]
+fn each_level_of_brackets_around_a_large_value_is_charged() {
+    let cost = |levels: usize| {
+        let wrapped = format!("{}x{}", "[".repeat(levels), "]".repeat(levels));
+        let (result, cost) =
+            is_true_with_cost(&format!("[[{}]].all(x, size({wrapped}) == 1)", "1,".repeat(4000)));
+        assert!(result.unwrap());
+        cost
+    };
+    assert!(cost(21) > cost(1) + 20 * 1000);
+}
