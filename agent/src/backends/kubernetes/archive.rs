@@ -19,7 +19,7 @@ use tenon_confined::{ConfinedDir, descriptor_path};
 pub(super) const MAX_ARCHIVE_BYTES: usize = 20 << 20;
 /// The maximum disk space for the files that are unpacked from an archive.
 const MAX_UNPACKED_BYTES: u64 = 2 << 30;
-/// The disk space that is counted for each file, in addition to its content.
+/// The disk space that is counted for each file and directory, in addition to its content.
 const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
 /// The maximum size of the headers of one file, which are read into memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
@@ -107,10 +107,16 @@ fn check_unpacked_size(packed: &[u8]) -> io::Result<()> {
     let reader = LimitedReader { decoder: MultiGzDecoder::new(packed), allowed: &allowed };
     let mut archive = Archive::new(reader);
     archive.set_ignore_zeros(true);
-    let mut total = 0_u64;
+    let (mut total, mut previous) = (0_u64, PathBuf::new());
     for entry in archive.entries()? {
         let mut entry = entry?;
-        total = total.saturating_add(entry.size()).saturating_add(FILE_OVERHEAD_BYTES);
+        let path = entry.path()?.into_owned();
+        let overhead = FILE_OVERHEAD_BYTES * count_new_entries(&previous, &path);
+        total = total.saturating_add(entry.size()).saturating_add(overhead);
+        // Other entries, such as directories, may not be unpacked.
+        if entry.header().entry_type().is_file() {
+            previous = path;
+        }
         if total > MAX_UNPACKED_BYTES {
             let limit = MAX_UNPACKED_BYTES >> 30;
             return Err(io::Error::other(format!("the files exceed the limit of {limit} GiB")));
@@ -120,6 +126,14 @@ fn check_unpacked_size(packed: &[u8]) -> io::Result<()> {
         allowed.set(MAX_HEADER_BYTES);
     }
     Ok(())
+}
+
+/// Returns how many files and directories `path` can add, if the file `previous` was unpacked
+/// before. Unpacking a file also creates its missing parents.
+fn count_new_entries(previous: &Path, path: &Path) -> u64 {
+    let pairs = previous.components().zip(path.components());
+    let existing = pairs.take_while(|(earlier, part)| earlier == part).count();
+    (path.components().count() - existing).max(1) as u64
 }
 
 /// Decompresses an archive, and fails as soon as it has returned more than `allowed` bytes.
@@ -253,6 +267,23 @@ mod tests {
             let error = unpack(&packed, &[]).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn the_parent_directories_of_files_count_towards_the_limit() {
+        let check = |path_of: &dyn Fn(usize) -> String| {
+            let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+            let mut header = tar::Header::new_gnu();
+            header.set_size(0);
+            for number in 0..3000 {
+                archive.append_data(&mut header, path_of(number), io::empty()).unwrap();
+            }
+            check_unpacked_size(&archive.into_inner().unwrap().finish().unwrap())
+        };
+        let levels = "a/".repeat(200);
+        assert!(check(&|number| format!("0/{levels}{number}")).is_ok());
+        let error = check(&|number| format!("0/{number}/{levels}file")).unwrap_err();
+        assert!(error.to_string().contains("exceed the limit"), "{error}");
     }
 
     #[test]
