@@ -140,7 +140,9 @@ fn on_a_terminal_the_user_is_asked_once() {
     let checkout = Checkout::new(&[("pipeline.yaml", TASK), ("tenon.toml", config)]);
     for (answer, code) in [("\n", 2), ("y\n", 0)] {
         let mut terminal = Terminal::start(checkout.command(&["run"]));
-        assert!(terminal.until("[y/N]").contains("source=../outside"));
+        let screen = terminal.until("[y/N]");
+        assert!(screen.contains("source=../outside"), "{screen}");
+        assert!(screen.contains("Allow this file to set run.workspace until"), "{screen}");
         terminal.type_in(answer);
         terminal.finish().expect(code);
     }

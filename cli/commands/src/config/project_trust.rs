@@ -145,7 +145,7 @@ impl ProjectTrust {
         let lines: String = self.keys.iter().map(line).collect();
         format!(
             "{} sets options that can affect this machine or your credentials:{lines}",
-            self.path.display()
+            escape_controls(&self.path.to_string_lossy())
         )
     }
 
@@ -271,14 +271,16 @@ pub fn require_trust(command: &Command, files: &[ConfigFile]) -> Result<(), Fail
     let Some(first) = used.first() else { return Ok(()) };
     if terminal::can_ask() {
         terminal::note(&trust.describe());
-        if confirm("Do you trust this file until it changes?") {
+        // A long value can push the other keys off the screen, so the question repeats all names.
+        let names: Vec<String> = trust.keys.iter().map(RestrictedKey::full_name).collect();
+        if confirm(&format!("Allow this file to set {} until it changes?", names.join(", "))) {
             return trust.save();
         }
     }
     let names: Vec<String> = used.iter().map(|key| key.full_name()).collect();
     let message = format!(
         "{}:{}: this file can only set {} if you trust its current content",
-        trust.path.display(),
+        escape_controls(&trust.path.to_string_lossy()),
         first.line,
         names.join(", ")
     );
@@ -297,7 +299,7 @@ pub fn execute_trust(
         return Err(Failure::new(Exit::Usage, "there is no tenon.toml to trust").code(codes::CONFIG_MISSING)
             .hint("run the command in a project with this file; a file selected with --config needs no trust"));
     };
-    let path = trust.path.display();
+    let path = escape_controls(&trust.path.to_string_lossy()).into_owned();
     if args.revoke {
         match record_path(&trust.path).and_then(fs::remove_file) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
