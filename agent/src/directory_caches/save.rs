@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tenon_blobs::{ChunkStore, SnapshotIndex};
-use tenon_confined::ConfinedDir;
+use tenon_confined::{ConfinedDir, MAX_MEASURED_LEVELS};
 use tenon_entrypoint::cache_job::{Adaptation, CacheAction, OWNERS_FILE};
 use tenon_journal::output::format_size;
 use tenon_proto::agent::v1::ended::Outcome;
@@ -189,7 +189,7 @@ impl PendingSave {
             format!("its files have {}, but {}", format_size(bytes), self.request.limit_message)
         };
         if used == u64::MAX {
-            return Err("it has more than 128 levels of directories".to_owned());
+            return Err(format!("it has more than {MAX_MEASURED_LEVELS} levels of directories"));
         }
         if used > self.request.max_bytes {
             return Err(too_large(used));

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use tenon_confined::ConfinedDir;
+use tenon_confined::{ConfinedDir, MAX_MEASURED_LEVELS};
 use tenon_journal::output::format_size;
 use tenon_tekton::k8s::Volume;
 use tenon_tekton::pod::Pod;
@@ -29,8 +29,6 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_FACTOR: u32 = 20;
 /// The reason that Tekton reports if the kubelet has evicted a Pod.
 const EVICTION_REASON: &str = "PodEvicted";
-/// The error message for a directory whose size cannot be measured.
-const TOO_DEEP: &str = "the task was stopped, because a volume with a size limit has more than 128 levels of directories";
 
 /// The memory that the containers of an attempt can use, in bytes. `None` stands for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -135,8 +133,14 @@ impl SizeLimit {
             if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(measure).await
                 && bytes > self.bytes
             {
-                let message = if bytes == u64::MAX { TOO_DEEP } else { &self.message };
-                return PodRefusal { reason: EVICTION_REASON, message: message.to_owned() };
+                let message = match bytes {
+                    u64::MAX => format!(
+                        "the task was stopped, because a volume with a size limit has more than \
+                         {MAX_MEASURED_LEVELS} levels of directories"
+                    ),
+                    _ => self.message.clone(),
+                };
+                return PodRefusal { reason: EVICTION_REASON, message };
             }
             interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR);
         }

@@ -22,6 +22,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use resolve::Missing;
+pub use tree::MAX_MEASURED_LEVELS;
 
 /// An open directory, which confines all paths to itself.
 ///

@@ -17,7 +17,7 @@ use crate::{ConfinedDir, descriptor_path};
 /// Maximum number of nested directories that are open at the same time.
 const MAX_OPEN_LEVELS: usize = 64;
 /// Maximum depth of a tree whose size can be measured.
-const MAX_MEASURED_LEVELS: usize = 128;
+pub const MAX_MEASURED_LEVELS: usize = 128;
 
 impl ConfinedDir {
     /// Removes a file or a directory tree of any depth, if it exists. Read-only directories of the
@@ -33,13 +33,14 @@ impl ConfinedDir {
     }
 
     /// Returns the number of bytes that the files in this directory occupy. Directories that cannot
-    /// be read are not counted. A tree with more than 128 levels counts as `u64::MAX` bytes.
+    /// be read are not counted. A tree deeper than [`MAX_MEASURED_LEVELS`] counts as `u64::MAX`
+    /// bytes.
     pub fn used_bytes(&self) -> u64 {
         self.add_up(0, &mut HashSet::new())
     }
 
     /// Returns a number that changes when an entry of this tree is added, removed or changed. It does
-    /// not cover directories that cannot be read, or more than 128 levels.
+    /// not cover directories that cannot be read, or levels below [`MAX_MEASURED_LEVELS`].
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint_at(0)
     }
