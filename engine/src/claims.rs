@@ -8,12 +8,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::names::claim_name;
 use tenon_tekton::snapshots::initial_snapshots;
 use tenon_tekton::v1::WorkspaceBinding;
 
 use crate::report::WorkspaceUse;
 use crate::{AttemptId, RunId};
+
+/// The annotation of a nested run that lists the claims which its parent has created from templates,
+/// separated by commas. The nested run only receives their names.
+pub const PRIVATE_CLAIMS: &str = "tenon.dev/private-claims";
 
 /// Where the files of a PersistentVolumeClaim can be found: in a snapshot, only on one agent, or
 /// nowhere, because it has no files yet.
@@ -198,17 +203,10 @@ impl RunClaims {
         }
     }
 
-    /// Adds the missing PersistentVolumeClaims of all `volumeClaimTemplate` workspaces. Other users
-    /// can predict their names, so a shared claim with such a name must not take their place.
-    pub(crate) fn add_templates(
-        &mut self,
-        namespace: &str,
-        uid: &str,
-        workspaces: &[WorkspaceBinding],
-    ) {
-        for binding in workspaces {
-            let Some(template) = &binding.volume_claim_template else { continue };
-            let key = claim_key(namespace, &claim_name(template, &binding.name, uid));
+    /// Adds the claims of [`private_claim_names`] that are missing. No shared claim can then take
+    /// their place.
+    pub(crate) fn add_private(&mut self, namespace: &str, names: &BTreeSet<String>) {
+        for key in names.iter().map(|name| claim_key(namespace, name)) {
             if !self.contains(&key) {
                 self.add_unused(key);
             }
@@ -333,6 +331,26 @@ impl RunClaims {
             claim.record_end(uses.iter().find(|used| used.claim == *name), counts);
         }
     }
+}
+
+/// Returns the names of a run's claims that come from a `volumeClaimTemplate`, either its own or
+/// one of a parent run. Other users can predict these names, so they never refer to shared claims.
+/// `uid` is the UID from which the run derives claim names.
+pub(crate) fn private_claim_names(
+    metadata: &ObjectMeta,
+    uid: &str,
+    workspaces: &[WorkspaceBinding],
+) -> BTreeSet<String> {
+    let listed = metadata.annotations.get(PRIVATE_CLAIMS).into_iter();
+    let inherited: BTreeSet<&str> = listed.flat_map(|names| names.split(',')).collect();
+    let name_if_private = |binding: &WorkspaceBinding| match &binding.volume_claim_template {
+        Some(template) => Some(claim_name(template, &binding.name, uid)),
+        None => {
+            let name = &binding.persistent_volume_claim.as_ref()?.claim_name;
+            inherited.contains(name.as_str()).then(|| name.clone())
+        }
+    };
+    workspaces.iter().filter_map(name_if_private).collect()
 }
 
 /// Returns the key under which a PersistentVolumeClaim is stored, in the form `namespace/name`.

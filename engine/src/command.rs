@@ -4,7 +4,7 @@
 //! all choices that do not follow from the engine's state, such as times, IDs, the agent for an
 //! attempt, and the objects that remote references resolve to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenon_tekton::flags::FeatureFlags;
@@ -13,7 +13,7 @@ use tenon_tekton::names::claim_name;
 use tenon_tekton::snapshots::initial_snapshots;
 use tenon_tekton::v1::{Param, Pipeline, PipelineRun, StepAction, Task, TaskRun, WorkspaceBinding};
 
-use crate::claims::claim_key;
+use crate::claims::{claim_key, private_claim_names};
 use crate::custom::{CustomTaskUpdate, Decision};
 use crate::rerun::Rerun;
 use crate::resolved::ResolvedReference;
@@ -286,17 +286,35 @@ impl Submission {
     /// Returns the run's workspaces that use a PersistentVolumeClaim. Each item is the name of the
     /// workspace and the key of the claim (`namespace/name`).
     pub fn claims(&self) -> impl Iterator<Item = (&str, String)> {
-        let metadata = self.run.metadata();
-        let earlier = self.rerun.as_ref().and_then(|rerun| rerun.claims.as_ref());
-        let uid = earlier.map_or(&metadata.uid, |claims| &claims.uid);
+        let (metadata, uid) = (self.run.metadata(), self.claims_uid());
         self.run.workspaces().iter().filter_map(move |binding| {
             let name = match (&binding.volume_claim_template, &binding.persistent_volume_claim) {
-                (Some(template), _) => claim_name(template, &binding.name, uid),
+                (Some(template), _) => claim_name(template, &binding.name, &uid),
                 (None, Some(claim)) => claim.claim_name.clone(),
                 (None, None) => return None,
             };
             Some((binding.name.as_str(), claim_key(&metadata.namespace, &name)))
         })
+    }
+
+    /// Returns the names of the run's claims that never refer to shared claims.
+    pub fn private_claims(&self) -> BTreeSet<String> {
+        private_claim_names(self.run.metadata(), &self.claims_uid(), self.run.workspaces())
+    }
+
+    /// Returns the UID from which claim names are derived. A rerun can reuse the earlier run's.
+    fn claims_uid(&self) -> String {
+        let earlier = self.rerun.as_ref().and_then(|rerun| rerun.claims.as_ref());
+        let uid = earlier.map_or(&self.run.metadata().uid, |claims| &claims.uid);
+        if !uid.is_empty() {
+            return uid.clone();
+        }
+        // The submission of a rerun has no UID. The engine derives it in the same way.
+        let kind = match self.run {
+            RunObject::PipelineRun(_) => "PipelineRun",
+            RunObject::TaskRun(_) => "TaskRun",
+        };
+        self.run_id.object_uid(kind, self.run.name())
     }
 }
 

@@ -238,6 +238,7 @@ fn a_shared_claim_cannot_take_the_place_of_a_claim_template() {
         pipeline_run(json!({"workspaces": workspaces, "pipelineSpec": pipeline})),
     ] {
         submission.run_id = id(1);
+        submission.context.get_or_insert_default().has_warm_caches = true;
         submission.run.metadata_mut().uid = "known-to-others".to_owned();
         let name = claim_name(&Default::default(), "w", "known-to-others");
         let mut fleet = ClaimTest::default();

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tenon_builtin::drivers::ChildRunOutcome;
 use tenon_builtin::run::{PARENT_ATTEMPT, PARENT_CUSTOM_RUN, PARENT_TASK};
+use tenon_engine::claims::PRIVATE_CLAIMS;
 use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
 use tenon_engine::run_context::{ParentTask, RunContext};
@@ -49,7 +50,8 @@ pub fn prepare(
     now: Time,
     random: &mut dyn FnMut() -> u64,
 ) -> Result<(RequestDraft, PreparedRun), String> {
-    let text = reveal_compared_values(run.to_string(), parent, materials)?;
+    let text =
+        reveal_compared_values(mark_private_claims(run, parent).to_string(), parent, materials)?;
     let has_placeholders = text.contains(HIDDEN_SECRET_MARK);
     let annotation = |key: &str| run["metadata"]["annotations"][key].as_str().unwrap_or_default();
     let trace = TraceContext::of(parent.run_id, &parent.run);
@@ -130,6 +132,20 @@ pub fn prepare(
         }
     }
     Ok((draft, prepared))
+}
+
+/// Returns a child run with an annotation for the private claims that it receives from its parent.
+fn mark_private_claims(run: &Value, parent: &Submission) -> Value {
+    let private = parent.private_claims();
+    let workspaces = run["spec"]["workspaces"].as_array().into_iter().flatten();
+    let bound = workspaces.filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str());
+    let names: Vec<&str> = bound.filter(|name| private.contains(*name)).collect();
+    let mut run = run.clone();
+    let annotations = run.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
+    if let Some(annotations) = annotations.filter(|_| !names.is_empty()) {
+        annotations.insert(PRIVATE_CLAIMS.to_owned(), names.join(",").into());
+    }
+    run
 }
 
 /// Restores the secret values in a child run that `when` expressions compare with, because a

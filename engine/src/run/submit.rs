@@ -16,7 +16,7 @@ use super::resolve::{resolve, resolve_pipeline, resolve_task};
 use super::waiting::{GROUP_FULL, budget_while_waiting, clear_status, is_pending};
 use super::{Run, RunInputs};
 use crate::admission::Admission;
-use crate::claims::RunClaims;
+use crate::claims::{RunClaims, private_claim_names};
 use crate::command::{CancelMode, RunObject, Submission};
 use crate::deadline_queue::DeadlineQueue;
 use crate::event::{Kind, Status, pipeline_name};
@@ -157,8 +157,9 @@ impl Run {
         let uid = earlier.map_or(&metadata.uid, |claims| &claims.uid);
         claims.add_initial_snapshots(&metadata.namespace, uid, workspaces);
         // A Kubernetes cluster creates the other claims of a delegated run itself.
-        if !materials.delegated {
-            claims.add_templates(&metadata.namespace, uid, workspaces);
+        if header.has_generation_15_limits() && !materials.delegated {
+            claims
+                .add_private(&metadata.namespace, &private_claim_names(metadata, uid, workspaces));
         }
         Run {
             header,

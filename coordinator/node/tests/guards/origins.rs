@@ -524,3 +524,42 @@ async fn a_nested_run_uses_no_cache_if_its_parent_disables_them() {
     }
     team.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_claim_cannot_replace_the_template_that_a_nested_run_receives() {
+    let mut team = Team::start().await;
+    team.node().handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
+    team.start_agent().await;
+    let workspaces = json!([{"name": "w"}]);
+    let pipeline = |task: Value| {
+        let task = json!({"name": "t", "workspaces": workspaces, "taskSpec": task});
+        json!({"pipelineSpec": {"workspaces": workspaces, "tasks": [task]}})
+    };
+    let nest = |spec| pipeline(json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": spec}));
+    let task = json!({"workspaces": workspaces, "steps": [{"name": "say", "image": "a"}]});
+    let mut spec = nest(nest(pipeline(task)));
+    spec["workspaces"] = json!([{"name": "w", "volumeClaimTemplate": {"spec": {}}}]);
+    let main = team.push("main", &build("", "").replace(SPEC, &format!("spec: {spec}"))).await;
+
+    let node = team.node();
+    let rerun = async |run: &str| {
+        node.wait_for_run_status(run, "succeeded").await;
+        let rerun = node.post(&format!("/v1/runs/{run}/rerun"), json!({})).await.json();
+        node.wait_for_run_status(&text(&rerun["run"]["id"]), "succeeded").await;
+    };
+    // A rerun has its own claim names.
+    rerun(&main).await;
+    let innermost = node.get("/v1/runs").await.json()["runs"][0].clone();
+    let (namespace, name) = (text(&innermost["namespace"]), text(&innermost["name"]));
+    let path = format!("/apis/tekton.dev/v1/namespaces/{namespace}/pipelineruns/{name}");
+    let object = node.get(&path).await.json();
+    assert_eq!(object["metadata"]["labels"]["tenon.dev/run-depth"], "2", "{object}");
+    let claim = text(&object["spec"]["workspaces"][0]["persistentVolumeClaim"]["claimName"]);
+
+    let path = format!("/v1/claims/{namespace}/{claim}");
+    let unused = node.post(&path, json!({})).await;
+    assert_eq!(unused.status, 200);
+    rerun(&text(&innermost["id"])).await;
+    assert_eq!(node.post(&path, json!({})).await.json(), unused.json());
+    team.stop().await;
+}
