@@ -162,7 +162,7 @@ fn a_resolver_that_steps_can_change_is_refused() {
     let host_path = ["--allow-host-path", tenon.dir().to_str().unwrap()];
     for options in [&resolver[..], &[&with_copy[..], &host_path].concat()] {
         let mut terminal = Terminal::start(watch_command(&tenon, options));
-        terminal.until("cannot use --resolver");
+        terminal.until("[watch/resolver]");
         terminal.finish().expect(2);
     }
     let mut terminal = Terminal::start(watch_command(&tenon, &with_copy));

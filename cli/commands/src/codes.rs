@@ -14,4 +14,5 @@ pub const SHELL_LOST: &str = "shell/lost"; // The shell ended unexpectedly.
 pub const SHELL_TERMINAL: &str = "shell/terminal"; // The terminal cannot be used.
 pub const WATCH_FAILED: &str = "watch/failed"; // Files cannot be watched for changes.
 pub const WATCH_LIMIT: &str = "watch/limit"; // A limit of inotify is reached.
+pub const WATCH_RESOLVER: &str = "watch/resolver"; // A step could change the code of a custom resolver.
 pub const WORKSPACE_LINK: &str = "workspace/link"; // The directory of a workspace was replaced by a symbolic link.

@@ -6,7 +6,7 @@
 
 use crate::args::RunArgs;
 use crate::exit::{Exit, Failure};
-use crate::input;
+use crate::{codes, input};
 
 /// Fails if a local run has a custom resolver, and its steps can change files of the machine.
 pub fn check_resolver_commands(args: &RunArgs) -> Result<(), Failure> {
@@ -20,5 +20,6 @@ pub fn check_resolver_commands(args: &RunArgs) -> Result<(), Failure> {
     let message = "--watch cannot use --resolver, because a step could change the resolver's code, \
                    which the next run would execute on this machine";
     Err(Failure::new(Exit::Usage, message)
+        .code(codes::WATCH_RESOLVER)
         .hint("bind directories with -w NAME=DIR:copy, and omit --allow-host-path"))
 }
