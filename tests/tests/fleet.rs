@@ -324,3 +324,13 @@ fn an_agent_whose_name_was_taken_begins_a_new_life_when_the_other_is_gone() {
     fleet.agent = Some(fleet.agent("a1"));
     wait_until("it to be up", || fleet.json(&["agents", "show", "a1"])["state"] == "up");
 }
+
+#[test]
+fn an_agent_raises_its_limit_of_open_files() {
+    let fleet =
+        Fleet::start_on(Tenon::host().wrapped_in(&["prlimit", "--nofile=256:1000"]), 1, &[]);
+    let agent = fleet.agent.as_ref().unwrap().child.id();
+    let limits = fs::read_to_string(format!("/proc/{agent}/limits")).unwrap();
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
+    assert_eq!(line.split_whitespace().collect::<Vec<_>>(), ["1000", "1000", "files"]);
+}
