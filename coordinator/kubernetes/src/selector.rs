@@ -1,7 +1,7 @@
 //! Label selectors and field selectors, which select the objects of a list or watch.
 
 use serde_json::Value;
-use tenon_labels::LabelSelector;
+use tenon_labels::{LabelSelector, MAX_REQUIREMENTS};
 use tenon_tekton::validate::label_faults;
 
 use crate::kinds::ResourceKind;
@@ -14,7 +14,7 @@ pub fn parse_label_selector(text: &str) -> Result<LabelSelector, Status> {
             "unable to parse requirement: {message} in the label selector {text:?}"
         ))
     };
-    let selector = LabelSelector::parse(text).map_err(invalid)?;
+    let selector = LabelSelector::parse_for_request(text).map_err(invalid)?;
     for (key, values) in selector.keys_and_values() {
         for value in values.iter().map(String::as_str).chain([""]) {
             let faults = label_faults(key, value);
@@ -59,6 +59,11 @@ impl FieldSelector {
                 value: unescape(value),
                 is_equal,
             });
+        }
+        if requirements.len() > MAX_REQUIREMENTS {
+            return Err(Status::bad_request(format!(
+                "the field selector has more than the limit of {MAX_REQUIREMENTS} requirements"
+            )));
         }
         Ok(FieldSelector(requirements))
     }
@@ -152,6 +157,15 @@ mod tests {
 
     use super::*;
     use crate::kinds;
+
+    #[test]
+    fn selectors_with_too_many_requirements_are_rejected() {
+        for (count, is_allowed) in [(MAX_REQUIREMENTS, true), (MAX_REQUIREMENTS + 1, false)] {
+            let text = vec!["a!=b"; count].join(",");
+            assert_eq!(parse_label_selector(&text).is_ok(), is_allowed);
+            assert_eq!(FieldSelector::parse(&text).is_ok(), is_allowed);
+        }
+    }
 
     #[test]
     fn invalid_label_selectors_are_rejected() {

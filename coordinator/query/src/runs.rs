@@ -57,7 +57,7 @@ impl RunQuery {
             return Err(Fault::new(codes::INVALID_PAGE_SIZE, message).field("pageSize"));
         }
         let filter = read_filter(&request.filter)?;
-        let labels = LabelSelector::parse(&request.labels).map_err(|why| {
+        let labels = LabelSelector::parse_for_request(&request.labels).map_err(|why| {
             Fault::new(
                 codes::INVALID_LABELS,
                 format!("invalid label selector {:?}: {why}", request.labels),

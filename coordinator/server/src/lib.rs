@@ -232,6 +232,7 @@ pub async fn serve(
         log_indexes: Arc::default(),
         artifact_manifests: Arc::default(),
         download_slots: Arc::default(),
+        stream_shares: Arc::default(),
         search_index: Arc::default(),
         recent_runs: Arc::default(),
         session_lock: Arc::default(),

@@ -5,11 +5,14 @@
 
 #![forbid(unsafe_code)]
 
+/// Maximum number of requirements in the selector of a request.
+pub const MAX_REQUIREMENTS: usize = 100;
+
 /// A Kubernetes-style label selector. An object matches if its labels meet all of the requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelSelector(Vec<(String, LabelRequirement)>);
 
-/// The requirement for the value of one label.
+/// The requirement for the value of one label. Lists of values are sorted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum LabelRequirement {
     Exists,
@@ -22,8 +25,9 @@ enum LabelRequirement {
 
 impl LabelRequirement {
     fn is_met_by(&self, value: Option<&str>) -> bool {
-        let is_in =
-            |values: &[String]| value.is_some_and(|value| values.iter().any(|it| it == value));
+        let is_in = |values: &[String]| {
+            value.is_some_and(|value| values.binary_search_by_key(&value, String::as_str).is_ok())
+        };
         let number = || value.and_then(|value| value.parse::<i64>().ok());
         match self {
             LabelRequirement::Exists => value.is_some(),
@@ -49,6 +53,16 @@ impl LabelSelector {
             }
         }
         Ok(LabelSelector(requirements))
+    }
+
+    /// Like [`LabelSelector::parse`], but refuses more than [`MAX_REQUIREMENTS`]. Stored selectors,
+    /// such as those of retention rules, can have more.
+    pub fn parse_for_request(text: &str) -> Result<LabelSelector, String> {
+        let selector = LabelSelector::parse(text)?;
+        if selector.0.len() > MAX_REQUIREMENTS {
+            return Err(format!("more than the limit of {MAX_REQUIREMENTS} requirements"));
+        }
+        Ok(selector)
     }
 
     /// Returns whether an object meets all requirements. `label` returns the value of one label of
@@ -123,7 +137,9 @@ fn parse_values(text: &mut &str) -> Result<Vec<String>, String> {
     if !skip(text, ")") {
         return Err("found the end of the selector, expected: ')'".to_owned());
     }
-    Ok(values.split(',').map(|value| value.trim().to_owned()).collect())
+    let mut values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();
+    values.sort_unstable();
+    Ok(values)
 }
 
 #[cfg(test)]
@@ -152,6 +168,7 @@ mod tests {
             ("!app", false),
             ("!other,app", true),
             ("app in (db, web)", true),
+            ("app in (web, db, cache, api)", true),
             ("app in (db)", false),
             ("app notin (db,cache)", true),
             ("other notin (db)", true),
@@ -168,6 +185,15 @@ mod tests {
             let parsed = LabelSelector::parse(selector).unwrap();
             assert_eq!(parsed.matches(label), matches, "{selector}");
         }
+    }
+
+    #[test]
+    fn only_the_selector_of_a_request_has_a_limit() {
+        let selector = |count| vec!["!a"; count].join(",");
+        assert!(LabelSelector::parse_for_request(&selector(100)).is_ok());
+        let why = LabelSelector::parse_for_request(&selector(101)).unwrap_err();
+        assert!(why.contains("limit of 100 requirements"), "{why}");
+        assert!(LabelSelector::parse(&selector(101)).is_ok());
     }
 
     #[test]

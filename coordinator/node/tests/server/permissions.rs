@@ -440,6 +440,30 @@ async fn each_client_can_only_call_permitted_methods() {
 }
 
 #[tokio::test]
+async fn the_tokens_of_a_namespace_share_a_part_of_the_streams() {
+    let secured = Secured::start(Limits { max_event_streams: 8, ..Limits::default() }).await;
+    let follow = async |name: char| {
+        let caller = &secured.callers[&name];
+        let request = Request::builder()
+            .uri("/v1/events?follow=true")
+            .header("authorization", caller.header().unwrap().to_str().unwrap())
+            .body(Body::empty())
+            .unwrap();
+        secured.dial(caller).await.unwrap().oneshot(request).await.unwrap()
+    };
+    let mut streams = Vec::new();
+    for (name, status) in [('s', 200), ('d', 200), ('s', 429), ('d', 429), ('V', 200)] {
+        let response = follow(name).await;
+        assert_eq!(response.status(), status, "{name}");
+        streams.push(response);
+    }
+    streams.clear();
+    let is_accepted = async || (follow('s').await.status() == 200).then_some(());
+    crate::support::wait_until("the share to be free", is_accepted).await;
+    secured.server.stop().await;
+}
+
+#[tokio::test]
 async fn revoking_a_token_ends_open_streams() {
     use tenon_proto::control::v1::SubscribeRequest;
     use tenon_proto::control::v1::events_client::EventsClient;

@@ -4,5 +4,6 @@ pub(crate) mod batch;
 pub(crate) mod event_buffer;
 pub mod event_filter;
 pub mod record_selector;
+pub(crate) mod stream_limits;
 pub(crate) mod subscribe;
 pub(crate) mod subscription;

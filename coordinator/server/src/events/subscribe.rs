@@ -5,7 +5,6 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
-use tenon_replica::metrics::OpenStreamGuard;
 
 use super::event_buffer::EventBuffer;
 use super::event_filter::EventFilter;
@@ -47,7 +46,7 @@ impl Api {
             self.check_run_visible(caller, run).await?;
         }
         self.check_since(request.since, context).await?;
-        let counted = self.count_event_stream()?;
+        let counted = self.count_event_stream(caller)?;
         let event_filter = EventFilter {
             since: request.since,
             follow: request.follow,
@@ -68,19 +67,6 @@ impl Api {
             counted,
         )
         .await
-    }
-
-    /// Counts a new event stream until the returned guard is dropped. Fails if this coordinator
-    /// already serves the maximum number of event streams.
-    pub(crate) fn count_event_stream(&self) -> Result<OpenStreamGuard> {
-        let open = self.metrics.subscribers();
-        if open >= self.limits.max_event_streams {
-            let message =
-                format!("this coordinator already serves {open} event streams, which is the limit");
-            return Err(Fault::new(codes::OVERLOADED_SUBSCRIBERS, message)
-                .hint("connect to another coordinator"));
-        }
-        Ok(OpenStreamGuard::new(self.metrics.clone()))
     }
 
     /// Fails if the resume position `since` is ahead of this cluster. A position among the numbers

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tenon_fault::{Fault, Result, codes};
 use tenon_history::{self as history, StoredEvent};
 use tenon_node::{EventSource, Handle, Readiness, blocking};
-use tenon_replica::metrics::OpenStreamGuard;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -20,6 +19,7 @@ use super::batch::LineBatch;
 use super::event_buffer::{EventBuffer, JsonLines};
 use super::event_filter::{EventFilter, EventHeader};
 use super::record_selector::{BATCH_BYTES, RecordSelector, read_records, read_size};
+use super::stream_limits::CountedStream;
 
 /// Maximum number of ranges of the event log that are read at once.
 const MAX_RANGES_PER_READ: usize = 256;
@@ -78,7 +78,7 @@ pub struct Subscription<B = JsonLines> {
     /// The time at which this coordinator became unable to serve requests. Reset to `None` when it
     /// is ready again or a new record arrives.
     not_ready_since: Option<Instant>,
-    _counted: OpenStreamGuard,
+    _counted: CountedStream,
 }
 
 impl<B: EventBuffer> Subscription<B> {
@@ -91,7 +91,7 @@ impl<B: EventBuffer> Subscription<B> {
         filter: EventFilter,
         timeouts: StreamTimeouts,
         shutdown: CancellationToken,
-        counted: OpenStreamGuard,
+        counted: CountedStream,
     ) -> Result<Self> {
         let source = node.events();
         let visible = source.visible();

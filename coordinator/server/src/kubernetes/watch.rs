@@ -14,7 +14,6 @@ use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::{WatchEventType, WatchEventWriter};
 use tenon_kubernetes::{ResourceVersion, Status};
 use tenon_node::{Handle, ResponseCharge, blocking};
-use tenon_replica::metrics::OpenStreamGuard;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
@@ -28,6 +27,7 @@ use super::initial_objects::{InitialObjects, ObjectFreed};
 use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
 use super::responses::{content, current_time};
 use crate::access::{Account, StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_until_invalid};
+use crate::events::stream_limits::CountedStream;
 
 /// The interval between bookmark events, which tell a watching client the `resourceVersion` it has
 /// caught up to.
@@ -67,7 +67,7 @@ pub struct Watcher {
     is_over: bool,
     shutdown: CancellationToken,
     _watching: WatchGuard,
-    _counted: OpenStreamGuard,
+    _counted: CountedStream,
 }
 
 impl Watcher {
@@ -78,7 +78,7 @@ impl Watcher {
         format: ResponseFormat,
     ) -> Result<Watcher> {
         let cache = call.state.cache.clone();
-        let counted = call.state.api.count_event_stream()?;
+        let counted = call.state.api.count_event_stream(&call.context.caller)?;
         let (end, watching) = cache.watch();
         let options = &wanted.options;
         let given = options.resource_version.filter(|_| !options.send_initial_events);
@@ -228,7 +228,11 @@ impl Watcher {
             let known = *self.end.borrow_and_update();
             if known > self.position {
                 match self.read_change(known) {
-                    Ok(None) => continue,
+                    Ok(None) => {
+                        // Many watches that skip changes must not keep other requests waiting.
+                        tokio::task::yield_now().await;
+                        continue;
+                    }
                     Ok(line) => return line,
                     Err(status) => return Some(self.fail(&status)),
                 }

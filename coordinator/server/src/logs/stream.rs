@@ -10,13 +10,13 @@ use tenon_node::run_records::RunRecords;
 use tenon_node::{blocking, with_permit};
 use tenon_proto::control::v1::SearchLogsResponse;
 use tenon_query::lines::{LineSearch, missing};
-use tenon_replica::metrics::OpenStreamGuard;
 use tenon_reporter::logs::{Index, RawOutput, StepOutputId, StepSelector};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, stopping_error};
+use crate::events::stream_limits::CountedStream;
 
 /// The time slice of a log search. After each slice, the search sends its hits so far and yields to
 /// other searches.
@@ -81,7 +81,7 @@ pub struct LogFile {
     pub place: StepOutputId,
     raw: Option<RawOutput>,
     over: bool,
-    _counted: OpenStreamGuard,
+    _counted: CountedStream,
 }
 
 impl LogFile {
@@ -89,7 +89,7 @@ impl LogFile {
         api: Api,
         run: RunId,
         place: StepOutputId,
-        counted: OpenStreamGuard,
+        counted: CountedStream,
     ) -> LogFile {
         LogFile { api, run, place, raw: None, over: false, _counted: counted }
     }

@@ -87,7 +87,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<Demand> {
         let GetDemandRequest { selector, pool, slots, cpu_millis, memory_bytes } = request;
-        let selector = LabelSelector::parse(&selector).map_err(|reason| {
+        let selector = LabelSelector::parse_for_request(&selector).map_err(|reason| {
             Fault::new(codes::INVALID_SELECTOR, format!("invalid label selector: {reason}"))
                 .hint("use, for example, gpu=true or !gpu")
                 .field("selector")
