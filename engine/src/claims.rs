@@ -16,8 +16,8 @@ use tenon_tekton::v1::WorkspaceBinding;
 use crate::report::WorkspaceUse;
 use crate::{AttemptId, RunId};
 
-/// The annotation of a nested run that lists the claims which its parent has created from templates,
-/// separated by commas. The nested run only receives their names.
+/// The annotation of a nested run that lists its parent's `volumeClaimTemplate` claims, separated by
+/// commas. The nested run binds them by name, and could otherwise mistake them for shared claims.
 pub const PRIVATE_CLAIMS: &str = "tenon.dev/private-claims";
 
 /// Where the files of a PersistentVolumeClaim can be found: in a snapshot, only on one agent, or
@@ -203,8 +203,8 @@ impl RunClaims {
         }
     }
 
-    /// Adds the claims of [`private_claim_names`] that are missing. No shared claim can then take
-    /// their place.
+    /// Registers these names as the run's own claims, so that no shared claim can take their place.
+    /// Existing claims keep their files.
     pub(crate) fn add_private(&mut self, namespace: &str, names: &BTreeSet<String>) {
         for key in names.iter().map(|name| claim_key(namespace, name)) {
             if !self.contains(&key) {

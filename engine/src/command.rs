@@ -309,7 +309,7 @@ impl Submission {
         if !uid.is_empty() {
             return uid.clone();
         }
-        // The submission of a rerun has no UID. The engine derives it in the same way.
+        // The submission of a rerun has no UID, so derive it as `add_server_metadata` does.
         let kind = match self.run {
             RunObject::PipelineRun(_) => "PipelineRun",
             RunObject::TaskRun(_) => "TaskRun",

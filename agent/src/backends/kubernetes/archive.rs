@@ -113,7 +113,7 @@ fn check_unpacked_size(packed: &[u8]) -> io::Result<()> {
         let path = entry.path()?.into_owned();
         let overhead = FILE_OVERHEAD_BYTES * count_new_entries(&previous, &path);
         total = total.saturating_add(entry.size()).saturating_add(overhead);
-        // Other entries, such as directories, may not be unpacked.
+        // Unpacking skips some other kinds of entries, so their parents may not exist.
         if entry.header().entry_type().is_file() {
             previous = path;
         }

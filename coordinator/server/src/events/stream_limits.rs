@@ -9,8 +9,8 @@ use tenon_replica::metrics::OpenStreamGuard;
 use crate::access::Caller;
 use crate::api::Api;
 
-/// The callers that are limited to the same namespaces get one of this many equal shares of the
-/// streams, so that they cannot block other teams.
+/// The number of equal shares in the limit of streams. Callers that are limited to the same
+/// namespaces use one share together, so that they cannot block other teams.
 const SHARES: usize = 4;
 
 /// The open streams for each set of namespaces. Each stream holds one strong reference.
