@@ -30,7 +30,7 @@ fn web_socket_watch(resource: &str) -> String {
 
 /// Opens a watch whose long selector counts towards the client's memory until it is dropped.
 async fn occupy_half_a_mebibyte(server: &Server) -> TcpStream {
-    let selector = vec!["a"; 4_000].join(",");
+    let selector = format!("a%20in%20({})", vec!["a"; 4_000].join(","));
     let watch = format!(
         "GET /apis/tekton.dev/v1/tasks?watch=true&labelSelector={selector} HTTP/1.1\r\n\
          host: localhost\r\n\r\n"
