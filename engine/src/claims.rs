@@ -203,8 +203,8 @@ impl RunClaims {
         }
     }
 
-    /// Registers these names as the run's own claims, so that no shared claim can take their place.
-    /// Existing claims keep their files.
+    /// Adds an empty claim for each name that the run has no claim for yet. The run's tasks then use
+    /// these claims, even if a user creates a shared claim with the same name.
     pub(crate) fn add_private(&mut self, namespace: &str, names: &BTreeSet<String>) {
         for key in names.iter().map(|name| claim_key(namespace, name)) {
             if !self.contains(&key) {
@@ -333,9 +333,10 @@ impl RunClaims {
     }
 }
 
-/// Returns the names of a run's claims that come from a `volumeClaimTemplate`, either its own or
-/// one of a parent run. Other users can predict these names, so they never refer to shared claims.
-/// `uid` is the UID from which the run derives claim names.
+/// Returns the names of a run's private claims, which no other run may use. A claim is private if it
+/// comes from a `volumeClaimTemplate` of the run or of a parent run.
+///
+/// The name of a template's claim is derived from `uid`, so other users can predict it.
 pub(crate) fn private_claim_names(
     metadata: &ObjectMeta,
     uid: &str,

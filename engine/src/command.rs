@@ -297,7 +297,8 @@ impl Submission {
         })
     }
 
-    /// Returns the names of the run's claims that never refer to shared claims.
+    /// Returns the names of the claims that come from a `volumeClaimTemplate` of this run or of a
+    /// parent run. Shared claims with the same names are ignored.
     pub fn private_claims(&self) -> BTreeSet<String> {
         private_claim_names(self.run.metadata(), &self.claims_uid(), self.run.workspaces())
     }

@@ -333,9 +333,8 @@ impl Submission {
         self.unresolved_within(&Budget::new())
     }
 
-    /// Like [`Submission::unresolved`], but charges the operations of the search to `shared`, which
-    /// limits the total cost of repeated searches. The result does not depend on `shared`, so the
-    /// caller must check it.
+    /// Returns the remote objects that still have to be fetched, and charges the search to `shared`.
+    /// The search also runs if `shared` is exceeded, so a caller that repeats it must check `shared`.
     pub fn unresolved_within(&self, shared: &Budget) -> Vec<Reference> {
         if !self.names_resolver() {
             return Vec::new();

@@ -134,7 +134,8 @@ pub fn prepare(
     Ok((draft, prepared))
 }
 
-/// Returns a child run with an annotation for the private claims that it receives from its parent.
+/// Returns a copy of the child run `run`. If its workspaces use `volumeClaimTemplate` claims of the
+/// parent, the copy lists them in the annotation [`PRIVATE_CLAIMS`].
 fn mark_private_claims(run: &Value, parent: &Submission) -> Value {
     let private = parent.private_claims();
     let workspaces = run["spec"]["workspaces"].as_array().into_iter().flatten();

@@ -78,7 +78,7 @@ pub struct Api {
     pub artifact_manifests: Arc<crate::artifacts::ManifestCache>,
     /// The limit for concurrent downloads of artifacts and files of workspaces.
     pub download_slots: Arc<crate::storage::download_slots::DownloadSlots>,
-    /// The open event streams of the callers that are limited to namespaces.
+    /// The number of open streams for each team, which keeps one team from taking all of them.
     pub stream_shares: Arc<crate::events::stream_limits::StreamShares>,
     /// The search index of all runs, for the Tekton Results API and for filtered lists of runs.
     pub search_index: Arc<SearchIndex>,

@@ -97,8 +97,9 @@ impl Pattern {
         self.search(text, meter)
     }
 
-    /// Like [`Self::is_match`], but does not charge for reading the text. The caller must limit the
-    /// total length of the texts, for example with a deadline.
+    /// Returns whether the pattern matches a part of the text. Only building the DFA and falling back
+    /// to the NFA are charged to `meter`. The DFA's pass over the text is free, so a caller that
+    /// searches many texts needs its own limit, such as a deadline.
     pub fn search(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
         meter.check()?;
         let before = self.cache.memory_usage();

@@ -12,7 +12,8 @@ pub const MAX_REQUIREMENTS: usize = 100;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelSelector(Vec<(String, LabelRequirement)>);
 
-/// The requirement for the value of one label. Lists of values are sorted.
+/// The condition that a selector places on one label. The values of `In` and `NotIn` are sorted for
+/// a binary search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum LabelRequirement {
     Exists,
@@ -55,8 +56,8 @@ impl LabelSelector {
         Ok(LabelSelector(requirements))
     }
 
-    /// Like [`LabelSelector::parse`], but refuses more than [`MAX_REQUIREMENTS`]. Stored selectors,
-    /// such as those of retention rules, can have more.
+    /// Parses the selector of an API request, and fails if it has more than [`MAX_REQUIREMENTS`].
+    /// Stored selectors, such as those of retention rules, use [`LabelSelector::parse`] instead.
     pub fn parse_for_request(text: &str) -> Result<LabelSelector, String> {
         let selector = LabelSelector::parse(text)?;
         if selector.0.len() > MAX_REQUIREMENTS {

@@ -250,7 +250,7 @@ impl<'t> Parser<'t> {
         self.check_depth(Value::Map(entries), at)
     }
 
-    /// Like [`Value::check_depth`], but also charges for the check, which visits all elements.
+    /// Fails if a list or map is nested too deeply. The check visits all elements, and charges for them.
     fn check_depth(&mut self, value: Value, at: usize) -> Result<Value> {
         self.add_cost(value.weight() / 4)?;
         value.check_depth(at)

@@ -13,7 +13,7 @@ use crate::rejection::Rejection;
 use crate::resultref::{variables_after, visit_value};
 use crate::v1::{TaskSpec, WorkspaceBinding, WorkspacePipelineTaskBinding};
 
-/// The operations that a run's budget is charged for storing or looking up one workspace name.
+/// The cost of storing or looking up one workspace name, in operations of the run's budget.
 const OPERATIONS_PER_NAME: usize = 128;
 
 /// Joins two paths, and removes `.`, `..` and duplicate slashes from the result.

@@ -65,7 +65,8 @@ fn command(tenon: &Tenon, shell: &[String], more: &[&str]) -> Command {
     tenon.command(&args)
 }
 
-/// Returns the containers and directories of a run and of its shells.
+/// Returns the container IDs and directory paths that the agent has for a run, including those that
+/// `tenon shell` has created.
 fn things_of(fleet: &Fleet, run: &str) -> BTreeSet<String> {
     let mut command = Command::new("docker");
     command.args(["ps", "-aq", "--filter", &format!("label=tenon.run={run}")]);

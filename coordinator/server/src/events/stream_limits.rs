@@ -9,15 +9,16 @@ use tenon_replica::metrics::OpenStreamGuard;
 use crate::access::Caller;
 use crate::api::Api;
 
-/// The number of equal shares in the limit of streams. Callers that are limited to the same
-/// namespaces use one share together, so that they cannot block other teams.
+/// A team can open at most `1 / SHARES` of a coordinator's streams, so that it cannot block other
+/// teams. A team consists of all callers whose access is restricted to the same namespaces.
 const SHARES: usize = 4;
 
-/// The open streams for each set of namespaces. Each stream holds one strong reference.
+/// Counts the open streams of each team, by its namespaces. Each stream holds a clone of the team's
+/// `Arc`, so the reference count is the number of streams.
 #[derive(Default)]
 pub struct StreamShares(Mutex<BTreeMap<BTreeSet<String>, Weak<()>>>);
 
-/// Counts a stream until it is dropped.
+/// A guard that makes a stream count towards the limits until the guard is dropped.
 pub struct CountedStream {
     _in_total: OpenStreamGuard,
     _in_share: Option<Arc<()>>,
@@ -47,7 +48,8 @@ impl Api {
             return Err(limit_error(format!("{open} event streams")));
         }
         let namespaces = caller.namespaces();
-        // Readers of a public repository have their own limit, and must not use up its team's share.
+        // Strangers who read a public repository must not use up the streams of the team that owns
+        // it. They have a separate limit.
         let has_share = !namespaces.is_empty() && caller.public_repository.is_none();
         let share = usize::try_from(limit).unwrap_or_default().div_ceil(SHARES);
         let in_share =

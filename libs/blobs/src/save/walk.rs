@@ -148,8 +148,8 @@ impl<'a> DirectoryWalk<'a> {
         Ok(OpenDirectory { dir, path: path.into(), depth, names: names.into_iter() })
     }
 
-    /// Adds the entry `name` of `parent` to the items, unless it is ignored. If the entry is a
-    /// subdirectory, opens and returns it, so that the caller can visit its entries.
+    /// Adds the entry `name` of `parent` to the items, unless it is ignored.
+    /// For a subdirectory, returns the open directory, whose entries the caller must visit next.
     fn visit(&mut self, parent: &OpenDirectory, name: Vec<u8>) -> Result<Option<OpenDirectory>> {
         let OpenDirectory { dir, path, depth, .. } = parent;
         if *depth == 0 && name == restore::MARKER.as_bytes() {
