@@ -68,7 +68,7 @@ impl Coordinator {
                 };
                 (attempt, None)
             }
-            call => match executors.finish_call(session, call, self.steady) {
+            call => match executors.finish_call(session, call) {
                 Some((attempt, verb)) => (attempt, Some(verb)),
                 None => return,
             },

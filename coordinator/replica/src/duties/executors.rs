@@ -8,14 +8,19 @@
 //! the sender is still the leader. A new leader ends no task while a call of the previous leader
 //! could still start it.
 
+mod queue;
+mod session;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_backoff::Backoff;
 use tenon_engine::custom::{CustomKind, ExecutorCall, ExecutorStep};
 use tenon_engine::{AttemptId, RunId, Time};
-use tenon_proto::control::v1::{Executor, ExecutorKind};
+use tenon_proto::control::v1::Executor;
 use tenon_proto::executor::v1::Hello;
 
+use self::queue::{CallQueue, TaskGroup};
+use self::session::ExecutorSession;
 use super::SessionId;
 
 /// Time in milliseconds within which an executor of custom tasks must answer a call.
@@ -29,8 +34,6 @@ const MAX_ASSIGNMENT_AGE_MS: u64 = 2_000;
 /// How long a custom task waits for a suitable executor before an event reports that none is
 /// available, in milliseconds.
 const WAIT_EVENT_DELAY_MS: u64 = 2_000;
-/// Maximum number of parallel calls to an executor that does not specify its own limit.
-const DEFAULT_PARALLEL_CALLS: u32 = 16;
 /// The backoff for polling a custom task, used when the executor does not request an interval.
 const CALL_INTERVAL: Backoff = Backoff::from_millis(1_000, 30_000);
 
@@ -46,8 +49,10 @@ pub(crate) struct Executors {
     tasks: BTreeMap<AttemptId, CustomTask>,
     /// The custom task attempts that need processing, ordered by due time.
     schedule: BTreeSet<(u64, AttemptId)>,
-    /// Attempts that wait for a suitable executor with free capacity.
-    waiting_for_capacity: BTreeSet<AttemptId>,
+    /// Attempts that a connected executor can run, and that wait for a place there.
+    queue: CallQueue,
+    /// Attempts that no connected executor can run.
+    without_executor: BTreeSet<AttemptId>,
     last_call: u64,
     /// The time until which a call from the previous leader could still start a task. Tasks
     /// assigned by that leader are not ended until then.
@@ -57,25 +62,14 @@ pub(crate) struct Executors {
     are_supported: bool,
 }
 
-struct ExecutorSession {
-    name: String,
-    said_at_ms: u64,
-    software: String,
-    kinds: BTreeSet<CustomKind>,
-    parallel: u32,
-    /// The namespaces whose tasks the executor may receive. An empty set stands for all namespaces.
-    namespaces: BTreeSet<String>,
-    since: Time,
-    calls: BTreeMap<u64, AttemptId>,
-}
-
 struct CustomTask {
-    kind: CustomKind,
-    namespace: String,
+    group: TaskGroup,
     next: ExecutorStep,
     /// The time at which the attempt must be processed next. `Executors::schedule` contains the
     /// same time.
     scheduled_at: Option<u64>,
+    /// The position of the attempt in `Executors::queue`, if it waits there.
+    queue_position: Option<u64>,
     call: Option<PendingCall>,
     /// The proposed change of this attempt that is not applied yet. The attempt is not processed in
     /// the meantime.
@@ -164,21 +158,10 @@ impl Executors {
         let mut sessions = self.sessions.iter();
         let before = sessions.find(|(_, it)| it.name == hello.name).map(|(id, _)| *id);
         before.into_iter().for_each(|before| self.detach(before, now));
-        let kinds = hello.kinds.into_iter();
-        let session = ExecutorSession {
-            name: hello.name,
-            said_at_ms: hello.said_at_ms,
-            software: hello.software,
-            kinds: kinds
-                .map(|it| CustomKind { api_version: it.api_version, kind: it.kind })
-                .collect(),
-            parallel: if hello.parallel == 0 { DEFAULT_PARALLEL_CALLS } else { hello.parallel },
-            namespaces,
-            since: wall,
-            calls: BTreeMap::new(),
-        };
-        self.sessions.insert(id, session);
-        self.schedule_waiting(now);
+        self.sessions.insert(id, ExecutorSession::new(hello, namespaces, wall));
+        for attempt in std::mem::take(&mut self.without_executor) {
+            self.schedule(&attempt, now);
+        }
         before
     }
 
@@ -193,6 +176,18 @@ impl Executors {
             }
             self.schedule(&attempt, now);
         }
+        let groups = self.queue.groups().map(|(group, _)| group);
+        let unsupported: Vec<TaskGroup> =
+            groups.filter(|group| !self.has_executor(group)).cloned().collect();
+        for group in unsupported {
+            while let Some(attempt) = self.queue.pop(&group) {
+                self.schedule(&attempt, now);
+            }
+        }
+    }
+
+    fn has_executor(&self, group: &TaskGroup) -> bool {
+        self.sessions.values().any(|session| session.runs(group))
     }
 
     /// Replaces the set of a run's custom tasks that need executor calls. Any other tasks of the
@@ -205,18 +200,17 @@ impl Executors {
         now: u64,
     ) {
         let of_run = self.tasks.range(lowest_attempt_of(run)..).take_while(|(it, _)| it.run == run);
-        let gone: Vec<AttemptId> = of_run
-            .filter(|(it, _)| !work.iter().any(|work| work.attempt == **it))
-            .map(|(it, _)| it.clone())
-            .collect();
+        let kept: BTreeSet<&AttemptId> = work.iter().map(|work| &work.attempt).collect();
+        let gone: Vec<AttemptId> =
+            of_run.map(|(it, _)| it).filter(|it| !kept.contains(it)).cloned().collect();
         gone.iter().for_each(|attempt| self.remove_task(attempt));
         for CustomTaskWork { attempt, kind, next, decisions } in work {
             let is_given = next != ExecutorStep::Give;
             let task = self.tasks.entry(attempt.clone()).or_insert_with(|| CustomTask {
-                kind,
-                namespace: namespace.to_owned(),
+                group: TaskGroup { namespace: namespace.to_owned(), kind },
                 next,
                 scheduled_at: None,
+                queue_position: None,
                 call: None,
                 proposed: None,
                 assignment: None,
@@ -228,88 +222,97 @@ impl Executors {
                 decisions,
                 sent_decisions: decisions,
             });
-            let is_new =
-                task.scheduled_at.is_none() && task.call.is_none() && task.proposed.is_none();
+            let is_new = task.scheduled_at.is_none()
+                && task.queue_position.is_none()
+                && task.call.is_none()
+                && task.proposed.is_none();
             let has_changed = task.next != next || task.decisions != decisions;
             (task.next, task.decisions) = (next, decisions);
-            if has_changed || is_new && !self.waiting_for_capacity.contains(&attempt) {
+            if has_changed || is_new && !self.without_executor.contains(&attempt) {
                 self.schedule(&attempt, now);
             }
         }
     }
 
     fn remove_task(&mut self, attempt: &AttemptId) {
-        self.waiting_for_capacity.remove(attempt);
-        let Some(task) = self.tasks.remove(attempt) else { return };
-        if let Some(scheduled_at) = task.scheduled_at {
-            self.schedule.remove(&(scheduled_at, attempt.clone()));
-        }
-        if let Some(call) = task.call {
-            self.release_call(&call);
-        }
+        self.unschedule(attempt);
+        self.take_call(attempt);
+        self.take_assignment(attempt);
+        self.tasks.remove(attempt);
     }
 
-    fn release_call(&mut self, call: &PendingCall) {
+    /// Removes the call in progress of an attempt, and frees its place at the executor.
+    fn take_call(&mut self, attempt: &AttemptId) -> Option<PendingCall> {
+        let task = self.tasks.get_mut(attempt)?;
+        let call = task.call.take()?;
         if let Some(session) = self.sessions.get_mut(&call.session) {
             session.calls.remove(&call.id);
+            session.free_place(&task.group.namespace);
         }
+        Some(call)
+    }
+
+    /// Removes the assignment of an attempt, and frees its place at the executor. Returns the
+    /// assignment if that executor is still connected.
+    fn take_assignment(&mut self, attempt: &AttemptId) -> Option<(SessionId, u64)> {
+        let task = self.tasks.get_mut(attempt)?;
+        let (session, time) = task.assignment.take()?;
+        self.sessions.get_mut(&session)?.free_place(&task.group.namespace);
+        Some((session, time))
     }
 
     /// Sets the time at which an attempt must be processed next. This replaces the earlier time.
     fn schedule(&mut self, attempt: &AttemptId, at: u64) {
+        self.unschedule(attempt);
         let Some(task) = self.tasks.get_mut(attempt) else { return };
-        self.waiting_for_capacity.remove(attempt);
-        if let Some(before) = task.scheduled_at.replace(at) {
-            self.schedule.remove(&(before, attempt.clone()));
-        }
+        task.scheduled_at = Some(at);
         self.schedule.insert((at, attempt.clone()));
     }
 
-    /// Reschedules all attempts that are waiting for an executor, since capacity may have become
-    /// available.
-    fn schedule_waiting(&mut self, now: u64) {
-        for attempt in std::mem::take(&mut self.waiting_for_capacity) {
-            self.schedule(&attempt, now);
+    /// Ends an attempt's wait for a time, for a place or for an executor.
+    fn unschedule(&mut self, attempt: &AttemptId) {
+        let Some(task) = self.tasks.get_mut(attempt) else { return };
+        self.without_executor.remove(attempt);
+        if let Some(at) = task.scheduled_at.take() {
+            self.schedule.remove(&(at, attempt.clone()));
+        }
+        if let Some(position) = task.queue_position.take() {
+            self.queue.remove(&task.group, attempt, position);
         }
     }
 
     /// Returns the time at which [`Executors::take_due_actions`] must be called next, or `None` if
     /// nothing is scheduled.
     pub(crate) fn next_action(&self) -> Option<u64> {
-        self.schedule.first().map(|(at, _)| *at)
+        self.next_group().map(|_| 0).or_else(|| self.schedule.first().map(|(at, _)| *at))
     }
 
     /// Returns the actions that must be carried out now.
     pub(crate) fn take_due_actions(&mut self, now: u64) -> Vec<ExecutorAction> {
         let mut actions = Vec::new();
-        while self.next_action().is_some_and(|at| at <= now) {
-            for entry in self.due_in_fair_order(now) {
-                // Processing an attempt can reschedule others.
-                if self.schedule.remove(&entry) {
-                    actions.extend(self.process_attempt(&entry.1, now));
-                }
-            }
+        while self.schedule.first().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, attempt)) = self.schedule.pop_first()
+        {
+            actions.extend(self.process_attempt(&attempt, now));
+        }
+        while let Some(group) = self.next_group().cloned()
+            && let Some(attempt) = self.queue.pop(&group)
+        {
+            actions.extend(self.give_place(&attempt, now));
         }
         actions
     }
 
-    /// Returns the due entries of the schedule. Namespaces take turns, beginning with those that have
-    /// the fewest calls in progress, so that one namespace cannot keep an executor busy alone.
-    fn due_in_fair_order(&self, now: u64) -> Vec<(u64, AttemptId)> {
-        let namespace_of = |attempt: &AttemptId| self.tasks.get(attempt).map(|it| &it.namespace);
-        let mut turns: BTreeMap<Option<&String>, usize> = BTreeMap::new();
-        let mut take_turn = |attempt: &AttemptId| {
-            let turn = turns.entry(namespace_of(attempt)).or_default();
-            *turn += 1;
-            *turn
-        };
-        for attempt in self.sessions.values().flat_map(|session| session.calls.values()) {
-            take_turn(attempt);
-        }
-        let due = self.schedule.iter().take_while(|(at, _)| *at <= now);
-        let mut due: Vec<_> = due.map(|entry| (take_turn(&entry.1), entry)).collect();
-        due.sort_by_key(|(turn, _)| *turn);
-        due.into_iter().map(|(_, entry)| entry.clone()).collect()
+    /// Returns the waiting group that gets the next free place. Namespaces that occupy the fewest
+    /// places come first, so that one namespace cannot keep an executor busy alone.
+    fn next_group(&self) -> Option<&TaskGroup> {
+        let sessions = || self.sessions.values();
+        let used_by = |namespace| sessions().map(|it| it.used_by(namespace)).sum::<u32>();
+        self.queue
+            .groups()
+            .filter(|(group, _)| sessions().any(|session| session.has_place_for(group)))
+            .min_by_key(|(group, last_turn)| (used_by(&group.namespace), *last_turn))
+            .map(|(group, _)| group)
     }
 
     fn process_attempt(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
@@ -325,12 +328,11 @@ impl Executors {
                 self.schedule(attempt, until);
                 return None;
             }
-            let call = task.call.take()?;
             task.last = Some((call.session, true));
-            self.release_call(&call);
-            self.schedule_waiting(now);
+            self.take_call(attempt);
         }
-        let task = self.tasks.get_mut(attempt)?;
+        let assignment = self.take_assignment(attempt);
+        let task = self.tasks.get(attempt)?;
         if let ExecutorStep::Ask(ExecutorCall::Kill | ExecutorCall::Finalize) = task.next
             && task.may_begin_until > now
         {
@@ -338,45 +340,48 @@ impl Executors {
             self.schedule(attempt, until);
             return None;
         }
-        let (next, assignment) = (task.next, task.assignment.take());
-        let assignment = assignment.filter(|(id, at)| {
-            now.saturating_sub(*at) <= MAX_ASSIGNMENT_AGE_MS && self.sessions.contains_key(id)
-        });
-        match (next, assignment) {
-            (ExecutorStep::Ask(ExecutorCall::Start), Some((session, _))) => {
-                self.start_call(attempt, session, ExecutorCall::Start, now)
+        if task.next == ExecutorStep::Ask(ExecutorCall::Start)
+            && let Some((session, assigned_at)) = assignment
+            && now.saturating_sub(assigned_at) <= MAX_ASSIGNMENT_AGE_MS
+        {
+            return self.start_call(attempt, session, ExecutorCall::Start, now);
+        }
+        if !self.has_executor(&task.group) {
+            return self.wait_for_executor(attempt, now);
+        }
+        let position = self.queue.push(&task.group, attempt);
+        self.tasks.get_mut(attempt)?.queue_position = Some(position);
+        None
+    }
+
+    /// Gives a free place to an attempt that has left the queue. A task that has not started is
+    /// assigned to the executor first.
+    fn give_place(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
+        self.tasks.get_mut(attempt)?.queue_position = None;
+        let id = self.choose_executor(attempt)?;
+        let task = self.tasks.get_mut(attempt)?;
+        match task.next {
+            ExecutorStep::Give | ExecutorStep::Ask(ExecutorCall::Start) => {
+                let session = self.sessions.get_mut(&id)?;
+                session.occupy_place(&task.group.namespace);
+                task.assignment = Some((id, now));
+                task.proposed = Some(PendingProposal { asked: None, after: 0 });
+                Some(ExecutorAction::Assign(attempt.clone(), session.name.clone()))
             }
-            (ExecutorStep::Give | ExecutorStep::Ask(ExecutorCall::Start), _) => {
-                match self.choose_executor(attempt) {
-                    Some(session) => {
-                        let name = self.sessions.get(&session)?.name.clone();
-                        let task = self.tasks.get_mut(attempt)?;
-                        task.assignment = Some((session, now));
-                        task.proposed = Some(PendingProposal { asked: None, after: 0 });
-                        Some(ExecutorAction::Assign(attempt.clone(), name))
-                    }
-                    None => self.wait_for_capacity(attempt, now),
-                }
-            }
-            (ExecutorStep::Ask(verb), _) => match self.choose_executor(attempt) {
-                Some(session) => self.start_call(attempt, session, verb, now),
-                None => self.wait_for_capacity(attempt, now),
-            },
+            ExecutorStep::Ask(verb) => self.start_call(attempt, id, verb, now),
         }
     }
 
-    /// Marks an attempt as waiting for an executor. If no connected executor supports the task,
-    /// returns an action that reports this, but only once.
-    fn wait_for_capacity(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
-        let task = self.tasks.get_mut(attempt)?;
-        let has_any = self.sessions.values().any(|session| session.runs(task));
-        let may_say =
-            self.are_supported && !task.is_reported && !has_any && task.next == ExecutorStep::Give;
+    /// Lets an attempt wait until a suitable executor connects. After a delay, returns an action
+    /// that reports this, but only once.
+    fn wait_for_executor(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
+        let task = self.tasks.get(attempt)?;
+        let may_say = self.are_supported && !task.is_reported && task.next == ExecutorStep::Give;
         let say_at = task.since + WAIT_EVENT_DELAY_MS;
         if may_say && say_at > now {
             self.schedule(attempt, say_at);
         }
-        self.waiting_for_capacity.insert(attempt.clone());
+        self.without_executor.insert(attempt.clone());
         let task = self.tasks.get_mut(attempt)?;
         if !may_say || say_at > now {
             return None;
@@ -384,17 +389,17 @@ impl Executors {
         task.is_reported = true;
         // No proposal is tracked for this event, so that the task can start as soon as an executor
         // connects.
-        Some(ExecutorAction::ReportMissing(attempt.clone(), task.kind.clone()))
+        Some(ExecutorAction::ReportMissing(attempt.clone(), task.group.kind.clone()))
     }
 
     /// Chooses the executor for an attempt's next call. Prefers the previous executor if it
-    /// answered its last call. Otherwise, picks the executor with the fewest calls in progress.
+    /// answered its last call. Otherwise, picks the executor with the fewest occupied places.
     fn choose_executor(&self, attempt: &AttemptId) -> Option<SessionId> {
         let task = self.tasks.get(attempt)?;
-        let fit = self.sessions.iter().filter(|(_, it)| it.runs(task) && it.has_room());
+        let fit = self.sessions.iter().filter(|(_, it)| it.has_place_for(&task.group));
         let worth = |id: SessionId, session: &ExecutorSession| match task.last {
             Some((last, is_silent)) if last == id => (if is_silent { 2 } else { 0 }, 0),
-            _ => (1, session.calls.len()),
+            _ => (1, session.used_places()),
         };
         fit.min_by_key(|(id, session)| worth(**id, session)).map(|(id, _)| *id)
     }
@@ -411,7 +416,9 @@ impl Executors {
         let task = self.tasks.get_mut(attempt)?;
         task.call = Some(PendingCall { id, session, verb, until });
         task.sent_decisions = task.decisions;
-        self.sessions.get_mut(&session)?.calls.insert(id, attempt.clone());
+        let executor = self.sessions.get_mut(&session)?;
+        executor.calls.insert(id, attempt.clone());
+        executor.occupy_place(&task.group.namespace);
         self.schedule(attempt, until);
         Some(ExecutorAction::Call { session, call: id, attempt: attempt.clone(), verb })
     }
@@ -422,20 +429,17 @@ impl Executors {
         &mut self,
         session: SessionId,
         call: u64,
-        now: u64,
     ) -> Option<(AttemptId, ExecutorCall)> {
-        let attempt = self.sessions.get_mut(&session)?.calls.remove(&call)?;
-        self.schedule_waiting(now);
-        let task = self.tasks.get_mut(&attempt)?;
-        let call = task.call.take_if(|it| it.id == call)?;
-        task.last = Some((session, false));
+        let attempt = self.sessions.get(&session)?.calls.get(&call)?.clone();
+        let call = self.take_call(&attempt)?;
+        self.tasks.get_mut(&attempt)?.last = Some((session, false));
         Some((attempt, call.verb))
     }
 
     /// Returns true if an executor may send updates about an attempt without being called.
     pub(crate) fn may_report(&self, session: SessionId, attempt: &AttemptId) -> bool {
         let (session, task) = (self.sessions.get(&session), self.tasks.get(attempt));
-        session.zip(task).is_some_and(|(session, task)| session.runs(task))
+        session.zip(task).is_some_and(|(session, task)| session.runs(&task.group))
     }
 
     /// Returns the name of the executor in this session.
@@ -482,46 +486,19 @@ impl Executors {
     pub(crate) fn finish_proposal(&mut self, attempt: &AttemptId, is_taken: bool, now: u64) {
         let Some(task) = self.tasks.get_mut(attempt) else { return };
         let Some(proposed) = task.proposed.take() else { return };
-        if !is_taken {
-            task.assignment = None;
-        }
         let is_asked = proposed.asked.is_none_or(|asked| task.next == ExecutorStep::Ask(asked));
         let may_rest = is_taken && is_asked && task.decisions == task.sent_decisions;
+        if !is_taken {
+            self.take_assignment(attempt);
+        }
         self.schedule(attempt, if may_rest { now + proposed.after } else { now });
     }
 
     /// Returns the connected executors, sorted by name.
     pub(crate) fn list(&self) -> Vec<Executor> {
-        let show = |session: &ExecutorSession| Executor {
-            name: session.name.clone(),
-            kinds: session
-                .kinds
-                .iter()
-                .map(|it| ExecutorKind {
-                    api_version: it.api_version.clone(),
-                    kind: it.kind.clone(),
-                })
-                .collect(),
-            parallel: session.parallel,
-            calls: u32::try_from(session.calls.len()).unwrap_or(u32::MAX),
-            software: session.software.clone(),
-            namespaces: session.namespaces.iter().cloned().collect(),
-            connected_at: session.since.to_string(),
-        };
-        let mut all: Vec<Executor> = self.sessions.values().map(show).collect();
+        let mut all: Vec<Executor> = self.sessions.values().map(ExecutorSession::to_api).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
-    }
-}
-
-impl ExecutorSession {
-    fn runs(&self, task: &CustomTask) -> bool {
-        let is_there = self.namespaces.is_empty() || self.namespaces.contains(&task.namespace);
-        is_there && self.kinds.contains(&task.kind)
-    }
-
-    fn has_room(&self) -> bool {
-        self.calls.len() < usize::try_from(self.parallel).unwrap_or(usize::MAX)
     }
 }
 

@@ -55,9 +55,9 @@ fn each_attempt_has_one_call_at_a_time() {
     let mut executors = started_executors();
     set_next(&mut executors, ExecutorStep::Ask(ExecutorCall::Kill), 200);
     assert!(take_due(&mut executors, 200).is_empty(), "it may begin yet");
-    assert_eq!(executors.finish_call(2, 1, 300), None, "nobody has asked that session");
-    assert_eq!(executors.finish_call(1, 1, 300), Some((attempt(1), ExecutorCall::Start)));
-    assert_eq!(executors.finish_call(1, 1, 300), None);
+    assert_eq!(executors.finish_call(2, 1), None, "nobody has asked that session");
+    assert_eq!(executors.finish_call(1, 1), Some((attempt(1), ExecutorCall::Start)));
+    assert_eq!(executors.finish_call(1, 1), None);
     executors.schedule_next_call(&attempt(1), ExecutorCall::Start, Some(60_000), 300);
     assert_eq!(take_due(&mut executors, 300), ["Kill 1 2"]);
 }
@@ -75,9 +75,91 @@ fn a_namespace_with_many_tasks_does_not_keep_others_from_an_executor() {
     let later = AttemptId { run: RunId(ulid::Ulid(8)), ..attempt(1) };
     executors.set_work(later.run, "other", vec![work(later.clone())], 60_001);
     assert!(take_due(&mut executors, 60_001).is_empty());
-    executors.finish_call(1, 1, 60_002).unwrap();
+    executors.finish_call(1, 1).unwrap();
     let actions = executors.take_due_actions(60_002);
     assert!(matches!(&actions[..], [ExecutorAction::Call { attempt, .. }] if *attempt == later));
+}
+
+/// Sets the same next step for `count` attempts of a run. Their kind suits the first executor.
+fn set_many(executors: &mut Executors, run: u128, namespace: &str, count: u32, next: ExecutorStep) {
+    let run = RunId(ulid::Ulid(run));
+    let supported = executors.list().remove(0).kinds.remove(0);
+    let kind = CustomKind { api_version: supported.api_version, kind: supported.kind };
+    let work = (0..count).map(|number| CustomTaskWork {
+        attempt: AttemptId { run, ..attempt(number) },
+        kind: kind.clone(),
+        next,
+        decisions: 0,
+    });
+    executors.set_work(run, namespace, work.collect(), 0);
+}
+
+#[test]
+fn tasks_that_start_together_respect_the_limit_of_their_executor() {
+    let mut executors = Executors::default();
+    executors.start(0, true);
+    attach(&mut executors, 1, "e", 0);
+    set_many(&mut executors, 7, "busy", 100, ExecutorStep::Give);
+    assert_eq!(take_due(&mut executors, 0), ["give e"; 16]);
+
+    executors.finish_proposal(&attempt(0), false, 1);
+    assert_eq!(take_due(&mut executors, 1), ["give e"], "a dropped assignment frees its place");
+
+    set_many(&mut executors, 8, "busy", 100, ExecutorStep::Give);
+    set_many(&mut executors, 7, "busy", 0, ExecutorStep::Give);
+    assert_eq!(executors.next_action(), Some(0));
+    assert_eq!(take_due(&mut executors, 2), ["give e"; 16], "removed tasks free their places");
+    assert_eq!(executors.next_action(), None);
+}
+
+#[test]
+fn one_namespace_can_use_only_a_part_of_the_built_in_executor() {
+    let mut executors = Executors::default();
+    executors.start(0, true);
+    let kinds = vec![Kind { api_version: "tenon.dev/v1".to_owned(), kind: "Run".to_owned() }];
+    let hello = Hello { name: "tenon".to_owned(), kinds, parallel: 256, ..Hello::default() };
+    executors.attach(1, hello, BTreeSet::new(), (0, Time(0)));
+    let next = ExecutorStep::Ask(ExecutorCall::Check);
+    set_many(&mut executors, 7, "busy", 600, next);
+    assert_eq!(take_due(&mut executors, 0).len(), 32);
+
+    set_many(&mut executors, 8, "other", 3, next);
+    assert_eq!(take_due(&mut executors, 1).len(), 3);
+    executors.finish_call(1, 1).unwrap();
+    assert_eq!(take_due(&mut executors, 2).len(), 1);
+}
+
+#[test]
+fn the_runs_of_a_namespace_take_turns() {
+    let mut executors = Executors::default();
+    executors.start(0, true);
+    attach(&mut executors, 1, "e", 0);
+    let next = ExecutorStep::Ask(ExecutorCall::Check);
+    set_many(&mut executors, 7, "web", 100, next);
+    assert_eq!(take_due(&mut executors, 0).len(), 16);
+
+    set_many(&mut executors, 8, "web", 100, next);
+    let runs = [1, 2, 3, 4].map(|call| {
+        executors.finish_call(1, call).unwrap();
+        match &executors.take_due_actions(1)[..] {
+            [ExecutorAction::Call { attempt, .. }] => attempt.run.0.0,
+            _ => panic!("one place is free"),
+        }
+    });
+    assert_eq!(runs, [8, 7, 8, 7]);
+}
+
+#[test]
+fn queued_tasks_are_reported_when_their_executor_leaves() {
+    let mut executors = Executors::default();
+    executors.start(0, true);
+    attach(&mut executors, 1, "e", 0);
+    set_many(&mut executors, 7, "web", 20, ExecutorStep::Give);
+    assert_eq!(take_due(&mut executors, 0).len(), 16);
+    executors.detach(1, 1);
+    assert_eq!(take_due(&mut executors, WAIT_EVENT_DELAY_MS), ["wait"; 4]);
+    attach(&mut executors, 2, "other", WAIT_EVENT_DELAY_MS);
+    assert_eq!(take_due(&mut executors, WAIT_EVENT_DELAY_MS), ["give other"; 4]);
 }
 
 #[test]

@@ -1,0 +1,108 @@
+//! A connected executor: the custom tasks that it can run, and how many it can take at the moment.
+//!
+//! Each call in progress occupies a *place* at the executor. So does each assignment that is still
+//! being applied, because a call follows it at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenon_engine::custom::CustomKind;
+use tenon_engine::{AttemptId, Time};
+use tenon_proto::control::v1::{Executor, ExecutorKind};
+use tenon_proto::executor::v1::Hello;
+use tenon_tekton::pipelinerun::TENON_API_VERSION;
+
+use super::queue::TaskGroup;
+
+/// Maximum number of parallel calls to an executor that does not specify its own limit.
+const DEFAULT_PARALLEL_CALLS: u32 = 16;
+/// Maximum number of parallel calls for the built-in tasks of one namespace. Users can make these
+/// calls slow, so one namespace must not occupy the whole executor.
+const MAX_BUILTIN_CALLS_PER_NAMESPACE: u32 = 32;
+
+pub(super) struct ExecutorSession {
+    pub(super) name: String,
+    pub(super) said_at_ms: u64,
+    pub(super) calls: BTreeMap<u64, AttemptId>,
+    software: String,
+    kinds: BTreeSet<CustomKind>,
+    parallel: u32,
+    /// The namespaces whose tasks the executor may receive. An empty set stands for all namespaces.
+    namespaces: BTreeSet<String>,
+    since: Time,
+    used_places: u32,
+    used_places_by_namespace: BTreeMap<String, u32>,
+}
+
+impl ExecutorSession {
+    pub(super) fn new(hello: Hello, namespaces: BTreeSet<String>, since: Time) -> ExecutorSession {
+        let kinds = hello.kinds.into_iter();
+        ExecutorSession {
+            name: hello.name,
+            said_at_ms: hello.said_at_ms,
+            calls: BTreeMap::new(),
+            software: hello.software,
+            kinds: kinds
+                .map(|it| CustomKind { api_version: it.api_version, kind: it.kind })
+                .collect(),
+            parallel: if hello.parallel == 0 { DEFAULT_PARALLEL_CALLS } else { hello.parallel },
+            namespaces,
+            since,
+            used_places: 0,
+            used_places_by_namespace: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether the executor supports these tasks, and may receive them.
+    pub(super) fn runs(&self, group: &TaskGroup) -> bool {
+        let is_allowed = self.namespaces.is_empty() || self.namespaces.contains(&group.namespace);
+        is_allowed && self.kinds.contains(&group.kind)
+    }
+
+    /// Returns whether the executor can take one more of these tasks now.
+    pub(super) fn has_place_for(&self, group: &TaskGroup) -> bool {
+        let is_builtin = group.kind.api_version == TENON_API_VERSION;
+        self.used_places < self.parallel
+            && self.runs(group)
+            && (!is_builtin || self.used_by(&group.namespace) < MAX_BUILTIN_CALLS_PER_NAMESPACE)
+    }
+
+    pub(super) fn used_places(&self) -> u32 {
+        self.used_places
+    }
+
+    /// Returns the number of places that the tasks of a namespace occupy.
+    pub(super) fn used_by(&self, namespace: &str) -> u32 {
+        self.used_places_by_namespace.get(namespace).copied().unwrap_or(0)
+    }
+
+    pub(super) fn occupy_place(&mut self, namespace: &str) {
+        self.used_places += 1;
+        *self.used_places_by_namespace.entry(namespace.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn free_place(&mut self, namespace: &str) {
+        let Some(used) = self.used_places_by_namespace.get_mut(namespace) else { return };
+        self.used_places -= 1;
+        *used -= 1;
+        if *used == 0 {
+            self.used_places_by_namespace.remove(namespace);
+        }
+    }
+
+    /// Describes the executor for the API.
+    pub(super) fn to_api(&self) -> Executor {
+        let to_api = |it: &CustomKind| ExecutorKind {
+            api_version: it.api_version.clone(),
+            kind: it.kind.clone(),
+        };
+        Executor {
+            name: self.name.clone(),
+            kinds: self.kinds.iter().map(to_api).collect(),
+            parallel: self.parallel,
+            calls: u32::try_from(self.calls.len()).unwrap_or(u32::MAX),
+            software: self.software.clone(),
+            namespaces: self.namespaces.iter().cloned().collect(),
+            connected_at: self.since.to_string(),
+        }
+    }
+}
