@@ -38,6 +38,10 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for transferring the leadership to another coordinator at shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an idle thread for blocking work stays alive. Idle threads take turns, and each keeps
+/// some memory from its last job. With a long timeout, a few large jobs per second would keep
+/// hundreds of threads and their memory alive.
+const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs `tenon coordinator`.
 ///
@@ -49,8 +53,9 @@ pub fn coordinator(
     state_dir: &Path,
 ) -> Result<Exit, Failure> {
     log::start_logging(args.log);
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
+        runtime.enable_all().thread_keep_alive(IDLE_THREAD_TIMEOUT).build().map_err(|error| {
             Failure::new(Exit::Environment, format!("cannot start the threads: {error}"))
         })?;
     let data_dir = args.data_dir.clone().unwrap_or_else(|| state_dir.join("coordinator"));

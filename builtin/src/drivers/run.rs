@@ -59,7 +59,11 @@ pub trait ChildRunControl: Send + Sync + 'static {
 
     /// Returns the oldest known ancestor of a run, or the run itself. Its descendants share one
     /// limit. A process that has started all of them itself does not need to look further.
-    fn root_of(&self, run: &str) -> impl Future<Output = Result<String, Trouble>> + Send {
+    fn root_of(
+        &self,
+        _namespace: &str,
+        run: &str,
+    ) -> impl Future<Output = Result<String, Trouble>> + Send {
         std::future::ready(Ok(run.to_owned()))
     }
 
@@ -81,7 +85,7 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
                 return Ok(Answer::failed(message).reason("RunRemoved"));
             }
             None => {
-                let root = self.runs.root_of(&task.run_id).await?;
+                let root = self.runs.root_of(task.namespace(), &task.run_id).await?;
                 let reservation = match self.trees.reserve(&root, child_depth(&task.object)) {
                     Ok(reservation) => reservation,
                     Err(limit) => {

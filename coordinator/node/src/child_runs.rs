@@ -1,12 +1,9 @@
 //! Runs that are started by the tasks of other runs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use tenon_builtin::drivers::{
-    ChildRun, ChildRunControl, ChildRunOutcome, ExecutorPermissions, executors,
-};
+use tenon_builtin::drivers::{ChildRun, ChildRunControl, ExecutorPermissions, executors};
 use tenon_common::children;
 use tenon_common::executor_link::{ExecutorLink, converse};
 use tenon_engine::command::CancelMode;
@@ -18,25 +15,28 @@ use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 use tenon_webclient::AllowedHosts;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::Handle;
 use super::origins::trusted_origin;
 use crate::blocking;
+use crate::namespace_slots::NamespaceSlots;
 
 /// The timeout for finding or cancelling a run that a task has started.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of child runs that are prepared and submitted at the same time.
-const MAX_PREPARATIONS: usize = 2;
 /// The constant that is used instead of a request hash in the idempotency keys of runs started by
 /// tasks. It must never change, because a key cannot be reused with a different request.
 const IDEMPOTENCY_REQUEST: &str = "started by a task";
 
-/// Starts child runs on behalf of tasks, and reports their status. The semaphore limits how many of
-/// them start at the same time, because each can need the memory of a whole budget, and delays other
-/// requests while it is applied.
-struct NodeRuns(Handle, Arc<Semaphore>);
+/// Starts child runs on behalf of tasks, and reports their status.
+///
+/// Starting a run, or reading its outcome, can need the memory of a whole budget. Each namespace
+/// therefore does only one of each at a time.
+struct NodeRuns {
+    handle: Handle,
+    start_slots: NamespaceSlots,
+    read_slots: NamespaceSlots,
+}
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn to_trouble(fault: Fault) -> Trouble {
@@ -62,6 +62,27 @@ impl Handle {
         Ok(None)
     }
 
+    /// Returns a nested run, with its outcome if it has ended. Blocks the thread.
+    fn read_child_run(&self, id: RunId) -> Result<Option<ChildRun>, Fault> {
+        let Some(run) = self.get_run(id)? else { return Ok(None) };
+        if run.ended_at.is_none() {
+            return Ok(Some(ChildRun { id: run.id, end: None }));
+        }
+        let objects = self.run_objects(id)?.map(|found| found.objects).unwrap_or_default();
+        let mut end = children::end_of(&objects);
+        drop(objects);
+        if end.results.values().any(|text| text.contains("***"))
+            && let Some(results) = self.reveal_results(id)?
+        {
+            end.results = results;
+        }
+        // If a run could not start, its summary contains more information than its objects.
+        if end.reason.is_empty() {
+            (end.reason, end.message) = (run.reason, run.message);
+        }
+        Ok(Some(ChildRun { id: run.id, end: Some(end) }))
+    }
+
     /// Follows the parents of a nested run up to the first run. Blocks the thread.
     pub fn find_root_run(&self, mut run: RunId) -> Result<RunId, Fault> {
         let index = &self.require_member()?.index;
@@ -77,52 +98,34 @@ impl Handle {
         let (link, end) = ExecutorLink::pair();
         self.executor(link);
         let surroundings = ExecutorPermissions { hosts, is_own_machine: false };
-        let executors = executors(
-            NodeRuns(self.clone(), Arc::new(Semaphore::new(MAX_PREPARATIONS))),
-            surroundings,
-        );
-        self.shared.runtime.spawn(converse(executors, end));
+        let (start_slots, read_slots) = (NamespaceSlots::new(1), NamespaceSlots::new(1));
+        let runs = NodeRuns { handle: self.clone(), start_slots, read_slots };
+        self.shared.runtime.spawn(converse(executors(runs, surroundings), end));
     }
 }
 
 impl NodeRuns {
-    async fn read_child(&self, id: RunId) -> Result<Option<ChildRun>, Trouble> {
-        let handle = self.0.clone();
-        let read_child = move || -> Result<Option<ChildRun>, Fault> {
-            let Some(run) = handle.get_run(id)? else { return Ok(None) };
-            let mut child = ChildRun { id: run.id, end: None };
-            if run.ended_at.is_some() {
-                let objects =
-                    handle.run_objects(id)?.map(|found| found.objects).unwrap_or_default();
-                let mut end = children::end_of(&objects);
-                if end.results.values().any(|text| text.contains("***"))
-                    && let Some(results) = handle.reveal_results(id)?
-                {
-                    end.results = results;
-                }
-                // If a run could not start, its summary contains more information than its objects.
-                let has_reason = !end.reason.is_empty();
-                child.end = Some(match has_reason {
-                    true => end,
-                    false => ChildRunOutcome { reason: run.reason, message: run.message, ..end },
-                });
-            }
-            Ok(Some(child))
-        };
-        blocking(read_child).await.map_err(to_trouble)
+    /// Runs a function that reads stored runs of a namespace, as soon as the namespace has a slot.
+    async fn read<T: Send + 'static>(
+        &self,
+        namespace: &str,
+        read: impl FnOnce(&Handle) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, Trouble> {
+        let slot = self.read_slots.acquire(namespace).await.map_err(to_trouble)?;
+        let handle = self.handle.clone();
+        slot.run(blocking(move || read(&handle))).await.map_err(to_trouble)
     }
 }
 
 impl ChildRunControl for NodeRuns {
     async fn find(&self, namespace: &str, name: &str) -> Result<Option<ChildRun>, Trouble> {
-        self.0.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_trouble)?;
+        self.handle.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_trouble)?;
         let key = ObjectKey::new("PipelineRun", namespace, name);
-        let handle = self.0.clone();
-        let found = blocking(move || handle.find_started_run(&key)).await;
-        match found.map_err(to_trouble)? {
-            Some(run) => self.read_child(run).await,
+        self.read(namespace, move |handle| match handle.find_started_run(&key)? {
+            Some(run) => handle.read_child_run(run),
             None => Ok(None),
-        }
+        })
+        .await
     }
 
     async fn start(
@@ -135,7 +138,8 @@ impl ChildRunControl for NodeRuns {
         let name = run["metadata"]["name"].as_str().unwrap_or_default();
         let key =
             IdempotencyKey { key: idempotency_key(name), request: IDEMPOTENCY_REQUEST.to_owned() };
-        let handle = self.0.clone();
+        let namespace = run["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
+        let handle = self.handle.clone();
         let prepare = move || -> Result<Result<(PreparedRun, VerifiedOrigin), String>, Fault> {
             let (submission, materials, record) = handle.submission(parent)?;
             let origin = trusted_origin(&submission, &materials, &record).for_nested_run(parent);
@@ -152,16 +156,15 @@ impl ChildRunControl for NodeRuns {
         // has failed.
         let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
         let deadline = Instant::now() + within;
-        let permit = timeout_at(deadline, Arc::clone(&self.1).acquire_owned()).await;
-        let permit = permit.map_err(|_| Trouble::new("other runs are being prepared"))?;
-        // Move the permit into the thread, which keeps running if this future is dropped.
-        let prepared = blocking(move || Ok((prepare()?, permit))).await;
-        let (prepared, _permit) = prepared.map_err(to_trouble)?;
-        let (prepared, origin) = match prepared {
+        let slot = timeout_at(deadline, self.start_slots.acquire(&namespace)).await;
+        let slot = slot.map_err(|_| Trouble::new("other nested runs are being started"))?;
+        let slot = slot.map_err(to_trouble)?;
+        let (prepared, origin) = match slot.run(blocking(prepare)).await.map_err(to_trouble)? {
             Ok(prepared) => prepared,
             Err(why) => return Ok(Err(why)),
         };
-        match self.0.submit_run(Box::new(prepared), origin, Some(key), false, deadline).await {
+        let submit = self.handle.submit_run(Box::new(prepared), origin, Some(key), false, deadline);
+        match slot.run(submit).await {
             Ok(started) => Ok(Ok(ChildRun { id: started.run.id, end: None })),
             Err(fault) if fault.code() == codes::CONFLICT_REPOSITORY_SECRETS => {
                 Ok(Err(fault.to_string()))
@@ -175,9 +178,9 @@ impl ChildRunControl for NodeRuns {
         }
     }
 
-    async fn root_of(&self, run: &str) -> Result<String, Trouble> {
-        let (handle, run) = (self.0.clone(), run.parse()?);
-        let root = blocking(move || handle.find_root_run(run)).await.map_err(to_trouble)?;
+    async fn root_of(&self, namespace: &str, run: &str) -> Result<String, Trouble> {
+        let run = run.parse()?;
+        let root = self.read(namespace, move |handle| handle.find_root_run(run)).await?;
         Ok(root.to_string())
     }
 
@@ -185,7 +188,7 @@ impl ChildRunControl for NodeRuns {
         let (run, time) = (id.parse()?, now());
         let (mode, message) = (CancelMode::CancelledRunFinally, message.to_owned());
         let cancel = Cancel { time, run, mode, message, now: false, forget: false };
-        match self.0.perform(cancel.into(), Instant::now() + REQUEST_TIMEOUT).await {
+        match self.handle.perform(cancel.into(), Instant::now() + REQUEST_TIMEOUT).await {
             Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => Err(to_trouble(fault)),
             _ => Ok(()),
         }

@@ -1,5 +1,5 @@
-//! Limits how much a coordinator fetches from other servers at the same time. Each namespace can only
-//! use a part of the slots, so that its slow servers do not block other namespaces.
+//! Limits how much slow or expensive work a coordinator does at the same time. Each namespace can
+//! only use a part of the slots, so that its work does not block other namespaces.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,8 +14,8 @@ const NAMESPACE_SLOTS: usize = 4;
 /// The number of namespaces that can use all their slots at the same time.
 const BUSY_NAMESPACES: usize = 4;
 
-/// A pool of slots. The work for one repository, or for the references of one run, needs one slot.
-pub struct FetchSlots {
+/// A pool of slots. Each piece of work, such as fetching a repository, needs one slot.
+pub struct NamespaceSlots {
     total: Arc<Semaphore>,
     per_namespace: usize,
     /// The slots of the namespaces that use a slot or wait for one.
@@ -23,35 +23,35 @@ pub struct FetchSlots {
 }
 
 /// An occupied slot. Dropping this value frees it.
-pub struct FetchSlot {
+pub struct NamespaceSlot {
     permits: [Arc<OwnedSemaphorePermit>; 2],
 }
 
-impl FetchSlot {
+impl NamespaceSlot {
     /// Runs `work`. If it is dropped while one of its threads still runs, that thread keeps the slot.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> T {
         ThreadLimit::keeping(self.permits.to_vec()).scope(work).await
     }
 }
 
-impl Default for FetchSlots {
-    fn default() -> FetchSlots {
-        FetchSlots::new(NAMESPACE_SLOTS)
+impl Default for NamespaceSlots {
+    fn default() -> NamespaceSlots {
+        NamespaceSlots::new(NAMESPACE_SLOTS)
     }
 }
 
-impl FetchSlots {
-    pub fn new(per_namespace: usize) -> FetchSlots {
+impl NamespaceSlots {
+    pub fn new(per_namespace: usize) -> NamespaceSlots {
         let total = Arc::new(Semaphore::new(per_namespace * BUSY_NAMESPACES));
-        FetchSlots { total, per_namespace, namespaces: Mutex::default() }
+        NamespaceSlots { total, per_namespace, namespaces: Mutex::default() }
     }
 
     /// Waits until a slot is free for a namespace.
-    pub async fn acquire(&self, namespace: &str) -> Result<FetchSlot> {
+    pub async fn acquire(&self, namespace: &str) -> Result<NamespaceSlot> {
         // The namespace's permit comes first, so that one namespace cannot fill the shared queue.
         let own = self.slots_of(namespace).acquire_owned().await.map_err(Fault::internal)?;
         let shared = Arc::clone(&self.total).acquire_owned().await.map_err(Fault::internal)?;
-        Ok(FetchSlot { permits: [own, shared].map(Arc::new) })
+        Ok(NamespaceSlot { permits: [own, shared].map(Arc::new) })
     }
 
     /// Returns whether a namespace would have to wait for a slot.
@@ -76,7 +76,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_thread_of_cancelled_work_keeps_its_slot() {
-        let slots = FetchSlots::new(1);
+        let slots = NamespaceSlots::new(1);
         let slot = slots.acquire("web").await.unwrap();
         let (finish, finished) = std::sync::mpsc::channel::<()>();
         let work = slot.run(crate::blocking(move || Ok(finished.recv())));
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_busy_namespace_leaves_slots_for_others() {
-        let slots = FetchSlots::default();
+        let slots = NamespaceSlots::default();
         let try_acquire = |namespace: &str| {
             let acquire = pin!(slots.acquire(namespace));
             match acquire.poll(&mut Context::from_waker(Waker::noop())) {
@@ -97,7 +97,7 @@ mod tests {
                 Poll::Pending => None,
             }
         };
-        let held: Vec<FetchSlot> =
+        let held: Vec<NamespaceSlot> =
             (0..2 * NAMESPACE_SLOTS).filter_map(|_| try_acquire("slow")).collect();
         assert_eq!(held.len(), NAMESPACE_SLOTS);
         assert!(slots.is_full("slow") && !slots.is_full("other"));

@@ -43,7 +43,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 
 use crate::audit::Audit;
-use crate::fetch_slots::FetchSlots;
+use crate::namespace_slots::NamespaceSlots;
 use crate::{
     NodeOptions, blobs, command_support, disk, full_disks, pools, quotas, references, retention,
     transport,
@@ -102,11 +102,11 @@ pub(crate) struct Shared {
     pub(crate) storage_cache: quotas::StorageCache,
     pub(crate) object_room: crate::object_sizes::ClusterRoom,
     /// Limits the commits that are read for requests and schedules at the same time.
-    pub(crate) fetch_slots: FetchSlots,
+    pub(crate) fetch_slots: NamespaceSlots,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
-    pub(crate) delivery_slots: FetchSlots,
+    pub(crate) delivery_slots: NamespaceSlots,
     /// Limits the runs whose remote references are fetched at the same time.
-    pub(crate) reference_slots: FetchSlots,
+    pub(crate) reference_slots: NamespaceSlots,
     /// The runs that occupy one of `reference_slots`, or wait for one.
     pub(crate) resolving: Mutex<BTreeSet<tenon_engine::RunId>>,
     /// The HTTP client for external servers.
@@ -184,9 +184,9 @@ impl Node {
             first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),
             object_room: Default::default(),
-            fetch_slots: FetchSlots::default(),
-            delivery_slots: FetchSlots::default(),
-            reference_slots: FetchSlots::default(),
+            fetch_slots: NamespaceSlots::default(),
+            delivery_slots: NamespaceSlots::default(),
+            reference_slots: NamespaceSlots::default(),
             resolving: Mutex::default(),
             web_client: OnceLock::new(),
             reference_settings: OnceLock::new(),

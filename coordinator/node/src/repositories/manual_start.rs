@@ -27,7 +27,7 @@ use super::pipeline_params::{create_sample_params, describe_pipelines};
 use super::run_metadata::commit_details;
 use super::selection::{SelectedRun, format_diagnostic, select_runs};
 use super::submit::{RunFiles, RunTrigger};
-use crate::fetch_slots::FetchSlot;
+use crate::namespace_slots::NamespaceSlot;
 use crate::{Handle, StartedRun};
 
 /// The maximum length of the name of a branch or tag, in bytes.
@@ -79,7 +79,7 @@ pub struct RepositoryRevision {
     /// Whether only operators may set params.
     is_protected: bool,
     /// The slot is kept while the files are parsed, which limits the memory for them.
-    _slot: FetchSlot,
+    _slot: NamespaceSlot,
 }
 
 impl RepositoryRevision {

@@ -80,7 +80,7 @@ pub use self::manual_start::{RepositoryRevision, StartRequest};
 pub use self::registration::ARRIVED_BEFORE_MOVE;
 use self::reruns::{KnownRuns, Rerun};
 use super::Handle;
-use crate::fetch_slots::FetchSlots;
+use crate::namespace_slots::NamespaceSlots;
 use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in};
 use crate::stored;
 
@@ -192,9 +192,9 @@ struct RepositoryWorker {
 
 /// Limits the repositories for which each kind of work is done at the same time.
 struct WorkerSlots {
-    comparisons: FetchSlots,
-    deliveries: FetchSlots,
-    statuses: FetchSlots,
+    comparisons: NamespaceSlots,
+    deliveries: NamespaceSlots,
+    statuses: NamespaceSlots,
 }
 
 impl Default for WorkerSlots {
@@ -202,9 +202,9 @@ impl Default for WorkerSlots {
         /// More than the default, so that a few slow servers do not delay runs and their statuses.
         const PER_NAMESPACE: usize = 16;
         WorkerSlots {
-            comparisons: FetchSlots::default(),
-            deliveries: FetchSlots::new(PER_NAMESPACE),
-            statuses: FetchSlots::new(PER_NAMESPACE),
+            comparisons: NamespaceSlots::default(),
+            deliveries: NamespaceSlots::new(PER_NAMESPACE),
+            statuses: NamespaceSlots::new(PER_NAMESPACE),
         }
     }
 }

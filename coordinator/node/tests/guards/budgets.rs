@@ -8,6 +8,7 @@ use tenon_node::object_keys::delivery_key;
 use tenon_node::{ObjectChange, stored};
 use tenon_replica::command::{ChangeClaim, ClaimChange};
 use tenon_replica::wall_clock::now;
+use tenon_webclient::AllowedHosts;
 use tokio::time::{Duration, Instant};
 
 use crate::repositories::{
@@ -39,6 +40,30 @@ async fn the_errors_about_a_request_stay_small() {
     // Each error names two fields.
     assert!(refused.text().contains("501 errors"), "{:.500}", refused.text());
     assert_eq!(refused.text().matches("runs.yaml").count(), tenon_fault::MAX_DETAILS);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_nested_runs_than_a_namespace_can_start_at_once_all_succeed() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    node.handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
+    let never = json!([{"input": "a", "operator": "in", "values": ["b"]}]);
+    let skipped = json!({"name": "t", "when": never, "taskSpec": {"steps": [{"image": "i"}]}});
+    let spec = json!({"pipelineSpec": {"tasks": [skipped]}});
+    let nested = json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": spec});
+    let tasks: Vec<_> =
+        (0..40).map(|n| json!({"name": format!("t{n}"), "taskSpec": nested})).collect();
+    let parent = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "PipelineRun",
+        "metadata": {"name": "parent"},
+        "spec": {"pipelineSpec": {"tasks": tasks}},
+    });
+
+    let started = node.post("/v1/runs", json!({"manifest": parent.to_string()})).await.json();
+
+    let run = node.wait_for_run_status(started["run"]["id"].as_str().unwrap(), "succeeded").await;
+    assert!(run["message"].as_str().unwrap().contains("Tasks Completed: 40"), "{run}");
     node.stop().await;
 }
 
