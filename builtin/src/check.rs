@@ -20,10 +20,14 @@ use crate::wait::WaitOptions;
 const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
 /// The check skips the remaining tasks after it has found this many errors.
 const MAX_ERRORS: usize = 1_000;
+/// The number of copies that are needed to validate an embedded spec: JSON, text, syntax tree and
+/// typed object.
+const SPEC_COPIES: usize = 4;
 
-/// Returns the errors and warnings about all built-in tasks of the documents.
-pub fn check(documents: &[Document], flags: &FeatureFlags) -> Vec<Diagnostic> {
-    let mut found = check_within(documents, flags, &Budget::new());
+/// Returns the errors and warnings about all built-in tasks of the documents. The specs that `Run`
+/// tasks embed are charged to `budget`. They are skipped if it is already exceeded.
+pub fn check(documents: &[Document], flags: &FeatureFlags, budget: &Budget) -> Vec<Diagnostic> {
+    let mut found = check_within(documents, flags, budget);
     found.extend(crate::approval_timeouts::check(documents, flags));
     found
 }
@@ -186,6 +190,16 @@ fn check_run_task(
         }
         return;
     };
+    if budget.is_exceeded() {
+        return;
+    }
+    // A spec can contain further `Run` tasks, whose specs are then copied again.
+    if let Err(exceeded) = budget.charge_copies(spec, SPEC_COPIES) {
+        let error = FieldError::new("", exceeded.to_string())
+            .help("refer to a Pipeline by name, instead of embedding it");
+        let code = tenon_tekton::codes::TOO_LARGE_EXPANSION;
+        return report(LocatedError { path: path.to_owned(), error, code });
+    }
     if has_variables(&spec["pipelineRef"]) {
         return;
     }
@@ -197,6 +211,7 @@ fn check_run_task(
         "spec": spec,
     });
     let source = Source { name: String::new(), text: run.to_string().into() };
+    drop(run);
     let loaded = load(&[source], flags);
     let documents = &loaded.bundle.documents;
     let more = validate::check_within(documents, flags, budget).into_iter();
@@ -227,7 +242,7 @@ mod tests {
         let flags = FeatureFlags::default();
         let loaded = load(&[Source { name: "p.yaml".to_owned(), text: text.into() }], &flags);
         assert!(!loaded.has_errors(), "{:?}", loaded.diagnostics);
-        let found = check(&loaded.bundle.documents, &flags);
+        let found = check(&loaded.bundle.documents, &flags, &Budget::new());
         found
             .iter()
             .map(|it| format!("{}:{} {} ({})", it.span.line, it.span.column, it.message, it.path))
@@ -284,6 +299,23 @@ mod tests {
     taskRef: {apiVersion: example.com/v1, kind: Wait}
 ";
         assert_eq!(found(tasks), [""; 0]);
+    }
+
+    #[test]
+    fn every_level_of_embedded_runs_counts_towards_the_size_limit() {
+        let nested = |levels: usize| {
+            let step = json!({"image": "i", "script": "x".repeat(3_000_000)});
+            let mut task = json!({"name": "t", "taskSpec": {"steps": [step]}});
+            for _ in 0..levels {
+                let spec = json!({"pipelineSpec": {"tasks": [task]}});
+                let run = json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": spec});
+                task = json!({"name": "t", "taskSpec": run});
+            }
+            found(&format!("  - {task}\n"))
+        };
+        assert_eq!(nested(2), [""; 0]);
+        let found = nested(10);
+        assert!(matches!(&found[..], [error] if error.contains("limit of 64 MiB")), "{found:?}");
     }
 
     #[test]

@@ -70,7 +70,7 @@ fn check_loaded(
     diagnostics.extend(validate::check_within(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(references::check(&loaded.bundle));
     diagnostics.extend(suspicious_text::check(&loaded.bundle.documents));
-    diagnostics.extend(tenon_builtin::check(&loaded.bundle.documents, flags));
+    diagnostics.extend(tenon_builtin::check(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(as_code::check(&loaded.bundle.documents));
     diagnostics.extend(checkout::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_steps::check(&loaded.bundle.documents));
