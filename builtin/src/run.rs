@@ -3,6 +3,8 @@
 //! A `taskRef` contains the name of the Pipeline. Alternatively, a `taskSpec` contains the `spec`
 //! of a PipelineRun. The params of the task are passed to the new run.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
 use crate::run_tree::{DEPTH, child_depth};
@@ -28,11 +30,12 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) 
     });
     // Params and workspaces of the task take precedence over those in the embedded `spec`.
     for list in ["params", "workspaces"] {
-        let from_task = task[list].as_array().cloned().unwrap_or_default();
-        let names: Vec<Value> = from_task.iter().map(|it| it["name"].clone()).collect();
-        let embedded_values = spec.get(list).and_then(Value::as_array).cloned().unwrap_or_default();
-        let others = embedded_values.into_iter().filter(|it| !names.contains(&it["name"]));
-        let all: Vec<Value> = others.chain(from_task).collect();
+        let from_task = task[list].as_array().map_or(&[][..], Vec::as_slice);
+        let names: BTreeSet<Option<&str>> =
+            from_task.iter().map(|it| it["name"].as_str()).collect();
+        let embedded_values = spec.get(list).and_then(Value::as_array).into_iter().flatten();
+        let others = embedded_values.filter(|it| !names.contains(&it["name"].as_str()));
+        let all: Vec<Value> = others.chain(from_task).cloned().collect();
         if !all.is_empty() {
             spec.insert(list.to_owned(), Value::Array(all));
         }
@@ -60,6 +63,17 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Comparing each pair of params would take many minutes.
+    #[test]
+    fn long_lists_of_params_are_merged() {
+        let params = |from: u32| -> Vec<Value> {
+            (from..from + 100_000).map(|n| json!({"name": format!("p{n}")})).collect()
+        };
+        let spec = json!({"customSpec": {"spec": {"params": params(0)}}, "params": params(99_999)});
+        let run = pipeline_run(&json!({"spec": spec}), "n", "01J", 1);
+        assert_eq!(run["spec"]["params"].as_array().unwrap().len(), 199_999);
+    }
 
     #[test]
     fn the_pipeline_is_referenced_or_embedded() {

@@ -158,7 +158,8 @@ fn started_run(run: &PipelineRun, task: &PipelineTask) -> Option<PipelineRun> {
         _ => return None,
     };
     // The params of the PipelineTask override those in the embedded run.
-    spec.params.retain(|it| task.params.iter().all(|own| own.name != it.name));
+    let overridden: BTreeSet<&str> = task.params.iter().map(|it| it.name.as_str()).collect();
+    spec.params.retain(|it| !overridden.contains(it.name.as_str()));
     spec.params.extend(task.params.iter().cloned());
     let metadata =
         ObjectMeta { namespace: run.metadata.namespace.clone(), ..ObjectMeta::default() };

@@ -1,6 +1,6 @@
 //! Stores the verified origin of a new run, and reads that of an existing run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_engine::origin::{Starter, StarterKind};
 use tenon_engine::{Claim, RunId, Submission, VerifiedOrigin};
@@ -137,10 +137,10 @@ impl Handle {
 
     /// Returns the shared claims among `keys` that a main branch has reserved, each with the name of
     /// the repository.
-    pub async fn find_reserved_claims(&self, keys: Vec<String>) -> Vec<(String, String)> {
+    pub async fn find_reserved_claims(&self, keys: BTreeSet<String>) -> Vec<(String, String)> {
         let find = move |coordinator: &tenon_replica::Coordinator| {
             let claims = coordinator.replica().engine().shared_claims();
-            let named = claims.filter(|(key, _)| keys.iter().any(|wanted| wanted == key));
+            let named = claims.filter(|(key, _)| keys.contains(*key));
             let reserved =
                 named.filter_map(|(key, claim)| Some((key.to_owned(), claim.reserved_by.clone()?)));
             reserved.collect::<Vec<_>>()

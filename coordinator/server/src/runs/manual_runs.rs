@@ -1,5 +1,7 @@
 //! The origin of runs that clients submit, and warnings about what this origin does not allow.
 
+use std::collections::BTreeSet;
+
 use tenon_engine::origin::{REPOSITORY_LABEL, Starter, StarterKind};
 use tenon_engine::{Submission, VerifiedOrigin};
 use tenon_fault::codes;
@@ -31,7 +33,7 @@ impl Api {
                 "let the cluster start the repository's runs: tenon repos add URL",
             ));
         }
-        let claims: Vec<String> = submission.claims().map(|(_, key)| key).collect();
+        let claims: BTreeSet<String> = submission.claims().map(|(_, key)| key).collect();
         if claims.is_empty() {
             return warnings;
         }
