@@ -18,8 +18,9 @@ use crate::wait::{ContentCondition, WaitCondition, WaitOptions, is_expected_stat
 
 /// Maximum size of a response or a file, in bytes. The rest of the content is not checked.
 const MAX_CONTENT_SIZE: usize = 1 << 20;
-/// Timeout of the HTTP request with which a task checks a web server.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of the HTTP request with which a task checks a web server. It must end before the
+/// coordinator's call expires, or the result of the check is lost.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct WaitExecutor {
     hosts: AllowedHosts,
@@ -150,7 +151,9 @@ impl Executor for WaitExecutor {
             WaitCondition::Time(when) => {
                 let time = when.to_time(start);
                 next = time_until(time);
-                match next.is_zero() {
+                // The result must not depend on how late this check happens.
+                let is_in_time = wait.deadline(start).is_none_or(|deadline| time <= deadline);
+                match next.is_zero() && is_in_time {
                     true => CheckResult::Met(None),
                     false => CheckResult::NotMet(time.to_seconds_string()),
                 }

@@ -243,6 +243,22 @@ fn server(ready: Arc<AtomicBool>) -> String {
 }
 
 #[test]
+fn a_wait_fails_at_its_deadline_even_if_it_is_checked_late_or_the_server_is_silent() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    for spec in [
+        "until: '2020-01-02T00:00:00Z', deadline: '2020-01-01T00:00:00Z'".to_owned(),
+        format!("url: 'http://{}/', deadline: 1s", silent.local_addr().unwrap()),
+    ] {
+        let pipeline = format!(
+            "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  tasks:\n  \
+             - {{name: w, taskSpec: {{apiVersion: tenon.dev/v1, kind: Wait, spec: {{{spec}}}}}}}\n"
+        );
+        let output = Tenon::host().run(&pipeline, &["--timeout", "40s", "-o", "json"]).expect(5);
+        assert!(output.stdout.contains("the deadline has passed"), "{output:?}");
+    }
+}
+
+#[test]
 fn a_cluster_does_the_same_and_asks_only_hosts_that_are_allowed() {
     let ready = Arc::new(AtomicBool::new(false));
     let (allowed, other) = (server(ready.clone()), server(ready.clone()));
