@@ -11,6 +11,7 @@ use tenon_tekton::budget::{
     Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE,
 };
 
+use crate::origin::OriginClass;
 use crate::run::Run;
 use crate::{RunId, Submission, VerifiedOrigin};
 
@@ -19,11 +20,8 @@ const FREE_SIZE: usize = 512 << 10;
 /// The number of operations that a byte of growth adds to the work of a command.
 const OPERATIONS_PER_BYTE: usize = 8;
 
-/// Whether runs are for a main branch, and whether they are for a pull request. Each class has its
-/// own limits, so other runs cannot use up those of main branches.
-type Class = (bool, bool);
 /// The runs of one class in a namespace, or in the cluster for `None`.
-type Pool = (Option<String>, Class);
+type Pool = (Option<String>, OriginClass);
 
 /// The total size of runs in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -110,7 +108,7 @@ impl RunSizes {
 }
 
 fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
-    let class = (origin.is_main_branch, origin.pull_request.is_some());
+    let class = origin.class();
     [(Some(origin.namespace.clone()), class), (None, class)]
 }
 

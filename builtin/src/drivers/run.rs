@@ -39,13 +39,9 @@ pub struct ChildRunOutcome {
 
 /// Starts and cancels runs for `Run` tasks.
 pub trait ChildRunControl: Send + Sync + 'static {
-    /// Finds the PipelineRun with this name. The result must include all runs that were started
-    /// before the call.
-    fn find(
-        &self,
-        namespace: &str,
-        name: &str,
-    ) -> impl Future<Output = Result<Option<ChildRun>, Trouble>> + Send;
+    /// Finds the PipelineRun that a task has started. Its name is the key of the task. The result
+    /// must include all runs that were started before the call.
+    fn find(&self, task: &Task) -> impl Future<Output = Result<Option<ChildRun>, Trouble>> + Send;
 
     /// Starts a PipelineRun, or returns the existing run with the same name. The new run can refer
     /// to the Tasks and Pipelines in the documents of the `parent` run. The inner error means that
@@ -59,11 +55,7 @@ pub trait ChildRunControl: Send + Sync + 'static {
 
     /// Returns the oldest known ancestor of a run, or the run itself. Its descendants share one
     /// limit. A process that has started all of them itself does not need to look further.
-    fn root_of(
-        &self,
-        _namespace: &str,
-        run: &str,
-    ) -> impl Future<Output = Result<String, Trouble>> + Send {
+    fn root_of(&self, run: &str) -> impl Future<Output = Result<String, Trouble>> + Send {
         std::future::ready(Ok(run.to_owned()))
     }
 
@@ -78,14 +70,14 @@ pub(super) struct RunExecutor<R> {
 
 impl<R: ChildRunControl> Executor for RunExecutor<R> {
     async fn start(&self, task: &Task) -> Outcome {
-        let child = match self.runs.find(task.namespace(), &task.key).await? {
+        let child = match self.runs.find(task).await? {
             Some(child) => child,
             None if task.has_begun => {
                 let message = "the started run was removed from the history";
                 return Ok(Answer::failed(message).reason("RunRemoved"));
             }
             None => {
-                let root = self.runs.root_of(task.namespace(), &task.run_id).await?;
+                let root = self.runs.root_of(&task.run_id).await?;
                 let reservation = match self.trees.reserve(&root, child_depth(&task.object)) {
                     Ok(reservation) => reservation,
                     Err(limit) => {
@@ -120,7 +112,7 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
     }
 
     async fn kill(&self, task: &Task, reason: &str) -> Result<Ended, Trouble> {
-        let Some(child) = self.runs.find(task.namespace(), &task.key).await? else {
+        let Some(child) = self.runs.find(task).await? else {
             return Ok(Ended::Gone);
         };
         if child.end.is_some() {

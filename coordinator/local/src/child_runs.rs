@@ -10,7 +10,7 @@ use tenon_common::children;
 use tenon_engine::command::CancelMode;
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
-use tenon_executor::Trouble;
+use tenon_executor::{Task, Trouble};
 use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunMaterials};
 use tenon_replica::wall_clock::now;
 use tokio::sync::oneshot;
@@ -61,9 +61,9 @@ pub(crate) struct LocalRuns {
 }
 
 impl ChildRunControl for LocalRuns {
-    async fn find(&self, _: &str, name: &str) -> Result<Option<ChildRun>, Trouble> {
+    async fn find(&self, task: &Task) -> Result<Option<ChildRun>, Trouble> {
         let mut state = self.child_runs.state();
-        let Some(started) = state.children.get_mut(name) else { return Ok(None) };
+        let Some(started) = state.children.get_mut(&task.key) else { return Ok(None) };
         if started.end.is_none() {
             started.end = match started.finished.try_recv() {
                 Ok(finished) => {

@@ -7,8 +7,9 @@ use tenon_builtin::drivers::{ChildRun, ChildRunControl, ExecutorPermissions, exe
 use tenon_common::children;
 use tenon_common::executor_link::{ExecutorLink, converse};
 use tenon_engine::command::CancelMode;
+use tenon_engine::origin::RunPool;
 use tenon_engine::{RunId, VerifiedOrigin};
-use tenon_executor::Trouble;
+use tenon_executor::{Task, Trouble};
 use tenon_fault::{Fault, codes};
 use tenon_intake::{PreparedRun, RequestOrigin};
 use tenon_replica::command::{Cancel, IdempotencyKey};
@@ -30,12 +31,12 @@ const IDEMPOTENCY_REQUEST: &str = "started by a task";
 
 /// Starts child runs on behalf of tasks, and reports their status.
 ///
-/// Starting a run, or reading its outcome, can need the memory of a whole budget. Each namespace
-/// therefore does only one of each at a time.
+/// Starting a large run, or reading its outcome, can need more than 100 MiB. Each pool of runs
+/// therefore has only one slot for starting runs, and one for reading them.
 struct NodeRuns {
     handle: Handle,
-    start_slots: NamespaceSlots,
-    read_slots: NamespaceSlots,
+    start_slots: NamespaceSlots<RunPool>,
+    read_slots: NamespaceSlots<RunPool>,
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
@@ -105,23 +106,30 @@ impl Handle {
 }
 
 impl NodeRuns {
-    /// Runs a function that reads stored runs of a namespace, as soon as the namespace has a slot.
+    async fn pool_of(&self, run: RunId) -> Result<RunPool, Trouble> {
+        let pool = self.handle.query(move |it| it.replica().engine().pool_of(run)).await;
+        pool.flatten().ok_or_else(|| Trouble::new(format!("run {run} is not active")))
+    }
+
+    /// Runs a function that reads stored runs for a task of the run `parent`, as soon as the pool of
+    /// that run has a slot.
     async fn read<T: Send + 'static>(
         &self,
-        namespace: &str,
+        parent: RunId,
         read: impl FnOnce(&Handle) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Trouble> {
-        let slot = self.read_slots.acquire(namespace).await.map_err(to_trouble)?;
+        let pool = self.pool_of(parent).await?;
+        let slot = self.read_slots.acquire(&pool).await.map_err(to_trouble)?;
         let handle = self.handle.clone();
         slot.run(blocking(move || read(&handle))).await.map_err(to_trouble)
     }
 }
 
 impl ChildRunControl for NodeRuns {
-    async fn find(&self, namespace: &str, name: &str) -> Result<Option<ChildRun>, Trouble> {
+    async fn find(&self, task: &Task) -> Result<Option<ChildRun>, Trouble> {
         self.handle.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_trouble)?;
-        let key = ObjectKey::new("PipelineRun", namespace, name);
-        self.read(namespace, move |handle| match handle.find_started_run(&key)? {
+        let key = ObjectKey::new("PipelineRun", task.namespace(), &task.key);
+        self.read(task.run_id.parse()?, move |handle| match handle.find_started_run(&key)? {
             Some(run) => handle.read_child_run(run),
             None => Ok(None),
         })
@@ -138,7 +146,6 @@ impl ChildRunControl for NodeRuns {
         let name = run["metadata"]["name"].as_str().unwrap_or_default();
         let key =
             IdempotencyKey { key: idempotency_key(name), request: IDEMPOTENCY_REQUEST.to_owned() };
-        let namespace = run["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
         let handle = self.handle.clone();
         let prepare = move || -> Result<Result<(PreparedRun, VerifiedOrigin), String>, Fault> {
             let (submission, materials, record) = handle.submission(parent)?;
@@ -156,7 +163,8 @@ impl ChildRunControl for NodeRuns {
         // has failed.
         let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
         let deadline = Instant::now() + within;
-        let slot = timeout_at(deadline, self.start_slots.acquire(&namespace)).await;
+        let pool = self.pool_of(parent).await?;
+        let slot = timeout_at(deadline, self.start_slots.acquire(&pool)).await;
         let slot = slot.map_err(|_| Trouble::new("other nested runs are being started"))?;
         let slot = slot.map_err(to_trouble)?;
         let (prepared, origin) = match slot.run(blocking(prepare)).await.map_err(to_trouble)? {
@@ -178,9 +186,9 @@ impl ChildRunControl for NodeRuns {
         }
     }
 
-    async fn root_of(&self, namespace: &str, run: &str) -> Result<String, Trouble> {
+    async fn root_of(&self, run: &str) -> Result<String, Trouble> {
         let run = run.parse()?;
-        let root = self.read(namespace, move |handle| handle.find_root_run(run)).await?;
+        let root = self.read(run, move |handle| handle.find_root_run(run)).await?;
         Ok(root.to_string())
     }
 

@@ -14,12 +14,13 @@ const NAMESPACE_SLOTS: usize = 4;
 /// The number of namespaces that can use all their slots at the same time.
 const BUSY_NAMESPACES: usize = 4;
 
-/// A pool of slots. Each piece of work, such as fetching a repository, needs one slot.
-pub struct NamespaceSlots {
+/// A set of slots. Each piece of work, such as fetching a repository, needs one slot. `K` is
+/// the name of a namespace, or identifies a part of one that has its own slots.
+pub struct NamespaceSlots<K = String> {
     total: Arc<Semaphore>,
     per_namespace: usize,
     /// The slots of the namespaces that use a slot or wait for one.
-    namespaces: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    namespaces: Mutex<BTreeMap<K, Arc<Semaphore>>>,
 }
 
 /// An occupied slot. Dropping this value frees it.
@@ -40,14 +41,17 @@ impl Default for NamespaceSlots {
     }
 }
 
-impl NamespaceSlots {
-    pub fn new(per_namespace: usize) -> NamespaceSlots {
+impl<K: Ord> NamespaceSlots<K> {
+    pub fn new(per_namespace: usize) -> NamespaceSlots<K> {
         let total = Arc::new(Semaphore::new(per_namespace * BUSY_NAMESPACES));
         NamespaceSlots { total, per_namespace, namespaces: Mutex::default() }
     }
 
     /// Waits until a slot is free for a namespace.
-    pub async fn acquire(&self, namespace: &str) -> Result<NamespaceSlot> {
+    pub async fn acquire(
+        &self,
+        namespace: &(impl ToOwned<Owned = K> + ?Sized),
+    ) -> Result<NamespaceSlot> {
         // The namespace's permit comes first, so that one namespace cannot fill the shared queue.
         let own = self.slots_of(namespace).acquire_owned().await.map_err(Fault::internal)?;
         let shared = Arc::clone(&self.total).acquire_owned().await.map_err(Fault::internal)?;
@@ -55,11 +59,11 @@ impl NamespaceSlots {
     }
 
     /// Returns whether a namespace would have to wait for a slot.
-    pub fn is_full(&self, namespace: &str) -> bool {
+    pub fn is_full(&self, namespace: &(impl ToOwned<Owned = K> + ?Sized)) -> bool {
         self.total.available_permits() == 0 || self.slots_of(namespace).available_permits() == 0
     }
 
-    fn slots_of(&self, namespace: &str) -> Arc<Semaphore> {
+    fn slots_of(&self, namespace: &(impl ToOwned<Owned = K> + ?Sized)) -> Arc<Semaphore> {
         let mut namespaces = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
         namespaces.retain(|_, slots| Arc::strong_count(slots) > 1);
         let create = || Arc::new(Semaphore::new(self.per_namespace));

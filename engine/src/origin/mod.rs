@@ -4,6 +4,7 @@
 //! set or change it. [`rights`] defines what a run may do to others (invariant 15).
 
 mod labels;
+mod pool;
 mod rights;
 
 use schemars::JsonSchema;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::RunId;
 
 pub use labels::{MAIN_BRANCH_LABEL, REPOSITORY_LABEL};
+pub use pool::{OriginClass, RunPool};
 pub(crate) use rights::ClaimAccess;
 
 pub(crate) const BRANCH_PREFIX: &str = "refs/heads/";

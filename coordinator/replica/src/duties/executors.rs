@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_backoff::Backoff;
 use tenon_engine::custom::{CustomKind, ExecutorCall, ExecutorStep};
+use tenon_engine::origin::RunPool;
 use tenon_engine::{AttemptId, RunId, Time};
 use tenon_proto::control::v1::Executor;
 use tenon_proto::executor::v1::Hello;
@@ -146,7 +147,7 @@ impl Executors {
     }
 
     /// Adds the session of an executor. If this replaces an older session of the same executor,
-    /// returns the older one.
+    /// returns the ID of that session.
     pub(crate) fn attach(
         &mut self,
         id: SessionId,
@@ -195,7 +196,7 @@ impl Executors {
     pub(crate) fn set_work(
         &mut self,
         run: RunId,
-        namespace: &str,
+        pool: &RunPool,
         work: Vec<CustomTaskWork>,
         now: u64,
     ) {
@@ -207,7 +208,7 @@ impl Executors {
         for CustomTaskWork { attempt, kind, next, decisions } in work {
             let is_given = next != ExecutorStep::Give;
             let task = self.tasks.entry(attempt.clone()).or_insert_with(|| CustomTask {
-                group: TaskGroup { namespace: namespace.to_owned(), kind },
+                group: TaskGroup { pool: pool.clone(), kind },
                 next,
                 scheduled_at: None,
                 queue_position: None,
@@ -247,7 +248,7 @@ impl Executors {
         let call = task.call.take()?;
         if let Some(session) = self.sessions.get_mut(&call.session) {
             session.calls.remove(&call.id);
-            session.free_place(&task.group.namespace);
+            session.free_place(&task.group.pool);
         }
         Some(call)
     }
@@ -257,7 +258,7 @@ impl Executors {
     fn take_assignment(&mut self, attempt: &AttemptId) -> Option<(SessionId, u64)> {
         let task = self.tasks.get_mut(attempt)?;
         let (session, time) = task.assignment.take()?;
-        self.sessions.get_mut(&session)?.free_place(&task.group.namespace);
+        self.sessions.get_mut(&session)?.free_place(&task.group.pool);
         Some((session, time))
     }
 
@@ -269,7 +270,7 @@ impl Executors {
         self.schedule.insert((at, attempt.clone()));
     }
 
-    /// Ends an attempt's wait for a time, for a place or for an executor.
+    /// Removes an attempt from the schedule, the queue and `without_executor`.
     fn unschedule(&mut self, attempt: &AttemptId) {
         let Some(task) = self.tasks.get_mut(attempt) else { return };
         self.without_executor.remove(attempt);
@@ -303,15 +304,17 @@ impl Executors {
         actions
     }
 
-    /// Returns the waiting group that gets the next free place. Namespaces that occupy the fewest
-    /// places come first, so that one namespace cannot keep an executor busy alone.
+    /// Returns the waiting group that gets the next free place. The pool with the fewest places at
+    /// the group's executors comes first, so that one pool cannot keep an executor busy alone.
     fn next_group(&self) -> Option<&TaskGroup> {
-        let sessions = || self.sessions.values();
-        let used_by = |namespace| sessions().map(|it| it.used_by(namespace)).sum::<u32>();
+        let used_places = |group: &TaskGroup| -> u32 {
+            let executors = self.sessions.values().filter(|session| session.runs(group));
+            executors.map(|session| session.used_by(&group.pool)).sum()
+        };
         self.queue
             .groups()
-            .filter(|(group, _)| sessions().any(|session| session.has_place_for(group)))
-            .min_by_key(|(group, last_turn)| (used_by(&group.namespace), *last_turn))
+            .filter(|(group, _)| self.sessions.values().any(|it| it.has_place_for(group)))
+            .min_by_key(|(group, last_turn)| (used_places(group), *last_turn))
             .map(|(group, _)| group)
     }
 
@@ -363,7 +366,7 @@ impl Executors {
         match task.next {
             ExecutorStep::Give | ExecutorStep::Ask(ExecutorCall::Start) => {
                 let session = self.sessions.get_mut(&id)?;
-                session.occupy_place(&task.group.namespace);
+                session.occupy_place(&task.group.pool);
                 task.assignment = Some((id, now));
                 task.proposed = Some(PendingProposal { asked: None, after: 0 });
                 Some(ExecutorAction::Assign(attempt.clone(), session.name.clone()))
@@ -418,7 +421,7 @@ impl Executors {
         task.sent_decisions = task.decisions;
         let executor = self.sessions.get_mut(&session)?;
         executor.calls.insert(id, attempt.clone());
-        executor.occupy_place(&task.group.namespace);
+        executor.occupy_place(&task.group.pool);
         self.schedule(attempt, until);
         Some(ExecutorAction::Call { session, call: id, attempt: attempt.clone(), verb })
     }

@@ -25,6 +25,7 @@ use sha2::{Digest, Sha256};
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::{Decision, ExecutorResponse};
+use tenon_engine::origin::RunPool;
 use tenon_engine::plan::{Packing, Scheduler, WaitingAttempt};
 use tenon_engine::report::Outcome;
 use tenon_engine::work::Work;
@@ -177,7 +178,7 @@ impl LeaderDuties {
         self.without_grace_period.remove(&run);
         self.set_waiting(run, Vec::new());
         self.board.release_quota(run);
-        self.executors.set_work(run, "", Vec::new(), 0);
+        self.executors.set_work(run, &RunPool::default(), Vec::new(), 0);
         self.plan_due = true;
         for agent in self.informed_agents.remove(&run).into_iter().flatten() {
             if let Some(session) = self.sessions.get_mut(&agent) {
@@ -328,8 +329,7 @@ impl LeaderDuties {
         self.plan_due = true;
         self.apply_quota(engine, run, &mut waiting);
         self.set_waiting(run, waiting);
-        let (namespace, _) = engine.name_of(run).unwrap_or_default();
-        self.executors.set_work(run, namespace, custom, steady);
+        self.executors.set_work(run, &engine.pool_of(run).unwrap_or_default(), custom, steady);
     }
 
     /// Tells an agent to stop an attempt, unless the agent is not connected or was already told.

@@ -1,18 +1,19 @@
 //! The order in which custom tasks get a place at an executor.
 //!
-//! Tasks of the same namespace and kind form a group, because the same executors can run them.
+//! Tasks of the same kind in a pool of runs form a group. The same executors can run all of them.
 //! Groups take turns, and so do the runs in a group. The tasks of a run keep their order of arrival.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use tenon_engine::custom::CustomKind;
+use tenon_engine::origin::RunPool;
 use tenon_engine::{AttemptId, RunId};
 
-/// The properties of a custom task that determine which executors can run it.
+/// The properties of a custom task that determine its executors and its share of them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TaskGroup {
-    pub(super) namespace: String,
+    pub(super) pool: RunPool,
     pub(super) kind: CustomKind,
 }
 
@@ -56,8 +57,7 @@ impl CallQueue {
         }
     }
 
-    /// Returns the groups that have attempts, each with a number. The group with the lowest number
-    /// has waited longest for its turn.
+    /// Returns the groups that have attempts, each with the sequence number of its last turn.
     pub(super) fn groups(&self) -> impl Iterator<Item = (&TaskGroup, u64)> {
         self.groups.iter().map(|(group, queue)| (group, queue.last_turn))
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_engine::custom::CustomKind;
+use tenon_engine::origin::RunPool;
 use tenon_engine::{AttemptId, Time};
 use tenon_proto::control::v1::{Executor, ExecutorKind};
 use tenon_proto::executor::v1::Hello;
@@ -15,9 +16,9 @@ use super::queue::TaskGroup;
 
 /// Maximum number of parallel calls to an executor that does not specify its own limit.
 const DEFAULT_PARALLEL_CALLS: u32 = 16;
-/// Maximum number of parallel calls for the built-in tasks of one namespace. Users can make these
-/// calls slow, so one namespace must not occupy the whole executor.
-const MAX_BUILTIN_CALLS_PER_NAMESPACE: u32 = 32;
+/// Maximum number of parallel calls for the built-in tasks of one pool of runs. Users can make these
+/// calls slow, so one pool must not occupy the whole executor.
+const MAX_BUILTIN_CALLS_PER_POOL: u32 = 32;
 
 pub(super) struct ExecutorSession {
     pub(super) name: String,
@@ -30,7 +31,7 @@ pub(super) struct ExecutorSession {
     namespaces: BTreeSet<String>,
     since: Time,
     used_places: u32,
-    used_places_by_namespace: BTreeMap<String, u32>,
+    used_places_by_pool: BTreeMap<RunPool, u32>,
 }
 
 impl ExecutorSession {
@@ -48,13 +49,14 @@ impl ExecutorSession {
             namespaces,
             since,
             used_places: 0,
-            used_places_by_namespace: BTreeMap::new(),
+            used_places_by_pool: BTreeMap::new(),
         }
     }
 
     /// Returns whether the executor supports these tasks, and may receive them.
     pub(super) fn runs(&self, group: &TaskGroup) -> bool {
-        let is_allowed = self.namespaces.is_empty() || self.namespaces.contains(&group.namespace);
+        let is_allowed =
+            self.namespaces.is_empty() || self.namespaces.contains(&group.pool.namespace);
         is_allowed && self.kinds.contains(&group.kind)
     }
 
@@ -63,29 +65,29 @@ impl ExecutorSession {
         let is_builtin = group.kind.api_version == TENON_API_VERSION;
         self.used_places < self.parallel
             && self.runs(group)
-            && (!is_builtin || self.used_by(&group.namespace) < MAX_BUILTIN_CALLS_PER_NAMESPACE)
+            && (!is_builtin || self.used_by(&group.pool) < MAX_BUILTIN_CALLS_PER_POOL)
     }
 
     pub(super) fn used_places(&self) -> u32 {
         self.used_places
     }
 
-    /// Returns the number of places that the tasks of a namespace occupy.
-    pub(super) fn used_by(&self, namespace: &str) -> u32 {
-        self.used_places_by_namespace.get(namespace).copied().unwrap_or(0)
+    /// Returns the number of places that the tasks of a pool occupy.
+    pub(super) fn used_by(&self, pool: &RunPool) -> u32 {
+        self.used_places_by_pool.get(pool).copied().unwrap_or(0)
     }
 
-    pub(super) fn occupy_place(&mut self, namespace: &str) {
+    pub(super) fn occupy_place(&mut self, pool: &RunPool) {
         self.used_places += 1;
-        *self.used_places_by_namespace.entry(namespace.to_owned()).or_default() += 1;
+        *self.used_places_by_pool.entry(pool.clone()).or_default() += 1;
     }
 
-    pub(super) fn free_place(&mut self, namespace: &str) {
-        let Some(used) = self.used_places_by_namespace.get_mut(namespace) else { return };
+    pub(super) fn free_place(&mut self, pool: &RunPool) {
+        let Some(used) = self.used_places_by_pool.get_mut(pool) else { return };
         self.used_places -= 1;
         *used -= 1;
         if *used == 0 {
-            self.used_places_by_namespace.remove(namespace);
+            self.used_places_by_pool.remove(pool);
         }
     }
 

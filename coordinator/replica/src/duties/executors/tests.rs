@@ -14,9 +14,13 @@ fn kind() -> CustomKind {
     CustomKind { api_version: "example.dev/v1".to_owned(), kind: "Wait".to_owned() }
 }
 
+fn pool(namespace: &str) -> RunPool {
+    RunPool { namespace: namespace.to_owned(), ..RunPool::default() }
+}
+
 fn set_next(executors: &mut Executors, next: ExecutorStep, now: u64) {
     let to_do = CustomTaskWork { attempt: attempt(1), kind: kind(), next, decisions: 0 };
-    executors.set_work(RUN, "default", vec![to_do], now);
+    executors.set_work(RUN, &pool("default"), vec![to_do], now);
 }
 
 fn attach(executors: &mut Executors, id: SessionId, name: &str, now: u64) -> Option<SessionId> {
@@ -69,11 +73,11 @@ fn a_namespace_with_many_tasks_does_not_keep_others_from_an_executor() {
     attach(&mut executors, 1, "e", 0);
     let next = ExecutorStep::Ask(ExecutorCall::Finalize);
     let work = |attempt| CustomTaskWork { attempt, kind: kind(), next, decisions: 0 };
-    executors.set_work(RUN, "busy", (0..100).map(attempt).map(work).collect(), 0);
+    executors.set_work(RUN, &pool("busy"), (0..100).map(attempt).map(work).collect(), 0);
     assert_eq!(take_due(&mut executors, 60_000).len(), 16);
 
     let later = AttemptId { run: RunId(ulid::Ulid(8)), ..attempt(1) };
-    executors.set_work(later.run, "other", vec![work(later.clone())], 60_001);
+    executors.set_work(later.run, &pool("other"), vec![work(later.clone())], 60_001);
     assert!(take_due(&mut executors, 60_001).is_empty());
     executors.finish_call(1, 1).unwrap();
     let actions = executors.take_due_actions(60_002);
@@ -81,7 +85,7 @@ fn a_namespace_with_many_tasks_does_not_keep_others_from_an_executor() {
 }
 
 /// Sets the same next step for `count` attempts of a run. Their kind suits the first executor.
-fn set_many(executors: &mut Executors, run: u128, namespace: &str, count: u32, next: ExecutorStep) {
+fn set_many(executors: &mut Executors, run: u128, pool: &RunPool, count: u32, next: ExecutorStep) {
     let run = RunId(ulid::Ulid(run));
     let supported = executors.list().remove(0).kinds.remove(0);
     let kind = CustomKind { api_version: supported.api_version, kind: supported.kind };
@@ -91,7 +95,7 @@ fn set_many(executors: &mut Executors, run: u128, namespace: &str, count: u32, n
         next,
         decisions: 0,
     });
-    executors.set_work(run, namespace, work.collect(), 0);
+    executors.set_work(run, pool, work.collect(), 0);
 }
 
 #[test]
@@ -99,34 +103,66 @@ fn tasks_that_start_together_respect_the_limit_of_their_executor() {
     let mut executors = Executors::default();
     executors.start(0, true);
     attach(&mut executors, 1, "e", 0);
-    set_many(&mut executors, 7, "busy", 100, ExecutorStep::Give);
+    set_many(&mut executors, 7, &pool("busy"), 100, ExecutorStep::Give);
     assert_eq!(take_due(&mut executors, 0), ["give e"; 16]);
 
     executors.finish_proposal(&attempt(0), false, 1);
     assert_eq!(take_due(&mut executors, 1), ["give e"], "a dropped assignment frees its place");
 
-    set_many(&mut executors, 8, "busy", 100, ExecutorStep::Give);
-    set_many(&mut executors, 7, "busy", 0, ExecutorStep::Give);
+    set_many(&mut executors, 8, &pool("busy"), 100, ExecutorStep::Give);
+    set_many(&mut executors, 7, &pool("busy"), 0, ExecutorStep::Give);
     assert_eq!(executors.next_action(), Some(0));
     assert_eq!(take_due(&mut executors, 2), ["give e"; 16], "removed tasks free their places");
     assert_eq!(executors.next_action(), None);
 }
 
 #[test]
-fn one_namespace_can_use_only_a_part_of_the_built_in_executor() {
+fn one_pool_can_use_only_a_part_of_the_built_in_executor() {
     let mut executors = Executors::default();
     executors.start(0, true);
     let kinds = vec![Kind { api_version: "tenon.dev/v1".to_owned(), kind: "Run".to_owned() }];
     let hello = Hello { name: "tenon".to_owned(), kinds, parallel: 256, ..Hello::default() };
     executors.attach(1, hello, BTreeSet::new(), (0, Time(0)));
     let next = ExecutorStep::Ask(ExecutorCall::Check);
-    set_many(&mut executors, 7, "busy", 600, next);
+    set_many(&mut executors, 7, &pool("busy"), 600, next);
     assert_eq!(take_due(&mut executors, 0).len(), 32);
 
-    set_many(&mut executors, 8, "other", 3, next);
+    set_many(&mut executors, 8, &pool("other"), 3, next);
     assert_eq!(take_due(&mut executors, 1).len(), 3);
     executors.finish_call(1, 1).unwrap();
     assert_eq!(take_due(&mut executors, 2).len(), 1);
+
+    let mut of_main_branches = pool("busy");
+    of_main_branches.class.is_main_branch = true;
+    set_many(&mut executors, 9, &of_main_branches, 5, next);
+    assert_eq!(take_due(&mut executors, 3).len(), 5);
+}
+
+#[test]
+fn calls_to_one_executor_do_not_count_against_a_namespace_at_another() {
+    let mut executors = Executors::default();
+    executors.start(0, true);
+    attach(&mut executors, 1, "e", 0);
+    let next = ExecutorStep::Ask(ExecutorCall::Check);
+    set_many(&mut executors, 7, &pool("busy"), 100, next);
+    assert_eq!(take_due(&mut executors, 0).len(), 16);
+
+    let kind = CustomKind { kind: "Other".to_owned(), ..kind() };
+    let kinds = vec![Kind { api_version: kind.api_version.clone(), kind: kind.kind.clone() }];
+    let hello = Hello { name: "other".to_owned(), kinds, ..Hello::default() };
+    executors.attach(2, hello, BTreeSet::new(), (0, Time(0)));
+    let run = RunId(ulid::Ulid(8));
+    let work = |number| {
+        let attempt = AttemptId { run, ..attempt(number) };
+        CustomTaskWork { attempt, kind: kind.clone(), next, decisions: 0 }
+    };
+    executors.set_work(run, &pool("web"), (0..16).map(work).collect(), 0);
+    set_many(&mut executors, 9, &pool("web"), 1, next);
+    assert_eq!(take_due(&mut executors, 0).len(), 16);
+
+    executors.finish_call(1, 1).unwrap();
+    let actions = executors.take_due_actions(1);
+    assert!(matches!(&actions[..], [ExecutorAction::Call { attempt, .. }] if attempt.run.0.0 == 9));
 }
 
 #[test]
@@ -135,10 +171,10 @@ fn the_runs_of_a_namespace_take_turns() {
     executors.start(0, true);
     attach(&mut executors, 1, "e", 0);
     let next = ExecutorStep::Ask(ExecutorCall::Check);
-    set_many(&mut executors, 7, "web", 100, next);
+    set_many(&mut executors, 7, &pool("web"), 100, next);
     assert_eq!(take_due(&mut executors, 0).len(), 16);
 
-    set_many(&mut executors, 8, "web", 100, next);
+    set_many(&mut executors, 8, &pool("web"), 100, next);
     let runs = [1, 2, 3, 4].map(|call| {
         executors.finish_call(1, call).unwrap();
         match &executors.take_due_actions(1)[..] {
@@ -154,7 +190,7 @@ fn queued_tasks_are_reported_when_their_executor_leaves() {
     let mut executors = Executors::default();
     executors.start(0, true);
     attach(&mut executors, 1, "e", 0);
-    set_many(&mut executors, 7, "web", 20, ExecutorStep::Give);
+    set_many(&mut executors, 7, &pool("web"), 20, ExecutorStep::Give);
     assert_eq!(take_due(&mut executors, 0).len(), 16);
     executors.detach(1, 1);
     assert_eq!(take_due(&mut executors, WAIT_EVENT_DELAY_MS), ["wait"; 4]);
@@ -221,6 +257,6 @@ fn a_task_without_an_executor_is_reported_once_and_starts_later() {
     attach(&mut executors, 1, "e", 60_000);
     assert_eq!(take_due(&mut executors, 60_000), ["give e"]);
     assert_eq!(attach(&mut executors, 2, "e", 60_000), Some(1), "it has dialled in again");
-    executors.set_work(RUN, "", Vec::new(), 60_000);
+    executors.set_work(RUN, &pool(""), Vec::new(), 60_000);
     assert_eq!(executors.next_action(), None);
 }

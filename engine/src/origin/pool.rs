@@ -1,0 +1,36 @@
+//! The runs that share a limit.
+
+use super::VerifiedOrigin;
+use crate::{Engine, RunId};
+
+/// Separates main branches, pull requests and other runs. Each class has its own limits, so other
+/// runs cannot use up those of main branches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OriginClass {
+    pub is_main_branch: bool,
+    pub is_pull_request: bool,
+}
+
+/// The runs of one class in a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunPool {
+    pub namespace: String,
+    pub class: OriginClass,
+}
+
+impl VerifiedOrigin {
+    pub(crate) fn class(&self) -> OriginClass {
+        let is_pull_request = self.pull_request.is_some();
+        OriginClass { is_main_branch: self.is_main_branch, is_pull_request }
+    }
+}
+
+impl Engine {
+    /// Returns the pool of a run, or `None` if the engine does not have this run.
+    pub fn pool_of(&self, run: RunId) -> Option<RunPool> {
+        let (namespace, _) = self.name_of(run)?;
+        let origin = self.runs.get(&run)?.materials.origin.as_deref();
+        let class = origin.map(VerifiedOrigin::class).unwrap_or_default();
+        Some(RunPool { namespace: namespace.to_owned(), class })
+    }
+}
