@@ -20,9 +20,6 @@ use crate::wait::WaitOptions;
 const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
 /// The check skips the remaining tasks after it has found this many errors.
 const MAX_ERRORS: usize = 1_000;
-/// The number of copies that are needed to validate an embedded spec: JSON, text, syntax tree and
-/// typed object.
-const SPEC_COPIES: usize = 4;
 
 /// Returns the errors and warnings about all built-in tasks of the documents. The specs that `Run`
 /// tasks embed are charged to `budget`. They are skipped if it is already exceeded.
@@ -193,8 +190,7 @@ fn check_run_task(
     if budget.is_exceeded() {
         return;
     }
-    // A spec can contain further `Run` tasks, whose specs are then copied again.
-    if let Err(exceeded) = budget.charge_copies(spec, SPEC_COPIES) {
+    if let Err(exceeded) = budget.charge_embedded_run(spec) {
         let error = FieldError::new("", exceeded.to_string())
             .help("refer to a Pipeline by name, instead of embedding it");
         let code = tenon_tekton::codes::TOO_LARGE_EXPANSION;

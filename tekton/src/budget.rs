@@ -207,6 +207,12 @@ impl Budget {
         self.charge_copies(value, 1)
     }
 
+    /// Charges the decoding of the untyped `spec` of a `Run` task. It can need four copies: JSON,
+    /// text, syntax tree and typed object. A nested spec must be charged again at its own level.
+    pub fn charge_embedded_run(&self, spec: &serde_json::Value) -> Result<(), Exceeded> {
+        self.charge_copies(spec, 4)
+    }
+
     /// Charges the operations to process a value, and returns its size in bytes.
     pub fn charge_reading(&self, value: &impl Serialize) -> Result<usize, Exceeded> {
         self.check()?;

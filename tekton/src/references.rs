@@ -8,6 +8,7 @@ mod params;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
+use crate::budget::Budget;
 use crate::codes;
 use crate::load::{
     Bundle, Diagnostic, Document, Node, PIPELINES_AS_CODE_PREFIX, Severity, Source, Span, Value,
@@ -35,10 +36,12 @@ struct Reference<'o> {
 /// Returns all references to Tasks, Pipelines and StepActions in an object. References to custom
 /// tasks are omitted, unless the custom task runs a Pipeline.
 fn find_references(object: &Object) -> Vec<Reference<'_>> {
-    let mut found = Vec::new();
+    let (mut found, budget) = (Vec::new(), &Budget::new());
     match object {
         Object::Task(task) => add_step_references(&task.spec.steps, "spec", &mut found),
-        Object::Pipeline(pipeline) => add_pipeline_references(&pipeline.spec, "spec", &mut found),
+        Object::Pipeline(pipeline) => {
+            add_pipeline_references(&pipeline.spec, "spec", budget, &mut found);
+        }
         Object::TaskRun(run) => {
             found.extend(run.spec.task_ref.as_ref().map(|it| task_reference(it, "spec")));
             if let Some(spec) = &run.spec.task_spec {
@@ -48,7 +51,7 @@ fn find_references(object: &Object) -> Vec<Reference<'_>> {
         Object::PipelineRun(run) => {
             found.extend(run.spec.pipeline_ref.as_ref().map(|it| pipeline_reference(it, "spec")));
             if let Some(spec) = &run.spec.pipeline_spec {
-                add_pipeline_references(spec, "spec.pipelineSpec", &mut found);
+                add_pipeline_references(spec, "spec.pipelineSpec", budget, &mut found);
             }
         }
         _ => {}
@@ -56,15 +59,25 @@ fn find_references(object: &Object) -> Vec<Reference<'_>> {
     found
 }
 
-fn add_pipeline_references<'o>(spec: &'o PipelineSpec, path: &str, found: &mut Vec<Reference<'o>>) {
+fn add_pipeline_references<'o>(
+    spec: &'o PipelineSpec,
+    path: &str,
+    budget: &Budget,
+    found: &mut Vec<Reference<'o>>,
+) {
     for (field, tasks) in [("tasks", &spec.tasks), ("finally", &spec.finally)] {
         for (index, task) in tasks.iter().enumerate() {
-            add_task_references(task, &format!("{path}.{field}[{index}]"), found);
+            add_task_references(task, &format!("{path}.{field}[{index}]"), budget, found);
         }
     }
 }
 
-fn add_task_references<'o>(task: &'o PipelineTask, path: &str, found: &mut Vec<Reference<'o>>) {
+fn add_task_references<'o>(
+    task: &'o PipelineTask,
+    path: &str,
+    budget: &Budget,
+    found: &mut Vec<Reference<'o>>,
+) {
     let is_regular = |it: &&TaskRef| it.api_version.is_empty() && matches!(&*it.kind, "" | "Task");
     found.extend(task.task_ref.as_ref().filter(is_regular).map(|it| task_reference(it, path)));
     found.extend(task.pipeline_ref.as_ref().map(|it| pipeline_reference(it, path)));
@@ -74,22 +87,30 @@ fn add_task_references<'o>(task: &'o PipelineTask, path: &str, found: &mut Vec<R
     if let Some(embedded) = &task.task_spec {
         add_step_references(&embedded.task_spec.steps, &format!("{path}.taskSpec"), found);
         if is_run(&embedded.api_version, &embedded.kind) {
-            add_run_references(embedded, &format!("{path}.taskSpec.spec"), found);
+            add_run_references(embedded, &format!("{path}.taskSpec.spec"), budget, found);
         }
     }
     if let Some(spec) = &task.pipeline_spec {
-        add_pipeline_references(spec, &format!("{path}.pipelineSpec"), found);
+        add_pipeline_references(spec, &format!("{path}.pipelineSpec"), budget, found);
     }
 }
 
 /// Adds the references in a custom task that starts a PipelineRun. Its `spec` is untyped JSON, so
-/// it is parsed here.
-fn add_run_references(task: &EmbeddedTask, path: &str, found: &mut Vec<Reference<'_>>) {
+/// it is parsed here. A spec that exceeds the budget is skipped, because validation refuses it.
+fn add_run_references(
+    task: &EmbeddedTask,
+    path: &str,
+    budget: &Budget,
+    found: &mut Vec<Reference<'_>>,
+) {
+    if budget.charge_embedded_run(&task.spec).is_err() {
+        return;
+    }
     let Ok(run) = crate::json::from_value::<PipelineRunSpec>(&task.spec) else { return };
     let mut references: Vec<Reference<'_>> = Vec::new();
     references.extend(run.pipeline_ref.as_ref().map(|it| pipeline_reference(it, path)));
     if let Some(spec) = &run.pipeline_spec {
-        add_pipeline_references(spec, &format!("{path}.pipelineSpec"), &mut references);
+        add_pipeline_references(spec, &format!("{path}.pipelineSpec"), budget, &mut references);
     }
     let kept = references.into_iter().map(|Reference { kind, name, path }| Reference {
         kind,
@@ -328,6 +349,18 @@ mod tests {
             .iter()
             .map(|it| format!("{}:{} {}", it.span.line, it.span.column, it.message))
             .collect()
+    }
+
+    #[test]
+    fn an_embedded_run_is_not_decoded_if_it_exceeds_the_budget() {
+        let references = |steps: usize| {
+            let task = format!("{{taskSpec: {{steps: [{}]}}}}", vec!["{}"; steps].join(","));
+            let spec = format!("{{pipelineRef: {{name: a}}, pipelineSpec: {{tasks: [{task}]}}}}");
+            let run = format!("{{apiVersion: tenon.dev/v1, kind: Run, spec: {spec}}}");
+            let text = object("Pipeline", "p", &format!("{{tasks: [{{taskSpec: {run}}}]}}"));
+            check(&loaded(&text).bundle).len()
+        };
+        assert_eq!([references(100), references(50_000)], [1, 0]);
     }
 
     #[test]
