@@ -192,7 +192,7 @@ fn check_run_task(
     }
     if let Err(exceeded) = budget.charge_embedded_run(spec) {
         let error = FieldError::new("", exceeded.to_string())
-            .help("refer to a Pipeline by name, instead of embedding it");
+            .help("an embedded spec counts four times per level: refer to a Pipeline by name");
         let code = tenon_tekton::codes::TOO_LARGE_EXPANSION;
         return report(LocatedError { path: path.to_owned(), error, code });
     }
@@ -312,6 +312,22 @@ mod tests {
         assert_eq!(nested(2), [""; 0]);
         let found = nested(10);
         assert!(matches!(&found[..], [error] if error.contains("limit of 64 MiB")), "{found:?}");
+    }
+
+    #[test]
+    fn lists_and_nulls_in_an_embedded_run_count_as_objects() {
+        for item in ["[]", "null"] {
+            let tasks = vec![item; 50_000].join(",");
+            let spec = format!(
+                "{{pipelineRef: {{name: $(params.p)}}, pipelineSpec: {{tasks: [{tasks}]}}}}"
+            );
+            let run = format!("{{apiVersion: tenon.dev/v1, kind: Run, spec: {spec}}}");
+            let found = found(&format!("  - {{name: t, taskSpec: {run}}}\n"));
+            assert!(
+                matches!(&found[..], [error] if error.contains("limit of 64 MiB")),
+                "{found:?}"
+            );
+        }
     }
 
     #[test]

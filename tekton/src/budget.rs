@@ -15,6 +15,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::ser::Formatter;
 
 use crate::rejection::Rejection;
@@ -207,10 +208,13 @@ impl Budget {
         self.charge_copies(value, 1)
     }
 
-    /// Charges the decoding of the untyped `spec` of a `Run` task. It can need four copies: JSON,
-    /// text, syntax tree and typed object. A nested spec must be charged again at its own level.
-    pub fn charge_embedded_run(&self, spec: &serde_json::Value) -> Result<(), Exceeded> {
-        self.charge_copies(spec, 4)
+    /// Charges the decoding of the untyped `spec` of a `Run` task. Call it each time a spec is
+    /// decoded, even if the spec is part of another one that was already charged.
+    pub fn charge_embedded_run(&self, spec: &Value) -> Result<(), Exceeded> {
+        /// The JSON value, its text, its syntax tree and the typed object.
+        const COPIES: usize = 4;
+        self.charge_copies(spec, COPIES)?;
+        self.charge_size(count_implicit_objects(spec).saturating_mul(COPIES * OBJECT_SIZE))
     }
 
     /// Charges the operations to process a value, and returns its size in bytes.
@@ -258,6 +262,16 @@ impl Clone for Budget {
 impl PartialEq for Budget {
     fn eq(&self, other: &Budget) -> bool {
         self.spending() == other.spending()
+    }
+}
+
+/// Counts the lists and nulls in a value. Decoders can turn each of them into a whole object.
+fn count_implicit_objects(value: &Value) -> usize {
+    match value {
+        Value::Null => 1,
+        Value::Array(items) => 1 + items.iter().map(count_implicit_objects).sum::<usize>(),
+        Value::Object(fields) => fields.values().map(count_implicit_objects).sum(),
+        _ => 0,
     }
 }
 
