@@ -38,9 +38,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for transferring the leadership to another coordinator at shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long an idle thread for blocking work stays alive. Idle threads take turns, and each keeps
-/// some memory from its last job. With a long timeout, a few large jobs per second would keep
-/// hundreds of threads and their memory alive.
+/// How long an idle thread for blocking work stays alive. Each new job goes to the thread that has
+/// been idle longest, and each thread keeps some memory from its last job. With a long timeout, a few
+/// large jobs per second would keep hundreds of threads and their memory alive.
 const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs `tenon coordinator`.

@@ -19,7 +19,7 @@ use crate::run_tree::RunTrees;
 pub use run::{ChildRun, ChildRunControl, ChildRunOutcome};
 
 /// The name under which the coordinator knows the executor of all built-in tasks.
-const EXECUTOR_NAME: &str = "tenon";
+pub const EXECUTOR_NAME: &str = "tenon";
 /// Maximum number of concurrent calls to the executor. It is high, because most calls return
 /// immediately.
 const MAX_PARALLEL_CALLS: u32 = 256;

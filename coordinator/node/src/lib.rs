@@ -83,6 +83,7 @@ pub use run_objects::RunObjects;
 pub use runs::{RerunOptions, StartedRun};
 pub use session::{SendingEnd, SessionChannels};
 pub use stored_object_reader::StoredObjectReader;
+pub use tenon_builtin::drivers::EXECUTOR_NAME;
 pub use trust::{NODE_CERTIFICATE, TLS_DIR, add_seconds, certificate_hosts};
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ const NAMESPACE_SLOTS: usize = 4;
 const BUSY_NAMESPACES: usize = 4;
 
 /// A set of slots. Each piece of work, such as fetching a repository, needs one slot. `K` is
-/// the name of a namespace, or identifies a part of one that has its own slots.
+/// the name of a namespace, or a `RunPool` if main branches need their own slots.
 pub struct NamespaceSlots<K = String> {
     total: Arc<Semaphore>,
     per_namespace: usize,

@@ -138,6 +138,14 @@ impl Handle {
                 codes::UNAVAILABLE_AGAIN,
                 "some reports could not be stored; connect again and repeat them",
             ),
+            CloseReason::TooManyKinds => Fault::new(
+                codes::OVERLOADED_CLIENT,
+                format!(
+                    "the executors for these namespaces exceed the limit of {} kinds in total",
+                    tenon_replica::MAX_OFFERED_KINDS
+                ),
+            )
+            .hint("stop executors that are not needed: `tenon executors list` shows them"),
         }
     }
 }

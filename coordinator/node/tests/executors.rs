@@ -44,6 +44,20 @@ async fn dial(node: &TestNode, name: &str) -> Result<ExecutorEnd, String> {
     Ok(ExecutorEnd { to_coordinator, from_coordinator })
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_executor_can_take_the_name_or_the_kinds_of_the_built_in_one() {
+    let mut node = cluster(1).await.remove(0);
+    assert_eq!(dial(&node, "tenon").await.err().unwrap(), "invalid/hello");
+
+    let kinds = vec![Kind { api_version: "tenon.dev/v1".to_owned(), kind: "Approval".to_owned() }];
+    let hello = Hello { name: "approver".to_owned(), kinds, ..Hello::default() };
+    let messages = tokio_stream::once(ExecutorMessage { message: Some(Says::Hello(hello)) });
+    let mut client = ExecutorsClient::connect(node.url.clone()).await.unwrap();
+    let refusal = client.serve(messages).await.unwrap_err();
+    assert!(refusal.message().contains("reserved for built-in tasks"), "{refusal}");
+    node.stop().await;
+}
+
 /// Connects an executor to the leader. Repeats this, because a new leader rejects sessions until it
 /// is ready.
 async fn join(node: &TestNode, name: &str) -> ExecutorEnd {

@@ -36,7 +36,7 @@ mod wire;
 
 pub use coordinator::{Coordinator, PersistPoints};
 pub use duties::SessionId;
-pub use duties::executors::RESPONSE_TIMEOUT_MS;
+pub use duties::executors::{MAX_OFFERED_KINDS, RESPONSE_TIMEOUT_MS};
 pub use error::{Error, Result};
 pub use replica::command;
 pub use waiting::Token;

@@ -35,8 +35,12 @@ impl Coordinator {
             self.outputs.push(Output::Close(session, CloseReason::NotLeader));
             return;
         }
-        if self.duties.executors.is_late(&hello) {
+        if self.duties.executors.is_late(&hello, &namespaces) {
             self.outputs.push(Output::Close(session, CloseReason::Late));
+            return;
+        }
+        if self.duties.executors.would_exceed_limit(&hello, &namespaces) {
+            self.outputs.push(Output::Close(session, CloseReason::TooManyKinds));
             return;
         }
         let now = (self.steady, self.now);

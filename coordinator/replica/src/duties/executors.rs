@@ -10,8 +10,9 @@
 
 mod queue;
 mod session;
+mod sessions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenon_backoff::Backoff;
 use tenon_engine::custom::{CustomKind, ExecutorCall, ExecutorStep};
@@ -22,6 +23,8 @@ use tenon_proto::executor::v1::Hello;
 
 use self::queue::{CallQueue, TaskGroup};
 use self::session::ExecutorSession;
+use self::sessions::ExecutorSessions;
+pub use self::sessions::MAX_OFFERED_KINDS;
 use super::SessionId;
 
 /// Time in milliseconds within which an executor of custom tasks must answer a call.
@@ -46,12 +49,14 @@ fn call_interval_ms(unchanged_calls: u32) -> u64 {
 /// monotonic.
 #[derive(Default)]
 pub(crate) struct Executors {
-    sessions: BTreeMap<SessionId, ExecutorSession>,
+    sessions: ExecutorSessions,
     tasks: BTreeMap<AttemptId, CustomTask>,
     /// The custom task attempts that need processing, ordered by due time.
     schedule: BTreeSet<(u64, AttemptId)>,
     /// Attempts that a connected executor can run, and that wait for a place there.
     queue: CallQueue,
+    /// Whether an attempt or a free place was added since the queue was last served.
+    is_queue_due: bool,
     /// Attempts that no connected executor can run.
     without_executor: BTreeSet<AttemptId>,
     last_call: u64,
@@ -135,15 +140,19 @@ impl Executors {
 
     /// Returns the sessions of all connected executors.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
-        self.sessions.keys().copied()
+        self.sessions.iter().map(|(id, _)| id)
     }
 
     /// Returns true if this hello message is stale, because the executor has already opened a newer
     /// session.
-    pub(crate) fn is_late(&self, hello: &Hello) -> bool {
-        let mut sessions = self.sessions.values();
-        let there = sessions.find(|it| it.name == hello.name);
-        hello.said_at_ms > 0 && there.is_some_and(|there| hello.said_at_ms <= there.said_at_ms)
+    pub(crate) fn is_late(&self, hello: &Hello, namespaces: &BTreeSet<String>) -> bool {
+        let current = self.sessions.find(&hello.name, namespaces);
+        hello.said_at_ms > 0 && current.is_some_and(|(_, it)| hello.said_at_ms <= it.said_at_ms)
+    }
+
+    /// Returns whether a new session would exceed [`MAX_OFFERED_KINDS`].
+    pub(crate) fn would_exceed_limit(&self, hello: &Hello, namespaces: &BTreeSet<String>) -> bool {
+        self.sessions.would_exceed_limit(hello, namespaces)
     }
 
     /// Adds the session of an executor. If this replaces an older session of the same executor,
@@ -156,8 +165,8 @@ impl Executors {
         (now, wall): (u64, Time),
     ) -> Option<SessionId> {
         self.are_supported = true;
-        let mut sessions = self.sessions.iter();
-        let before = sessions.find(|(_, it)| it.name == hello.name).map(|(id, _)| *id);
+        self.is_queue_due = true;
+        let before = self.sessions.find(&hello.name, &namespaces).map(|(id, _)| id);
         before.into_iter().for_each(|before| self.detach(before, now));
         self.sessions.insert(id, ExecutorSession::new(hello, namespaces, wall));
         for attempt in std::mem::take(&mut self.without_executor) {
@@ -168,7 +177,7 @@ impl Executors {
 
     /// Removes an executor's session. Its unanswered calls are retried with other executors.
     pub(crate) fn detach(&mut self, id: SessionId, now: u64) {
-        let Some(session) = self.sessions.remove(&id) else { return };
+        let Some(session) = self.sessions.remove(id) else { return };
         for attempt in session.calls.into_values() {
             let Some(task) = self.tasks.get_mut(&attempt) else { continue };
             let Some(call) = task.call.take_if(|call| call.session == id) else { continue };
@@ -188,7 +197,7 @@ impl Executors {
     }
 
     fn has_executor(&self, group: &TaskGroup) -> bool {
-        self.sessions.values().any(|session| session.runs(group))
+        self.sessions.for_group(group).next().is_some()
     }
 
     /// Replaces the set of a run's custom tasks that need executor calls. Any other tasks of the
@@ -246,9 +255,10 @@ impl Executors {
     fn take_call(&mut self, attempt: &AttemptId) -> Option<PendingCall> {
         let task = self.tasks.get_mut(attempt)?;
         let call = task.call.take()?;
-        if let Some(session) = self.sessions.get_mut(&call.session) {
+        if let Some(session) = self.sessions.get_mut(call.session) {
             session.calls.remove(&call.id);
             session.free_place(&task.group.pool);
+            self.is_queue_due = true;
         }
         Some(call)
     }
@@ -258,7 +268,8 @@ impl Executors {
     fn take_assignment(&mut self, attempt: &AttemptId) -> Option<(SessionId, u64)> {
         let task = self.tasks.get_mut(attempt)?;
         let (session, time) = task.assignment.take()?;
-        self.sessions.get_mut(&session)?.free_place(&task.group.pool);
+        self.sessions.get_mut(session)?.free_place(&task.group.pool);
+        self.is_queue_due = true;
         Some((session, time))
     }
 
@@ -285,7 +296,10 @@ impl Executors {
     /// Returns the time at which [`Executors::take_due_actions`] must be called next, or `None` if
     /// nothing is scheduled.
     pub(crate) fn next_action(&self) -> Option<u64> {
-        self.next_group().map(|_| 0).or_else(|| self.schedule.first().map(|(at, _)| *at))
+        if self.is_queue_due && self.queue.groups().next().is_some() {
+            return Some(0);
+        }
+        self.schedule.first().map(|(at, _)| *at)
     }
 
     /// Returns the actions that must be carried out now.
@@ -296,26 +310,37 @@ impl Executors {
         {
             actions.extend(self.process_attempt(&attempt, now));
         }
-        while let Some(group) = self.next_group().cloned()
-            && let Some(attempt) = self.queue.pop(&group)
-        {
-            actions.extend(self.give_place(&attempt, now));
+        if std::mem::take(&mut self.is_queue_due) {
+            self.serve_queue(now, &mut actions);
         }
         actions
     }
 
-    /// Returns the waiting group that gets the next free place. The pool with the fewest places at
-    /// the group's executors comes first, so that one pool cannot keep an executor busy alone.
-    fn next_group(&self) -> Option<&TaskGroup> {
-        let used_places = |group: &TaskGroup| -> u32 {
-            let executors = self.sessions.values().filter(|session| session.runs(group));
-            executors.map(|session| session.used_by(&group.pool)).sum()
-        };
-        self.queue
-            .groups()
-            .filter(|(group, _)| self.sessions.values().any(|it| it.has_place_for(group)))
-            .min_by_key(|(group, last_turn)| (used_places(group), *last_turn))
-            .map(|(group, _)| group)
+    /// Gives the free places to the waiting groups, one per group in each round. The pools with the
+    /// fewest places at their executors come first, so that one pool cannot keep an executor busy
+    /// alone.
+    fn serve_queue(&mut self, now: u64, actions: &mut Vec<ExecutorAction>) {
+        let servable = self.queue.groups().filter(|(group, _)| self.has_place_for(group));
+        let mut groups: Vec<(u32, u64, TaskGroup)> = servable
+            .map(|(group, last_turn)| {
+                let used = self.sessions.for_group(group).map(|(_, it)| it.used_by(&group.pool));
+                (used.sum(), last_turn, group.clone())
+            })
+            .collect();
+        groups.sort_unstable();
+        let mut groups: VecDeque<TaskGroup> = groups.into_iter().map(|(.., group)| group).collect();
+        while let Some(group) = groups.pop_front() {
+            if self.has_place_for(&group)
+                && let Some(attempt) = self.queue.pop(&group)
+            {
+                actions.extend(self.give_place(&attempt, now));
+                groups.push_back(group);
+            }
+        }
+    }
+
+    fn has_place_for(&self, group: &TaskGroup) -> bool {
+        self.sessions.for_group(group).any(|(_, session)| session.has_place_for(group))
     }
 
     fn process_attempt(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
@@ -354,6 +379,7 @@ impl Executors {
         }
         let position = self.queue.push(&task.group, attempt);
         self.tasks.get_mut(attempt)?.queue_position = Some(position);
+        self.is_queue_due = true;
         None
     }
 
@@ -365,7 +391,7 @@ impl Executors {
         let task = self.tasks.get_mut(attempt)?;
         match task.next {
             ExecutorStep::Give | ExecutorStep::Ask(ExecutorCall::Start) => {
-                let session = self.sessions.get_mut(&id)?;
+                let session = self.sessions.get_mut(id)?;
                 session.occupy_place(&task.group.pool);
                 task.assignment = Some((id, now));
                 task.proposed = Some(PendingProposal { asked: None, after: 0 });
@@ -399,12 +425,13 @@ impl Executors {
     /// answered its last call. Otherwise, picks the executor with the fewest occupied places.
     fn choose_executor(&self, attempt: &AttemptId) -> Option<SessionId> {
         let task = self.tasks.get(attempt)?;
-        let fit = self.sessions.iter().filter(|(_, it)| it.has_place_for(&task.group));
+        let fit =
+            self.sessions.for_group(&task.group).filter(|(_, it)| it.has_place_for(&task.group));
         let worth = |id: SessionId, session: &ExecutorSession| match task.last {
             Some((last, is_silent)) if last == id => (if is_silent { 2 } else { 0 }, 0),
             _ => (1, session.used_places()),
         };
-        fit.min_by_key(|(id, session)| worth(**id, session)).map(|(id, _)| *id)
+        fit.min_by_key(|(id, session)| worth(*id, session)).map(|(id, _)| id)
     }
 
     fn start_call(
@@ -419,7 +446,7 @@ impl Executors {
         let task = self.tasks.get_mut(attempt)?;
         task.call = Some(PendingCall { id, session, verb, until });
         task.sent_decisions = task.decisions;
-        let executor = self.sessions.get_mut(&session)?;
+        let executor = self.sessions.get_mut(session)?;
         executor.calls.insert(id, attempt.clone());
         executor.occupy_place(&task.group.pool);
         self.schedule(attempt, until);
@@ -433,7 +460,7 @@ impl Executors {
         session: SessionId,
         call: u64,
     ) -> Option<(AttemptId, ExecutorCall)> {
-        let attempt = self.sessions.get(&session)?.calls.get(&call)?.clone();
+        let attempt = self.sessions.get(session)?.calls.get(&call)?.clone();
         let call = self.take_call(&attempt)?;
         self.tasks.get_mut(&attempt)?.last = Some((session, false));
         Some((attempt, call.verb))
@@ -441,13 +468,13 @@ impl Executors {
 
     /// Returns true if an executor may send updates about an attempt without being called.
     pub(crate) fn may_report(&self, session: SessionId, attempt: &AttemptId) -> bool {
-        let (session, task) = (self.sessions.get(&session), self.tasks.get(attempt));
-        session.zip(task).is_some_and(|(session, task)| session.runs(&task.group))
+        let Some(task) = self.tasks.get(attempt) else { return false };
+        self.sessions.for_group(&task.group).any(|(id, _)| id == session)
     }
 
     /// Returns the name of the executor in this session.
     pub(crate) fn name(&self, session: SessionId) -> Option<&str> {
-        self.sessions.get(&session).map(|session| session.name.as_str())
+        self.sessions.get(session).map(|session| session.name.as_str())
     }
 
     /// Schedules the next poll of an attempt whose status has not changed. `after` is the delay
@@ -499,7 +526,7 @@ impl Executors {
 
     /// Returns the connected executors, sorted by name.
     pub(crate) fn list(&self) -> Vec<Executor> {
-        let mut all: Vec<Executor> = self.sessions.values().map(ExecutorSession::to_api).collect();
+        let mut all: Vec<Executor> = self.sessions.iter().map(|(_, it)| it.to_api()).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
     }

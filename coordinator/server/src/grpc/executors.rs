@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::SessionChannels;
+use tenon_node::{EXECUTOR_NAME, SessionChannels};
 use tenon_proto::executor::v1::executor_message::Message;
 use tenon_proto::executor::v1::executors_server::Executors;
 use tenon_proto::executor::v1::{CoordinatorMessage, ExecutorMessage, Hello, Kind};
 use tenon_replica::RESPONSE_TIMEOUT_MS;
+use tenon_tekton::pipelinerun::TENON_API_VERSION;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -77,6 +78,14 @@ async fn receive_hello(inbound: &mut Streaming<ExecutorMessage>, limit: Duration
     }
     if hello.kinds.iter().any(|kind| kind.api_version.is_empty() || kind.kind.is_empty()) {
         return wrong("each kind in the hello must have an apiVersion and a kind");
+    }
+    // Otherwise, an executor could pass approvals, or replace the built-in executor.
+    let is_builtin = |kind: &Kind| kind.api_version == TENON_API_VERSION;
+    if hello.name == EXECUTOR_NAME || hello.kinds.iter().any(is_builtin) {
+        return wrong(&format!(
+            "the name {EXECUTOR_NAME} and the kinds of {TENON_API_VERSION} are reserved for built-in \
+             tasks: use another name and your own apiVersion"
+        ));
     }
     Ok(hello)
 }

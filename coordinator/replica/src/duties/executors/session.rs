@@ -1,7 +1,7 @@
 //! A connected executor: the custom tasks that it can run, and how many it can take at the moment.
 //!
-//! Each call in progress occupies a *place* at the executor. So does each assignment that is still
-//! being applied, because a call follows it at once.
+//! Each call in progress occupies a *place* at the executor. So does each assignment of a task that
+//! still waits for its Raft entry, because the call that starts the task follows at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,11 +24,11 @@ pub(super) struct ExecutorSession {
     pub(super) name: String,
     pub(super) said_at_ms: u64,
     pub(super) calls: BTreeMap<u64, AttemptId>,
-    software: String,
-    kinds: BTreeSet<CustomKind>,
-    parallel: u32,
+    pub(super) kinds: BTreeSet<CustomKind>,
     /// The namespaces whose tasks the executor may receive. An empty set stands for all namespaces.
-    namespaces: BTreeSet<String>,
+    pub(super) namespaces: BTreeSet<String>,
+    software: String,
+    parallel: u32,
     since: Time,
     used_places: u32,
     used_places_by_pool: BTreeMap<RunPool, u32>,
@@ -53,18 +53,15 @@ impl ExecutorSession {
         }
     }
 
-    /// Returns whether the executor supports these tasks, and may receive them.
-    pub(super) fn runs(&self, group: &TaskGroup) -> bool {
-        let is_allowed =
-            self.namespaces.is_empty() || self.namespaces.contains(&group.pool.namespace);
-        is_allowed && self.kinds.contains(&group.kind)
+    /// Returns whether the executor may receive the tasks of a namespace.
+    pub(super) fn serves(&self, namespace: &str) -> bool {
+        self.namespaces.is_empty() || self.namespaces.contains(namespace)
     }
 
-    /// Returns whether the executor can take one more of these tasks now.
+    /// Returns whether the executor has a free place that a task of this group may use.
     pub(super) fn has_place_for(&self, group: &TaskGroup) -> bool {
         let is_builtin = group.kind.api_version == TENON_API_VERSION;
         self.used_places < self.parallel
-            && self.runs(group)
             && (!is_builtin || self.used_by(&group.pool) < MAX_BUILTIN_CALLS_PER_POOL)
     }
 

@@ -204,10 +204,42 @@ fn a_delayed_hello_does_not_replace_a_newer_session() {
     let hello =
         |name: &str, said_at_ms| Hello { name: name.to_owned(), said_at_ms, ..Hello::default() };
     executors.attach(1, hello("e", 2_000), BTreeSet::new(), (0, Time(0)));
-    assert!(executors.is_late(&hello("e", 1_000)));
-    assert!(!executors.is_late(&hello("other", 1_000)));
-    assert!(!executors.is_late(&hello("e", 0)), "an older release does not say when");
-    assert!(!executors.is_late(&hello("e", 3_000)));
+    assert!(executors.is_late(&hello("e", 1_000), &BTreeSet::new()));
+    assert!(!executors.is_late(&hello("other", 1_000), &BTreeSet::new()));
+    assert!(
+        !executors.is_late(&hello("e", 0), &BTreeSet::new()),
+        "an older release does not say when"
+    );
+    assert!(!executors.is_late(&hello("e", 3_000), &BTreeSet::new()));
+}
+
+#[test]
+fn an_executor_only_replaces_one_with_the_same_name_and_namespaces() {
+    let mut executors = Executors::default();
+    let hello = Hello { name: "e".to_owned(), said_at_ms: 1_000, ..Hello::default() };
+    let [web, other] = ["web", "other"].map(|name| BTreeSet::from([name.to_owned()]));
+    assert_eq!(executors.attach(1, hello.clone(), BTreeSet::new(), (0, Time(0))), None);
+    assert_eq!(executors.attach(2, hello.clone(), web.clone(), (0, Time(0))), None);
+    assert!(!executors.is_late(&hello, &other));
+    assert_eq!(executors.attach(3, hello.clone(), other, (0, Time(0))), None);
+    assert_eq!(executors.attach(4, hello, web, (0, Time(0))), Some(2));
+}
+
+#[test]
+fn the_executors_for_the_same_namespaces_can_offer_a_limited_number_of_kinds() {
+    let mut executors = Executors::default();
+    let hello = |name: &str, api_version: &str, count: u32| {
+        let kind = |n| Kind { api_version: api_version.to_owned(), kind: format!("K{n}") };
+        Hello { name: name.to_owned(), kinds: (0..count).map(kind).collect(), ..Hello::default() }
+    };
+    let (all, web) = (BTreeSet::new(), BTreeSet::from(["web".to_owned()]));
+    for id in 0..4 {
+        executors.attach(id, hello(&id.to_string(), "a/v1", 250), all.clone(), (0, Time(0)));
+    }
+    assert!(executors.would_exceed_limit(&hello("new", "a/v1", 1), &all));
+    assert!(!executors.would_exceed_limit(&hello("0", "a/v1", 250), &all), "it replaces itself");
+    assert!(!executors.would_exceed_limit(&hello("new", "a/v1", 1), &web));
+    assert!(!executors.would_exceed_limit(&hello("tenon", "tenon.dev/v1", 3), &all));
 }
 
 #[test]
