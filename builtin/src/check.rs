@@ -22,7 +22,7 @@ const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
 const MAX_ERRORS: usize = 1_000;
 
 /// Returns the errors and warnings about all built-in tasks of the documents. The specs that `Run`
-/// tasks embed are charged to `budget`. They are skipped if it is already exceeded.
+/// tasks embed are charged to `budget`. If the budget is already exceeded, these specs are not checked.
 pub fn check(documents: &[Document], flags: &FeatureFlags, budget: &Budget) -> Vec<Diagnostic> {
     let mut found = check_within(documents, flags, budget);
     found.extend(crate::approval_timeouts::check(documents, flags));
@@ -196,7 +196,7 @@ fn check_run_task(
         let code = tenon_tekton::codes::TOO_LARGE_EXPANSION;
         return report(LocatedError { path: path.to_owned(), error, code });
     }
-    if has_variables(&spec["pipelineRef"]) {
+    if has_variables(&spec["pipelineRef"]) && spec["pipelineSpec"].is_null() {
         return;
     }
     // Validate the fields with the same rules as a PipelineRun.

@@ -144,8 +144,9 @@ fn child_run(run: &PipelineRun, task: &PipelineTask) -> PipelineRun {
 }
 
 /// Creates the run that a custom task of the kind `Run` starts. It is only used to find remote
-/// references, and therefore contains only the necessary fields. `None` for all other tasks.
-fn started_run(run: &PipelineRun, task: &PipelineTask) -> Option<PipelineRun> {
+/// references, and therefore contains only the necessary fields. `None` for all other tasks, and if
+/// an embedded spec exceeds the budget.
+fn started_run(run: &PipelineRun, task: &PipelineTask, budget: &Budget) -> Option<PipelineRun> {
     let is_run = |api_version: &str, kind: &str| api_version == TENON_API_VERSION && kind == "Run";
     let mut spec = match (&task.task_ref, &task.task_spec) {
         (Some(it), _) if is_run(&it.api_version, &it.kind) => PipelineRunSpec {
@@ -153,7 +154,7 @@ fn started_run(run: &PipelineRun, task: &PipelineTask) -> Option<PipelineRun> {
             ..PipelineRunSpec::default()
         },
         (None, Some(it)) if is_run(&it.api_version, &it.kind) => {
-            tenon_tekton::json::from_value(&it.spec).ok()?
+            budget.decode_embedded_run(&it.spec)?
         }
         _ => return None,
     };
@@ -431,7 +432,8 @@ impl Submission {
         };
         for task in prepared.spec.tasks.iter().chain(&prepared.spec.finally) {
             if is_custom_task(task) {
-                if let Some(started) = started_run(run, task).filter(|_| depth < MAX_PIPELINE_DEPTH)
+                if depth < MAX_PIPELINE_DEPTH
+                    && let Some(started) = started_run(run, task, budget)
                 {
                     let mut theirs = FoundReferences { all: Vec::new(), budget };
                     let searched = self.collect_from_pipeline_run(&started, depth + 1, &mut theirs);

@@ -87,6 +87,21 @@ fn references_in_runs_that_a_task_starts_are_found() {
 }
 
 #[test]
+fn each_decoding_of_an_embedded_run_counts_towards_the_budget_of_the_search() {
+    let run = |number: u32| {
+        let params = json!([{"name": "name", "value": number.to_string()}]);
+        let spec = json!({
+            "pipelineRef": {"resolver": "hub", "params": params},
+            "taskRunSpecs": vec![json!([]); 15_000],
+        });
+        let task = json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": spec});
+        json!({"name": format!("t{number}"), "taskSpec": task})
+    };
+    let submission = pipeline(json!({"tasks": (0..4).map(run).collect::<Vec<_>>()}));
+    assert_eq!(references(&submission).len(), 2);
+}
+
+#[test]
 fn a_concise_reference_equals_one_with_params() {
     let mut submission = pipeline(json!({
         "params": [{"name": "revision", "default": "v1"}],

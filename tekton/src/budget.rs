@@ -19,6 +19,7 @@ use serde_json::Value;
 use serde_json::ser::Formatter;
 
 use crate::rejection::Rejection;
+use crate::v1::PipelineRunSpec;
 
 /// Maximum size of an expanded run with all its TaskRuns, Pods and retries, in bytes.
 pub const MAX_SIZE: usize = 64 << 20;
@@ -215,6 +216,12 @@ impl Budget {
         const COPIES: usize = 4;
         self.charge_copies(spec, COPIES)?;
         self.charge_size(count_implicit_objects(spec).saturating_mul(COPIES * OBJECT_SIZE))
+    }
+
+    /// Decodes the `spec` of a `Run` task. Returns `None` if it is invalid or exceeds the budget.
+    pub fn decode_embedded_run(&self, spec: &Value) -> Option<PipelineRunSpec> {
+        self.charge_embedded_run(spec).ok()?;
+        crate::json::from_value(spec).ok()
     }
 
     /// Charges the operations to process a value, and returns its size in bytes.

@@ -16,9 +16,7 @@ use crate::load::{
 };
 use crate::object::Object;
 use crate::pipelinerun::TENON_API_VERSION;
-use crate::v1::{
-    EmbeddedTask, PipelineRef, PipelineRunSpec, PipelineSpec, PipelineTask, Step, TaskRef,
-};
+use crate::v1::{EmbeddedTask, PipelineRef, PipelineSpec, PipelineTask, Step, TaskRef};
 
 /// Maximum number of warnings about missing objects that suggest a similar name.
 const MAX_SUGGESTIONS: usize = 100;
@@ -103,10 +101,7 @@ fn add_run_references(
     budget: &Budget,
     found: &mut Vec<Reference<'_>>,
 ) {
-    if budget.charge_embedded_run(&task.spec).is_err() {
-        return;
-    }
-    let Ok(run) = crate::json::from_value::<PipelineRunSpec>(&task.spec) else { return };
+    let Some(run) = budget.decode_embedded_run(&task.spec) else { return };
     let mut references: Vec<Reference<'_>> = Vec::new();
     references.extend(run.pipeline_ref.as_ref().map(|it| pipeline_reference(it, path)));
     if let Some(spec) = &run.pipeline_spec {
