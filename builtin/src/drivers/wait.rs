@@ -151,7 +151,7 @@ impl Executor for WaitExecutor {
             WaitCondition::Time(when) => {
                 let time = when.to_time(start);
                 next = time_until(time);
-                // The result must not depend on how late this check happens.
+                // A time after the deadline never counts, even if both have passed by now.
                 let is_in_time = wait.deadline(start).is_none_or(|deadline| time <= deadline);
                 match next.is_zero() && is_in_time {
                     true => CheckResult::Met(None),

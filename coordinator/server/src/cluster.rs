@@ -11,6 +11,7 @@ use tenon_proto::control::v1::{
 };
 
 use super::api::{Api, RequestContext};
+use crate::agents::fleet::hide_foreign_executors;
 
 impl Api {
     /// Returns whether this coordinator can serve requests. A coordinator that is stopping is not
@@ -23,8 +24,10 @@ impl Api {
     }
 
     /// Returns the status of the cluster from the perspective of this coordinator.
-    pub async fn status(&self, _: StatusRequest, _: RequestContext) -> Result<ClusterStatus> {
-        Ok(self.node.status().await)
+    pub async fn status(&self, _: StatusRequest, context: RequestContext) -> Result<ClusterStatus> {
+        let mut status = self.node.status().await;
+        hide_foreign_executors(&mut status.executors, |it| context.caller.can_access(it));
+        Ok(status)
     }
 
     /// Creates a new cluster with this coordinator as the first member.

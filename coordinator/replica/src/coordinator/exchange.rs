@@ -310,6 +310,6 @@ pub enum CloseReason {
     /// The agent or executor must reconnect. This happens if reports must be resent, if the agent
     /// was declared lost, or if its heartbeat interval is too short for the cluster's size.
     Again,
-    /// The connected executors already offer the maximum number of kinds.
+    /// The executors for the same namespaces already offer the maximum number of kinds.
     TooManyKinds,
 }

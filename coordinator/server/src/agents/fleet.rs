@@ -4,7 +4,7 @@ use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_proto::control::v1::{
-    Agent, CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
+    Agent, CordonAgentRequest, DrainAgentRequest, Executor, GetAgentRequest, ListAgentsRequest,
     ListAgentsResponse, ListExecutorsRequest, ListExecutorsResponse, RemoveAgentRequest,
     RemoveAgentResponse, UncordonAgentRequest,
 };
@@ -87,7 +87,8 @@ impl Api {
         _: ListExecutorsRequest,
         context: RequestContext,
     ) -> Result<ListExecutorsResponse> {
-        let executors = self.before_deadline(&context, self.node.executors()).await?;
+        let mut executors = self.before_deadline(&context, self.node.executors()).await?;
+        hide_foreign_executors(&mut executors, |namespace| context.caller.can_access(namespace));
         Ok(ListExecutorsResponse { executors })
     }
 
@@ -113,6 +114,18 @@ impl Api {
     }
 }
 
+/// Removes the namespaces that a caller cannot access, and the executors that serve only those.
+pub(crate) fn hide_foreign_executors(
+    executors: &mut Vec<Executor>,
+    can_access: impl Fn(&str) -> bool,
+) {
+    executors.retain_mut(|executor| {
+        let serves_all = executor.namespaces.is_empty();
+        executor.namespaces.retain(|namespace| can_access(namespace));
+        serves_all || !executor.namespaces.is_empty()
+    });
+}
+
 fn require_name(name: String) -> Result<String> {
     match name.is_empty() {
         true => {
@@ -130,4 +143,20 @@ fn parse_deadline(text: &str) -> Result<i64> {
             .hint("use, for example, 10m, or 0s to move all attempts immediately")
             .field("deadline")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_team_sees_only_the_executors_that_serve_it() {
+        let serving = |namespaces: &[&str]| Executor {
+            namespaces: namespaces.iter().map(ToString::to_string).collect(),
+            ..Executor::default()
+        };
+        let mut executors = vec![serving(&[]), serving(&["other"]), serving(&["other", "web"])];
+        hide_foreign_executors(&mut executors, |namespace| namespace == "web");
+        assert_eq!(executors, [serving(&[]), serving(&["web"])]);
+    }
 }
