@@ -33,8 +33,8 @@ struct Reference<'o> {
 
 /// Returns all references to Tasks, Pipelines and StepActions in an object. References to custom
 /// tasks are omitted, unless the custom task runs a Pipeline.
-fn find_references(object: &Object) -> Vec<Reference<'_>> {
-    let (mut found, budget) = (Vec::new(), &Budget::new());
+fn find_references<'o>(object: &'o Object, budget: &Budget) -> Vec<Reference<'o>> {
+    let mut found = Vec::new();
     match object {
         Object::Task(task) => add_step_references(&task.spec.steps, "spec", &mut found),
         Object::Pipeline(pipeline) => {
@@ -141,7 +141,8 @@ fn add_step_references<'o>(steps: &'o [Step], path: &str, found: &mut Vec<Refere
 
 /// Returns the kind and name of all Tasks, Pipelines and StepActions that an object refers to.
 pub fn referenced_objects(object: &Object) -> impl Iterator<Item = (&'static str, String)> {
-    let references = find_references(object).into_iter().filter(|to| !is_unresolved(&to.name));
+    let references =
+        find_references(object, &Budget::new()).into_iter().filter(|to| !is_unresolved(&to.name));
     references.map(|to| (to.kind, to.name.into_owned()))
 }
 
@@ -154,9 +155,9 @@ fn is_unresolved(name: &str) -> bool {
 /// Returns a warning for each reference to an object that no file defines, and for each required
 /// param that is not set.
 pub fn check(bundle: &Bundle) -> Vec<Diagnostic> {
-    let mut found = params::check(bundle);
+    let (mut found, budget) = (params::check(bundle), Budget::new());
     for (document, is_annotated) in with_annotations(&bundle.documents) {
-        for to in find_references(&document.object) {
+        for to in find_references(&document.object, &budget) {
             let suggests = found.len() < MAX_SUGGESTIONS;
             found.extend(check_reference(bundle, document, &to, is_annotated, suggests));
         }
@@ -272,7 +273,7 @@ fn used_documents(bundle: &Bundle, runs: &[Object], texts: &[String]) -> Vec<boo
     // Entries are removed when they are found, so each document is added only once.
     let mut by_reference: HashMap<(&str, String), Vec<usize>> = HashMap::new();
     let mut by_name: HashMap<&str, Vec<usize>> = HashMap::new();
-    let mut next = Vec::new();
+    let (mut next, budget) = (Vec::new(), Budget::new());
     for (at, document) in documents.iter().enumerate() {
         let (kind, name) = (document.object.kind(), document.name());
         if needs_explicit_reference(document) {
@@ -292,7 +293,7 @@ fn used_documents(bundle: &Bundle, runs: &[Object], texts: &[String]) -> Vec<boo
             continue;
         }
         let document = &documents[at];
-        for to in find_references(&document.object) {
+        for to in find_references(&document.object, &budget) {
             next.extend(by_reference.remove(&(to.kind, to.name.into_owned())).unwrap_or_default());
         }
         visit_strings(&document.root, &mut |text| {
@@ -356,6 +357,22 @@ mod tests {
             check(&loaded(&text).bundle).len()
         };
         assert_eq!([references(100), references(50_000)], [1, 0]);
+    }
+
+    #[test]
+    fn the_embedded_runs_of_all_documents_share_the_limits() {
+        let pipelines = |count: usize| -> String {
+            let steps = vec!["{ref: {name: a}}"; 2_000].join(",");
+            let spec = format!("{{pipelineSpec: {{tasks: [{{taskSpec: {{steps: [{steps}]}}}}]}}}}");
+            let run = format!("{{apiVersion: tenon.dev/v1, kind: Run, spec: {spec}}}");
+            let spec = format!("{{tasks: [{{taskSpec: {run}}}]}}");
+            (0..count).map(|n| object("Pipeline", &format!("p{n}"), &spec)).collect()
+        };
+        assert!((10_000..20_000).contains(&check(&loaded(&pipelines(20)).bundle).len()));
+
+        let source = Source { name: "a.yaml".to_owned(), text: pipelines(50).into() };
+        let found = load(&[source], &FeatureFlags::default()).diagnostics;
+        assert_eq!(found.last().map(|it| it.code), Some(codes::TOO_LARGE_EXPANSION));
     }
 
     #[test]

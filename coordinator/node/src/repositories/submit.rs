@@ -229,6 +229,7 @@ impl Handle {
             .map(|missing| create_failed_result(&selected_run.name, missing))
             .collect();
         let sources = found.over(&sources, &bundle);
+        drop(bundle);
         wrong.extend(
             filler
                 .faults

@@ -4,7 +4,7 @@ use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess};
 
 use super::path::Path;
 use super::{Decoder, DeserializeError};
-use crate::budget::MAX_SIZE;
+use crate::budget::{MAX_SIZE, OBJECT_SIZE};
 use crate::load::node::{Entry, Node};
 
 /// Provides the items of a YAML list to serde, one after another.
@@ -68,7 +68,12 @@ impl<'de> MapAccess<'de> for Entries<'de, '_> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, DeserializeError> {
-        self.current = self.entries.next();
+        // The first entry of a map allocates room for several.
+        let size = &self.parent.context.size;
+        if self.current.is_none() && self.entries.len() > 0 {
+            size.set(size.get() + OBJECT_SIZE);
+        }
+        self.current = self.entries.next().filter(|_| size.get() <= MAX_SIZE);
         match self.current {
             None => Ok(None),
             Some(entry) => {
