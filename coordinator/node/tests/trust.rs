@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use crate::support::agent::hello;
-use crate::support::{TASK_RUN, TEST_TIMEOUT, wait_until};
+use crate::support::{TASK_RUN, TEST_TIMEOUT, start_when_unlocked, wait_until};
 
 /// A node that uses TLS.
 struct SecureNode {
@@ -110,8 +110,7 @@ async fn start(
     let usual = NodeOptions::new(dir.to_owned(), "node", url);
     let mut options = NodeOptions { key: Some(key), ..usual };
     change(&mut options);
-    let runtime = tokio::runtime::Handle::current();
-    tokio::task::spawn_blocking(move || Node::start(options, runtime).unwrap()).await.unwrap()
+    start_when_unlocked(options).await
 }
 
 fn client(url: &str, access: Access) -> Client {

@@ -93,22 +93,7 @@ impl TestNode {
     async fn start_node(&mut self) {
         let mut options = NodeOptions::new(self.dir.path().to_owned(), &self.name, &self.url);
         (self.change)(&mut options);
-        let runtime = tokio::runtime::Handle::current();
-        // The files of the previous node stay locked until its last responses were sent.
-        let start = move || {
-            let until = std::time::Instant::now() + std::time::Duration::from_secs(20);
-            loop {
-                match Node::start(options.clone(), runtime.clone()) {
-                    Err(error)
-                        if error.code() == "blobs/locked" && std::time::Instant::now() < until =>
-                    {
-                        std::thread::yield_now();
-                    }
-                    started => return started.unwrap(),
-                }
-            }
-        };
-        self.node = Some(tokio::task::spawn_blocking(start).await.unwrap());
+        self.node = Some(start_when_unlocked(options).await);
     }
 
     /// Starts the API server of the node.
@@ -235,6 +220,26 @@ pub async fn stop(nodes: &mut [TestNode]) {
     for node in nodes {
         node.stop().await;
     }
+}
+
+/// Starts a node. The files of a stopped node stay locked until its last tasks have ended, so this
+/// function waits for them.
+pub async fn start_when_unlocked(options: NodeOptions) -> Node {
+    let runtime = tokio::runtime::Handle::current();
+    let start = move || {
+        let until = std::time::Instant::now() + Duration::from_secs(20);
+        loop {
+            match Node::start(options.clone(), runtime.clone()) {
+                Err(error)
+                    if error.code() == "blobs/locked" && std::time::Instant::now() < until =>
+                {
+                    std::thread::yield_now();
+                }
+                started => return started.unwrap(),
+            }
+        }
+    };
+    tokio::task::spawn_blocking(start).await.unwrap()
 }
 
 /// Returns the index of the leader.
