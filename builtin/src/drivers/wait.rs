@@ -18,8 +18,8 @@ use crate::wait::{ContentCondition, WaitCondition, WaitOptions, is_expected_stat
 
 /// Maximum size of a response or a file, in bytes. The rest of the content is not checked.
 const MAX_CONTENT_SIZE: usize = 1 << 20;
-/// Timeout of the HTTP request with which a task checks a web server. It must end before the
-/// coordinator's call expires, or the result of the check is lost.
+/// Timeout of the HTTP request with which a task checks a web server. It is shorter than the 10
+/// seconds that the coordinator waits for a response, so that the task can report a timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct WaitExecutor {

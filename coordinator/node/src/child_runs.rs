@@ -31,8 +31,8 @@ const IDEMPOTENCY_REQUEST: &str = "started by a task";
 
 /// Starts child runs on behalf of tasks, and reports their status.
 ///
-/// Starting a large run, or reading its outcome, can need more than 100 MiB. Each pool of runs
-/// therefore has only one slot for starting runs, and one for reading them.
+/// Starting a large run, or reading its outcome, can need more than 100 MiB. Each [`RunPool`] can
+/// therefore start only one nested run at a time, and read only one.
 struct NodeRuns {
     handle: Handle,
     start_slots: NamespaceSlots<RunPool>,
@@ -111,8 +111,8 @@ impl NodeRuns {
         pool.flatten().ok_or_else(|| Trouble::new(format!("run {run} is not active")))
     }
 
-    /// Runs a function that reads stored runs for a task of the run `parent`, as soon as the pool of
-    /// that run has a slot.
+    /// Calls `read` on a separate thread. It waits until no other run in the [`RunPool`] of
+    /// `parent` is reading.
     async fn read<T: Send + 'static>(
         &self,
         parent: RunId,

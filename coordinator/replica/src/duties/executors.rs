@@ -316,9 +316,9 @@ impl Executors {
         actions
     }
 
-    /// Gives the free places to the waiting groups, one per group in each round. The pools that
-    /// occupy the fewest places at their executors come first, so that one pool cannot keep an
-    /// executor busy alone.
+    /// Takes attempts from the queue until their executors are full. Each group gets one attempt
+    /// per round. Groups whose pool has the fewest calls and assignments come first, so that one
+    /// pool cannot keep an executor busy alone.
     fn serve_queue(&mut self, now: u64, actions: &mut Vec<ExecutorAction>) {
         let servable = self.queue.groups().filter(|(group, _)| self.has_place_for(group));
         let mut groups: Vec<(u32, u64, TaskGroup)> = servable

@@ -17,7 +17,7 @@ pub(super) struct TaskGroup {
     pub(super) kind: CustomKind,
 }
 
-/// The attempts that wait for a place at an executor.
+/// The attempts that wait because their executors cannot take another call.
 #[derive(Default)]
 pub(super) struct CallQueue {
     /// Contains no empty groups.

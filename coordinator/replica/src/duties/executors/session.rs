@@ -16,8 +16,8 @@ use super::queue::TaskGroup;
 
 /// Maximum number of parallel calls to an executor that does not specify its own limit.
 const DEFAULT_PARALLEL_CALLS: u32 = 16;
-/// Maximum number of parallel calls for the built-in tasks of one pool of runs. Users can make these
-/// calls slow, so one pool must not occupy the whole executor.
+/// Maximum number of parallel calls to the built-in executor for one [`RunPool`]. A pipeline can
+/// make these calls slow, and must not block the pipelines of other pools.
 const MAX_BUILTIN_CALLS_PER_POOL: u32 = 32;
 
 pub(super) struct ExecutorSession {

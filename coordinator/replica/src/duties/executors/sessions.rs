@@ -10,8 +10,8 @@ use super::queue::TaskGroup;
 use super::session::ExecutorSession;
 use crate::duties::SessionId;
 
-/// Maximum total number of kinds that the executors for the same namespaces offer. It limits the
-/// time that the leader needs to choose an executor.
+/// Maximum number of task kinds, summed over all executors whose tokens have the same namespaces.
+/// More kinds would slow down the leader when it chooses executors.
 pub const MAX_OFFERED_KINDS: usize = 1_000;
 
 #[derive(Default)]

@@ -84,7 +84,8 @@ fn a_namespace_with_many_tasks_does_not_keep_others_from_an_executor() {
     assert!(matches!(&actions[..], [ExecutorAction::Call { attempt, .. }] if *attempt == later));
 }
 
-/// Sets the same next step for `count` attempts of a run. Their kind suits the first executor.
+/// Gives a run `count` attempts that all need the step `next`. They have a kind that the first
+/// executor supports.
 fn set_many(executors: &mut Executors, run: u128, pool: &RunPool, count: u32, next: ExecutorStep) {
     let run = RunId(ulid::Ulid(run));
     let supported = executors.list().remove(0).kinds.remove(0);
