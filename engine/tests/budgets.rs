@@ -120,6 +120,24 @@ fn steps_that_declare_thousands_of_artifacts() {
 }
 
 #[test]
+fn a_run_keeps_only_the_valid_artifacts_of_a_step() {
+    let mut run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
+    sim.settle();
+    let attempt = sim.attempt("t");
+    // The parser builds all objects before it finds the error in the last item.
+    let invalid = format!(r#"{{"inputs": [{} 1]}}"#, "[],".repeat(100_000));
+    let padded = json!({"outputs": [{"name": "image"}], "unknown": vec![0; 100_000]});
+    let artifacts = Some(Box::new(ArtifactFiles { step: padded.to_string(), task: invalid }));
+    sim.step_ended(&attempt, StepEnd { step: "s".to_owned(), artifacts, ..StepEnd::default() });
+
+    assert!(sim.engine.export(RUN).unwrap().len() < 20_000);
+    let status = sim.task_runs().pop_first().unwrap().1.status.unwrap();
+    assert_eq!(status.steps[0].outputs, json!([{"name": "image"}]));
+}
+
+#[test]
 fn steps_that_repeat_a_large_result() {
     let names: Vec<String> = (0..30).map(|number| format!("s{number}")).collect();
     let steps: Vec<Value> =

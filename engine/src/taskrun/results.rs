@@ -48,6 +48,11 @@ pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
         end.artifacts = None;
     }
     let has_limits = ctx.header.has_generation_15_limits();
+    if let Some(files) = end.artifacts.as_mut().filter(|_| has_limits) {
+        // Each status parses the files again, so they must not contain uncharged objects.
+        files.step = Artifacts::normalize(&files.step);
+        files.task = Artifacts::normalize(&files.task);
+    }
     if charge_results(end, budget).is_err()
         || (has_limits && charge_escapes_and_entries(end, budget).is_err())
     {

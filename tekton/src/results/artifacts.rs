@@ -38,6 +38,13 @@ impl Artifacts {
         serde_json::from_str(text).unwrap_or_default()
     }
 
+    /// Returns a file with the same artifacts as `text`, and nothing else. It is empty if `text` is
+    /// invalid or has no artifacts.
+    pub fn normalize(text: &str) -> String {
+        let artifacts = Some(Artifacts::read(text)).filter(|it| *it != Artifacts::default());
+        artifacts.and_then(|it| serde_json::to_string(&it).ok()).unwrap_or_default()
+    }
+
     /// Combines the artifacts of several steps or TaskRuns. If an artifact's name occurs again, its
     /// new values are added to the first artifact with that name.
     pub fn merge(parts: impl IntoIterator<Item = Artifacts>) -> Artifacts {
