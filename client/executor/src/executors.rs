@@ -34,8 +34,8 @@ pub struct Executors {
 }
 
 impl Executors {
-    /// Creates an empty set of executors. `name` must be unique in the cluster. If another process
-    /// connects with the same name, the coordinator disconnects this process.
+    /// Creates an empty set of executors. The coordinator disconnects this process if another one
+    /// connects with the same `name`, and with a token for the same namespaces.
     pub fn new(name: impl Into<String>) -> Executors {
         Executors {
             name: name.into(),

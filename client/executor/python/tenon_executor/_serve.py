@@ -46,8 +46,8 @@ def serve(
     """Executes custom tasks for a cluster until SIGTERM or Ctrl-C arrives, or `stop` is set.
 
     The keys of `executors` consist of the `apiVersion` and the `kind`, for example
-    `{"example.com/v1/Greeting": Greeting()}`. `name` must be unique in the cluster, because a
-    second process with this name replaces the first. `parallel` limits the concurrent calls.
+    `{"example.com/v1/Greeting": Greeting()}`. A second process replaces the first if it has the
+    same `name`, and a token for the same namespaces. `parallel` limits the concurrent calls.
     """
     service = _Service(name, executors, parallel)
     cluster = cluster or Cluster.from_environment()

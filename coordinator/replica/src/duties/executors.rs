@@ -8,11 +8,12 @@
 //! the sender is still the leader. A new leader ends no task while a call of the previous leader
 //! could still start it.
 
+mod places;
 mod queue;
 mod session;
 mod sessions;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_backoff::Backoff;
 use tenon_engine::custom::{CustomKind, ExecutorCall, ExecutorStep};
@@ -38,6 +39,9 @@ const MAX_ASSIGNMENT_AGE_MS: u64 = 2_000;
 /// How long a custom task waits for a suitable executor before an event reports that none is
 /// available, in milliseconds.
 const WAIT_EVENT_DELAY_MS: u64 = 2_000;
+/// The number of tasks without an executor that are checked again per millisecond, on average.
+/// This limits the leader's work when executors reconnect constantly.
+const RECHECKED_TASKS_PER_MS: u64 = 10;
 /// The backoff for polling a custom task, used when the executor does not request an interval.
 const CALL_INTERVAL: Backoff = Backoff::from_millis(1_000, 30_000);
 
@@ -59,6 +63,10 @@ pub(crate) struct Executors {
     is_queue_due: bool,
     /// Attempts that no connected executor can run.
     without_executor: BTreeSet<AttemptId>,
+    /// Whether an executor has connected since `without_executor` was last checked.
+    has_new_executor: bool,
+    /// The earliest time at which `without_executor` can be checked again.
+    next_recheck: u64,
     last_call: u64,
     /// The time until which a call from the previous leader could still start a task. Tasks
     /// assigned by that leader are not ended until then.
@@ -169,9 +177,7 @@ impl Executors {
         let before = self.sessions.find(&hello.name, &namespaces).map(|(id, _)| id);
         before.into_iter().for_each(|before| self.detach(before, now));
         self.sessions.insert(id, ExecutorSession::new(hello, namespaces, wall));
-        for attempt in std::mem::take(&mut self.without_executor) {
-            self.schedule(&attempt, now);
-        }
+        self.has_new_executor = true;
         before
     }
 
@@ -299,11 +305,15 @@ impl Executors {
         if self.is_queue_due && self.queue.groups().next().is_some() {
             return Some(0);
         }
-        self.schedule.first().map(|(at, _)| *at)
+        let recheck = self.has_new_executor.then_some(self.next_recheck);
+        self.schedule.first().map(|(at, _)| *at).into_iter().chain(recheck).min()
     }
 
     /// Returns the actions that must be carried out now.
     pub(crate) fn take_due_actions(&mut self, now: u64) -> Vec<ExecutorAction> {
+        if self.has_new_executor && self.next_recheck <= now {
+            self.recheck_tasks_without_executor(now);
+        }
         let mut actions = Vec::new();
         while self.schedule.first().is_some_and(|(at, _)| *at <= now)
             && let Some((_, attempt)) = self.schedule.pop_first()
@@ -316,31 +326,13 @@ impl Executors {
         actions
     }
 
-    /// Takes attempts from the queue until their executors are full. Each group gets one attempt
-    /// per round. Groups whose pool has the fewest calls and assignments come first, so that one
-    /// pool cannot keep an executor busy alone.
-    fn serve_queue(&mut self, now: u64, actions: &mut Vec<ExecutorAction>) {
-        let servable = self.queue.groups().filter(|(group, _)| self.has_place_for(group));
-        let mut groups: Vec<(u32, u64, TaskGroup)> = servable
-            .map(|(group, last_turn)| {
-                let used = self.sessions.for_group(group).map(|(_, it)| it.used_by(&group.pool));
-                (used.sum(), last_turn, group.clone())
-            })
-            .collect();
-        groups.sort_unstable();
-        let mut groups: VecDeque<TaskGroup> = groups.into_iter().map(|(.., group)| group).collect();
-        while let Some(group) = groups.pop_front() {
-            if self.has_place_for(&group)
-                && let Some(attempt) = self.queue.pop(&group)
-            {
-                actions.extend(self.give_place(&attempt, now));
-                groups.push_back(group);
-            }
+    fn recheck_tasks_without_executor(&mut self, now: u64) {
+        let attempts = std::mem::take(&mut self.without_executor);
+        self.has_new_executor = false;
+        self.next_recheck = now + attempts.len() as u64 / RECHECKED_TASKS_PER_MS;
+        for attempt in attempts {
+            self.schedule(&attempt, now);
         }
-    }
-
-    fn has_place_for(&self, group: &TaskGroup) -> bool {
-        self.sessions.for_group(group).any(|(_, session)| session.has_place_for(group))
     }
 
     fn process_attempt(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
@@ -383,24 +375,6 @@ impl Executors {
         None
     }
 
-    /// Gives a free place to an attempt that has left the queue. A task that has not started is
-    /// assigned to the executor first.
-    fn give_place(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
-        self.tasks.get_mut(attempt)?.queue_position = None;
-        let id = self.choose_executor(attempt)?;
-        let task = self.tasks.get_mut(attempt)?;
-        match task.next {
-            ExecutorStep::Give | ExecutorStep::Ask(ExecutorCall::Start) => {
-                let session = self.sessions.get_mut(id)?;
-                session.occupy_place(&task.group.pool);
-                task.assignment = Some((id, now));
-                task.proposed = Some(PendingProposal { asked: None, after: 0 });
-                Some(ExecutorAction::Assign(attempt.clone(), session.name.clone()))
-            }
-            ExecutorStep::Ask(verb) => self.start_call(attempt, id, verb, now),
-        }
-    }
-
     /// Lets an attempt wait until a suitable executor connects. After a delay, returns an action
     /// that reports this, but only once.
     fn wait_for_executor(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
@@ -419,19 +393,6 @@ impl Executors {
         // No proposal is tracked for this event, so that the task can start as soon as an executor
         // connects.
         Some(ExecutorAction::ReportMissing(attempt.clone(), task.group.kind.clone()))
-    }
-
-    /// Chooses the executor for an attempt's next call. Prefers the previous executor if it
-    /// answered its last call. Otherwise, picks the executor with the fewest occupied places.
-    fn choose_executor(&self, attempt: &AttemptId) -> Option<SessionId> {
-        let task = self.tasks.get(attempt)?;
-        let fit =
-            self.sessions.for_group(&task.group).filter(|(_, it)| it.has_place_for(&task.group));
-        let worth = |id: SessionId, session: &ExecutorSession| match task.last {
-            Some((last, is_silent)) if last == id => (if is_silent { 2 } else { 0 }, 0),
-            _ => (1, session.used_places()),
-        };
-        fit.min_by_key(|(id, session)| worth(*id, session)).map(|(id, _)| id)
     }
 
     fn start_call(

@@ -293,3 +293,23 @@ fn a_task_without_an_executor_is_reported_once_and_starts_later() {
     executors.set_work(RUN, &pool(""), Vec::new(), 60_000);
     assert_eq!(executors.next_action(), None);
 }
+
+#[test]
+fn executors_that_reconnect_do_not_make_the_leader_check_many_tasks_each_time() {
+    let mut executors = Executors::default();
+    executors.start(0, true);
+    attach(&mut executors, 1, "e", 0);
+    set_many(&mut executors, 7, &pool("busy"), 10_000, ExecutorStep::Ask(ExecutorCall::Check));
+    executors.detach(1, 0);
+    assert!(take_due(&mut executors, 0).is_empty());
+
+    attach(&mut executors, 2, "e", 10);
+    assert_eq!(take_due(&mut executors, 10).len(), 16);
+    executors.detach(2, 20);
+    assert!(take_due(&mut executors, 20).is_empty());
+
+    attach(&mut executors, 3, "e", 30);
+    assert!(take_due(&mut executors, 30).is_empty());
+    assert_eq!(executors.next_action(), Some(1_010));
+    assert_eq!(take_due(&mut executors, 1_010).len(), 16);
+}
