@@ -55,6 +55,9 @@ pub fn fill_placeholders(
 /// Removes the objects at the given positions from a file. If the YAML is invalid at a position,
 /// the whole document up to the next `---` is removed.
 pub fn remove_objects(source: &Source, places: &[Span]) -> Source {
+    if places.is_empty() {
+        return source.clone();
+    }
     let text = &*source.text;
     let documents = yaml::parse(text).documents;
     let objects: Vec<Span> = documents

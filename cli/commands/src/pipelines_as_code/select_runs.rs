@@ -5,8 +5,8 @@ use std::io::{self, BufRead};
 use std::path::Path;
 
 use tenon_intake::as_code::{
-    TriggerDecision, TriggerEvent, TriggerKind, WebhookPayload, annotations, answer, common,
-    is_run, only, run_name as name, waits_for,
+    RunPositions, TriggerDecision, TriggerEvent, TriggerKind, WebhookPayload, annotations, answer,
+    common, is_run, run_name as name, waits_for,
 };
 use tenon_intake::did_you_mean;
 use tenon_reporter::pretty::truncate;
@@ -85,17 +85,23 @@ pub fn select_runs(
                 if is_made || runs.len() < 2 || loaded.has_errors() {
                     return Ok(SelectedRuns { files: vec![sources], event });
                 }
-                let files = runs.iter().map(|run| only(&sources, &loaded, &[run]).0).collect();
-                return Ok(SelectedRuns { files, event });
+                return Ok(SelectedRuns { files: files_of_runs(&sources, &loaded, &runs), event });
             }
             ask_user(&runs)?
         }
     };
     let event = asked.unwrap_or_else(|| event(&meant));
-    let (_, unreadable) = only(&sources, &loaded, &meant);
-    unreadable.into_iter().for_each(print_diagnostic);
-    let files = meant.iter().map(|run| only(&sources, &loaded, &[run]).0).collect();
-    Ok(SelectedRuns { files, event })
+    // Errors in other documents do not prevent the selected runs from starting.
+    let errors = loaded.diagnostics.iter().filter(|found| found.severity == Severity::Error);
+    errors.for_each(print_diagnostic);
+    Ok(SelectedRuns { files: files_of_runs(&sources, &loaded, &meant), event })
+}
+
+/// Returns a copy of the files for each run, without the other runs and invalid documents.
+fn files_of_runs(sources: &[Source], loaded: &LoadResult, runs: &[&Document]) -> Vec<Vec<Source>> {
+    let positions = RunPositions::new(loaded);
+    let index = |run| loaded.bundle.documents.iter().position(|it| std::ptr::eq(it, run));
+    runs.iter().map(|run| positions.keep_only(sources, index(*run))).collect()
 }
 
 /// Describes an event in words, such as `push to main`.

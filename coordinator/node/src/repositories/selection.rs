@@ -7,7 +7,8 @@ use std::sync::{Arc, OnceLock};
 use tenon_fault::codes;
 use tenon_forge::TriggerResult;
 use tenon_intake::as_code::{
-    self, TriggerDecision, TriggerEvent, annotations, answer, is_run, only, run_name, waits_for,
+    self, RunPositions, TriggerDecision, TriggerEvent, annotations, answer, is_run, run_name,
+    waits_for,
 };
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
@@ -29,22 +30,22 @@ const MAX_EXPRESSION_CHARS: usize = 200;
 pub const NO_TRIGGERS: &str = "no PipelineRun in .tekton waits for an event; add one with the \
     annotations pipelinesascode.tekton.dev/on-event and on-target-branch, as `tenon init` does";
 
-/// The YAML files of a commit with their documents.
+/// The YAML files of a commit. Their documents are not kept, because each run loads its own.
 struct PipelineFiles {
     sources: Vec<Source>,
-    loaded: LoadResult,
+    positions: RunPositions,
     shared: OnceLock<Vec<Source>>,
 }
 
 impl PipelineFiles {
-    fn load(sources: &[Source], flags: &FeatureFlags) -> Arc<PipelineFiles> {
-        let loaded = load(sources, flags);
-        Arc::new(PipelineFiles { sources: sources.to_vec(), loaded, shared: OnceLock::new() })
+    fn new(sources: &[Source], loaded: &LoadResult) -> Arc<PipelineFiles> {
+        let positions = RunPositions::new(loaded);
+        Arc::new(PipelineFiles { sources: sources.to_vec(), positions, shared: OnceLock::new() })
     }
 
     /// Returns the files without any PipelineRuns. Removing them parses the files, so it is done once.
     fn shared_sources(&self) -> &[Source] {
-        self.shared.get_or_init(|| only(&self.sources, &self.loaded, &[]).0)
+        self.shared.get_or_init(|| self.positions.keep_only(&self.sources, None))
     }
 }
 
@@ -53,6 +54,8 @@ pub struct SelectedRun {
     /// The name of the PipelineRun in the files.
     pub name: String,
     files: Arc<PipelineFiles>,
+    /// The file that contains the PipelineRun.
+    source: Arc<Source>,
     /// The position of the PipelineRun among the documents of the files.
     position: usize,
     /// Whether this run cancels older runs of the same PipelineRun for the same branch or pull
@@ -80,13 +83,13 @@ pub fn may_be_large(sources: &[Source]) -> bool {
 }
 
 impl SelectedRun {
-    fn new(files: &Arc<PipelineFiles>, position: usize) -> SelectedRun {
-        let run = &files.loaded.bundle.documents[position];
+    fn new(files: &Arc<PipelineFiles>, position: usize, run: &Document) -> SelectedRun {
         let annotations = annotations(run);
         let keep = annotation(annotations, "max-keep-runs");
         SelectedRun {
             name: run_name(run).to_owned(),
             files: Arc::clone(files),
+            source: Arc::clone(&run.source),
             position,
             cancels: annotation(annotations, "cancel-in-progress") == Some("true"),
             keep: keep.and_then(|count| count.trim().parse().ok()),
@@ -106,17 +109,17 @@ impl SelectedRun {
     pub fn parsed_bytes(&self) -> usize {
         let shared: usize =
             self.files.shared_sources().iter().map(|source| source.text.len()).sum();
-        shared + self.files.loaded.bundle.documents[self.position].source.text.len() / 3
+        shared + self.source.text.len() / 3
     }
 
     /// Returns a copy of the repository's YAML files, with all other PipelineRuns removed.
     pub fn sources(&self) -> Vec<Source> {
-        let PipelineFiles { sources, loaded, .. } = &*self.files;
-        let run = &loaded.bundle.documents[self.position];
+        let PipelineFiles { sources, positions, .. } = &*self.files;
         let mut selected = Vec::new();
         for (source, shared) in sources.iter().zip(self.files.shared_sources()) {
-            if *source == *run.source {
-                selected.extend(only(std::slice::from_ref(source), loaded, &[run]).0);
+            if *source == *self.source {
+                let own_file = std::slice::from_ref(source);
+                selected.extend(positions.keep_only(own_file, Some(self.position)));
             } else {
                 selected.push(shared.clone());
             }
@@ -146,8 +149,7 @@ pub fn select_runs(
     event: &TriggerEvent,
     named: Option<&str>,
 ) -> Result<Selection, StepError> {
-    let files = PipelineFiles::load(sources, flags);
-    let loaded = &files.loaded;
+    let loaded = load(sources, flags);
     if loaded.yaml_size >= MAX_YAML_SIZE {
         return Err(StepError::Permanent(format!(
             "the values in .tekton, with the copies of YAML anchors and aliases, exceed the limit \
@@ -161,6 +163,7 @@ pub fn select_runs(
             "the files in .tekton define {count} runs, but the limit is {MAX_DEFINED_RUNS}"
         )));
     }
+    let files = PipelineFiles::new(sources, &loaded);
     let mut selection = Selection::default();
     let mut twice = Vec::new();
     let documents = &loaded.bundle.documents;
@@ -197,7 +200,9 @@ pub fn select_runs(
             None => answer(annotations, event),
         };
         match answer {
-            Ok(TriggerDecision::Starts) => selection.runs.push(SelectedRun::new(&files, position)),
+            Ok(TriggerDecision::Starts) => {
+                selection.runs.push(SelectedRun::new(&files, position, run))
+            }
             Ok(TriggerDecision::Lacks(key)) => {
                 selection.findings.push(waits(format!(
                     "it needs the annotation {PIPELINES_AS_CODE_PREFIX}{key} to start"
@@ -223,9 +228,10 @@ pub fn select_runs(
 
 /// Selects all PipelineRuns of the files, regardless of their triggers.
 pub fn select_all_runs(sources: &[Source]) -> Vec<SelectedRun> {
-    let files = PipelineFiles::load(sources, &FeatureFlags::default());
-    let runs = files.loaded.bundle.documents.iter().enumerate().filter(|(_, run)| is_run(run));
-    runs.map(|(position, _)| SelectedRun::new(&files, position)).collect()
+    let loaded = load(sources, &FeatureFlags::default());
+    let files = PipelineFiles::new(sources, &loaded);
+    let runs = loaded.bundle.documents.iter().enumerate().filter(|(_, run)| is_run(run));
+    runs.map(|(position, run)| SelectedRun::new(&files, position, run)).collect()
 }
 
 /// Describes an event and the CEL expression that is false for it. Returns `None` if no expression

@@ -228,8 +228,9 @@ impl Handle {
             .iter()
             .map(|missing| create_failed_result(&selected_run.name, missing))
             .collect();
-        let sources = found.over(&sources, &bundle);
-        drop(bundle);
+        let all_sources = found.over(&sources, &bundle);
+        let unchanged_bundle =
+            all_sources.as_ref().is_ok_and(|all| *all == sources).then_some(bundle);
         wrong.extend(
             filler
                 .faults
@@ -237,14 +238,14 @@ impl Handle {
                 .iter()
                 .map(|misfit| create_failed_result(&selected_run.name, misfit)),
         );
-        let mut sources = match sources {
+        let mut sources = match all_sources {
             Ok(sources) if wrong.is_empty() => sources,
             Ok(_) => return Ok(Err(wrong)),
             Err(different) => {
                 return Ok(Err(vec![failed_result(&selected_run.name, different.message)]));
             }
         };
-        let bundle = load(&sources, &flags).bundle;
+        let bundle = unchanged_bundle.unwrap_or_else(|| load(&sources, &flags).bundle);
         let lacking = self.find_missing_references(&bundle, &repository.namespace);
         if !lacking.is_empty() {
             return Ok(Err(lacking

@@ -1,8 +1,9 @@
 //! Selects the runs to start from the user's files, and removes all other runs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use tenon_tekton::load::{Diagnostic, Document, LoadResult, Severity, Source, remove_objects};
+use tenon_tekton::load::{Document, LoadResult, Severity, Source, Span, remove_objects};
 use tenon_tekton::names::MAX_NAME_LENGTH;
 use tenon_tekton::object::Object;
 
@@ -34,36 +35,53 @@ pub fn allow_long_name(document: &mut Document) {
     }
 }
 
-/// Returns the files with only the runs in `meant`, removing all other runs and any documents that
-/// failed to load. The load errors are returned too, but do not prevent the selected runs from
-/// starting.
-pub fn only<'l>(
-    sources: &[Source],
-    loaded: &'l LoadResult,
-    meant: &[&Document],
-) -> (Vec<Source>, Vec<&'l Diagnostic>) {
-    let is_selected = |run: &&Document| meant.iter().any(|it| std::ptr::eq(*it, *run));
-    let runs = loaded.bundle.documents.iter().filter(|it| is_run(it));
-    let others: Vec<&Document> = runs.filter(|run| !is_selected(run)).collect();
-    let mut removed: Vec<_> = others.iter().map(|run| (&run.source, run.root.span)).collect();
-    let mut unreadable = Vec::new();
-    for found in &loaded.diagnostics {
-        let is_copy = found.related.iter().any(|first| {
-            others.iter().any(|run| {
-                run.source == first.source
-                    && (run.root.span.start..=run.root.span.end).contains(&first.span.start)
-            })
-        });
-        if found.severity == Severity::Error {
-            unreadable.push(found);
+/// The positions of the runs and errors in loaded files. They need far less memory than the
+/// documents.
+pub struct RunPositions {
+    /// The runs, by their index among the documents.
+    runs: BTreeMap<usize, Position>,
+    errors: Vec<Position>,
+    /// The documents that define a run a second time, each with the index of that run.
+    duplicates: Vec<(usize, Position)>,
+}
+
+type Position = (Arc<Source>, Span);
+
+impl RunPositions {
+    pub fn new(loaded: &LoadResult) -> RunPositions {
+        let documents = loaded.bundle.documents.iter().enumerate();
+        let runs: BTreeMap<usize, Position> = documents
+            .filter(|(_, document)| is_run(document))
+            .map(|(index, run)| (index, (Arc::clone(&run.source), run.root.span)))
+            .collect();
+        let (mut errors, mut duplicates) = (Vec::new(), Vec::new());
+        for found in &loaded.diagnostics {
+            let position = (Arc::clone(&found.source), found.span);
+            if found.severity == Severity::Error {
+                errors.push(position);
+            } else if found.code.starts_with("decode/") {
+                let originals = runs.iter().filter(|(_, (source, span))| {
+                    found.related.iter().any(|first| {
+                        (span.start..=span.end).contains(&first.span.start)
+                            && *source == first.source
+                    })
+                });
+                duplicates.extend(originals.map(|(index, _)| (*index, position.clone())));
+            }
         }
-        if found.severity == Severity::Error || is_copy && found.code.starts_with("decode/") {
-            removed.push((&found.source, found.span));
-        }
+        RunPositions { runs, errors, duplicates }
     }
-    let remaining = |source: &Source| {
-        let spans = removed.iter().filter(|(of, _)| ***of == *source).map(|(_, span)| *span);
-        remove_objects(source, &spans.collect::<Vec<_>>())
-    };
-    (sources.iter().map(remaining).collect(), unreadable)
+
+    /// Returns the files without invalid documents, and without all runs except for the one with
+    /// the index `kept` among the documents.
+    pub fn keep_only(&self, sources: &[Source], kept: Option<usize>) -> Vec<Source> {
+        let duplicates = self.duplicates.iter().map(|(index, position)| (index, position));
+        let others = self.runs.iter().chain(duplicates).filter(|(index, _)| Some(**index) != kept);
+        let removed: Vec<&Position> = others.map(|(_, it)| it).chain(&self.errors).collect();
+        let remaining = |source: &Source| {
+            let spans = removed.iter().filter(|(of, _)| **of == *source).map(|(_, span)| *span);
+            remove_objects(source, &spans.collect::<Vec<_>>())
+        };
+        sources.iter().map(remaining).collect()
+    }
 }

@@ -19,7 +19,7 @@ mod values;
 
 pub use annotations::{AnnotationError, check, find_unknown, key, waits_for};
 pub(super) use choose::allow_long_name;
-pub use choose::{annotations, is_run, only, run_name};
+pub use choose::{RunPositions, annotations, is_run, run_name};
 pub use decide::{TriggerDecision, answer, common};
 pub use event::{ChangedFiles, TriggerEvent, TriggerKind};
 pub use fill::{PlaceholderFiller, access_to_git};
