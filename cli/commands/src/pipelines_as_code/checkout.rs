@@ -72,7 +72,7 @@ impl Checkout {
             || dir.ancestors().find(|it| it.ends_with(".tekton") && contains_files(it))?.parent();
         let root = root.or_else(|| above().map(Path::to_owned)).unwrap_or_else(|| dir.to_owned());
         let root = if root.as_os_str().is_empty() { PathBuf::from(".") } else { root };
-        let repository = ProjectGit::containing(&root);
+        let repository = ProjectGit::open(&root);
         let mut checkout = Checkout { root, repository, remote: None, branch: None, job: None };
         let head = checkout.git(&["rev-parse", "--verify", "-q", "HEAD"]);
         checkout.job = head.and_then(|head| find_job(&|name| std::env::var(name).ok(), &head));

@@ -8,6 +8,8 @@
 mod assumed_payload;
 mod checkout;
 mod ci_environment;
+mod git_copy;
+mod git_process;
 mod local_library;
 mod project_git;
 mod select_runs;

@@ -1,140 +1,78 @@
-//! Runs Git in a project without starting the programs that the project's `.git/config` names.
+//! Finds the Git repository of a project, and reads its history and remotes from a [`GitCopy`].
 //!
-//! A step or an unpacked archive can control that file. Git has many settings that start programs,
-//! for example when it compares files or misses an object. Commands that read commits therefore run
-//! with a replacement for the file. Only commands that print a setting or a path load the original.
+//! Git only sees the original `.git` in commands that print a path or a setting of the user.
 
 use std::ffi::OsString;
+use std::io;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::{fs, io};
 
-use tempfile::TempDir;
-
-/// The entries of `.git` that contain commits and references.
-const HISTORY_ENTRIES: [&str; 5] = ["objects", "refs", "packed-refs", "reftable", "shallow"];
-/// The settings in the section `extensions` without which Git cannot read the history.
-const FORMAT_SETTINGS: [&str; 2] = ["objectFormat", "refStorage"];
+use super::git_copy::{GitCopy, GitDirectories};
+use super::git_process::{git_command, read_output, read_text};
 
 /// The Git repository of a project.
 pub struct ProjectGit {
-    dir: PathBuf,
-    /// `None` if `dir` is in no repository, or if Git refuses to read it.
-    history: Option<io::Result<History>>,
-}
-
-/// The directories through which Git reads a repository's commits and references.
-struct History {
-    /// The directory that contains `HEAD`.
-    git_dir: PathBuf,
-    /// Contains the replacement for the configuration, and links to the commits and references.
-    common_dir: TempDir,
+    root: PathBuf,
+    /// `None` if the project is no repository, or if Git refuses to read it.
+    copy: Option<io::Result<GitCopy>>,
 }
 
 impl ProjectGit {
-    /// Finds the repository that contains a directory.
-    pub fn containing(dir: &Path) -> ProjectGit {
-        let git_dir = read_path(dir, "--absolute-git-dir");
-        let history = git_dir.zip(read_path(dir, "--git-common-dir")).map(|(git_dir, common)| {
-            let common_dir = create_common_dir(&dir.join(common), &format_config(dir))?;
-            Ok(History { git_dir, common_dir })
-        });
-        ProjectGit { dir: dir.to_owned(), history }
+    /// Opens the repository whose working tree begins at `root`.
+    pub fn open(root: &Path) -> ProjectGit {
+        let root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
+        let copy = find_directories(&root).map(|original| GitCopy::new(&original));
+        ProjectGit { root, copy }
     }
 
     /// Returns the output of a command that reads commits or references, or `None` if it fails.
     pub fn read_history(&self, args: &[&str]) -> Option<String> {
-        let History { git_dir, common_dir } = self.history.as_ref()?.as_ref().ok()?;
-        let mut command = git_command(&self.dir, &["-c", "log.showSignature=false"]);
-        command.args(args).env("GIT_DIR", git_dir);
-        // Git loads the repository's configuration from this directory.
-        command.env("GIT_COMMON_DIR", common_dir.path());
-        // The user's own filters, such as Git LFS, can start programs that a tracked file names.
-        // Without an index, no file is tracked.
-        command.env("GIT_INDEX_FILE", common_dir.path().join("index"));
-        read_text(command)
+        self.copy.as_ref()?.as_ref().ok()?.read(args)
     }
 
+    /// Returns a setting of the repository, or else of the user.
     pub fn setting(&self, key: &str) -> Option<String> {
-        read_text(git_command(&self.dir, &["config", "--get", key])).filter(|it| !it.is_empty())
+        // The user's configuration can depend on the path of the repository.
+        let args = ["config", "--global", "--includes", "--get", key];
+        let of_user = || read_text(git_command(&self.root, &args));
+        let of_repository = self.read_history(&["config", "--local", "--get", key]);
+        of_repository.or_else(of_user).filter(|it| !it.is_empty())
     }
 
     pub fn remote_names(&self) -> Vec<String> {
-        let names = read_text(git_command(&self.dir, &["remote"])).unwrap_or_default();
-        names.lines().map(str::to_owned).collect()
+        self.read_history(&["remote"]).unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
     pub fn remote_url(&self, name: &str) -> Option<String> {
-        read_text(git_command(&self.dir, &["remote", "get-url", "--", name]))
+        self.read_history(&["remote", "get-url", "--", name])
     }
 
     /// Explains why the history of an existing repository cannot be read, and what to do.
     pub fn find_problem(&self) -> Option<String> {
-        let dir = self.dir.canonicalize().unwrap_or_else(|_| self.dir.clone());
-        let dir = dir.display();
-        if let Some(history) = &self.history {
-            let error = history.as_ref().err()?;
-            return Some(format!(
-                "cannot read the commits of {dir} without a temporary directory: {error}; set TMPDIR to a writable directory"
-            ));
+        let root = self.root.display();
+        if let Some(copy) = &self.copy {
+            return Some(format!("cannot read the commits of {root}: {}", copy.as_ref().err()?));
         }
-        let mut command = git_command(&self.dir, &["rev-parse", "--git-dir"]);
-        let output = command.env("LC_ALL", "C").output().ok()?;
-        String::from_utf8_lossy(&output.stderr).contains("dubious ownership").then(|| format!(
-            "git does not read {dir}, because it belongs to another user; to allow it: git config --global --add safe.directory {dir}"
+        let args = ["-c", "safe.directory=*", "rev-parse", "--git-dir"];
+        let is_refused = read_text(git_command(&self.root, &args)).is_some()
+            && read_path(&self.root, "--git-dir").is_none();
+        is_refused.then(|| format!(
+            "git does not read {root}, because it belongs to another user; to allow it: git config --global --add safe.directory {root}"
         ))
     }
 }
 
-/// Returns a configuration that contains only the format of the repository at `dir`.
-fn format_config(dir: &Path) -> String {
-    let mut config = "[core]\nrepositoryFormatVersion = 1\n[extensions]\n".to_owned();
-    for name in FORMAT_SETTINGS {
-        let key = format!("extensions.{name}");
-        if let Some(value) = read_text(git_command(dir, &["config", "--local", "--get", &key]))
-            && value.bytes().all(|byte| byte.is_ascii_alphanumeric())
-        {
-            config.push_str(&format!("{name} = {value}\n"));
-        }
-    }
-    config
-}
-
-/// Creates a temporary Git directory in which `config` replaces the repository's own configuration.
-/// Its links to the Git directory `original` provide the commits and references.
-fn create_common_dir(original: &Path, config: &str) -> io::Result<TempDir> {
-    let original = original.canonicalize()?;
-    let create_in = |parent: &Path| {
-        let directory = TempDir::with_prefix_in("tenon-git-", parent)?;
-        fs::write(directory.path().join("config"), config)?;
-        for name in HISTORY_ENTRIES {
-            symlink(original.join(name), directory.path().join(name))?;
-        }
-        Ok(directory)
-    };
-    // In a read-only container, `/dev/shm` is still writable.
-    create_in(&std::env::temp_dir())
-        .or_else(|error: io::Error| create_in(Path::new("/dev/shm")).map_err(|_| error))
+fn find_directories(root: &Path) -> Option<GitDirectories> {
+    // Without this entry, Git would find the repository of a parent directory.
+    root.join(".git").symlink_metadata().ok()?;
+    let find = |option| root.join(read_path(root, option)?).canonicalize().ok();
+    let (own, common) = (find("--absolute-git-dir")?, find("--git-common-dir")?);
+    Some(GitDirectories { root: root.to_owned(), own, common })
 }
 
 /// Returns the top directory of the working tree that contains a directory.
 pub fn find_working_tree(dir: &Path) -> Option<PathBuf> {
     read_path(dir, "--show-toplevel")
-}
-
-fn git_command(dir: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new("git");
-    // The files of a clone can form a bare repository, which Git would otherwise use.
-    command.args(["-c", "safe.bareRepository=explicit", "-C"]).arg(dir);
-    command.args(args).stdin(Stdio::null());
-    // In a Git hook, these variables can point to a different repository than the one with the
-    // files.
-    for name in ["GIT_DIR", "GIT_COMMON_DIR", "GIT_WORK_TREE", "GIT_PREFIX"] {
-        command.env_remove(name);
-    }
-    command
 }
 
 /// Returns the path that an option of `git rev-parse` prints.
@@ -143,25 +81,30 @@ fn read_path(dir: &Path, option: &str) -> Option<PathBuf> {
     (!output.is_empty()).then(|| OsString::from_vec(output).into())
 }
 
-fn read_text(command: Command) -> Option<String> {
-    read_output(command).map(|output| String::from_utf8_lossy(&output).into_owned())
-}
-
-/// Returns the output of a command without its final line breaks, or `None` if the command fails.
-fn read_output(mut command: Command) -> Option<Vec<u8>> {
-    let mut output = command.output().ok().filter(|output| output.status.success())?.stdout;
-    output.truncate(output.iter().rposition(|byte| *byte != b'\n').map_or(0, |last| last + 1));
-    Some(output)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
     use super::*;
 
     fn git(dir: &Path, args: &[&str]) -> bool {
         let mut command =
             git_command(dir, &["-c", "user.name=t", "-c", "user.email=t@example.test"]);
         command.args(args).output().unwrap().status.success()
+    }
+
+    /// Creates a repository with a commit and a remote that are both named like its directory.
+    fn create_repository(parent: &Path, name: &str) -> PathBuf {
+        let dir = parent.join(name);
+        assert!(git(parent, &["init", "-b", "main", name]));
+        assert!(git(&dir, &["commit", "--allow-empty", "-m", name]));
+        assert!(git(&dir, &["remote", "add", "origin", name]));
+        dir
+    }
+
+    fn titles(dir: &Path) -> Option<String> {
+        ProjectGit::open(dir).read_history(&["log", "--format=%s"])
     }
 
     #[test]
@@ -177,23 +120,71 @@ mod tests {
             assert!(git(&main, &["worktree", "add", "../linked"]));
             assert!(git(&linked, &["commit", "--allow-empty", "-m", "second"]));
             assert!(git(&main, &["gc"]));
-            for (dir, titles) in [(&main, "first"), (&linked, "second\nfirst")] {
-                let found = ProjectGit::containing(dir).read_history(&["log", "--format=%s"]);
-                assert_eq!(found.as_deref(), Some(titles), "{format}");
-            }
+            assert_eq!(titles(&main).as_deref(), Some("first"), "{format}");
+            assert_eq!(titles(&linked).as_deref(), Some("second\nfirst"), "{format}");
         }
     }
 
     #[test]
-    fn commands_that_read_the_history_get_no_setting_of_the_project() {
+    fn the_history_of_a_submodule_is_readable() {
         let directory = tempfile::tempdir().unwrap();
-        let dir = directory.path();
-        assert!(git(dir, &["init"]) && git(dir, &["config", "extensions.worktreeConfig", "true"]));
+        let [app, library] = ["app", "library"].map(|it| create_repository(directory.path(), it));
+        let url = library.to_str().unwrap();
+        assert!(git(&app, &["-c", "protocol.file.allow=always", "submodule", "add", url]));
+        assert_eq!(titles(&app.join("library")).as_deref(), Some("library"));
+    }
+
+    #[test]
+    fn git_gets_only_harmless_settings_of_the_project() {
+        let directory = tempfile::tempdir().unwrap();
+        let dir = &create_repository(directory.path(), "app");
+        assert!(git(dir, &["config", "extensions.worktreeConfig", "true"]));
         for scope in ["--local", "--worktree"] {
-            assert!(git(dir, &["config", scope, "own.program", scope]));
-            let project = ProjectGit::containing(dir);
-            assert_eq!(project.setting("own.program").as_deref(), Some(scope));
-            assert!(!project.read_history(&["config", "--list"]).unwrap().contains("own.program"));
+            let name = format!("{scope} \"\\\n[own]\nprogram = x");
+            assert!(git(dir, &["config", scope, "own.program", "x"]));
+            assert!(git(dir, &["config", scope, "user.name", &name]));
+            let project = ProjectGit::open(dir);
+            assert_eq!(project.setting("user.name"), Some(name));
+            assert_eq!(project.read_history(&["config", "--get", "own.program"]), None);
+        }
+    }
+
+    #[test]
+    fn the_address_of_a_remote_never_comes_from_a_file_outside() {
+        let directory = tempfile::tempdir().unwrap();
+        let [app, other] = ["app", "other"].map(|name| create_repository(directory.path(), name));
+        let url = || ProjectGit::open(&app).remote_url("origin");
+        assert_eq!(url().as_deref(), Some("app"));
+
+        assert!(git(&app, &["config", "--unset", "remote.origin.url"]));
+        fs::write(other.join("token"), "marker").unwrap();
+        fs::create_dir_all(app.join(".git/branches")).unwrap();
+        symlink(other.join("token"), app.join(".git/branches/origin")).unwrap();
+        assert_eq!(url(), None);
+        assert!(git(&app, &["config", "include.path", "../../other/.git/config"]));
+        assert_eq!(url(), None);
+    }
+
+    #[test]
+    fn a_project_cannot_point_to_the_history_of_another_repository() {
+        let directory = tempfile::tempdir().unwrap();
+        let other = create_repository(directory.path(), "other");
+        assert!(git(&other, &["worktree", "add", "../linked"]));
+        for (name, script) in [
+            ("link", "rm -r .git; ln -s ../other/.git .git"),
+            ("file", "rm -r .git; echo gitdir: ../other/.git >.git"),
+            ("worktree", "rm -r .git; cp ../linked/.git .git"),
+            ("common", "echo ../../other/.git >.git/commondir"),
+            (
+                "parts",
+                "cd .git; rm -r refs objects; ln -s ../../other/.git/refs ../../other/.git/objects .",
+            ),
+        ] {
+            let dir = create_repository(directory.path(), name);
+            let mut step = std::process::Command::new("sh");
+            assert!(step.args(["-ec", script]).current_dir(&dir).status().unwrap().success());
+            assert_eq!(titles(&dir), None, "{name}");
+            assert!(ProjectGit::open(&dir).find_problem().is_some(), "{name}");
         }
     }
 }

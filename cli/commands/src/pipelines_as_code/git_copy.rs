@@ -1,0 +1,201 @@
+//! A private copy of a project's Git directory, which is safe to run Git on.
+//!
+//! A step or an unpacked archive can control `.git`. Git would follow its links, read the files that
+//! it names, and start the programs in its configuration. The copy therefore contains only the
+//! references and a few settings, all read from regular files.
+//!
+//! The objects are too large to copy, so they are linked. Git only finds them by their IDs.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+use tenon_confined::ConfinedDir;
+
+use super::git_process::{git_command, read_text};
+
+/// The entries that all working trees of a repository share.
+const COMMON_ENTRIES: [&str; 6] = ["config", "HEAD", "refs", "packed-refs", "reftable", "shallow"];
+/// The entries that belong to one working tree.
+const WORKTREE_ENTRIES: [&str; 2] = ["HEAD", "reftable"];
+/// Matches the keys of the settings that the copy keeps. None of them names a program or a file.
+const KEPT_SETTINGS: &str = r"^(remote\..*\.url|branch\..*\.remote|url\..*\.insteadof|user\.name|extensions\.(objectformat|refstorage))$";
+
+const MAX_ENTRIES: usize = 100_000;
+const MAX_BYTES: u64 = 512 << 20;
+const MAX_LEVELS: usize = 32;
+
+/// The absolute paths of a repository's directories, without links.
+pub struct GitDirectories {
+    /// The top directory of the working tree.
+    pub root: PathBuf,
+    /// The directory that contains the `HEAD` of this working tree.
+    pub own: PathBuf,
+    /// The directory with the objects and branches. It differs from `own` in a linked worktree.
+    pub common: PathBuf,
+}
+
+/// A temporary Git directory with the history of a project.
+pub struct GitCopy {
+    directory: TempDir,
+    git_dir: PathBuf,
+}
+
+impl GitCopy {
+    /// Copies a repository. Fails if it does not belong to the working tree.
+    pub fn new(original: &GitDirectories) -> io::Result<GitCopy> {
+        let directory = create_temporary_directory()?;
+        let (mut copier, common) = (Copier::default(), directory.path());
+        let own = ConfinedDir::open_without_links(&original.own)?;
+        copier.copy(
+            &ConfinedDir::open_without_links(&original.common)?,
+            &COMMON_ENTRIES,
+            common,
+        )?;
+        copier.copy(&own, &["config.worktree"], common)?;
+        check_ownership(original, &own, common)?;
+        fs::write(common.join("config"), filter_config(common))?;
+        symlink(original.common.join("objects"), common.join("objects"))?;
+        let mut git_dir = common.to_owned();
+        if original.own != original.common {
+            git_dir.push("worktrees/own");
+            fs::create_dir_all(&git_dir)?;
+            fs::write(git_dir.join("commondir"), "../..")?;
+            copier.copy(&own, &WORKTREE_ENTRIES, &git_dir)?;
+        }
+        Ok(GitCopy { directory, git_dir })
+    }
+
+    /// Returns the output of a Git command in the copy, or `None` if it fails.
+    pub fn read(&self, args: &[&str]) -> Option<String> {
+        let mut command = git_command(self.directory.path(), &["-c", "log.showSignature=false"]);
+        command.args(args).env("GIT_DIR", &self.git_dir);
+        read_text(command)
+    }
+}
+
+fn create_temporary_directory() -> io::Result<TempDir> {
+    let create_in = |parent: &Path| TempDir::with_prefix_in("tenon-git-", parent);
+    // In a read-only container, `/dev/shm` is still writable.
+    create_in(&std::env::temp_dir()).or_else(|error| {
+        create_in(Path::new("/dev/shm")).map_err(|_| {
+            io::Error::other(format!(
+                "there is no temporary directory: {error}; set TMPDIR to a writable directory"
+            ))
+        })
+    })
+}
+
+/// Fails unless the repository is inside the working tree, or names it as its own. A step could
+/// otherwise point `.git` to any other repository. `copy` contains the copied configuration.
+fn check_ownership(original: &GitDirectories, own: &ConfinedDir, copy: &Path) -> io::Result<()> {
+    let GitDirectories { root, common, .. } = original;
+    let resolve = |path: &str| original.own.join(path.trim_end()).canonicalize().ok();
+    let is_owned = if original.own.starts_with(root) {
+        common.starts_with(root)
+    } else if original.own == *common {
+        // This is the layout of a submodule.
+        let trees = read_settings(copy, r"^core\.worktree$");
+        trees.last().and_then(|(_, tree)| resolve(tree)).as_ref() == Some(root)
+    } else {
+        // A linked worktree records the path of its `.git` file.
+        let recorded = String::from_utf8_lossy(&own.read("gitdir", 8 << 10)?).into_owned();
+        let tree = recorded.trim_end().strip_suffix(".git").and_then(resolve);
+        tree.as_ref() == Some(root) && original.own.parent() == Some(&common.join("worktrees"))
+    };
+    if is_owned {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "its repository {} is outside, and does not name this working tree; if that repository is \
+         correct, run `git worktree repair`, or set core.worktree in it",
+        common.display()
+    )))
+}
+
+/// Returns the keys and values that match a pattern in the configuration files of `directory`.
+fn read_settings(directory: &Path, pattern: &str) -> Vec<(String, String)> {
+    let read = |file| {
+        let args = ["config", "--no-includes", "--null", "--file", file, "--get-regexp", pattern];
+        read_text(git_command(directory, &args)).unwrap_or_default()
+    };
+    let entries = ["config", "config.worktree"].map(read).concat();
+    let pairs = entries.split('\0').filter_map(|entry| entry.split_once('\n'));
+    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+/// Returns a configuration with only the [`KEPT_SETTINGS`] of the files in `directory`.
+fn filter_config(directory: &Path) -> String {
+    let quote = |text: &str| {
+        format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+    };
+    let mut config = "[core]\nrepositoryFormatVersion = 1\n".to_owned();
+    for (key, value) in read_settings(directory, KEPT_SETTINGS) {
+        let Some((section, name)) = key.rsplit_once('.') else { continue };
+        let section = match section.split_once('.') {
+            Some((section, subsection)) => format!("{section} {}", quote(subsection)),
+            None => section.to_owned(),
+        };
+        config.push_str(&format!("[{section}]\n{name} = {}\n", quote(&value)));
+    }
+    config
+}
+
+/// Copies regular files and directories, up to a total size.
+#[derive(Default)]
+struct Copier {
+    entries: usize,
+    bytes: u64,
+    level: usize,
+}
+
+impl Copier {
+    /// Copies the entries with these names, and skips those that do not exist.
+    fn copy(
+        &mut self,
+        from: &ConfinedDir,
+        names: &[impl AsRef<Path>],
+        to: &Path,
+    ) -> io::Result<()> {
+        for name in names.iter().map(AsRef::as_ref) {
+            let entry = match from.find_without_links(name) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                found => found?,
+            };
+            self.entries += 1;
+            let target = to.join(name);
+            if entry.metadata.is_dir() {
+                self.copy_directory(&entry.into_directory()?, &target)?;
+            } else {
+                let mut content = entry.open_file()?.take(MAX_BYTES - self.bytes + 1);
+                self.bytes += io::copy(&mut content, &mut File::create_new(target)?)?;
+            }
+            if self.entries > MAX_ENTRIES || self.bytes > MAX_BYTES {
+                return Err(limit_error());
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_directory(&mut self, from: &ConfinedDir, to: &Path) -> io::Result<()> {
+        if self.level == MAX_LEVELS {
+            return Err(limit_error());
+        }
+        fs::create_dir(to)?;
+        let names: Vec<_> = from.entries()?.map(|(name, _)| name).take(MAX_ENTRIES + 1).collect();
+        self.level += 1;
+        self.copy(from, &names, to)?;
+        self.level -= 1;
+        Ok(())
+    }
+}
+
+fn limit_error() -> io::Error {
+    io::Error::other(format!(
+        "its references exceed the limit of {MAX_ENTRIES} files, {MAX_LEVELS} levels or {} MiB; run \
+         `git gc`",
+        MAX_BYTES >> 20
+    ))
+}
