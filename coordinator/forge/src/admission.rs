@@ -94,6 +94,11 @@ fn decide_request(event: &Event, users: UserTrust, history: &PullRequestHistory)
 
 /// Decides about a push or a comment of a trusted user.
 fn decide_command(event: &Event, received_ms: i64, history: &PullRequestHistory) -> Admission {
+    if CommentCommand::may_be_quoted(&event.comment) {
+        let why = "approvals and params only count in the first line of a comment, because later \
+                   lines may quote other people; begin a new comment with the command";
+        return Admission::Refused(why.to_owned());
+    }
     let always = if CommentCommand::approves_contributor(&event.comment) { " always" } else { "" };
     let help = format!("review it, and comment /ok-to-test {}{always}", event.commit);
     match CommentCommand::parse(&event.comment) {

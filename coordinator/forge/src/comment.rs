@@ -2,6 +2,7 @@
 
 use crate::refs::{from_branch, from_tag};
 
+const COMMANDS: [&str; 4] = ["/test", "/retest", "/cancel", "/ok-to-test"];
 /// The command and the argument that approve the author of a pull request as a contributor.
 const ALWAYS: (&str, &str) = ("/ok-to-test", "always");
 
@@ -32,6 +33,14 @@ impl CommentCommand {
             "/cancel" => CommentCommand::Cancel(name),
             _ => CommentCommand::OkToTest(name),
         })
+    }
+
+    /// Returns whether a comment has an approval or params after other text. They may then be part
+    /// of a quotation, such as a log that a stranger has supplied.
+    pub fn may_be_quoted(comment: &str) -> bool {
+        let is_first = comment.split_whitespace().next().is_some_and(|it| COMMANDS.contains(&it));
+        let approves = matches!(CommentCommand::parse(comment), Some(CommentCommand::OkToTest(_)));
+        !is_first && (approves || !CommentCommand::parse_params(comment).is_empty())
     }
 
     /// Returns whether a comment contains `/ok-to-test always`, which also approves all later pull
@@ -81,7 +90,6 @@ fn find_command(comment: &str) -> Option<(&str, impl Iterator<Item = &str>)> {
         is_code ^= ["```", "~~~"].iter().any(|fence| line.trim_start().starts_with(fence));
         let mut words = line.split_whitespace();
         let command = words.next()?;
-        let is_known = ["/test", "/retest", "/cancel", "/ok-to-test"].contains(&command);
-        (is_known && !is_code).then_some((command, words))
+        (COMMANDS.contains(&command) && !is_code).then_some((command, words))
     })
 }

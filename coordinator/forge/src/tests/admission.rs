@@ -67,13 +67,24 @@ fn only_the_approving_command_starts_an_unapproved_commit() {
         assert!(!fork.comment(FIRST, text), "{text}");
     }
     assert!(!fork.starts(&label(FIRST), stranger()));
-    assert!(fork.comment(FIRST, "```\ncode\n```\n/ok-to-test"));
+    assert!(fork.comment(FIRST, "/ok-to-test\nThank you."));
     for text in others {
         assert!(fork.comment(FIRST, text), "{text}");
         assert!(!fork.comment(SECOND, text), "{text}");
     }
     assert!(fork.starts(&label(FIRST), stranger()));
     assert!(!fork.starts(&Event { anew: true, ..push(FIRST) }, stranger()));
+}
+
+#[test]
+fn quoted_text_cannot_approve_a_commit_or_set_params() {
+    let mut fork = Fork::of_stranger(&[FIRST]);
+    for quoted in ["    /ok-to-test", "<!--\n/ok-to-test\n-->", "```\n~~~^~\n/ok-to-test\n```"] {
+        assert!(!fork.comment(FIRST, &format!("We will not run this:\n\n{quoted}")), "{quoted}");
+    }
+    assert!(fork.comment(FIRST, "/ok-to-test"));
+    assert!(fork.comment(FIRST, "```\nflaky\n```\n/retest"));
+    assert!(!fork.comment(FIRST, "The log says:\n/test unit level=3"));
 }
 
 #[test]
