@@ -160,15 +160,15 @@ pub async fn find_missing_permission(
     }))
 }
 
-/// Returns whether the author of a comment has write permission. Only the forge can confirm this:
-/// members and users in the `OWNERS` file may be readers.
-pub async fn can_commenter_write(
+/// Returns whether a user has write permission. Only the forge can confirm this: members and users
+/// in the `OWNERS` file may be readers.
+pub async fn can_write(
     client: &Client,
     repository: &Repository,
     forge: Option<Forge>,
-    event: &Event,
+    user: ForgeUser<'_>,
 ) -> Result<bool, StepError> {
-    Ok(fetch_permission(client, repository, forge, event.author()).await? == Permission::Write)
+    Ok(fetch_permission(client, repository, forge, user).await? == Permission::Write)
 }
 
 async fn fetch_permission(
@@ -255,7 +255,7 @@ mod tests {
         let client = Client::new(&Default::default()).unwrap();
         let event = Event { standing: AuthorTrust::Trusted, ..Event::default() };
         let without_api = Repository::default();
-        let answer = can_commenter_write(&client, &without_api, None, &event).await;
+        let answer = can_write(&client, &without_api, None, event.author()).await;
         assert!(matches!(answer, Ok(false)));
     }
 }

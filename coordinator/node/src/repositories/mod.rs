@@ -35,6 +35,7 @@ mod outcome;
 mod outdated_pushes;
 mod path_filters;
 mod pipeline_params;
+mod pull_request_text;
 mod registration;
 mod reruns;
 mod review_statuses;

@@ -1,10 +1,14 @@
-//! Decides which commit status replaces "Pending approval" after a decision about a pull request.
+//! Decides when a commit gets the status "Pending approval", and which status replaces it.
+//!
+//! Anybody can open a pull request for a commit of somebody else. Its status must not keep the
+//! original pull request or the main branch pending.
 
 use tenon_fault::Result;
 use tenon_forge::{CommitState, Event, Repository, Review, StatusReport};
 
 use super::RepositoryWorker;
 use super::outcome::DeliveryOutcome;
+use super::reviews::create_held_status;
 
 /// The end of the description of an approved commit that is pending because it has no run.
 const WITHOUT_RUNS: &str = ", but no PipelineRun matches";
@@ -15,6 +19,8 @@ struct CommitStatuses {
     general: Vec<StatusReport>,
     /// Whether a PipelineRun has a status for the commit.
     has_runs: bool,
+    /// Whether another pull request has started a run for the commit.
+    has_runs_of_other_request: bool,
 }
 
 impl CommitStatuses {
@@ -43,6 +49,19 @@ impl CommitStatuses {
 }
 
 impl RepositoryWorker {
+    /// Returns the status for a pull request that needs an approval, unless another one has already
+    /// run its commit. `has_changed` is `true` if the approval must name the commit.
+    pub(super) async fn held_status(
+        &self,
+        repository: &Repository,
+        event: &Event,
+        has_changed: bool,
+    ) -> Result<Option<StatusReport>> {
+        let stored = self.read_commit_statuses(repository, event).await?;
+        let status = create_held_status(repository, event, has_changed);
+        Ok((!stored.has_runs_of_other_request).then_some(status))
+    }
+
     /// Returns the new approval status of an admitted event's commit. `outcome` must already contain
     /// the event's runs. `approval` is the approval that the event brings, if any.
     ///
@@ -66,6 +85,8 @@ impl RepositoryWorker {
         // A comment can answer a pending status of which Tenon has no record, for example if the
         // repository was removed and added again.
         let may_be_open = is_open || event.is_comment() && !event.is_own_code();
+        let is_held_by_other = stored.find_open().is_some_and(|open| open.request != event.number);
+        let is_request_or_main = event.number.is_some() || new().any(|it| it.is_of_main_branch);
         let change = match approval {
             Some(review) if may_be_open && has_runs => {
                 Some((CommitState::Succeeded, review.describe()))
@@ -74,6 +95,9 @@ impl RepositoryWorker {
                 Some((CommitState::Held, format!("approved by {}{WITHOUT_RUNS}", review.by)))
             }
             Some(_) => None,
+            None if is_held_by_other && is_request_or_main => {
+                Some((CommitState::Succeeded, format!("needs no approval for {}", event.what())))
+            }
             None => stored.find_approval_without_runs().map(|text| (CommitState::Succeeded, text)),
         };
         Ok(change.map(|(verdict, text)| StatusReport {
@@ -113,6 +137,13 @@ impl RepositoryWorker {
         };
         let (general, of_runs): (Vec<_>, Vec<_>) = all.partition(is_general);
         let general = general.into_iter().cloned().collect();
-        Ok(CommitStatuses { general, has_runs: !of_runs.is_empty() })
+        let is_of_other_request = |it: &&StatusReport| {
+            it.run.is_some() && it.request.is_some() && it.request != event.number
+        };
+        Ok(CommitStatuses {
+            general,
+            has_runs: !of_runs.is_empty(),
+            has_runs_of_other_request: of_runs.iter().any(is_of_other_request),
+        })
     }
 }

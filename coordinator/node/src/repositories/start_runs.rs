@@ -18,7 +18,7 @@ use super::check_reruns::restore_source;
 use super::checkout::{Checkout, Revision};
 use super::comment_text::has_free_text;
 use super::existing_runs::RelatedRuns;
-use super::forge_requests::{can_commenter_write, complete_comment_event, fetch_pull_request};
+use super::forge_requests::{can_write, complete_comment_event, fetch_pull_request};
 use super::main_statuses::mark_statuses_of_main_branch;
 use super::outcome::DeliveryOutcome;
 use super::path_filters::create_skipped_statuses;
@@ -173,7 +173,8 @@ impl RepositoryWorker {
             Admission::Hold(why) => {
                 self.hold_request(repository, delivery, event, &why).await?;
                 let has_changed = !history.has_only(&event.commit, i64::MAX);
-                require_approval(repository, event, &why, has_changed, outcome);
+                require_approval(event, &why, has_changed, outcome);
+                outcome.reports.extend(self.held_status(repository, event, has_changed).await?);
             }
             Admission::Rejected(review) => {
                 outcome.add_message(event, review.describe());
@@ -226,7 +227,7 @@ impl RepositoryWorker {
     ) -> Result<(), StepError> {
         let has_text = event.is_own_code() && has_free_text(event);
         let refuses_text = has_text
-            && !can_commenter_write(&self.client, repository, delivery.forge, event).await?;
+            && !can_write(&self.client, repository, delivery.forge, event.author()).await?;
         let earlier_reports = outcome.reports.len();
         match self.start_event(repository, delivery, event, checkout, refuses_text, outcome).await {
             Err(StepError::Permanent(why)) => report_error(repository, event, why, outcome),

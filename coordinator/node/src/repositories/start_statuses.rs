@@ -4,14 +4,12 @@ use tenon_forge::{CommentCommand, CommitState, Event, Repository, StatusReport, 
 
 use super::checkout::Checkout;
 use super::outcome::DeliveryOutcome;
-use super::reviews::create_held_status;
 use super::selection::SelectedRun;
 use super::submit::RunTrigger;
 
 /// Reports that a pull request needs an approval from a user with write permission. `has_changed`
 /// is `true` if the approval must name the commit.
 pub(super) fn require_approval(
-    repository: &Repository,
     event: &Event,
     why: &str,
     has_changed: bool,
@@ -20,7 +18,6 @@ pub(super) fn require_approval(
     let commit = if has_changed { format!(" {}", event.commit) } else { String::new() };
     let why = format!("{why}; a user with write permission must first comment /ok-to-test{commit}");
     outcome.findings.push(TriggerResult { name: event.what(), why, ..TriggerResult::default() });
-    outcome.reports.push(create_held_status(repository, event, has_changed));
 }
 
 /// Returns whether errors become commit statuses. This is not so for comments without a command.

@@ -33,6 +33,7 @@ use super::comment_text::{
 };
 use super::manual_start::StartRequest;
 use super::outcome::DeliveryOutcome;
+use super::pull_request_text::{AUTHOR_NEEDS_WRITE_PERMISSION, has_unsafe_text};
 use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
@@ -76,6 +77,8 @@ pub(super) struct RunFiles {
     /// Whether the files contain values from a comment. The comment's author may have no right to
     /// push to the branch or tag.
     has_params_of_comment: bool,
+    /// Whether the files contain text of a pull request that only a trusted author may supply.
+    has_unsafe_text: bool,
 }
 
 impl Handle {
@@ -101,6 +104,9 @@ impl Handle {
             Ok(files) => files,
             Err(findings) => return Ok(Err(findings)),
         };
+        if files.has_unsafe_text && !self.can_request_author_write(trigger).await? {
+            return Ok(Err(vec![failed_result(&selected_run.name, AUTHOR_NEEDS_WRITE_PERMISSION)]));
+        }
         let submit = |details| self.submit_files(trigger, selected_run, &files, details);
         let started = match submit(commit_details(trigger)).await {
             // During an upgrade, the run starts without the details that older coordinators cannot
@@ -259,7 +265,8 @@ impl Handle {
             let login = login.as_ref().map(|(user, password)| (&**user, &**password));
             sources.push(access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login));
         }
-        Ok(Ok(RunFiles { sources, has_params_of_comment }))
+        let has_unsafe_text = has_unsafe_text(trigger.event, &filler.computed.borrow());
+        Ok(Ok(RunFiles { sources, has_params_of_comment, has_unsafe_text }))
     }
 
     /// Returns an error for each object that the run refers to, but that exists neither in the

@@ -73,7 +73,7 @@ pub(super) fn repository_path(repository: &Repository) -> String {
 }
 
 /// Returns the first ID that a JSON text contains at one of the pointers, or an empty string.
-fn find_id(json: &str, pointers: &[&str]) -> String {
+pub(super) fn find_id(json: &str, pointers: &[&str]) -> String {
     let json: Value = serde_json::from_str(json).unwrap_or_default();
     let id_at = |pointer: &&str| match json.pointer(pointer)? {
         Value::Number(number) => Some(number.to_string()),

@@ -417,3 +417,46 @@ async fn a_commit_that_exceeds_a_limit_gets_a_status_with_this_limit() {
     }
     project.node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fork_cannot_keep_the_commit_of_another_pull_request_pending() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let commit = project.repository.propose(&[]);
+    project.deliver("earlier", request(&commit, 8, "open", true)).await;
+    project.wait_for_description("Pending approval").await;
+    project.deliver("original", request(&commit, 7, "open", false)).await;
+    project.wait_for_description("needs no approval for").await;
+
+    let later = project.deliver("later", request(&commit, 9, "open", true)).await;
+    assert!(later.to_string().contains("must first comment /ok-to-test"), "{later:#}");
+    assert_eq!(later["statuses"].as_array().map_or(0, Vec::len), 0, "{later:#}");
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_writer_can_pass_code_in_the_title_of_a_pull_request_between_own_branches() {
+    let title =
+        "body.object_kind == 'note' ? body.merge_request.title : body.object_attributes.title";
+    let params = format!("spec:\n  params: [{{name: title, value: \"{{{{ cel: {title} }}}}\"}}]\n");
+    let check = run("check", &ON_REQUEST).replacen("spec:\n", &params, 1);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    // User 5 can write. User 6 is no member, but the branch shows that a member has pushed it.
+    let cases = [(6, "Fix a typo", true), (6, "$(DEPLOY)", false), (5, "$(DEPLOY)", true)];
+    for (number, (author, title, starts)) in cases.into_iter().enumerate() {
+        let commit = project.repository.propose(&[]);
+        let (kind, mut opened) = request(&commit, 7, "open", false);
+        opened["object_kind"] = "merge_request".into();
+        opened["object_attributes"]["title"] = title.into();
+        opened["object_attributes"]["author_id"] = author.into();
+        let (comment_kind, mut test) = comment(&commit, 7, "/test", 5);
+        test["object_kind"] = "note".into();
+        test["merge_request"] = opened["object_attributes"].clone();
+        for (id, event) in [("open", (kind, opened)), ("test", (comment_kind, test))] {
+            let delivery = project.deliver(&format!("{id}-{number}"), event).await;
+            assert_eq!(started(&delivery).len(), usize::from(starts), "{delivery:#}");
+            assert_eq!(delivery.to_string().contains("needs write permission"), !starts);
+        }
+    }
+    project.node.stop().await;
+}

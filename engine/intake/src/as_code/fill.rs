@@ -36,7 +36,7 @@ pub struct PlaceholderFiller {
     /// that exceed a limit.
     pub faults: RefCell<Vec<Diagnostic>>,
     /// The values of the expressions that were already evaluated.
-    computed: RefCell<BTreeMap<String, String>>,
+    pub computed: RefCell<BTreeMap<String, String>>,
     /// The size of all values so far, in bytes.
     inserted: Cell<usize>,
     /// True if a limit was exceeded. No further placeholder is then replaced.
