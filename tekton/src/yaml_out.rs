@@ -11,6 +11,13 @@ use serde_json::Value;
 
 use crate::load::is_plain_string;
 
+/// Maximum indentation of a block, in spaces. Deeper values are written in one line, so that the
+/// indentation cannot multiply the size of an object.
+const MAX_INDENT: usize = 32;
+/// Maximum length in bytes of a key that is written as `key: value`. Longer keys need the notation
+/// `? key`, because YAML parsers reject them otherwise.
+const MAX_SIMPLE_KEY_LENGTH: usize = 500;
+
 /// Formats a value as a YAML document. The text ends with a line break.
 ///
 /// # Panics
@@ -42,9 +49,6 @@ fn write_mapping(out: &mut String, entries: &serde_json::Map<String, Value>, ind
 }
 
 fn write_entry(out: &mut String, key: &str, value: &Value, indent: usize) {
-    /// Maximum length in bytes of a key that is written as `key: value`. Longer keys need the
-    /// notation `? key`, because YAML parsers reject them otherwise.
-    const MAX_SIMPLE_KEY_LENGTH: usize = 500;
     let key = format_single_line(key);
     if key.len() > MAX_SIMPLE_KEY_LENGTH {
         out.push_str("? ");
@@ -56,7 +60,7 @@ fn write_entry(out: &mut String, key: &str, value: &Value, indent: usize) {
     }
     out.push(':');
     match value {
-        Value::Object(entries) if !entries.is_empty() => {
+        Value::Object(entries) if !entries.is_empty() && indent < MAX_INDENT => {
             out.push('\n');
             write_indent(out, indent + 2);
             write_mapping(out, entries, indent + 2);
@@ -81,10 +85,12 @@ fn write_sequence(out: &mut String, items: &[Value], indent: usize) {
         }
         out.push_str("- ");
         match item {
-            Value::Object(entries) if !entries.is_empty() => {
+            Value::Object(entries) if !entries.is_empty() && indent < MAX_INDENT => {
                 write_mapping(out, entries, indent + 2);
             }
-            Value::Array(items) if !items.is_empty() => write_sequence(out, items, indent + 2),
+            Value::Array(items) if !items.is_empty() && indent < MAX_INDENT => {
+                write_sequence(out, items, indent + 2);
+            }
             scalar => {
                 write_inline(out, scalar, indent);
                 out.push('\n');
@@ -93,16 +99,50 @@ fn write_sequence(out: &mut String, items: &[Value], indent: usize) {
     }
 }
 
-/// Writes a value that fits in the current line: a scalar or an empty collection.
+/// Writes a value that begins in the current line.
 fn write_inline(out: &mut String, value: &Value, indent: usize) {
+    match value {
+        Value::String(text) if is_literal(text) && is_worth_indenting(text, indent + 2) => {
+            write_block_literal(out, text, indent + 2);
+        }
+        Value::String(text) => out.push_str(&format_single_line(text)),
+        _ => write_flow(out, value),
+    }
+}
+
+/// Returns false if a text has so many short lines that their indentation would exceed its length.
+fn is_worth_indenting(text: &str, indent: usize) -> bool {
+    const FREE_BYTES: usize = 256;
+    text.lines().filter(|line| !line.is_empty()).count() * indent <= text.len() + FREE_BYTES
+}
+
+/// Writes a value in one line, in the style of JSON.
+fn write_flow(out: &mut String, value: &Value) {
     match value {
         Value::Null => out.push_str("null"),
         Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
         Value::Number(number) => out.push_str(&format_number(number)),
-        Value::String(text) if is_literal(text) => write_block_literal(out, text, indent + 2),
-        Value::String(text) => out.push_str(&format_single_line(text)),
-        Value::Array(_) => out.push_str("[]"),
-        Value::Object(_) => out.push_str("{}"),
+        Value::String(text) => out.push_str(&quote(text)),
+        Value::Array(items) => {
+            out.push('[');
+            for (index, item) in items.iter().enumerate() {
+                out.push_str(if index > 0 { ", " } else { "" });
+                write_flow(out, item);
+            }
+            out.push(']');
+        }
+        Value::Object(entries) => {
+            out.push('{');
+            for (index, (key, value)) in entries.iter().enumerate() {
+                let key = quote(key);
+                out.push_str(if index > 0 { ", " } else { "" });
+                out.push_str(if key.len() > MAX_SIMPLE_KEY_LENGTH { "? " } else { "" });
+                out.push_str(&key);
+                out.push_str(": ");
+                write_flow(out, value);
+            }
+            out.push('}');
+        }
     }
 }
 
@@ -162,9 +202,10 @@ fn write_block_literal(out: &mut String, text: &str, indent: usize) {
 
 /// Formats a string in a single line. It gets quotes if YAML would otherwise read another value.
 fn format_single_line(text: &str) -> String {
-    if is_plain(text) {
-        return text.to_owned();
-    }
+    if is_plain(text) { text.to_owned() } else { quote(text) }
+}
+
+fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
     for c in text.chars() {
@@ -266,6 +307,16 @@ spec:
   timeout: 1h0m0s
 ";
         assert_eq!(to_yaml(&object), expected);
+    }
+
+    #[test]
+    fn indentation_does_not_multiply_the_size_of_a_value() {
+        for depth in [5, 50] {
+            for leaf in [json!("a\n".repeat(10_000)), json!(vec!["x".repeat(20); 1_000])] {
+                let value = (0..depth).fold(leaf, |inner, _| json!({"k": inner}));
+                assert!(to_yaml(&value).len() < 3 * value.to_string().len(), "{depth}");
+            }
+        }
     }
 
     #[test]
@@ -379,7 +430,8 @@ spec:
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
-        fn values_survive_a_round_trip(value in value()) {
+        fn values_survive_a_round_trip(value in value(), depth in prop::sample::select(vec![0, 15, 20])) {
+            let value = (0..depth).fold(value, |inner, _| json!({"k": inner}));
             let yaml = to_yaml(&value);
             let read = parse_tree(&yaml).map_err(|error| {
                 TestCaseError::fail(format!("{error}\n{yaml}"))

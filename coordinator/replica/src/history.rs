@@ -207,7 +207,20 @@ pub fn shown_from_json(lines: &[u8], only: Option<&str>) -> Result<Vec<Value>> {
 
 /// Formats objects as a stream of YAML documents, in the given order.
 pub fn objects_to_yaml(objects: &[Object]) -> String {
-    objects.iter().map(object_to_yaml).collect::<Vec<_>>().join("---\n")
+    objects_to_limited_yaml(objects, usize::MAX).unwrap_or_default()
+}
+
+/// Like [`objects_to_yaml`], but returns `None` as soon as the text exceeds `max_bytes`.
+pub fn objects_to_limited_yaml(objects: &[Object], max_bytes: usize) -> Option<String> {
+    let mut yaml = String::new();
+    for (index, object) in objects.iter().enumerate() {
+        let (separator, document) = (if index > 0 { "---\n" } else { "" }, object_to_yaml(object));
+        if yaml.len() + separator.len() + document.len() > max_bytes {
+            return None;
+        }
+        yaml.extend([separator, &document]);
+    }
+    Some(yaml)
 }
 
 fn object_to_yaml(object: &Object) -> String {
@@ -232,6 +245,14 @@ mod tests {
     use tenon_tekton::v1::{PipelineRun, TaskRun};
 
     use super::*;
+
+    #[test]
+    fn the_yaml_of_all_objects_has_a_limit() {
+        let objects = [Object::TaskRun(Box::default()), Object::TaskRun(Box::default())];
+        let yaml = objects_to_yaml(&objects);
+        assert_eq!(objects_to_limited_yaml(&objects, yaml.len() - 1), None);
+        assert_eq!(objects_to_limited_yaml(&objects, yaml.len()), Some(yaml));
+    }
 
     #[test]
     fn both_ways_of_reading_stored_objects_agree() {

@@ -341,10 +341,17 @@ impl Api {
         request: GetRunObjectsRequest,
         context: RequestContext,
     ) -> Result<RunObjects> {
+        const MAX_BYTES: usize = 128 << 20;
         let run = fields::run_id(&request.id)?;
+        let too_large = move || {
+            let message =
+                format!("the YAML of run {run} exceeds the limit of {} MiB", MAX_BYTES >> 20);
+            Fault::new(codes::TOO_LARGE_OBJECT, message).hint("read single objects with kubectl")
+        };
         let to_yaml = move |node: &Handle| {
-            let found = node.run_objects(run)?;
-            Ok(found.map(|found| tenon_replica::history::objects_to_yaml(&found.objects)))
+            let Some(found) = node.run_objects(run)? else { return Ok(None) };
+            let yaml = tenon_replica::history::objects_to_limited_yaml(&found.objects, MAX_BYTES);
+            yaml.ok_or_else(too_large).map(Some)
         };
         Ok(RunObjects { yaml: self.read(&context, run, to_yaml).await? })
     }
