@@ -44,22 +44,37 @@ impl JsonLineWriter {
         since: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
+        self.write_part(stored, since, out, usize::MAX).map(drop)
+    }
+
+    /// Like [`JsonLineWriter::write`], but stops between two lines of output once `out` has
+    /// `max_bytes`. Returns whether the event is complete.
+    pub fn write_part(
+        &mut self,
+        stored: &StoredEvent,
+        since: u64,
+        out: &mut Vec<u8>,
+        max_bytes: usize,
+    ) -> Result<bool, String> {
         if stored.chunk().is_empty() {
             out.extend_from_slice(stored.header());
             out.push(b'\n');
-            return Ok(());
+            return Ok(true);
         }
         let header = std::str::from_utf8(stored.header()).map_err(|error| error.to_string())?;
         let frame = header.strip_suffix('}').and_then(OutputHeader::parse);
         let frame = frame.ok_or("the header of the step output is invalid")?;
         let chunk = output::unpack(stored.chunk()).map_err(|error| error.to_string())?;
         let dropped = Dropped::from_note(stored.chunk());
-        out.reserve(chunk.len() * (header.len() + 64) + stored.chunk().len());
+        out.reserve(max_bytes.min(chunk.len() * (header.len() + 64) + stored.chunk().len()));
         let mut number = itoa::Buffer::new();
         for (position, line) in (0..).zip(chunk.lines()) {
             let seq = frame.seq + position;
             if seq <= since {
                 continue;
+            }
+            if out.len() >= max_bytes {
+                return Ok(false);
             }
             out.extend_from_slice(frame.start.as_bytes());
             self.time_formatter.write(line.time_ms, out);
@@ -89,7 +104,7 @@ impl JsonLineWriter {
             }
             out.extend_from_slice(b"}\n");
         }
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -1,6 +1,8 @@
 //! The two forms in which a subscription returns events: JSON lines for clients, and decoded events
 //! for readers in this process.
 
+use std::ops::Range;
+
 use tenon_engine::Event;
 use tenon_fault::{Fault, Result};
 use tenon_history::StoredEvent;
@@ -8,6 +10,18 @@ use tenon_journal::output::{self, Chunk, Line};
 use tenon_reporter::json::JsonLineWriter;
 
 use super::batch::LineBatch;
+use super::record_selector::BATCH_BYTES;
+
+/// The size in bytes that a decoded line counts besides its text, because readers add a prefix.
+const LINE_OVERHEAD_BYTES: usize = 32;
+
+/// The part of an event that was added to an [`EventBuffer`].
+pub struct AddedPart {
+    /// The number of sequence numbers that the part occupies.
+    pub numbers: u64,
+    /// False if the buffer was full before the last line of output.
+    pub is_last: bool,
+}
 
 /// Buffers a subscription's events until the consumer takes them.
 pub trait EventBuffer: Default + Send + Sync {
@@ -15,8 +29,8 @@ pub trait EventBuffer: Default + Send + Sync {
     type Batch;
 
     /// Adds the event with the sequence number `seq`, omitting its first `skipped` lines of output.
-    /// Returns how many sequence numbers the added part occupies.
-    fn push(&mut self, event: &StoredEvent, seq: u64, skipped: u64) -> Result<u64>;
+    /// Also omits the lines that do not fit, because short lines grow a lot when they are formatted.
+    fn push(&mut self, event: &StoredEvent, seq: u64, skipped: u64) -> Result<AddedPart>;
 
     /// Returns the approximate size of the collected events in bytes, or 0 if there are none.
     fn size(&self) -> usize;
@@ -38,10 +52,12 @@ pub struct JsonLines {
 impl EventBuffer for JsonLines {
     type Batch = LineBatch;
 
-    fn push(&mut self, event: &StoredEvent, seq: u64, skipped: u64) -> Result<u64> {
+    fn push(&mut self, event: &StoredEvent, seq: u64, skipped: u64) -> Result<AddedPart> {
         let (before, since) = (self.text.len(), (seq + skipped).saturating_sub(1));
-        self.writer.write(event, since, &mut self.text).map_err(Fault::internal)?;
-        Ok(self.text[before..].iter().filter(|byte| **byte == b'\n').count() as u64)
+        let written = self.writer.write_part(event, since, &mut self.text, BATCH_BYTES);
+        let is_last = written.map_err(Fault::internal)?;
+        let numbers = self.text[before..].iter().filter(|byte| **byte == b'\n').count() as u64;
+        Ok(AddedPart { numbers, is_last })
     }
 
     fn size(&self) -> usize {
@@ -60,8 +76,8 @@ impl EventBuffer for JsonLines {
 pub struct DecodedEvent {
     pub event: Event,
     output: Option<Chunk>,
-    /// The number of leading lines in `output` that the client has already seen.
-    skipped: usize,
+    /// The positions of the lines in `output` that belong to this batch.
+    positions: Range<usize>,
 }
 
 impl DecodedEvent {
@@ -69,12 +85,17 @@ impl DecodedEvent {
     pub fn new(stored: &StoredEvent) -> Result<DecodedEvent> {
         let chunk = Some(stored.chunk()).filter(|chunk| !chunk.is_empty());
         let output = chunk.map(output::unpack).transpose().map_err(Fault::internal)?;
-        Ok(DecodedEvent { event: stored.event().map_err(Fault::internal)?, output, skipped: 0 })
+        let positions = 0..output.as_ref().map_or(1, Chunk::len);
+        Ok(DecodedEvent { event: stored.event().map_err(Fault::internal)?, output, positions })
     }
 
     /// Returns the lines of output. Only the events `step-log` and `sidecar-log` have any.
     pub fn lines(&self) -> impl Iterator<Item = Line<'_>> {
-        self.output.iter().flat_map(Chunk::lines).skip(self.skipped)
+        self.output
+            .iter()
+            .flat_map(Chunk::lines)
+            .take(self.positions.end)
+            .skip(self.positions.start)
     }
 }
 
@@ -88,16 +109,17 @@ pub struct DecodedEvents {
 impl EventBuffer for DecodedEvents {
     type Batch = Vec<DecodedEvent>;
 
-    fn push(&mut self, event: &StoredEvent, _: u64, skipped: u64) -> Result<u64> {
-        let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
-        let decoded = DecodedEvent { skipped, ..DecodedEvent::new(event)? };
-        let output = decoded.output.as_ref();
-        let numbers = output.map_or(1, Chunk::len).saturating_sub(skipped);
-        if numbers > 0 {
-            self.size += event.header().len() + output.map_or(0, |it| it.text().len() + it.len());
-            self.events.push(decoded);
+    fn push(&mut self, event: &StoredEvent, _: u64, skipped: u64) -> Result<AddedPart> {
+        let decoded = DecodedEvent::new(event)?;
+        let total = decoded.positions.end;
+        let start = usize::try_from(skipped).unwrap_or(total).min(total);
+        let end = total.min(start + BATCH_BYTES / LINE_OVERHEAD_BYTES);
+        if start < end {
+            let text_bytes = decoded.output.as_ref().map_or(0, |output| output.text().len());
+            self.size += event.header().len() + text_bytes + (end - start) * LINE_OVERHEAD_BYTES;
+            self.events.push(DecodedEvent { positions: start..end, ..decoded });
         }
-        Ok(numbers as u64)
+        Ok(AddedPart { numbers: (end - start) as u64, is_last: end == total })
     }
 
     fn size(&self) -> usize {

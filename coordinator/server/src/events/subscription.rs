@@ -286,7 +286,7 @@ impl<B: EventBuffer> Subscription<B> {
             return Ok(());
         }
         self.has_ended = self.filter.run.is_some() && head.kind == "run-end";
-        let since = self.filter.since;
+        let since = self.seq;
         let packed = 4 + header.len() < record.len();
         if !self.filter.matches(&head) || !packed && head.seq <= since {
             self.seq = self.seq.max(head.seq);
@@ -295,7 +295,11 @@ impl<B: EventBuffer> Subscription<B> {
         let stored = StoredEvent::new(record.to_vec()).map_err(Fault::internal)?;
         let first = head.seq.max(since + 1);
         let added = self.buffer.push(&stored, head.seq, first - head.seq)?;
-        self.seq = self.seq.max((first + added).saturating_sub(1));
+        self.seq = self.seq.max((first + added.numbers).saturating_sub(1));
+        if !added.is_last {
+            // The buffer is full. The next batch reads the record again.
+            self.next = index;
+        }
         Ok(())
     }
 
