@@ -87,6 +87,12 @@ pub async fn end_turn() {
     }
 }
 
+/// Runs `work` with one thread of the client from its beginning to its end. This limits how many
+/// requests keep large data between their calls of [`blocking`].
+pub async fn with_thread<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    ThreadLimit::keeping(acquire_permits().await?).scope(work).await
+}
+
 /// Runs `work` with a permit of a pool that all clients share.
 ///
 /// The client's own permit is acquired first. A client therefore cannot fill the queue of the pool,

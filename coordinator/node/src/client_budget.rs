@@ -154,7 +154,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::{ThreadLimit, blocking, end_turn, with_permit};
+    use crate::{ThreadLimit, blocking, end_turn, with_permit, with_thread};
 
     #[tokio::test]
     async fn abandoned_work_keeps_its_permits_until_it_has_ended() {
@@ -206,6 +206,18 @@ mod tests {
         };
         ThreadLimit::for_handler(client.clone()).scope(handler).await;
         assert_eq!(used_turns(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_handler_with_large_data_keeps_its_thread_between_two_pieces_of_work() {
+        let client = ClientBudget::new(1, 100);
+        let handler = with_thread(async {
+            blocking(|| Ok(())).await?;
+            assert!(client.acquire_thread().now_or_never().is_none());
+            blocking(|| Ok(())).await
+        });
+        ThreadLimit::for_handler(client.clone()).scope(handler).await.unwrap();
+        assert!(client.acquire_thread().now_or_never().is_some());
     }
 
     #[test]

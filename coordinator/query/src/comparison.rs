@@ -20,10 +20,12 @@ const TITLE_ANNOTATION: &str = "pipelinesascode.tekton.dev/sha-title";
 /// The stored data of a run that a comparison needs.
 #[derive(Clone, Debug, Default)]
 pub struct RunDetails {
-    pub run: Run,
-    pub tasks: Vec<TaskOutcome>,
-    /// The PipelineRun or TaskRun as JSON, followed by the objects that it created.
-    pub objects: Vec<Value>,
+    run: Run,
+    tasks: Vec<TaskOutcome>,
+    /// The PipelineRun or TaskRun as JSON.
+    object: Value,
+    /// The images of all steps, by `TASK/STEP`.
+    images: BTreeMap<String, StepImage>,
 }
 
 /// The differences between a run and a baseline, which is usually an earlier run.
@@ -99,7 +101,7 @@ pub fn compare_runs(baseline: &RunDetails, run: &RunDetails) -> RunComparison {
         tasks: compare_tasks(&baseline.tasks, &run.tasks),
         params: differences(RunDetails::params),
         results: differences(RunDetails::results),
-        images: compare_images(&baseline.images(), &run.images()),
+        images: compare_images(&baseline.images, &run.images),
         tests: pair(RunDetails::failed_tests),
     }
 }
@@ -146,6 +148,7 @@ fn compare_tasks(before: &[TaskOutcome], after: &[TaskOutcome]) -> Vec<TaskCompa
 }
 
 /// The image of a step.
+#[derive(Clone, Debug)]
 struct StepImage {
     name: String,
     /// The ID of the image's content. Empty if the step did not run in a container.
@@ -172,13 +175,16 @@ fn compare_images(
 }
 
 impl RunDetails {
-    fn run_object(&self) -> &Value {
-        self.objects.first().unwrap_or(&Value::Null)
+    /// Keeps the data that a comparison needs. `objects` contains the PipelineRun or TaskRun,
+    /// followed by the objects that it created.
+    pub fn new(run: Run, tasks: Vec<TaskOutcome>, objects: Vec<Value>) -> RunDetails {
+        let images = find_images(&tasks, &objects);
+        RunDetails { run, tasks, object: objects.into_iter().next().unwrap_or_default(), images }
     }
 
     fn source(&self) -> [(&'static str, String); 4] {
         let key = pipeline_key(&self.run);
-        let annotations = &self.run_object()["metadata"]["annotations"];
+        let annotations = &self.object["metadata"]["annotations"];
         // Clients can write annotations, so these only count for a run without a stored origin.
         let is_verified = self.run.origin.as_ref().is_some_and(|origin| origin.kind != "unknown");
         let (commit, title) = if is_verified {
@@ -196,7 +202,7 @@ impl RunDetails {
 
     /// Returns the params of the run, including those that have their default value.
     fn params(&self) -> NamedValues {
-        let object = self.run_object();
+        let object = &self.object;
         let spec = if self.run.kind == "TaskRun" { "taskSpec" } else { "pipelineSpec" };
         let mut params = named_values(&object["status"][spec]["params"], "default");
         params.extend(named_values(&object["spec"]["params"], "value"));
@@ -205,7 +211,7 @@ impl RunDetails {
 
     fn results(&self) -> NamedValues {
         let mut results = match self.run.kind.as_str() {
-            "PipelineRun" => named_values(&self.run_object()["status"]["results"], "value"),
+            "PipelineRun" => named_values(&self.object["status"]["results"], "value"),
             _ => NamedValues::new(),
         };
         for task in &self.tasks {
@@ -214,25 +220,6 @@ impl RunDetails {
             }
         }
         results
-    }
-
-    fn images(&self) -> BTreeMap<String, StepImage> {
-        let labels: BTreeMap<&String, &String> =
-            self.tasks.iter().map(|task| (&task.task_run, &task.label)).collect();
-        let mut images = BTreeMap::new();
-        for object in self.objects.iter().filter(|object| object["kind"] == "TaskRun") {
-            let Some(label) = labels.get(&text(&object["metadata"]["name"])) else { continue };
-            let ids = named_values(&object["status"]["steps"], "imageID");
-            let steps = object["status"]["taskSpec"]["steps"].as_array().into_iter().flatten();
-            for (position, step) in steps.enumerate() {
-                let name = step["name"].as_str().filter(|name| !name.is_empty());
-                let name = name.map_or_else(|| format!("unnamed-{position}"), str::to_owned);
-                let id = ids.get(&name).cloned().unwrap_or_default();
-                let image = StepImage { name: text(&step["image"]), id };
-                images.insert(format!("{label}/{name}"), image);
-            }
-        }
-        images
     }
 
     fn failed_tests(&self) -> NamedValues {
@@ -248,6 +235,25 @@ impl RunDetails {
         }
         tests
     }
+}
+
+fn find_images(tasks: &[TaskOutcome], objects: &[Value]) -> BTreeMap<String, StepImage> {
+    let labels: BTreeMap<&String, &String> =
+        tasks.iter().map(|task| (&task.task_run, &task.label)).collect();
+    let mut images = BTreeMap::new();
+    for object in objects.iter().filter(|object| object["kind"] == "TaskRun") {
+        let Some(label) = labels.get(&text(&object["metadata"]["name"])) else { continue };
+        let ids = named_values(&object["status"]["steps"], "imageID");
+        let steps = object["status"]["taskSpec"]["steps"].as_array().into_iter().flatten();
+        for (position, step) in steps.enumerate() {
+            let name = step["name"].as_str().filter(|name| !name.is_empty());
+            let name = name.map_or_else(|| format!("unnamed-{position}"), str::to_owned);
+            let id = ids.get(&name).cloned().unwrap_or_default();
+            let image = StepImage { name: text(&step["image"]), id };
+            images.insert(format!("{label}/{name}"), image);
+        }
+    }
+    images
 }
 
 fn text(value: &Value) -> String {
@@ -326,7 +332,7 @@ mod tests {
             task_run: "ci-unit".to_owned(),
             ..TaskOutcome::default()
         };
-        RunDetails { tasks: vec![task], objects: vec![task_run], ..RunDetails::default() }
+        RunDetails::new(Run::default(), vec![task], vec![task_run])
     }
 
     #[test]
@@ -334,7 +340,7 @@ mod tests {
         let origin = RunOrigin { kind: "push".to_owned(), ..RunOrigin::default() };
         let details = RunDetails {
             run: Run { commit: "c1".to_owned(), origin: Some(origin), ..Run::default() },
-            objects: vec![json!({"metadata": {"annotations": {SHA_ANNOTATION: "forged"}}})],
+            object: json!({"metadata": {"annotations": {SHA_ANNOTATION: "forged"}}}),
             ..RunDetails::default()
         };
         assert_eq!(details.source()[2], ("commit", "c1".to_owned()));

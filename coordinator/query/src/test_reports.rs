@@ -116,21 +116,37 @@ impl TestHistory {
     /// Adds the test reports of a run, unless it repeats an older commit or has params from a
     /// submitter.
     pub fn add(&mut self, run: &Run) {
+        self.add_selected(run, &|_, _| true);
+    }
+
+    /// Like [`TestHistory::add`], for the tests whose task and name `is_selected` accepts.
+    fn add_selected(&mut self, run: &Run, is_selected: &dyn Fn(&str, &str) -> bool) {
         if is_unrepresentative(run) {
             return;
         }
         for tests in run.tests.iter().flat_map(|tests| &tests.tasks) {
             let reports = self.0.entry((pipeline_key(run), tests.task.clone())).or_default();
             if reports.len() < MAX_REPORTS {
-                reports.push(Report::of(run, tests));
+                reports.push(Report::of(run, tests, is_selected));
             }
         }
     }
 
     /// Summarizes the recent outcomes of each test that failed at least once.
     pub fn told(self) -> TestsView {
+        self.summarize(usize::MAX)
+    }
+
+    /// Like [`TestHistory::told`], for at most `max_tests` tests. Those of main branches are
+    /// preferred, and then those of tasks with few failures.
+    pub fn summarize(self, max_tests: usize) -> TestsView {
+        let mut tasks: Vec<_> = self.0.into_iter().collect();
+        tasks.sort_by_cached_key(|(_, reports)| {
+            let failures: usize = reports.iter().map(|report| report.failures.len()).sum();
+            (reports.first().is_none_or(|newest| !newest.is_main_branch), failures)
+        });
         let mut tests = Vec::new();
-        for ((key, task), reports) in self.0 {
+        for ((key, task), reports) in tasks {
             let names: BTreeSet<&String> =
                 reports.iter().flat_map(|it| it.failures.keys()).collect();
             let base = TestView {
@@ -144,8 +160,10 @@ impl TestHistory {
                 ..TestView::default()
             };
             let summarize = |name: &String| summarize_test(name, &reports, base.clone());
-            tests.extend(names.into_iter().filter_map(summarize));
+            let room = max_tests - tests.len();
+            tests.extend(names.into_iter().filter_map(summarize).take(room));
         }
+        tests.sort_by_cached_key(|test| (test.pipeline_key(), test.task.clone()));
         TestsView { tests }
     }
 }
@@ -154,15 +172,22 @@ impl TestHistory {
 /// branches and pull requests cannot make a test flaky.
 pub struct FlakyTestSearch {
     pipeline: PipelineKey,
+    /// The names of the run's failed tests, by task.
+    failed: BTreeMap<String, BTreeSet<String>>,
     history: TestHistory,
 }
 
 impl FlakyTestSearch {
     /// Starts a search for the pipeline of a run. Returns `None` if no test of the run has failed.
     pub fn new(run: &Run) -> Option<FlakyTestSearch> {
-        let has_failed = run.tests.as_ref()?.tasks.iter().any(|task| task.failed > 0);
-        has_failed.then(|| FlakyTestSearch {
+        let mut failed: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for task in run.tests.as_ref()?.tasks.iter().filter(|task| task.failed > 0) {
+            let names = task.failures.iter().map(|test| test.name.clone());
+            failed.entry(task.task.clone()).or_default().extend(names);
+        }
+        (!failed.is_empty()).then(|| FlakyTestSearch {
             pipeline: pipeline_key(run),
+            failed,
             history: TestHistory::default(),
         })
     }
@@ -174,7 +199,10 @@ impl FlakyTestSearch {
         }
         let key = pipeline_key(run);
         if key == self.pipeline || (run.main_branch && key.name == self.pipeline.name) {
-            self.history.add(run);
+            let has_failed = |task: &str, name: &str| {
+                self.failed.get(task).is_some_and(|names| names.contains(name))
+            };
+            self.history.add_selected(run, &has_failed);
         }
     }
 
@@ -191,13 +219,14 @@ impl FlakyTestSearch {
 }
 
 impl Report {
-    fn of(run: &Run, tests: &TaskTests) -> Report {
+    fn of(run: &Run, tests: &TaskTests, is_selected: &dyn Fn(&str, &str) -> bool) -> Report {
+        let selected = tests.failures.iter().filter(|it| is_selected(&tests.task, &it.name));
         let named = tests.failures.iter().filter(|failure| !failure.flaky).count();
         Report {
             run: run.id.clone(),
             ended_at: run.ended_at.clone().unwrap_or_default(),
             is_main_branch: run.main_branch,
-            failures: tests.failures.iter().map(|it| (it.name.clone(), it.clone())).collect(),
+            failures: selected.map(|it| (it.name.clone(), it.clone())).collect(),
             is_cut: (tests.failed as usize) > named,
         }
     }
@@ -283,6 +312,24 @@ mod tests {
                 format!("{} {} {} {}/{}", it.name, it.state, it.since_run, it.failed, it.runs)
             })
             .collect()
+    }
+
+    #[test]
+    fn many_failures_of_a_pull_request_do_not_displace_those_of_the_main_branch() {
+        let mut history = TestHistory::default();
+        for (branch, count) in [("fork", 100), ("main", 2)] {
+            let test = |number: u32| TestCase { name: number.to_string(), ..TestCase::default() };
+            let task =
+                TaskTests { failures: (0..count).map(test).collect(), ..TaskTests::default() };
+            history.add(&Run {
+                branch: branch.to_owned(),
+                main_branch: branch == "main",
+                tests: Some(RunTests { tasks: vec![task] }),
+                ..Run::default()
+            });
+        }
+        let branches: Vec<_> = history.summarize(3).tests.into_iter().map(|it| it.branch).collect();
+        assert_eq!(branches, ["fork", "main", "main"]);
     }
 
     #[test]

@@ -64,7 +64,7 @@ fn read_details(runs: &dyn RunSource, run: Run) -> Result<RunDetails, Failure> {
         EventQuery { filter: Filter { kinds, ..Filter::default() }, ..EventQuery::of(&run) };
     let mut events = Vec::new();
     runs.events(&query)?.each(|stored| events.extend(stored.event().ok()))?;
-    Ok(RunDetails { run, tasks: task_outcomes(&events), objects })
+    Ok(RunDetails::new(run, task_outcomes(&events), objects))
 }
 
 fn format_comparison(comparison: &RunComparison) -> String {

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use prost::Message;
 use tenon_engine::RunId;
 use tenon_fault::Result;
-use tenon_node::{Handle, blocking};
+use tenon_node::{Handle, blocking, with_thread};
 use tenon_proto::control::v1::Run;
 use tenon_query::is_unrepresentative;
 use tenon_query::test_reports::{FlakyTestSearch, TestHistory, TestsView};
@@ -25,6 +25,8 @@ const MAX_RUNS: usize = 10_000;
 const MAX_TEST_BYTES: usize = 16 << 20;
 /// The memory in bytes that a task or a failed test needs in a report, besides its encoded size.
 const TEST_ENTRY_BYTES: usize = 128;
+/// Maximum number of tests in a response.
+const MAX_LISTED_TESTS: usize = 10_000;
 
 /// The cache of the newest runs, shared by all requests.
 #[derive(Default)]
@@ -170,7 +172,12 @@ impl Api {
             found.add(run);
             ControlFlow::Continue(())
         };
-        Ok(self.visit_recent_runs(namespace, &context, TestHistory::default(), add).await?.told())
+        let list = with_thread(async {
+            let history = self.visit_recent_runs(namespace, &context, TestHistory::default(), add);
+            let history = history.await?;
+            blocking(move || Ok(history.summarize(MAX_LISTED_TESTS))).await
+        });
+        self.before_deadline(&context, list).await
     }
 }
 

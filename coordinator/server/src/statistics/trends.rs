@@ -3,6 +3,7 @@
 
 use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_fault::{Result, codes};
+use tenon_node::{blocking, with_thread};
 use tenon_proto::control::v1::{
     GetRunRequest, GetTrendsRequest, PipelineSelector, PipelineTrends, Run, SubscribeRequest,
 };
@@ -65,7 +66,7 @@ impl Api {
     async fn read_samples(&self, weekly: &mut WeeklyRuns, context: &RequestContext) -> Result<()> {
         let until = context.deadline - context.deadline.duration_since(Instant::now()) / 2;
         for run in weekly.choose_samples() {
-            let read = self.read_task_outcomes(run.id, context);
+            let read = with_thread(self.read_task_outcomes(run.id, context));
             match tokio::time::timeout_at(until, read).await {
                 Ok(Ok(tasks)) => weekly.add_sample(&run, tasks),
                 // The run or its events have been deleted.
@@ -96,8 +97,12 @@ impl Api {
             }
             id => self.read_run(id, &context).await?,
         };
-        let baseline = self.read_details(baseline, &context).await?;
-        Ok(compare_runs(&baseline, &self.read_details(run, &context).await?))
+        let compare = with_thread(async {
+            let baseline = self.read_details(baseline, &context).await?;
+            let run = self.read_details(run, &context).await?;
+            blocking(move || Ok(compare_runs(&baseline, &run))).await
+        });
+        self.before_deadline(&context, compare).await
     }
 
     async fn read_run(&self, id: &str, context: &RequestContext) -> Result<Run> {
@@ -106,9 +111,12 @@ impl Api {
 
     async fn read_details(&self, run: Run, context: &RequestContext) -> Result<RunDetails> {
         let id = fields::run_id(&run.id)?;
-        let stored = self.read(context, id, move |node| node.run_objects_as_json(id, None)).await?;
         let tasks = self.read_task_outcomes(id, context).await?;
-        Ok(RunDetails { run, tasks, objects: stored.objects })
+        let read = self.read(context, id, move |node| {
+            let stored = node.run_objects_as_json(id, None)?;
+            Ok(stored.map(|stored| RunDetails::new(run, tasks, stored.objects)))
+        });
+        read.await
     }
 
     async fn read_task_outcomes(
