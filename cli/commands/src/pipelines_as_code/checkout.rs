@@ -2,7 +2,7 @@
 //! files.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use tenon_forge::{has_skip_marker, split_owner_and_name, to_web_url};
 use tenon_intake::as_code::{
@@ -224,9 +224,9 @@ impl Checkout {
     fn find_branch_commit(&self, branch: &str) -> Option<String> {
         let remote = self.pull_request_remote(TriggerKind::PullRequest).unwrap_or("origin");
         let short = branch.strip_prefix("refs/heads/").unwrap_or(branch);
-        [format!("refs/remotes/{remote}/{short}"), format!("refs/heads/{short}")].iter().find_map(
-            |name| self.git(&["rev-parse", "--verify", "-q", &format!("{name}^{{commit}}")]),
-        )
+        // `rev-parse` would read a name such as `x-g8b2a` as an abbreviated commit ID.
+        let names = [format!("refs/remotes/{remote}/{short}"), format!("refs/heads/{short}")];
+        names.iter().find_map(|name| self.git(&["show-ref", "--verify", "--hash", name]))
     }
 
     /// Returns the commit with which HEAD is compared to list the changed files.
@@ -323,12 +323,25 @@ impl Checkout {
     /// Returns the URL of a remote as a web address, without credentials.
     fn remote_url(&self, remote: Option<&str>) -> Option<String> {
         let url = redact(&self.repository.remote_url(remote?)?);
-        let path = self.root.join(&url);
-        Some(match path.exists() {
-            true => path.canonicalize().unwrap_or(path).display().to_string(),
-            false => to_web_url(&url),
-        })
+        // For Git, an address is a path unless it has a colon before its first slash.
+        if url.split('/').next().is_some_and(|start| start.contains(':')) {
+            return Some(to_web_url(&url));
+        }
+        Some(join_without_links(&self.root.canonicalize().ok()?, &url).display().to_string())
     }
+}
+
+/// Joins two paths and resolves `..` without reading the disk, because a step can choose `path`.
+fn join_without_links(base: &Path, path: &str) -> PathBuf {
+    let mut joined = base.to_owned();
+    for part in Path::new(path).components() {
+        match part {
+            Component::ParentDir => _ = joined.pop(),
+            Component::CurDir => {}
+            part => joined.push(part),
+        }
+    }
+    joined
 }
 
 /// Converts a person's name to a login name: lower-case words joined by dashes.
@@ -341,6 +354,13 @@ fn login_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_path_of_a_remote_is_relative_to_the_working_tree() {
+        for (path, expected) in [("./../b.git", "/a/b.git"), ("/c/d/", "/c/d"), ("x", "/a/app/x")] {
+            assert_eq!(join_without_links(Path::new("/a/app"), path), Path::new(expected));
+        }
+    }
 
     #[test]
     fn names_are_converted_to_login_names() {

@@ -4,11 +4,11 @@
 //! it names, and start the programs in its configuration. The copy therefore contains only the
 //! references and a few settings, all read from regular files.
 //!
-//! The objects are too large to copy, so they are linked. Git only finds them by their IDs.
+//! The objects are too large to copy, so Git reads the originals. It only finds them by their IDs.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Read as _};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -22,6 +22,7 @@ const COMMON_ENTRIES: [&str; 6] = ["config", "HEAD", "refs", "packed-refs", "ref
 const WORKTREE_ENTRIES: [&str; 2] = ["HEAD", "reftable"];
 /// Matches the keys of the settings that the copy keeps. None of them names a program or a file.
 const KEPT_SETTINGS: &str = r"^(remote\..*\.url|branch\..*\.remote|url\..*\.insteadof|user\.name|extensions\.(objectformat|refstorage))$";
+const URL_REWRITES: &str = r"^url\..*\.insteadof$";
 
 const MAX_ENTRIES: usize = 100_000;
 const MAX_BYTES: u64 = 512 << 20;
@@ -41,6 +42,7 @@ pub struct GitDirectories {
 pub struct GitCopy {
     directory: TempDir,
     git_dir: PathBuf,
+    objects: PathBuf,
 }
 
 impl GitCopy {
@@ -56,8 +58,10 @@ impl GitCopy {
         )?;
         copier.copy(&own, &["config.worktree"], common)?;
         check_ownership(original, &own, common)?;
-        fs::write(common.join("config"), filter_config(common))?;
-        symlink(original.common.join("objects"), common.join("objects"))?;
+        // The user's configuration can depend on the path of the repository.
+        let mut settings = read_settings(&original.root, &["--global", "--includes"], URL_REWRITES);
+        settings.extend(read_copied_settings(common, KEPT_SETTINGS));
+        fs::write(common.join("config"), format_config(&settings))?;
         let mut git_dir = common.to_owned();
         if original.own != original.common {
             git_dir.push("worktrees/own");
@@ -65,19 +69,28 @@ impl GitCopy {
             fs::write(git_dir.join("commondir"), "../..")?;
             copier.copy(&own, &WORKTREE_ENTRIES, &git_dir)?;
         }
-        Ok(GitCopy { directory, git_dir })
+        Ok(GitCopy { directory, git_dir, objects: original.common.join("objects") })
     }
 
     /// Returns the output of a Git command in the copy, or `None` if it fails.
     pub fn read(&self, args: &[&str]) -> Option<String> {
         let mut command = git_command(self.directory.path(), &["-c", "log.showSignature=false"]);
         command.args(args).env("GIT_DIR", &self.git_dir);
+        // With a link instead, a symbolic reference could name any file below `objects`.
+        command.env("GIT_OBJECT_DIRECTORY", &self.objects);
         read_text(command)
     }
 }
 
 fn create_temporary_directory() -> io::Result<TempDir> {
-    let create_in = |parent: &Path| TempDir::with_prefix_in("tenon-git-", parent);
+    // The configuration can contain passwords.
+    let private = Permissions::from_mode(0o700);
+    let create_in = |parent: &Path| {
+        tempfile::Builder::new()
+            .prefix("tenon-git-")
+            .permissions(private.clone())
+            .tempdir_in(parent)
+    };
     // In a read-only container, `/dev/shm` is still writable.
     create_in(&std::env::temp_dir()).or_else(|error| {
         create_in(Path::new("/dev/shm")).map_err(|_| {
@@ -97,7 +110,7 @@ fn check_ownership(original: &GitDirectories, own: &ConfinedDir, copy: &Path) ->
         common.starts_with(root)
     } else if original.own == *common {
         // This is the layout of a submodule.
-        let trees = read_settings(copy, r"^core\.worktree$");
+        let trees = read_copied_settings(copy, r"^core\.worktree$");
         trees.last().and_then(|(_, tree)| resolve(tree)).as_ref() == Some(root)
     } else {
         // A linked worktree records the path of its `.git` file.
@@ -109,36 +122,45 @@ fn check_ownership(original: &GitDirectories, own: &ConfinedDir, copy: &Path) ->
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "its repository {} is outside, and does not name this working tree; if that repository is \
-         correct, run `git worktree repair`, or set core.worktree in it",
-        common.display()
+        "its repository {} is outside, and does not name this working tree; if it is the right \
+         one, run in the working tree: {}",
+        common.display(),
+        if original.own == *common {
+            "git config core.worktree \"$PWD\""
+        } else {
+            "git worktree repair"
+        }
     )))
 }
 
-/// Returns the keys and values that match a pattern in the configuration files of `directory`.
-fn read_settings(directory: &Path, pattern: &str) -> Vec<(String, String)> {
-    let read = |file| {
-        let args = ["config", "--no-includes", "--null", "--file", file, "--get-regexp", pattern];
-        read_text(git_command(directory, &args)).unwrap_or_default()
-    };
-    let entries = ["config", "config.worktree"].map(read).concat();
+/// The key and the value of a Git setting.
+type Setting = (String, String);
+
+/// Returns the settings whose keys match a pattern. `source` selects the configuration file.
+fn read_settings(directory: &Path, source: &[&str], pattern: &str) -> Vec<Setting> {
+    let args = [&["config", "--null"], source, &["--get-regexp", pattern]].concat();
+    let entries = read_text(git_command(directory, &args)).unwrap_or_default();
     let pairs = entries.split('\0').filter_map(|entry| entry.split_once('\n'));
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// Returns a configuration with only the [`KEPT_SETTINGS`] of the files in `directory`.
-fn filter_config(directory: &Path) -> String {
+fn read_copied_settings(copy: &Path, pattern: &str) -> Vec<Setting> {
+    let read = |file| read_settings(copy, &["--no-includes", "--file", file], pattern);
+    ["config", "config.worktree"].map(read).concat()
+}
+
+fn format_config(settings: &[Setting]) -> String {
     let quote = |text: &str| {
         format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
     };
     let mut config = "[core]\nrepositoryFormatVersion = 1\n".to_owned();
-    for (key, value) in read_settings(directory, KEPT_SETTINGS) {
+    for (key, value) in settings {
         let Some((section, name)) = key.rsplit_once('.') else { continue };
         let section = match section.split_once('.') {
             Some((section, subsection)) => format!("{section} {}", quote(subsection)),
             None => section.to_owned(),
         };
-        config.push_str(&format!("[{section}]\n{name} = {}\n", quote(&value)));
+        config.push_str(&format!("[{section}]\n{name} = {}\n", quote(value)));
     }
     config
 }
@@ -198,4 +220,15 @@ fn limit_error() -> io::Error {
          `git gc`",
         MAX_BYTES >> 20
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_users_cannot_read_the_copy() {
+        let directory = create_temporary_directory().unwrap();
+        assert_eq!(directory.path().metadata().unwrap().permissions().mode() & 0o077, 0);
+    }
 }

@@ -25,7 +25,14 @@ pub fn git_command(dir: &Path, args: &[&str]) -> Command {
     command.args(args).stdin(Stdio::null()).stderr(Stdio::null());
     // In a Git hook, these variables can point to a different repository than the one with the
     // files.
-    for name in ["GIT_DIR", "GIT_COMMON_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX"] {
+    for name in [
+        "GIT_DIR",
+        "GIT_COMMON_DIR",
+        "GIT_WORK_TREE",
+        "GIT_INDEX_FILE",
+        "GIT_OBJECT_DIRECTORY",
+        "GIT_PREFIX",
+    ] {
         command.env_remove(name);
     }
     command

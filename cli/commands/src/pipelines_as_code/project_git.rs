@@ -166,6 +166,16 @@ mod tests {
     }
 
     #[test]
+    fn a_symbolic_reference_cannot_read_a_file_through_the_objects() {
+        let directory = tempfile::tempdir().unwrap();
+        let app = create_repository(directory.path(), "app");
+        fs::write(directory.path().join("token"), "a".repeat(40)).unwrap();
+        symlink(directory.path().join("token"), app.join(".git/objects/x")).unwrap();
+        fs::write(app.join(".git/refs/heads/main"), "ref: objects/x").unwrap();
+        assert_eq!(ProjectGit::open(&app).read_history(&["rev-parse", "--verify", "HEAD"]), None);
+    }
+
+    #[test]
     fn a_project_cannot_point_to_the_history_of_another_repository() {
         let directory = tempfile::tempdir().unwrap();
         let other = create_repository(directory.path(), "other");
