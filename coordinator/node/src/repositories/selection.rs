@@ -201,7 +201,7 @@ pub fn select_runs(
         };
         match answer {
             Ok(TriggerDecision::Starts) => {
-                selection.runs.push(SelectedRun::new(&files, position, run))
+                selection.runs.push(SelectedRun::new(&files, position, run));
             }
             Ok(TriggerDecision::Lacks(key)) => {
                 selection.findings.push(waits(format!(

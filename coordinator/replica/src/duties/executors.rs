@@ -63,8 +63,8 @@ pub(crate) struct Executors {
     is_queue_due: bool,
     /// Attempts that no connected executor can run.
     without_executor: BTreeSet<AttemptId>,
-    /// Whether an executor has connected since `without_executor` was last checked.
-    has_new_executor: bool,
+    /// Whether `without_executor` must be checked again, because an executor has connected.
+    is_recheck_due: bool,
     /// The earliest time at which `without_executor` can be checked again.
     next_recheck: u64,
     last_call: u64,
@@ -177,7 +177,7 @@ impl Executors {
         let before = self.sessions.find(&hello.name, &namespaces).map(|(id, _)| id);
         before.into_iter().for_each(|before| self.detach(before, now));
         self.sessions.insert(id, ExecutorSession::new(hello, namespaces, wall));
-        self.has_new_executor = true;
+        self.is_recheck_due = !self.without_executor.is_empty();
         before
     }
 
@@ -305,13 +305,13 @@ impl Executors {
         if self.is_queue_due && self.queue.groups().next().is_some() {
             return Some(0);
         }
-        let recheck = self.has_new_executor.then_some(self.next_recheck);
+        let recheck = self.is_recheck_due.then_some(self.next_recheck);
         self.schedule.first().map(|(at, _)| *at).into_iter().chain(recheck).min()
     }
 
     /// Returns the actions that must be carried out now.
     pub(crate) fn take_due_actions(&mut self, now: u64) -> Vec<ExecutorAction> {
-        if self.has_new_executor && self.next_recheck <= now {
+        if self.is_recheck_due && self.next_recheck <= now {
             self.recheck_tasks_without_executor(now);
         }
         let mut actions = Vec::new();
@@ -328,7 +328,7 @@ impl Executors {
 
     fn recheck_tasks_without_executor(&mut self, now: u64) {
         let attempts = std::mem::take(&mut self.without_executor);
-        self.has_new_executor = false;
+        self.is_recheck_due = false;
         self.next_recheck = now + attempts.len() as u64 / RECHECKED_TASKS_PER_MS;
         for attempt in attempts {
             self.schedule(&attempt, now);
