@@ -87,6 +87,14 @@ pub async fn end_turn() {
     }
 }
 
+/// Waits until the current request's client has read enough of its responses. [`blocking`] does so
+/// too.
+pub async fn wait_for_reader() {
+    if let Ok(Source::Client(client, _)) = THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
+        client.wait_for_reader().await;
+    }
+}
+
 /// Runs `work` with one thread of the client from its beginning to its end. This limits how many
 /// requests keep large data between their calls of [`blocking`].
 pub async fn with_thread<T>(work: impl Future<Output = Result<T>>) -> Result<T> {

@@ -1,5 +1,6 @@
 //! Tests that a client can only use up its own budget of memory.
 
+use http_body_util::BodyExt as _;
 use tenon_client::{Client, Options};
 use tenon_proto::control::v1::{ManifestFile, SubmitRequest};
 use tonic::body::Body;
@@ -51,21 +52,36 @@ async fn unread_responses_only_stop_the_client_that_has_requested_them() {
     large["spec"]["pipelineSpec"]["description"] = "x".repeat(500_000).into();
     let run = secured.server.submit("default", &large).await;
 
-    // The responses together are larger than the flow control window of the connection.
     let viewer = &secured.callers[&'V'];
+    let get = |path: &str| {
+        let token = viewer.header().unwrap().to_str().unwrap().to_owned();
+        Request::get(path).header("authorization", token).body(Body::empty()).unwrap()
+    };
+    let listener = secured.dial(viewer).await.unwrap();
+    let events = listener.clone().oneshot(get("/v1/events?kind=run-end&follow=true"));
+    let mut events = events.await.unwrap().into_body();
+
+    // The responses together are larger than the flow control window of the connection.
     let channel = secured.dial(viewer).await.unwrap();
     let mut requests = JoinSet::new();
     for _ in 0..20 {
-        let request = Request::get(format!("/v1/runs/{run}/objects"))
-            .header("authorization", viewer.header().unwrap().to_str().unwrap());
-        requests.spawn(channel.clone().oneshot(request.body(Body::empty()).unwrap()));
+        requests.spawn(channel.clone().oneshot(get(&format!("/v1/runs/{run}/objects"))));
     }
     assert_eq!(wait_for_status(&secured, 'V', 429).await["code"], "overloaded/client");
     let other = secured.send(&secured.callers[&'S'], "GET", "/v1/runs", &Value::Null).await;
     assert_eq!(other.0, 200);
 
+    // A stream that is already open waits too.
+    secured.server.add_cancelled_run("default", &pending_run("small")).await;
+    let mut next_event = Box::pin(async {
+        while events.frame().await.unwrap().unwrap().into_data().unwrap().trim_ascii().is_empty() {}
+    });
+    assert!(tokio::time::timeout(Duration::from_millis(200), &mut next_event).await.is_err());
+
     drop((requests, channel));
+    tokio::time::timeout(TEST_TIMEOUT, next_event).await.unwrap();
     wait_for_status(&secured, 'V', 200).await;
+    drop((events, listener));
     secured.server.stop().await;
 }
 

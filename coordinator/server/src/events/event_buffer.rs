@@ -130,3 +130,43 @@ impl EventBuffer for DecodedEvents {
         Some(std::mem::take(self).events).filter(|events| !events.is_empty())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tenon_engine::event::Output;
+    use tenon_engine::{Kind, Time};
+    use tenon_journal::output::{ChunkBuilder, Stream};
+
+    use super::*;
+
+    const LINES: u64 = 10_000;
+
+    /// Passes a chunk of numbered lines through a buffer, and returns the batches.
+    fn read_in_batches<B: EventBuffer>() -> Vec<B::Batch> {
+        let mut builder = ChunkBuilder::new();
+        (0..LINES).for_each(|it| builder.push(0, Stream::Stdout, false, &it.to_string()).unwrap());
+        let (lines, chunk) = builder.finish();
+        let output = Some(Output { lines, chunk });
+        let event =
+            Event { seq: 1, run_seq: Some(1), output, ..Event::new(Kind::StepLog, Time(0)) };
+        let stored = StoredEvent::new(tenon_history::encode(&event)).unwrap();
+        let (mut buffer, mut batches, mut skipped) = (B::default(), Vec::new(), 0);
+        while skipped < LINES {
+            let added = buffer.push(&stored, 1, skipped).unwrap();
+            skipped += added.numbers;
+            assert_eq!(added.is_last, skipped == LINES);
+            assert!(buffer.size() < 2 * BATCH_BYTES);
+            batches.extend(buffer.take(skipped));
+        }
+        batches
+    }
+
+    #[test]
+    fn a_chunk_of_short_lines_is_split_into_batches() {
+        assert!(read_in_batches::<JsonLines>().len() > 1);
+        let batches = read_in_batches::<DecodedEvents>();
+        assert!(batches.len() > 1);
+        let lines = batches.iter().flatten().flat_map(DecodedEvent::lines);
+        assert!(lines.map(|line| line.text.parse::<u64>().unwrap()).eq(0..LINES));
+    }
+}

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_history::{self as history, StoredEvent};
-use tenon_node::{EventSource, Handle, Readiness, blocking};
+use tenon_node::{EventSource, Handle, Readiness, blocking, wait_for_reader};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -155,19 +155,15 @@ impl<B: EventBuffer> Subscription<B> {
         if let Some(batch) = self.take_batch() {
             return Ok(StreamItem::Batch(batch));
         }
-        while !self.has_ended && self.buffer.size() < BATCH_BYTES {
+        while !self.has_ended {
             let visible = *self.visible.borrow_and_update();
             match self.read(visible).await? {
+                // A full batch is returned without any wait, so that it is charged to the client
+                // before its other streams copy the same events.
                 Some(records) => {
-                    for (index, record) in records {
-                        self.process_record(index, &record)?;
-                        // Compressed output can be many times larger after decompression.
-                        if self.has_ended || self.buffer.size() >= BATCH_BYTES {
-                            break;
-                        }
+                    if self.fill_batch(records)? {
+                        break;
                     }
-                    // A reader whose filter matches few events must not block other tasks.
-                    tokio::task::yield_now().await;
                 }
                 None if self.buffer.size() > 0 => break,
                 None if self.run_is_over(visible).await? || !self.filter.follow => {
@@ -231,6 +227,9 @@ impl<B: EventBuffer> Subscription<B> {
         if self.next > visible {
             return Ok(None);
         }
+        // A reader whose filter matches few events must not block other tasks.
+        tokio::task::yield_now().await;
+        self.shutdown.run_until_cancelled(wait_for_reader()).await.ok_or_else(stopping_error)?;
         let Some(run) = self.filter.run else {
             return self.read_ranges(vec![(self.next, visible)]).await.map(Some);
         };
@@ -276,6 +275,22 @@ impl<B: EventBuffer> Subscription<B> {
             Some((index, _)) if *index == first => Ok(records),
             _ => Err(self.events_deleted_error()),
         }
+    }
+
+    /// Adds records to the buffer, and returns whether its batch is complete.
+    fn fill_batch(&mut self, records: Vec<(u64, Arc<[u8]>)>) -> Result<bool> {
+        for (index, record) in records {
+            // A large event gets its own batch, because only the message being sent is charged.
+            if self.buffer.size() > 0 && record.len() > BATCH_BYTES {
+                return Ok(true);
+            }
+            self.process_record(index, &record)?;
+            // Compressed output can be many times larger after decompression.
+            if self.has_ended || self.buffer.size() >= BATCH_BYTES {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn process_record(&mut self, index: u64, record: &[u8]) -> Result<()> {
