@@ -2,9 +2,10 @@
 //!
 //! `$(NAME)` is replaced by the value of the variable, or remains unchanged if the variable does
 //! not exist. `$$` is replaced by `$`, so that `$$(NAME)` results in `$(NAME)`. Inserted values are
-//! not expanded again.
+//! not expanded again, and neither is text that is marked as literal.
 
 use tenon_tekton::budget::Budget;
+use tenon_tekton::substitute::LITERAL_MARK;
 
 /// Replaces each `$(NAME)` in a text by the value that `lookup` returns for the variable `NAME`.
 /// If the budget is exceeded, the result is incomplete.
@@ -35,7 +36,9 @@ pub fn expand<'a>(text: &str, budget: &Budget, lookup: impl Fn(&str) -> Option<&
             }
         } else {
             expanded.push('$');
-            rest = after;
+            // The entrypoint replaces `$(steps.…)` later, so this text must keep its mark.
+            let unmarked = after.strip_prefix(LITERAL_MARK);
+            rest = unmarked.filter(|tail| !tail.starts_with("(steps.")).unwrap_or(after);
         }
     }
     expanded.push_str(rest);
@@ -44,7 +47,19 @@ pub fn expand<'a>(text: &str, budget: &Budget, lookup: impl Fn(&str) -> Option<&
 
 #[cfg(test)]
 mod tests {
+    use tenon_tekton::substitute::mark_as_literal;
+
     use super::*;
+
+    #[test]
+    fn text_that_is_marked_as_literal_arrives_unchanged() {
+        let expand = |text: &str| expand(text, &Budget::new(), |_| Some("secret"));
+        for text in ["$(A)", "$$(A)", "$$$(A) for $5", "$"] {
+            let marked = mark_as_literal(text);
+            assert_eq!(expand(&format!("{marked}(A) $(A)")), format!("{text}(A) secret"));
+        }
+        assert!(!expand(&mark_as_literal("$(steps.s.results.r)")).contains("$("));
+    }
 
     #[test]
     fn expansion_matches_the_kubelet() {

@@ -8,6 +8,7 @@
 //! budget is exceeded, nothing more is replaced, and the caller gets an error from [`Budget::check`].
 
 mod fields;
+mod literal;
 mod pipeline;
 mod pod_template;
 mod workspace;
@@ -16,6 +17,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
 pub use fields::{apply_to_sidecar, apply_to_step, apply_to_task_spec};
+pub use literal::{LITERAL_MARK, mark_as_literal};
 pub use pipeline::{apply_to_pipeline_spec, apply_to_pipeline_task};
 pub use pod_template::apply_to_pod_template;
 pub use workspace::apply_to_binding;

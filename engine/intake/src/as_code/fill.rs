@@ -8,6 +8,7 @@ use serde_json::json;
 use tenon_cel::Limit;
 use tenon_tekton::budget::ELEMENT_SIZE;
 use tenon_tekton::load::{Diagnostic, Placeholder, Severity, Source, fill_placeholders};
+use tenon_tekton::substitute::mark_as_literal;
 
 use super::event::{TriggerEvent, TriggerKind};
 use super::payload::compute;
@@ -109,7 +110,11 @@ impl PlaceholderFiller {
                 ));
             }
             self.used.borrow_mut().insert(name.to_owned());
-            let Err(error) = check_value(&value, placeholder) else { return Some(value) };
+            let Err(error) = check_value(&value, placeholder) else {
+                let is_of_event = self.computed.borrow().contains_key(name)
+                    || placeholder.is_known() && self.given.iter().all(|(given, _)| given != name);
+                return Some(if is_of_event { mark_as_literal(&value) } else { value });
+            };
             let message = format!("the value of {{{{ {name} }}}} {}: {value}", error.effect);
             report(codes::PLACEHOLDER_CODE, message, error.help.replace("NAME", name))
         })

@@ -389,3 +389,14 @@ fn annotations_cannot_make_tenon_parse_files_without_end() {
     let (parsed, error) = resolve((0..100).map(|number| format!("ci/{number}.yaml")).collect());
     assert!(parsed < 20 && error.contains("limit of 32 MiB"), "{parsed}: {error}");
 }
+
+#[test]
+fn text_of_an_event_is_marked_as_literal_but_a_param_of_the_repository_is_not() {
+    let event = TriggerEvent { source_branch: "$(KEY)".to_owned(), ..request(&[]) };
+    let mut values = event.values();
+    values.insert("home".to_owned(), "$(HOME)".to_owned());
+    let text = "spec: {params: [{value: '{{ source_branch }}'}, {value: '{{ home }}'}]}";
+    let source = Source { name: "a.yaml".to_owned(), text: text.into() };
+    let filled = PlaceholderFiller::new(values, event, Vec::new()).fill(&source).text;
+    assert!(filled.contains("$\u{2060}(KEY)") && filled.contains("$(HOME)"), "{filled}");
+}

@@ -68,8 +68,8 @@ pub fn check_value(value: &str, placeholder: &Placeholder<'_>) -> Result<(), Uns
             effect: "would be executed as code here",
             help: match value.contains("$(") {
                 true => {
-                    "make it a param of the run, params: [{name: value, value: '{{ NAME }}'}], give that to the step \
-                     as its first variable, env: [{name: VALUE, value: $(params.value)}], and write \"$VALUE\" here"
+                    "make it a param of the run, params: [{name: value, value: '{{ NAME }}'}], give that to the step, \
+                     env: [{name: VALUE, value: $(params.value)}], and write \"$VALUE\" here"
                 }
                 false => {
                     "give it to the step as a variable, env: [{name: VALUE, value: '{{ NAME }}'}], and write \
