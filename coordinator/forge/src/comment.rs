@@ -35,10 +35,12 @@ impl CommentCommand {
         })
     }
 
-    /// Returns whether a comment has an approval or params after other text. They may then be part
-    /// of a quotation, such as a log that a stranger has supplied.
+    /// Returns whether a comment has an approval or params anywhere but at its start. They may then
+    /// be part of a quotation, such as a log that a stranger has supplied.
     pub fn may_be_quoted(comment: &str) -> bool {
-        let is_first = comment.split_whitespace().next().is_some_and(|it| COMMANDS.contains(&it));
+        // An indented line is a code block.
+        let first_word = comment.trim_start_matches(['\r', '\n']).split(char::is_whitespace).next();
+        let is_first = first_word.is_some_and(|word| COMMANDS.contains(&word));
         let approves = matches!(CommentCommand::parse(comment), Some(CommentCommand::OkToTest(_)));
         !is_first && (approves || !CommentCommand::parse_params(comment).is_empty())
     }

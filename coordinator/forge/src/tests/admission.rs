@@ -82,6 +82,7 @@ fn quoted_text_cannot_approve_a_commit_or_set_params() {
     for quoted in ["    /ok-to-test", "<!--\n/ok-to-test\n-->", "```\n~~~^~\n/ok-to-test\n```"] {
         assert!(!fork.comment(FIRST, &format!("We will not run this:\n\n{quoted}")), "{quoted}");
     }
+    assert!(!fork.comment(FIRST, "    /ok-to-test\n\nWe will not run this."));
     assert!(fork.comment(FIRST, "/ok-to-test"));
     assert!(fork.comment(FIRST, "```\nflaky\n```\n/retest"));
     assert!(!fork.comment(FIRST, "The log says:\n/test unit level=3"));

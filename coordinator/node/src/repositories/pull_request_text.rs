@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_forge::{Event, ForgeUser};
+use tenon_forge::{Event, ForgeUser, TriggerResult};
 
 use super::StepError;
 use super::forge_requests::can_write;
@@ -13,8 +13,6 @@ use super::submit::RunTrigger;
 use super::verified_origin::find_id;
 use crate::Handle;
 
-/// The variables through which an expression can read text of the pull request's author.
-const TEXT_VARIABLES: [&str; 2] = ["body", "event_title"];
 /// The characters that can end a string or start a command in a script, besides control characters.
 const CODE_CHARACTERS: &str = "$`\"'\\;&|<>()";
 /// The JSON pointers at which the forges' webhooks for comments name the pull request's author.
@@ -25,10 +23,14 @@ const AUTHOR_IN_COMMENT: [&str; 4] = [
     "/pullRequest/author/user/name",
 ];
 
-/// The reason why a run does not start for a pull request of a user who cannot push.
-pub(super) const AUTHOR_NEEDS_WRITE_PERMISSION: &str = "a placeholder would pass text with quotes \
-    or shell characters to the run, so the author of the pull request needs write permission; remove \
-    these characters, or check with `tenon repos test` that the token can read permissions";
+/// Creates the result for a run that does not start because of a reader's text. It is not marked as
+/// failed, because a reader must not turn the status of somebody else's commit red.
+pub(super) fn create_refusal(run_name: &str) -> TriggerResult {
+    let why = "a placeholder would pass text with quotes or shell characters to the run, so its \
+               author needs write permission; remove these characters, or check with `tenon repos \
+               test` that the token can read permissions";
+    TriggerResult { name: run_name.to_owned(), why: why.to_owned(), ..TriggerResult::default() }
+}
 
 /// Returns whether a placeholder has inserted text of a pull request that could act as code in a
 /// run with credentials. `computed` contains the values of the placeholders by their expressions.
@@ -36,25 +38,28 @@ pub(super) fn has_unsafe_text(event: &Event, computed: &BTreeMap<String, String>
     let is_separator = |character: char| !character.is_ascii_alphanumeric() && character != '_';
     let is_code = |character: char| character.is_control() || CODE_CHARACTERS.contains(character);
     let is_unsafe = |(expression, value): (&String, &String)| {
-        expression.split(is_separator).any(|name| TEXT_VARIABLES.contains(&name))
-            && value.contains(is_code)
+        expression.split(is_separator).any(|name| name == "body") && value.contains(is_code)
     };
     event.number.is_some() && event.is_own_code() && computed.iter().any(is_unsafe)
 }
 
 impl Handle {
-    /// Returns whether the forge confirms that the author of the pull request has write permission.
-    pub(super) async fn can_request_author_write(
+    /// Returns whether the forge confirms write permission for the author of the pull request, and
+    /// for the author of the event's comment, if any.
+    pub(super) async fn can_authors_write(
         &self,
         trigger: &RunTrigger<'_>,
     ) -> Result<bool, StepError> {
         let RunTrigger { repository, delivery, event, .. } = *trigger;
-        let id = match delivery.payload.as_deref().and_then(|payload| payload.split_once("\n\n")) {
-            // The author of this event is the author of the comment.
-            Some((_, body)) if event.is_comment() => find_id(body, &AUTHOR_IN_COMMENT),
-            _ => event.author.clone(),
-        };
-        let author = ForgeUser { id: &id, name: "", account: "" };
-        can_write(&self.create_forge_client(repository)?, repository, delivery.forge, author).await
+        let client = self.create_forge_client(repository)?;
+        let body = delivery.payload.as_deref().and_then(|payload| payload.split_once("\n\n"));
+        if let Some((_, body)) = body.filter(|_| event.is_comment()) {
+            let id = find_id(body, &AUTHOR_IN_COMMENT);
+            let author = ForgeUser { id: &id, name: "", account: "" };
+            if !can_write(&client, repository, delivery.forge, author).await? {
+                return Ok(false);
+            }
+        }
+        can_write(&client, repository, delivery.forge, event.author()).await
     }
 }

@@ -6,9 +6,11 @@
 use tenon_fault::Result;
 use tenon_forge::{CommitState, Event, Repository, Review, StatusReport};
 
-use super::RepositoryWorker;
+use super::checkout::Checkout;
 use super::outcome::DeliveryOutcome;
 use super::reviews::create_held_status;
+use super::verified_origin::is_main_branch;
+use super::{RepositoryWorker, StepError};
 
 /// The end of the description of an approved commit that is pending because it has no run.
 const WITHOUT_RUNS: &str = ", but no PipelineRun matches";
@@ -85,8 +87,6 @@ impl RepositoryWorker {
         // A comment can answer a pending status of which Tenon has no record, for example if the
         // repository was removed and added again.
         let may_be_open = is_open || event.is_comment() && !event.is_own_code();
-        let is_held_by_other = stored.find_open().is_some_and(|open| open.request != event.number);
-        let is_request_or_main = event.number.is_some() || new().any(|it| it.is_of_main_branch);
         let change = match approval {
             Some(review) if may_be_open && has_runs => {
                 Some((CommitState::Succeeded, review.describe()))
@@ -95,14 +95,42 @@ impl RepositoryWorker {
                 Some((CommitState::Held, format!("approved by {}{WITHOUT_RUNS}", review.by)))
             }
             Some(_) => None,
-            None if is_held_by_other && is_request_or_main => {
-                Some((CommitState::Succeeded, format!("needs no approval for {}", event.what())))
-            }
             None => stored.find_approval_without_runs().map(|text| (CommitState::Succeeded, text)),
         };
         Ok(change.map(|(verdict, text)| StatusReport {
             verdict: Some(verdict),
             text,
+            ..stored.replace_open(repository, event)
+        }))
+    }
+
+    /// Returns the status that replaces the open one of another pull request, if an admitted event
+    /// has started runs for its own pull request, or has pushed the commit to the main branch.
+    pub(super) async fn settle_foreign_hold(
+        &self,
+        repository: &Repository,
+        event: &Event,
+        checkout: &Checkout,
+        outcome: &DeliveryOutcome,
+    ) -> Result<Option<StatusReport>, StepError> {
+        let name = repository.commit_status_name(None);
+        let new = || outcome.reports.iter().filter(|it| it.commit == event.commit);
+        let stored = self.read_commit_statuses(repository, event).await?;
+        // Never replace an error in the files.
+        let has_other_status = new().any(|it| it.name == name)
+            || stored.general.iter().any(|it| it.verdict == Some(CommitState::Failed));
+        if has_other_status || stored.find_open().is_none_or(|open| open.request == event.number) {
+            return Ok(None);
+        }
+        let is_settled = match event.number {
+            Some(_) => new().any(|it| it.run.is_some()),
+            None => {
+                is_main_branch(&event.full_ref(), checkout.find_default_branch().await?.as_deref())
+            }
+        };
+        Ok(is_settled.then(|| StatusReport {
+            verdict: Some(CommitState::Succeeded),
+            text: format!("needs no approval for {}", event.what()),
             ..stored.replace_open(repository, event)
         }))
     }
@@ -115,7 +143,8 @@ impl RepositoryWorker {
         review: &Review,
     ) -> Result<Option<StatusReport>> {
         let stored = self.read_commit_statuses(repository, event).await?;
-        Ok(stored.find_open().map(|_| StatusReport {
+        let open = stored.find_open().filter(|_| !stored.has_runs_of_other_request);
+        Ok(open.map(|_| StatusReport {
             verdict: Some(CommitState::Cancelled),
             text: review.describe(),
             ..stored.replace_open(repository, event)

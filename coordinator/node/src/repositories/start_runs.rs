@@ -161,6 +161,9 @@ impl RepositoryWorker {
                 // A green status is sent last, so that the commit never looks green before its runs.
                 let status = self.approval_status(repository, event, approval, outcome).await?;
                 outcome.reports.extend(status);
+                let status =
+                    self.settle_foreign_hold(repository, event, &checkout, outcome).await?;
+                outcome.reports.extend(status);
             }
             Admission::Cancel(name) => {
                 let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
@@ -396,7 +399,7 @@ impl RepositoryWorker {
         let started = match self.handle.start_selected_run(trigger, run, outcome).await? {
             Ok(started) => started.run,
             Err(findings) => {
-                if let Some(first) = findings.first() {
+                if let Some(first) = findings.iter().find(|finding| finding.failed) {
                     let report = create_failed_status(repository, checkout, event, first);
                     outcome.reports.push(report);
                 }

@@ -435,6 +435,18 @@ async fn a_fork_cannot_keep_the_commit_of_another_pull_request_pending() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fork_cannot_keep_a_commit_pending_that_reaches_the_main_branch_without_runs() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    let commit = project.repository.propose(&[]);
+    project.deliver("copy", request(&commit, 8, "open", true)).await;
+    project.wait_for_description("Pending approval").await;
+    project.deliver("merge", push("refs/heads/main", &"1".repeat(40), &commit)).await;
+    project.wait_for_description("needs no approval for").await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_writer_can_pass_code_in_the_title_of_a_pull_request_between_own_branches() {
     let title =
         "body.object_kind == 'note' ? body.merge_request.title : body.object_attributes.title";
@@ -456,6 +468,7 @@ async fn only_a_writer_can_pass_code_in_the_title_of_a_pull_request_between_own_
             let delivery = project.deliver(&format!("{id}-{number}"), event).await;
             assert_eq!(started(&delivery).len(), usize::from(starts), "{delivery:#}");
             assert_eq!(delivery.to_string().contains("needs write permission"), !starts);
+            assert_eq!(delivery["statuses"].as_array().map_or(0, Vec::len), usize::from(starts));
         }
     }
     project.node.stop().await;
