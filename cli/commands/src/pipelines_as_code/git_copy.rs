@@ -20,8 +20,9 @@ use super::git_process::{git_command, read_text};
 const COMMON_ENTRIES: [&str; 6] = ["config", "HEAD", "refs", "packed-refs", "reftable", "shallow"];
 /// The entries that belong to one working tree.
 const WORKTREE_ENTRIES: [&str; 2] = ["HEAD", "reftable"];
-/// Matches the keys of the settings that the copy keeps. None of them names a program or a file.
+/// Matches the keys of the settings that the copy keeps. None of them names a program.
 const KEPT_SETTINGS: &str = r"^(remote\..*\.url|branch\..*\.remote|url\..*\.insteadof|user\.name|extensions\.(objectformat|refstorage))$";
+const KNOWN_FORMATS: [&str; 4] = ["sha1", "sha256", "files", "reftable"];
 const URL_REWRITES: &str = r"^url\..*\.insteadof$";
 
 const MAX_ENTRIES: usize = 100_000;
@@ -61,6 +62,7 @@ impl GitCopy {
         // The user's configuration can depend on the path of the repository.
         let mut settings = read_settings(&original.root, &["--global", "--includes"], URL_REWRITES);
         settings.extend(read_copied_settings(common, KEPT_SETTINGS));
+        check_formats(&settings)?;
         fs::write(common.join("config"), format_config(&settings))?;
         let mut git_dir = common.to_owned();
         if original.own != original.common {
@@ -69,6 +71,8 @@ impl GitCopy {
             fs::write(git_dir.join("commondir"), "../..")?;
             copier.copy(&own, &WORKTREE_ENTRIES, &git_dir)?;
         }
+        check_table_list(common)?;
+        check_table_list(&git_dir)?;
         Ok(GitCopy { directory, git_dir, objects: original.common.join("objects") })
     }
 
@@ -122,8 +126,8 @@ fn check_ownership(original: &GitDirectories, own: &ConfinedDir, copy: &Path) ->
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "its repository {} is outside, and does not name this working tree; if it is the right \
-         one, run in the working tree: {}",
+        "its repository {} is outside, and does not name this working tree; a step may have \
+         changed .git; if the repository is the right one, run in the working tree: {}",
         common.display(),
         if original.own == *common {
             "git config core.worktree \"$PWD\""
@@ -131,6 +135,27 @@ fn check_ownership(original: &GitDirectories, own: &ConfinedDir, copy: &Path) ->
             "git worktree repair"
         }
     )))
+}
+
+/// Fails for an unknown format of objects or references. Its name can contain a path.
+fn check_formats(settings: &[Setting]) -> io::Result<()> {
+    let is_unknown = |(key, value): &&Setting| {
+        key.starts_with("extensions.") && !KNOWN_FORMATS.contains(&value.as_str())
+    };
+    match settings.iter().find(is_unknown) {
+        Some((key, _)) => Err(io::Error::other(format!("its setting {key} is not supported"))),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the list of reference tables in a copied directory names a file elsewhere.
+fn check_table_list(git_dir: &Path) -> io::Result<()> {
+    match fs::read(git_dir.join("reftable/tables.list")) {
+        Ok(names) if names.contains(&b'/') => {
+            Err(io::Error::other("its file reftable/tables.list names another directory"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The key and the value of a Git setting.
@@ -225,6 +250,19 @@ fn limit_error() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn references_cannot_be_stored_outside_the_copy() {
+        let check = |value: &str| check_formats(&[("extensions.refstorage".into(), value.into())]);
+        assert!(check("reftable").is_ok() && check("files:///other/.git").is_err());
+
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("reftable")).unwrap();
+        for (names, is_valid) in [("a.ref\n", true), ("a.ref\n../../other/b.ref\n", false)] {
+            fs::write(directory.path().join("reftable/tables.list"), names).unwrap();
+            assert_eq!(check_table_list(directory.path()).is_ok(), is_valid);
+        }
+    }
 
     #[test]
     fn other_users_cannot_read_the_copy() {
