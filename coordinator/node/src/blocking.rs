@@ -10,7 +10,7 @@ use tenon_fault::{Fault, Result};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::futures::TaskLocalFuture;
 
-use crate::ClientBudget;
+use crate::{ClientBudget, RequestCharge};
 
 tokio::task_local! {
     static THREAD_LIMIT: ThreadLimit;
@@ -84,6 +84,24 @@ async fn acquire_permits() -> Result<Permits> {
 pub async fn end_turn() {
     if let Ok(Source::Client(_, Some(turn))) = THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
         turn.lock().await.take();
+    }
+}
+
+/// Charges the memory that a streamed response keeps between its pieces to its client.
+pub struct StreamMemory(Option<RequestCharge>);
+
+impl StreamMemory {
+    /// Charges `bytes` to the client of the current request, if there is one.
+    pub fn new(bytes: usize) -> Result<StreamMemory> {
+        match THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
+            Ok(Source::Client(client, _)) => Ok(StreamMemory(Some(client.admit(bytes)?))),
+            _ => Ok(StreamMemory(None)),
+        }
+    }
+
+    /// Raises the charge to `bytes`, unless it is already higher. Fails if the budget is too small.
+    pub fn grow_to(&mut self, bytes: usize) -> Result<()> {
+        self.0.as_mut().map_or(Ok(()), |charge| charge.grow_to(bytes))
     }
 }
 

@@ -70,7 +70,9 @@ mod workspaces;
 
 pub use approvals::PendingApproval;
 pub use blobs::{ClusterChunks, Holder};
-pub use blocking::{ThreadLimit, blocking, end_turn, wait_for_reader, with_permit, with_thread};
+pub use blocking::{
+    StreamMemory, ThreadLimit, blocking, end_turn, wait_for_reader, with_permit, with_thread,
+};
 pub use client_budget::{ClientBudget, RequestCharge, ResponseCharge};
 pub use cluster_change::ClusterChange;
 pub use cluster_status::Readiness;

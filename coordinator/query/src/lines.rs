@@ -260,6 +260,11 @@ pub struct LineSearch {
 }
 
 impl LineSearch {
+    /// See [`Search::kept_bytes`].
+    pub fn kept_bytes(&self) -> usize {
+        self.search.kept_bytes()
+    }
+
     /// Continues the search until it completes, reaches its hit limit, or `go_on` returns false.
     ///
     /// Returns the new hits and a flag that is true if there is more to search. When the flag is

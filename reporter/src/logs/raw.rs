@@ -24,6 +24,11 @@ pub struct RawOutput {
 }
 
 impl RawOutput {
+    /// Returns the size of the incomplete lines that were not returned yet, in bytes.
+    pub fn kept_bytes(&self) -> usize {
+        self.lines.incomplete_bytes()
+    }
+
     /// Creates a reader that starts with the first line of the output.
     pub fn new(reach: &LineRange) -> RawOutput {
         RawOutput {

@@ -170,6 +170,17 @@ impl Search {
         search
     }
 
+    /// Estimates the memory that the search keeps while it is paused, in bytes.
+    pub fn kept_bytes(&self) -> usize {
+        /// The size of an entry with its [`StepOutputId`], without the text of its lines.
+        const ENTRY_BYTES: usize = 512;
+        let readers = self.places.values().map(|(_, lines)| lines.incomplete_bytes());
+        let lines = self.rest.iter().chain(&self.postponed).map(|(_, line)| line.text.len());
+        // The compiled pattern and its caches.
+        3 * MAX_PATTERN_MEMORY
+            + readers.chain(lines).map(|bytes| ENTRY_BYTES + bytes).sum::<usize>()
+    }
+
     /// Resumes the search and calls `see` for each match. The search stops if `see` returns
     /// `Break`. It pauses if the periodic `go_on` callback returns `false`.
     pub fn advance<R: Records>(

@@ -80,7 +80,7 @@ pub async fn handle_request(call: KubernetesCall, at: &ObjectPath) -> Result<Res
             Some(last) => Some(last),
             None => output.next().await,
         };
-        piece.map(|piece| (Ok::<_, axum::Error>(output.limit_size(piece)), (output, None)))
+        piece.map(|piece| (Ok::<_, axum::Error>(output.limit_size(&piece)), (output, None)))
     });
     Ok(content(StatusCode::OK, "text/plain; charset=utf-8", Body::from_stream(body)))
 }
@@ -211,10 +211,11 @@ impl ContainerLog {
     }
 
     /// Truncates a piece of output to the request's remaining size limit.
-    fn limit_size(&mut self, mut piece: Bytes) -> Bytes {
-        piece.truncate(usize::try_from(self.remaining_bytes).unwrap_or(usize::MAX));
-        self.remaining_bytes -= piece.len() as u64;
-        piece
+    fn limit_size(&mut self, piece: &[u8]) -> Bytes {
+        let length = piece.len().min(usize::try_from(self.remaining_bytes).unwrap_or(usize::MAX));
+        self.remaining_bytes -= length as u64;
+        // Only the length is charged to the client, so the larger buffer must not be kept.
+        Bytes::copy_from_slice(&piece[..length])
     }
 }
 

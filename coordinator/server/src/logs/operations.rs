@@ -88,13 +88,7 @@ impl Api {
             self.before_deadline(&context, with_permit(&permits, compile)).await?;
         let start = move |index: &Index| search(index, &request, pattern);
         let found = self.with_index(run, &context, start).await?;
-        Ok(LogSearch::new(
-            found,
-            self.records(run),
-            permits,
-            context.deadline,
-            self.shutdown.clone(),
-        ))
+        LogSearch::new(found, self.records(run), permits, context.deadline, self.shutdown.clone())
     }
 
     /// Streams the complete log of a step. If the step is running, the stream continues until it
@@ -111,7 +105,7 @@ impl Api {
             Ok(step.place.clone())
         };
         let place = self.with_index(run, &context, place).await?;
-        Ok(LogFile::new(self.clone(), run, place, self.count_event_stream(&context.caller)?))
+        LogFile::new(self.clone(), run, place, self.count_event_stream(&context.caller)?)
     }
 
     /// Parses the ID of the run whose logs were requested. Fails if the run does not exist or the

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_node::run_records::RunRecords;
-use tenon_node::{blocking, with_permit};
+use tenon_node::{StreamMemory, blocking, with_permit};
 use tenon_proto::control::v1::SearchLogsResponse;
 use tenon_query::lines::{LineSearch, missing};
 use tenon_reporter::logs::{Index, RawOutput, StepOutputId, StepSelector};
@@ -29,6 +29,7 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(60);
 /// A search in the logs of a run. It returns its results in several parts.
 pub struct LogSearch {
     state: Option<(LineSearch, RunRecords)>,
+    memory: StreamMemory,
     permits: Arc<Semaphore>,
     deadline: Instant,
     shutdown: CancellationToken,
@@ -41,8 +42,9 @@ impl LogSearch {
         permits: Arc<Semaphore>,
         deadline: Instant,
         shutdown: CancellationToken,
-    ) -> LogSearch {
-        LogSearch { state: Some((finding, records)), permits, deadline, shutdown }
+    ) -> Result<LogSearch> {
+        let memory = StreamMemory::new(finding.kept_bytes())?;
+        Ok(LogSearch { state: Some((finding, records)), memory, permits, deadline, shutdown })
     }
 
     /// Returns the next batch of matching log lines. The last hits are followed by an end-of-search
@@ -64,6 +66,7 @@ impl LogSearch {
                 Ok((found, more.then_some((finding, records))))
             });
             let (found, rest) = with_permit(&self.permits, slice).await?;
+            self.memory.grow_to(rest.as_ref().map_or(0, |(search, _)| search.kept_bytes()))?;
             self.state = rest;
             if !found.is_empty() {
                 return Ok(Some(found));
@@ -80,6 +83,7 @@ pub struct LogFile {
     /// The step to which the log belongs.
     pub place: StepOutputId,
     raw: Option<RawOutput>,
+    memory: StreamMemory,
     over: bool,
     _counted: CountedStream,
 }
@@ -90,8 +94,9 @@ impl LogFile {
         run: RunId,
         place: StepOutputId,
         counted: CountedStream,
-    ) -> LogFile {
-        LogFile { api, run, place, raw: None, over: false, _counted: counted }
+    ) -> Result<LogFile> {
+        let memory = StreamMemory::new(0)?;
+        Ok(LogFile { api, run, place, raw: None, memory, over: false, _counted: counted })
     }
 
     /// Returns the next piece of the log file, or `None` at the end. Waits for new output while the
@@ -122,6 +127,7 @@ impl LogFile {
                 Ok((raw, out, all && ended))
             })
             .await?;
+            self.memory.grow_to(raw.kept_bytes())?;
             self.raw = Some(raw);
             self.over = over;
             if !out.is_empty() {
