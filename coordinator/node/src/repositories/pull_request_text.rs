@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_forge::{Event, ForgeUser, TriggerResult};
+use tenon_forge::{Event, ForgeUser};
 
 use super::StepError;
 use super::forge_requests::can_write;
@@ -23,14 +23,10 @@ const AUTHOR_IN_COMMENT: [&str; 4] = [
     "/pullRequest/author/user/name",
 ];
 
-/// Creates the result for a run that does not start because of a reader's text. It is not marked as
-/// failed, because a reader must not turn the status of somebody else's commit red.
-pub(super) fn create_refusal(run_name: &str) -> TriggerResult {
-    let why = "a placeholder would pass text with quotes or shell characters to the run, so its \
-               author needs write permission; remove these characters, or check with `tenon repos \
-               test` that the token can read permissions";
-    TriggerResult { name: run_name.to_owned(), why: why.to_owned(), ..TriggerResult::default() }
-}
+/// The reason why a run does not start for the text of a user who cannot push.
+pub(super) const AUTHOR_NEEDS_WRITE_PERMISSION: &str = "a placeholder would pass text with quotes \
+    or shell characters to the run, so its author needs write permission; remove these characters, \
+    or check with `tenon repos test` that the token can read permissions";
 
 /// Returns whether a placeholder has inserted text of a pull request that could act as code in a
 /// run with credentials. `computed` contains the values of the placeholders by their expressions.

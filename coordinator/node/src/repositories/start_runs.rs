@@ -399,9 +399,11 @@ impl RepositoryWorker {
         let started = match self.handle.start_selected_run(trigger, run, outcome).await? {
             Ok(started) => started.run,
             Err(findings) => {
-                if let Some(first) = findings.iter().find(|finding| finding.failed) {
+                if let Some(first) = findings.first() {
                     let report = create_failed_status(repository, checkout, event, first);
-                    outcome.reports.push(report);
+                    if !self.would_replace_foreign_run(repository, &report).await? {
+                        outcome.reports.push(report);
+                    }
                 }
                 outcome.findings.extend(findings);
                 return Ok(());

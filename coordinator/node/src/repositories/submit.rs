@@ -33,7 +33,7 @@ use super::comment_text::{
 };
 use super::manual_start::StartRequest;
 use super::outcome::DeliveryOutcome;
-use super::pull_request_text::{create_refusal, has_unsafe_text};
+use super::pull_request_text::{AUTHOR_NEEDS_WRITE_PERMISSION, has_unsafe_text};
 use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
@@ -105,7 +105,7 @@ impl Handle {
             Err(findings) => return Ok(Err(findings)),
         };
         if files.has_unsafe_text && !self.can_authors_write(trigger).await? {
-            return Ok(Err(vec![create_refusal(&selected_run.name)]));
+            return Ok(Err(vec![failed_result(&selected_run.name, AUTHOR_NEEDS_WRITE_PERMISSION)]));
         }
         let submit = |details| self.submit_files(trigger, selected_run, &files, details);
         let started = match submit(commit_details(trigger)).await {

@@ -468,8 +468,19 @@ async fn only_a_writer_can_pass_code_in_the_title_of_a_pull_request_between_own_
             let delivery = project.deliver(&format!("{id}-{number}"), event).await;
             assert_eq!(started(&delivery).len(), usize::from(starts), "{delivery:#}");
             assert_eq!(delivery.to_string().contains("needs write permission"), !starts);
-            assert_eq!(delivery["statuses"].as_array().map_or(0, Vec::len), usize::from(starts));
         }
+        if !starts {
+            project.wait_for_description("a placeholder would pass").await;
+            continue;
+        }
+        // A reader's second pull request does not turn the status of the first one red.
+        let (kind, mut copy) = request(&commit, 8, "open", false);
+        copy["object_kind"] = "merge_request".into();
+        copy["object_attributes"]["title"] = "it's".into();
+        copy["object_attributes"]["author_id"] = 6.into();
+        let delivery = project.deliver(&format!("copy-{number}"), (kind, copy)).await;
+        assert!(delivery.to_string().contains("needs write permission"), "{delivery:#}");
+        assert_eq!(delivery["statuses"].as_array().map_or(0, Vec::len), 0, "{delivery:#}");
     }
     project.node.stop().await;
 }
