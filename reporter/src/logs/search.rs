@@ -176,8 +176,8 @@ impl Search {
         const ENTRY_BYTES: usize = 512;
         let readers = self.places.values().map(|(_, lines)| lines.incomplete_bytes());
         let lines = self.rest.iter().chain(&self.postponed).map(|(_, line)| line.text.len());
-        // The compiled pattern and its caches.
-        3 * MAX_PATTERN_MEMORY
+        // Besides the compiled pattern, its caches store each group for each state.
+        (2 + self.pattern.regex.captures_len()) * MAX_PATTERN_MEMORY
             + readers.chain(lines).map(|bytes| ENTRY_BYTES + bytes).sum::<usize>()
     }
 

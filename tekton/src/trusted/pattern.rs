@@ -12,6 +12,8 @@ const SIZE_LIMITS: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
 const PARSE_OPERATIONS: usize = 500;
 /// The operations to add the other letter case to a class of characters.
 const CASE_FOLDING_OPERATIONS: usize = 1_000_000;
+/// A group costs as much as this many bytes of text, because a search stores it for each state.
+const BYTES_PER_GROUP: usize = 64;
 
 /// The reason why a pattern cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -31,13 +33,30 @@ pub(super) fn compile(
     let has_flags = pattern.split("(?").skip(1).any(|group| !group.starts_with(':'));
     let classes = if has_flags { pattern.matches(['[', '\\']).count() } else { 0 };
     let parsing = PARSE_OPERATIONS * pattern.len() + CASE_FOLDING_OPERATIONS * classes;
+    let input = text_length.saturating_add(BYTES_PER_GROUP * pattern.matches('(').count());
     let mut failure = regex::Error::CompiledTooBig(0);
     for size in SIZE_LIMITS {
-        budget.charge_operations(parsing + 4 * size + (size / 64).saturating_mul(text_length))?;
+        // Large patterns need a slower kind of search.
+        let operations_per_byte = if size == SIZE_LIMITS[0] { size / 64 } else { size / 8 };
+        budget.charge_operations(parsing + 4 * size + operations_per_byte.saturating_mul(input))?;
         match RegexBuilder::new(pattern).size_limit(size).build() {
             Err(error @ regex::Error::CompiledTooBig(_)) => failure = error,
             compiled => return Ok(compiled?),
         }
     }
     Err(failure.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_groups_of_a_large_pattern_are_charged() {
+        let compile = |groups: usize| {
+            compile(&format!("(?:a?){{5000}}{}", "()".repeat(groups)), 100, &Budget::new())
+        };
+        assert!(compile(5).is_ok());
+        assert!(matches!(compile(100), Err(PatternError::Exceeded(Exceeded::Operations))));
+    }
 }

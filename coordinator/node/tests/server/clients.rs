@@ -170,10 +170,14 @@ async fn a_web_socket_stays_charged_for_its_largest_event() {
 
 #[tokio::test]
 async fn a_log_search_is_charged_for_its_state() {
-    let server = Server::start(Limits { client_bytes: 1 << 20, ..Limits::default() }).await;
+    let server = Server::start(Limits::default()).await;
     let run = server.add_cancelled_run("default", &pending_run("one")).await;
-    let response = server.get(&format!("/v1/runs/{run}/logs/search?q=a")).await;
-    assert_eq!(response.fault(), (413, "too-large/body".to_owned()));
+    let search = async |groups: usize| {
+        let pattern = "(a)".repeat(groups);
+        server.get(&format!("/v1/runs/{run}/logs/search?regex=true&q={pattern}")).await
+    };
+    assert_eq!(search(5).await.status, 200);
+    assert_eq!(search(200).await.fault(), (413, "too-large/body".to_owned()));
     server.stop().await;
 }
 
