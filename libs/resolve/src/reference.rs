@@ -101,7 +101,7 @@ pub fn redact(text: &str) -> String {
     while let Some(at) = rest.find("://") {
         let (before, after) = rest.split_at(at + 3);
         out.push_str(before);
-        let host = after.find(|c: char| "/?# \t\n'\"".contains(c)).unwrap_or(after.len());
+        let host = after.find(|c: char| "/?# \t\n".contains(c)).unwrap_or(after.len());
         rest = match after[..host].rfind('@') {
             Some(sign) => &after[sign + 1..],
             None => after,
@@ -124,6 +124,7 @@ mod tests {
         for (text, shown) in [
             ("https://me:secret@host/a", "https://host/a"),
             ("clone of 'https://t:a@b@host' failed", "clone of 'https://host' failed"),
+            ("https://me:it's\"secret@host/a", "https://host/a"),
             ("https://host/a@b", "https://host/a@b"),
             ("git@host:a", "git@host:a"),
             ("a https://x@h/ b http://y:z@i", "a https://h/ b http://i"),
