@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use clap::builder::Resettable;
 use clap::{Arg, ArgAction, Command};
 use tenon_intake::did_you_mean;
 use tenon_tekton::load::{Diagnostic, Severity, Source, Span};
@@ -68,6 +69,8 @@ fn check_value(
     source: &Arc<Source>,
 ) -> Result<(), Failure> {
     let probe = flag.clone().required(false).id("value").long("value").global(false);
+    // The probe has no other options to refer to.
+    let probe = probe.requires(Resettable::Reset).conflicts_with(Resettable::Reset);
     let probe = match flag.get_action() {
         ArgAction::SetTrue => return Ok(()),
         _ => {
@@ -125,4 +128,16 @@ pub(super) fn failure_at(
     };
     let text = diagnostic.render(crate::terminal::stderr_style().has_color());
     Failure::located(Exit::Usage, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_that_depends_on_others_can_be_checked_alone() {
+        let flag = Arg::new("payload").long("payload").requires("event").conflicts_with("task");
+        let source = Arc::new(Source { name: "tenon.toml".to_owned(), text: "a".into() });
+        assert!(check_value(&flag, "a", 0..1, &source).is_ok());
+    }
 }
