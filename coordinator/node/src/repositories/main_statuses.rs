@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use tenon_fault::Result;
-use tenon_forge::{Delivery, Event, EventKind, Repository, StatusReport};
+use tenon_forge::{CommitState, Delivery, Event, EventKind, Repository, StatusReport};
 
 use super::checkout::{BranchHead, Checkout};
 use super::outcome::DeliveryOutcome;
@@ -14,8 +14,7 @@ use super::verified_origin::is_main_branch;
 use super::{RepositoryWorker, StepError};
 
 impl RepositoryWorker {
-    /// Changes the statuses that pull requests would set on commits of the main branch. The status
-    /// of a run gets a name of its own. Other statuses, such as "Pending approval", are not sent.
+    /// Applies [`limit_statuses_of_requests`] to the statuses of a delivery.
     pub(super) async fn protect_statuses_of_main_branch(
         &self,
         repository: &Repository,
@@ -27,15 +26,42 @@ impl RepositoryWorker {
         }
         let deliveries = self.deliveries_of(&repository.name).await?;
         let main_commits = find_main_commits(&deliveries, default_head.as_ref());
-        reports.retain_mut(|report| {
-            if report.request.is_none() || !main_commits.contains(&*report.commit) {
-                return true;
-            }
-            report.name = name_with_source(report);
-            report.run.is_some()
-        });
+        limit_statuses_of_requests(reports, &deliveries, &main_commits);
         Ok(())
     }
+}
+
+/// Changes the statuses that pull requests would set on the commits of others.
+///
+/// A status without a run never replaces that of another source's run. On a commit of the main
+/// branch it is not sent at all, and the status of a run gets a name of its own. If this hides an
+/// error, the pull request's runs get no status either, so that it does not look green.
+fn limit_statuses_of_requests(
+    reports: &mut Vec<StatusReport>,
+    deliveries: &[Delivery],
+    main_commits: &BTreeSet<&str>,
+) {
+    let replaces_run = |report: &StatusReport| {
+        deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
+            other.run.is_some()
+                && other.request != report.request
+                && (&other.commit, &other.name) == (&report.commit, &report.name)
+        })
+    };
+    reports.retain(|it| {
+        it.request.is_none() || it.run.is_some() || it.is_skipped || !replaces_run(it)
+    });
+    let is_on_main = |it: &StatusReport| it.request.is_some() && main_commits.contains(&*it.commit);
+    let errors =
+        reports.iter().filter(|it| is_on_main(it) && it.verdict == Some(CommitState::Failed));
+    let requests_with_errors: BTreeSet<Option<u64>> = errors.map(|it| it.request).collect();
+    reports.retain_mut(|report| {
+        if !is_on_main(report) {
+            return true;
+        }
+        report.name = name_with_source(report);
+        report.run.is_some() && !requests_with_errors.contains(&report.request)
+    });
 }
 
 /// Marks the statuses without a run, such as errors and skipped runs, if their event belongs to the
@@ -97,6 +123,29 @@ pub(super) fn name_with_source(report: &StatusReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_error_of_a_pull_request_neither_replaces_a_run_nor_leaves_only_green_statuses() {
+        let report = |name: &str, request, has_run: bool| StatusReport {
+            name: name.to_owned(),
+            commit: "c".to_owned(),
+            request,
+            run: has_run.then(|| "run".to_owned()),
+            verdict: (!has_run).then_some(CommitState::Failed),
+            ..StatusReport::default()
+        };
+        let sent = |earlier: Vec<StatusReport>, main_commit| -> Vec<String> {
+            let mut reports = vec![report("lint", Some(7), true), report("test", Some(7), false)];
+            let deliveries = [Delivery { reports: earlier, ..Delivery::default() }];
+            limit_statuses_of_requests(&mut reports, &deliveries, &[main_commit].into());
+            reports.into_iter().map(|report| report.name).collect()
+        };
+        assert_eq!(sent(Vec::new(), "other"), ["lint", "test"]);
+        assert_eq!(sent(vec![report("test", None, true)], "other"), ["lint"]);
+        assert_eq!(sent(vec![report("test", Some(6), true)], "other"), ["lint"]);
+        assert_eq!(sent(vec![report("test", None, true)], "c"), ["lint (pull request 7)"]);
+        assert!(sent(Vec::new(), "c").is_empty());
+    }
 
     #[test]
     fn a_former_main_branch_does_not_replace_a_status_of_the_current_one() {

@@ -151,24 +151,6 @@ impl RepositoryWorker {
         }))
     }
 
-    /// Returns whether a pull request's status would replace that of a run which another pull request
-    /// has started for the same commit.
-    pub(super) async fn would_replace_foreign_run(
-        &self,
-        repository: &Repository,
-        report: &StatusReport,
-    ) -> Result<bool> {
-        if report.request.is_none() {
-            return Ok(false);
-        }
-        let deliveries = self.deliveries_of(&repository.name).await?;
-        Ok(deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
-            other.run.is_some()
-                && other.request.is_some_and(|number| Some(number) != report.request)
-                && (&other.commit, &other.name) == (&report.commit, &report.name)
-        }))
-    }
-
     async fn read_commit_statuses(
         &self,
         repository: &Repository,

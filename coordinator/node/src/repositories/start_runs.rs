@@ -401,9 +401,7 @@ impl RepositoryWorker {
             Err(findings) => {
                 if let Some(first) = findings.first() {
                     let report = create_failed_status(repository, checkout, event, first);
-                    if !self.would_replace_foreign_run(repository, &report).await? {
-                        outcome.reports.push(report);
-                    }
+                    outcome.reports.push(report);
                 }
                 outcome.findings.extend(findings);
                 return Ok(());
