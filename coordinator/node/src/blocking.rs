@@ -113,8 +113,8 @@ pub async fn wait_for_reader() {
     }
 }
 
-/// Runs `work` with one thread of the client from its beginning to its end. This limits how many
-/// requests keep large data between their calls of [`blocking`].
+/// Reserves one of the client's threads until `work` has ended. Use it for work that holds much
+/// memory across several calls of [`blocking`], so that only a few such requests run at once.
 pub async fn with_thread<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     ThreadLimit::keeping(acquire_permits().await?).scope(work).await
 }

@@ -4,7 +4,7 @@
 //! it names, and start the programs in its configuration. The copy therefore contains only the
 //! references and a few settings, all read from regular files.
 //!
-//! The objects are too large to copy, so Git reads the originals. It only finds them by their IDs.
+//! `.git/objects` is too large to copy, so Git reads commits and trees from the original, by ID.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Read as _};
@@ -47,7 +47,7 @@ pub struct GitCopy {
 }
 
 impl GitCopy {
-    /// Copies a repository. Fails if it does not belong to the working tree.
+    /// Copies a repository's references and settings. Fails if `.git` leads to another project.
     pub fn new(original: &GitDirectories) -> io::Result<GitCopy> {
         let directory = create_temporary_directory()?;
         let (mut copier, common) = (Copier::default(), directory.path());

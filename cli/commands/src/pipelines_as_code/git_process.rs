@@ -63,7 +63,7 @@ pub fn read_output(command: Command) -> Option<Vec<u8>> {
 #[derive(Debug, PartialEq)]
 struct TimedOut;
 
-/// Returns the output of a command, or `None` if it fails or prints too much.
+/// Returns the output of a command, or `None` if it fails or reaches [`MAX_OUTPUT_BYTES`].
 fn run_with_timeout(mut command: Command, timeout: Duration) -> Result<Option<Vec<u8>>, TimedOut> {
     let Ok(mut child) = command.stdout(Stdio::piped()).spawn() else { return Ok(None) };
     let (stdout, (sender, receiver)) = (child.stdout.take(), mpsc::channel());

@@ -31,7 +31,7 @@ impl RepositoryWorker {
     }
 }
 
-/// Changes the statuses that pull requests would set on the commits of others.
+/// Removes or renames the statuses of a pull request whose commit also has another source.
 ///
 /// A status without a run never replaces that of another source's run. On a commit of the main
 /// branch it is not sent at all, and the status of a run gets a name of its own. If this hides an

@@ -51,8 +51,8 @@ impl CommitStatuses {
 }
 
 impl RepositoryWorker {
-    /// Returns the status for a pull request that needs an approval, unless another one has already
-    /// run its commit. `has_changed` is `true` if the approval must name the commit.
+    /// Returns the commit status "Pending approval", or `None` if another pull request has already
+    /// started a run for the commit. `has_changed` is `true` if the approval must name the commit.
     pub(super) async fn held_status(
         &self,
         repository: &Repository,

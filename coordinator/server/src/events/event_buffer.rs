@@ -15,7 +15,7 @@ use super::record_selector::BATCH_BYTES;
 /// The size in bytes that a decoded line counts besides its text, because readers add a prefix.
 const LINE_OVERHEAD_BYTES: usize = 32;
 
-/// The part of an event that was added to an [`EventBuffer`].
+/// Tells how much of an event [`EventBuffer::push`] has added. Step output may fit only partly.
 pub struct AddedPart {
     /// The number of sequence numbers that the part occupies.
     pub numbers: u64,

@@ -277,7 +277,7 @@ impl<B: EventBuffer> Subscription<B> {
         }
     }
 
-    /// Adds records to the buffer, and returns whether its batch is complete.
+    /// Adds event log records to the buffer. Returns `true` if the batch must be sent now.
     fn fill_batch(&mut self, records: Vec<(u64, Arc<[u8]>)>) -> Result<bool> {
         for (index, record) in records {
             // A large event gets its own batch, because only the message being sent is charged.
