@@ -317,7 +317,8 @@ impl Summary {
     /// Records that a task ended without a test report. Tests that failed in earlier attempts are
     /// reclassified from flaky to failed.
     fn mark_untested(&mut self, task: &str) {
-        let tests = self.tests.get_mut(task).filter(|it| it.passed + it.failed + it.skipped == 0);
+        let tests =
+            self.tests.get_mut(task).filter(|it| [it.passed, it.failed, it.skipped] == [0; 3]);
         if let Some(tests) = tests {
             tests.failures.iter_mut().for_each(|failure| failure.flaky = false);
             tests.failed = u32::try_from(tests.failures.len()).unwrap_or(u32::MAX);

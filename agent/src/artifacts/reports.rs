@@ -14,6 +14,8 @@ use super::select::SelectedFiles;
 const MAX_CANDIDATES: usize = 1_000;
 /// The maximum size of a coverage report in bytes. Larger reports are ignored.
 const MAX_REPORT_BYTES: u64 = 64 << 20;
+/// The maximum number of source files in an LCOV report. Reports with more are ignored.
+const MAX_SOURCES: u32 = 200_000;
 
 /// Returns the start page of the HTML report in an artifact. This is the HTML file that is closest
 /// to the root, preferably an `index.html`.
@@ -73,20 +75,24 @@ fn parse_cobertura(input: &mut dyn BufRead) -> Option<(u64, u64)> {
 
 /// Counts the lines in an LCOV tracefile. A source file can have several records, one for each test.
 fn parse_lcov(input: &mut dyn BufRead) -> Option<(u64, u64)> {
-    let mut sources: HashMap<String, HashMap<u32, bool>> = HashMap::new();
+    let mut sources: HashMap<String, u32> = HashMap::new();
     let mut current = None;
+    // The source file, the line number, and whether the record has missed the line.
+    let mut lines: Vec<(u32, u32, bool)> = Vec::new();
     for line in input.lines() {
         let line = line.ok()?;
         if let Some(path) = line.strip_prefix("SF:") {
-            current = Some(sources.entry(path.to_owned()).or_default());
-        } else if let (Some(data), Some(lines)) = (line.strip_prefix("DA:"), current.as_mut()) {
+            let next = u32::try_from(sources.len()).ok().filter(|count| *count < MAX_SOURCES)?;
+            current = Some(*sources.entry(path.to_owned()).or_insert(next));
+        } else if let (Some(data), Some(source)) = (line.strip_prefix("DA:"), current) {
             let mut fields = data.trim().split(',');
-            let (number, hits) = (fields.next()?.parse().ok()?, fields.next()?);
-            *lines.entry(number).or_default() |= hits != "0";
+            lines.push((source, fields.next()?.parse().ok()?, fields.next()? == "0"));
         }
     }
-    let lines = sources.values().flat_map(HashMap::values);
-    Some(lines.fold((0, 0), |(covered, total), is_hit| (covered + u64::from(*is_hit), total + 1)))
+    // Of the records for one line, a hit comes first and is kept.
+    lines.sort_unstable();
+    lines.dedup_by_key(|(source, number, _)| (*source, *number));
+    Some((lines.iter().filter(|(.., is_missed)| !is_missed).count() as u64, lines.len() as u64))
 }
 
 #[cfg(test)]
@@ -110,5 +116,15 @@ mod tests {
                       SF:a.c\nDA:1,2\nend_of_record\n";
         assert_eq!(parse_lcov(&mut report.as_bytes()), Some((2, 3)));
         assert_eq!(parse_lcov(&mut "SF:a.c\nDA:x".as_bytes()), None);
+    }
+
+    #[test]
+    fn an_lcov_report_with_too_many_source_files_is_ignored() {
+        let parse = |count| {
+            let records: Vec<String> = (0..count).map(|at| format!("SF:{at}\nDA:1,1\n")).collect();
+            parse_lcov(&mut records.concat().as_bytes())
+        };
+        assert_eq!(parse(1_000), Some((1_000, 1_000)));
+        assert_eq!(parse(MAX_SOURCES + 1), None);
     }
 }

@@ -9,6 +9,11 @@ use tenon_proto::agent::v1::{TestFailure, Tested};
 
 use super::{MAX_CASES, ReportError, add_failure};
 
+/// The maximum number of nested elements.
+const MAX_DEPTH: usize = 256;
+/// The maximum length in bytes of a file name that a suite passes on to its test cases.
+const MAX_INHERITED_BYTES: usize = 1 << 10;
+
 /// A test case in a JUnit report whose XML element has not ended yet.
 #[derive(Default)]
 struct TestCase {
@@ -32,11 +37,9 @@ pub fn parse(text: &str) -> Result<Tested, ReportError> {
     // Only the text of the first failure of a test case is needed.
     let mut wants_text = false;
     loop {
-        let event = reader.read_event().map_err(|error| {
-            let at = usize::try_from(reader.error_position()).unwrap_or(usize::MAX);
-            let line = 1 + text.as_bytes().iter().take(at).filter(|byte| **byte == b'\n').count();
-            ReportError { line, why: error.to_string() }
-        })?;
+        let event = reader.read_event();
+        let event =
+            event.map_err(|why| error_at(text, reader.error_position(), why.to_string()))?;
         let (tag, is_empty) = match event {
             Event::Start(tag) => (tag, false),
             Event::Empty(tag) => (tag, true),
@@ -68,10 +71,16 @@ pub fn parse(text: &str) -> Result<Tested, ReportError> {
         };
         has_root = true;
         depth += usize::from(!is_empty);
+        if depth > MAX_DEPTH {
+            let why =
+                format!("the elements are nested deeper than the limit of {MAX_DEPTH} levels");
+            return Err(error_at(text, reader.buffer_position(), why));
+        }
         match tag.local_name().as_ref() {
             b"testsuite" if !is_empty => {
                 let file = attribute(&tag, b"file").or_else(|| suites.last().cloned());
-                suites.push(file.unwrap_or_default());
+                // A shortened name could end in the middle of a Secret, which would escape masking.
+                suites.push(file.filter(|it| it.len() <= MAX_INHERITED_BYTES).unwrap_or_default());
             }
             b"testcase" => {
                 let file = suites.last().cloned().unwrap_or_default();
@@ -105,6 +114,11 @@ pub fn parse(text: &str) -> Result<Tested, ReportError> {
         return Err(ReportError { line: text.lines().count().max(1), why: why.to_owned() });
     }
     Ok(tested)
+}
+
+fn error_at(text: &str, position: u64, why: String) -> ReportError {
+    let before = text.bytes().take(usize::try_from(position).unwrap_or(usize::MAX));
+    ReportError { line: 1 + before.filter(|byte| *byte == b'\n').count(), why }
 }
 
 fn add_text(case: &mut Option<TestCase>, text: &str) {
@@ -254,6 +268,18 @@ at line 7</error><system-out>noise</system-out></testcase>
             "<!DOCTYPE x [<!ENTITY a \"aaaaaaaaaa\"><!ENTITY f SYSTEM \"file:///etc/passwd\">]>
             <testcase name=\"a\"><failure message=\"&a;&f;\"/></testcase>";
         assert_eq!(parse(bomb).unwrap().failures[0].message, "&a;&f;");
+    }
+
+    #[test]
+    fn a_suite_cannot_multiply_its_file_name() {
+        let report = |file_bytes, levels| {
+            let (start, end) = ("<testsuite>".repeat(levels), "</testsuite>".repeat(levels));
+            let (file, case) = ("f".repeat(file_bytes), "<testcase><failure/></testcase>");
+            parse(&format!("<testsuite file='{file}'>{start}{case}{end}</testsuite>"))
+        };
+        assert_eq!(report(1_000, 200).unwrap().failures[0].file.len(), 1_000);
+        assert_eq!(report(100_000, 200).unwrap().failures[0].file, "");
+        assert!(report(10, 300).unwrap_err().why.contains("limit of 256 levels"));
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub use encoding::decode;
 
 /// The maximum number of test cases that are counted in one test report.
 const MAX_CASES: u32 = 10_000;
+/// The size in bytes of a task's test reports after which no further report is read.
+const MAX_TOTAL_BYTES: usize = 1 << 30;
 /// The maximum number of warnings in the summary of a task's test reports.
 const MAX_WARNINGS: usize = 10;
 /// The maximum number of failed tests in the summary of a task's test reports.
@@ -57,23 +59,14 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     }
     let (patterns, places) =
         (plan.test_reports.clone(), WritableMounts::from_plan(plan, &attempt.dir));
-    let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places)).await;
-    let (tested, mut warnings) = read.unwrap_or_default();
-    for warning in &warnings {
+    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
+    let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places, &masker)).await;
+    let mut tested = read.unwrap_or_default();
+    for warning in &tested.warnings {
         // The warning can contain a file name from the step, which must not add a line.
         attempt.sink.note(&format!("warning: {}", warning.replace('\n', "\\n"))).await;
     }
-    warnings.truncate(MAX_WARNINGS);
-    let mut tested = tested.unwrap_or_default();
-    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
-    for failure in &mut tested.failures {
-        for text in [&mut failure.name, &mut failure.file] {
-            *text = masker.mask(text).chars().take(MAX_TEXT_LENGTH).collect();
-        }
-        failure.message = shorten_message(&masker.mask(&failure.message));
-    }
-    tested.warnings =
-        warnings.iter().map(|it| masker.mask(it).chars().take(MAX_TEXT_LENGTH).collect()).collect();
+    tested.warnings.truncate(MAX_WARNINGS);
     attempt.sink.report(now_ms(), report::What::Tested(tested.clone()), None).await;
     Some(tested)
 }
@@ -92,40 +85,59 @@ fn shorten_message(message: &str) -> String {
     text.chars().take(MAX_TEXT_LENGTH).collect()
 }
 
-/// Reads all test reports of a task. Returns their combined summary, or `None` if there are no
-/// reports, and warnings about unreadable reports.
-fn read_reports(patterns: &str, places: &WritableMounts) -> (Option<Tested>, Vec<String>) {
+/// Masks the Secrets in a text, and then shortens it.
+fn shorten_text(text: &str, masker: &Masker) -> String {
+    masker.mask(text).chars().take(MAX_TEXT_LENGTH).collect()
+}
+
+/// Reads all test reports of a task, and returns their combined summary.
+fn read_reports(patterns: &str, places: &WritableMounts, masker: &Masker) -> Tested {
     let mut warnings = Vec::new();
-    let mut all: Option<Tested> = None;
-    for file in files::find(patterns, places, &mut warnings) {
-        let text = match file.text() {
-            Ok(text) => text,
-            Err(why) => {
-                warnings.push(format!("test report {}: {why}", file.name));
-                continue;
-            }
-        };
-        let one = match parse(&text) {
-            Ok(one) => one,
-            Err(ReportError { line, why }) => {
-                warnings.push(format!("test report {}:{line}: {why}", file.name));
-                continue;
-            }
-        };
-        if one.left_out > 0 {
-            warnings.push(format!(
-                "test report {} has more than {MAX_CASES} test cases: {} were ignored",
-                file.name, one.left_out
+    let files = files::find(patterns, places, &mut warnings);
+    let warnings = warnings.iter().map(|warning| shorten_text(warning, masker)).collect();
+    let mut all = Tested { warnings, ..Tested::default() };
+    let mut total_bytes = 0;
+    for file in files {
+        if total_bytes > MAX_TOTAL_BYTES {
+            all.warnings.push(format!(
+                "the test reports are larger than {} GiB: the remaining ones were ignored",
+                MAX_TOTAL_BYTES >> 30
             ));
+            break;
         }
-        let all = all.get_or_insert_default();
-        all.passed += one.passed;
-        all.failed += one.failed;
-        all.skipped += one.skipped;
-        all.left_out += one.left_out;
-        one.failures.into_iter().for_each(|failure| add_failure(all, failure));
+        let text = file.text();
+        total_bytes += text.as_ref().map_or(0, String::len);
+        let warning = match text {
+            Ok(text) => add_report(&mut all, &text, masker),
+            Err(why) => Some(format!(": {why}")),
+        };
+        let warning = warning.map(|rest| format!("test report {}{rest}", file.name));
+        all.warnings.extend(warning.map(|warning| shorten_text(&warning, masker)));
     }
-    (all, warnings)
+    all
+}
+
+/// Adds a report to the summary, which keeps only short texts. If there is a warning, returns the
+/// part that follows the report's name.
+fn add_report(all: &mut Tested, text: &str, masker: &Masker) -> Option<String> {
+    let one = match parse(text) {
+        Ok(one) => one,
+        Err(ReportError { line, why }) => return Some(format!(":{line}: {why}")),
+    };
+    all.passed += one.passed;
+    all.failed += one.failed;
+    all.skipped += one.skipped;
+    all.left_out += one.left_out;
+    for failure in one.failures.into_iter().take(MAX_FAILURES - all.failures.len()) {
+        all.failures.push(TestFailure {
+            name: shorten_text(&failure.name, masker),
+            file: shorten_text(&failure.file, masker),
+            message: shorten_message(&masker.mask(&failure.message)),
+            ..failure
+        });
+    }
+    (one.left_out > 0)
+        .then(|| format!(" has more than {MAX_CASES} test cases: {} were ignored", one.left_out))
 }
 
 #[cfg(test)]
@@ -133,12 +145,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_message_keeps_the_part_with_the_error() {
-        let trace = "  at com.example.Shop.buy(Shop.java:12)\n".repeat(20);
-        let message = format!("in suite shop\n{trace}ValueError: the basket is empty\n  at last");
-        let shortened = shorten_message(&message);
-        assert!(shortened.contains("\nValueError: the basket is empty\n  at last"), "{shortened}");
-        assert_eq!(shorten_message("in suite shop\nerror: 1"), "in suite shop\nerror: 1");
-        assert_eq!(shorten_message(&trace), trace[..MAX_TEXT_LENGTH]);
+    fn only_short_and_masked_texts_are_kept_between_reports() {
+        let masker = Masker::new([&b"hunter2-password"[..]]);
+        let long = format!("{}hunter2-password{}", "a".repeat(490), "b".repeat(100_000));
+        let mut all = Tested::default();
+        for _ in 0..60 {
+            let report = format!("not ok {long}\n  file: {long}\n  message: {long}");
+            assert_eq!(add_report(&mut all, &report, &masker), None);
+        }
+        assert_eq!((all.failed, all.failures.len()), (60, MAX_FAILURES));
+        for text in all.failures.iter().flat_map(|it| [&it.name, &it.file, &it.message]) {
+            assert!(text.len() <= MAX_TEXT_LENGTH && !text.contains("hunter"), "{text}");
+        }
     }
 }

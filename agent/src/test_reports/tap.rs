@@ -67,7 +67,7 @@ pub fn parse(text: &str) -> Result<Tested, ReportError> {
             why: "the file contains neither a TAP plan nor a test result".to_owned(),
         }),
         Some(planned) if planned > points => {
-            tested.failed += planned - points;
+            tested.failed += (planned - points).min(MAX_CASES);
             let message = format!("{planned} tests were planned, but {points} ran");
             add_failure(
                 &mut tested,
@@ -115,5 +115,6 @@ mod tests {
         assert_eq!(parse("ok 1\nBail out! no disk").unwrap_err().line, 2);
         assert_eq!(parse("1..x").unwrap_err().line, 1);
         assert!(parse("hello").is_err());
+        assert_eq!(parse("1..4294967295").unwrap().failed, MAX_CASES);
     }
 }
