@@ -28,7 +28,10 @@ pub struct TooManyPatterns;
 
 /// A list of compiled patterns.
 #[derive(Clone, Debug, Default)]
-pub struct Globs(Vec<Batch>);
+pub struct Globs {
+    batches: Vec<Batch>,
+    cost: usize,
+}
 
 #[derive(Clone, Debug)]
 struct Batch {
@@ -75,12 +78,17 @@ impl Globs {
                 });
             }
         }
-        Ok(Globs(batches))
+        Ok(Globs { batches, cost: MAX_COST - budget })
+    }
+
+    /// Returns the cost of the patterns, which roughly follows their memory. It is at most 1 MiB.
+    pub fn cost(&self) -> usize {
+        self.cost
     }
 
     /// Returns the positions of the patterns that match a path, in any order.
     pub fn matching(&self, path: &[u8]) -> impl Iterator<Item = usize> {
-        self.0.iter().flat_map(move |batch| {
+        self.batches.iter().flat_map(move |batch| {
             let decoded = batch.is_latin1.then(|| decode_latin1(path));
             let path = Candidate::from_bytes(decoded.as_ref().map_or(path, String::as_bytes));
             batch.globs.matches_candidate(&path).into_iter().map(|index| batch.positions[index])

@@ -48,6 +48,11 @@ impl Ignore {
         Ok(Ignore { globs, rules, always_ignored: Vec::new() })
     }
 
+    /// Returns the [cost](Globs::cost) of the patterns.
+    pub fn cost(&self) -> usize {
+        self.globs.cost()
+    }
+
     /// Adds a path that is always ignored, even if an earlier negated pattern re-includes it. The
     /// path is relative to the saved directory.
     #[must_use]

@@ -75,11 +75,6 @@ impl ResolvedPath {
         self.links.iter().any(leaves_project).then(|| self.real.clone())
     }
 
-    /// Returns whether a link that is in a directory leads out of it. `root` is its real path.
-    pub fn leaves(&self, root: &Path) -> bool {
-        self.links.iter().any(|link| link.leaves(root))
-    }
-
     /// Opens the file for reading. Fails if its real path now contains a link.
     pub fn open(&self) -> io::Result<File> {
         if self.real.starts_with("/proc") {

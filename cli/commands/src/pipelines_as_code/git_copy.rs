@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use tenon_confined::ConfinedDir;
 
 use super::git_process::{git_command, read_text};
+use crate::input::GitDirectories;
 
 /// The entries that all working trees of a repository share.
 const COMMON_ENTRIES: [&str; 6] = ["config", "HEAD", "refs", "packed-refs", "reftable", "shallow"];
@@ -28,16 +29,6 @@ const URL_REWRITES: &str = r"^url\..*\.insteadof$";
 const MAX_ENTRIES: usize = 100_000;
 const MAX_BYTES: u64 = 512 << 20;
 const MAX_LEVELS: usize = 32;
-
-/// The absolute paths of a repository's directories, without links.
-pub struct GitDirectories {
-    /// The top directory of the working tree.
-    pub root: PathBuf,
-    /// The directory that contains the `HEAD` of this working tree.
-    pub own: PathBuf,
-    /// The directory with the objects and branches. It differs from `own` in a linked worktree.
-    pub common: PathBuf,
-}
 
 /// A temporary Git directory with the history of a project.
 pub struct GitCopy {
@@ -58,7 +49,7 @@ impl GitCopy {
             common,
         )?;
         copier.copy(&own, &["config.worktree"], common)?;
-        check_ownership(original, &own, common)?;
+        check_ownership(original, common)?;
         // The user's configuration can depend on the path of the repository.
         let mut settings = read_settings(&original.root, &["--global", "--includes"], URL_REWRITES);
         settings.extend(read_copied_settings(common, KEPT_SETTINGS));
@@ -105,24 +96,10 @@ fn create_temporary_directory() -> io::Result<TempDir> {
     })
 }
 
-/// Fails unless the repository is inside the working tree, or names it as its own. A step could
-/// otherwise point `.git` to any other repository. `copy` contains the copied configuration.
-fn check_ownership(original: &GitDirectories, own: &ConfinedDir, copy: &Path) -> io::Result<()> {
-    let GitDirectories { root, common, .. } = original;
-    let resolve = |path: &str| original.own.join(path.trim_end()).canonicalize().ok();
-    let is_owned = if original.own.starts_with(root) {
-        common.starts_with(root)
-    } else if original.own == *common {
-        // This is the layout of a submodule.
-        let trees = read_copied_settings(copy, r"^core\.worktree$");
-        trees.last().and_then(|(_, tree)| resolve(tree)).as_ref() == Some(root)
-    } else {
-        // A linked worktree records the path of its `.git` file.
-        let recorded = String::from_utf8_lossy(&own.read("gitdir", 8 << 10)?).into_owned();
-        let tree = recorded.trim_end().strip_suffix(".git").and_then(resolve);
-        tree.as_ref() == Some(root) && original.own.parent() == Some(&common.join("worktrees"))
-    };
-    if is_owned {
+/// Fails unless the repository belongs to the working tree. `copy` contains its configuration.
+fn check_ownership(original: &GitDirectories, copy: &Path) -> io::Result<()> {
+    let common = &original.common;
+    if original.is_owned(|| Some(read_copied_settings(copy, r"^core\.worktree$").pop()?.1)) {
         return Ok(());
     }
     Err(io::Error::other(format!(

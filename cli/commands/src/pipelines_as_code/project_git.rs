@@ -7,8 +7,9 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use super::git_copy::{GitCopy, GitDirectories};
+use super::git_copy::GitCopy;
 use super::git_process::{git_command, read_output, read_text};
+use crate::input::GitDirectories;
 
 /// The Git repository of a project.
 pub struct ProjectGit {

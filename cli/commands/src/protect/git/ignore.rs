@@ -7,12 +7,17 @@ use std::sync::Arc;
 
 use tenon_blobs::Ignore;
 
-use super::repository::Repository;
-use crate::input::ProjectDirectory;
+use super::budget::Budget;
+use super::repository::{Repository, read_user_excludes};
 
 /// A cache of Git ignore rules by directory, so that each directory is read only once.
-#[derive(Default)]
-pub struct IgnoreRules(HashMap<PathBuf, Arc<DirectoryRules>>);
+///
+/// Once the rules exceed their budget, all files count as tracked, so that they are saved.
+pub struct IgnoreRules {
+    directories: HashMap<PathBuf, Arc<DirectoryRules>>,
+    user_excludes: Ignore,
+    budget: Budget,
+}
 
 /// The rules that decide which files in one directory Git ignores.
 struct DirectoryRules {
@@ -27,6 +32,14 @@ struct DirectoryRules {
     is_ignored: bool,
 }
 
+impl Default for IgnoreRules {
+    fn default() -> IgnoreRules {
+        let mut budget = Budget::default();
+        let user_excludes = read_user_excludes(&mut budget);
+        IgnoreRules { directories: HashMap::new(), user_excludes, budget }
+    }
+}
+
 impl IgnoreRules {
     /// Returns whether Git ignores the file or directory at an absolute path. Git never ignores
     /// tracked files, nor directories that contain them.
@@ -34,13 +47,16 @@ impl IgnoreRules {
         let Some(parent) = path.parent() else { return false };
         let rules = self.rules_for(parent);
         // Most files are tracked. Checking this first is faster than matching all patterns.
-        !rules.tracks(path) && rules.matches(path, is_directory)
+        !self.budget.is_exceeded()
+            && !rules.tracks(path)
+            && rules.matches(path, is_directory, &self.user_excludes)
     }
 
     /// Returns whether Git tracks a file. For a directory, returns whether Git tracks any file in
     /// it.
     pub fn is_tracked(&mut self, path: &Path) -> bool {
         path.parent().is_some_and(|parent| self.rules_for(parent).tracks(path))
+            || self.budget.is_exceeded()
     }
 
     /// Treats `path` as a root for ignore rules. Its `.gitignore` files then apply even if it is
@@ -54,17 +70,17 @@ impl IgnoreRules {
             path: path.to_owned(),
             repository: Some(Arc::new(Repository::empty(path))),
             parent: None,
-            patterns: read_patterns(path),
+            patterns: self.read_patterns(path),
             is_ignored: false,
         };
-        self.0.insert(path.to_owned(), Arc::new(rules));
+        self.directories.insert(path.to_owned(), Arc::new(rules));
     }
 
     fn rules_for(&mut self, path: &Path) -> Arc<DirectoryRules> {
-        if let Some(known) = self.0.get(path) {
+        if let Some(known) = self.directories.get(path) {
             return Arc::clone(known);
         }
-        let own = Repository::open(path).map(Arc::new);
+        let own = Repository::open(path, &mut self.budget).map(Arc::new);
         let parent = match own {
             Some(_) => None,
             None => path.parent().map(|parent| self.rules_for(parent)),
@@ -72,32 +88,32 @@ impl IgnoreRules {
         let parent = parent.filter(|parent| parent.repository.is_some());
         let repository = own.or_else(|| parent.as_ref()?.repository.clone());
         let patterns = match repository {
-            Some(_) => read_patterns(path),
+            Some(_) => self.read_patterns(path),
             None => Ignore::default(),
         };
-        let is_ignored = parent.as_ref().is_some_and(|parent| parent.matches(path, true));
+        let is_ignored =
+            parent.as_ref().is_some_and(|parent| parent.matches(path, true, &self.user_excludes));
         let rules =
             DirectoryRules { path: path.to_owned(), repository, parent, patterns, is_ignored };
         let rules = Arc::new(rules);
-        self.0.insert(path.to_owned(), Arc::clone(&rules));
+        self.directories.insert(path.to_owned(), Arc::clone(&rules));
         rules
     }
-}
 
-fn read_patterns(directory: &Path) -> Ignore {
-    let file = directory.join(".gitignore");
-    // Git does not follow a link with this name either.
-    let is_file = file.symlink_metadata().is_ok_and(|metadata| metadata.is_file());
-    let read = || ProjectDirectory::open(directory)?.read(&file);
-    // A file that is unreadable or too large ignores nothing.
-    Ignore::parse(&if is_file { read().unwrap_or_default() } else { Vec::new() })
-        .unwrap_or_default()
+    /// Reads the `.gitignore` file of a directory. Like Git, it does not follow a link with this
+    /// name. An unreadable file ignores nothing.
+    fn read_patterns(&mut self, directory: &Path) -> Ignore {
+        let read = || self.budget.read(&directory.canonicalize()?.join(".gitignore"));
+        let has_file = directory.join(".gitignore").symlink_metadata().is_ok();
+        let text = has_file.then(read).and_then(Result::ok);
+        text.map(|text| self.budget.compile(&text)).unwrap_or_default()
+    }
 }
 
 impl DirectoryRules {
     /// Returns whether a pattern ignores a file in this directory. Patterns of the nearest
     /// `.gitignore` file take precedence.
-    fn matches(&self, path: &Path, is_directory: bool) -> bool {
+    fn matches(&self, path: &Path, is_directory: bool, user_excludes: &Ignore) -> bool {
         let Some(repository) = &self.repository else { return false };
         if self.is_ignored {
             return true;
@@ -107,8 +123,9 @@ impl DirectoryRules {
         };
         let above = std::iter::successors(Some(self), |rules| rules.parent.as_deref());
         let nearest = above.filter_map(|rules| decide(&rules.patterns, &rules.path)).next();
-        let everywhere = || repository.excludes.iter().find_map(|it| decide(it, &repository.root));
-        nearest.or_else(everywhere).unwrap_or(false)
+        let of_user = repository.uses_user_excludes.then_some(user_excludes);
+        let mut everywhere = repository.excludes.iter().chain(of_user);
+        nearest.or_else(|| everywhere.find_map(|it| decide(it, &repository.root))).unwrap_or(false)
     }
 
     fn tracks(&self, path: &Path) -> bool {
@@ -124,6 +141,21 @@ mod tests {
     use std::process::Command;
 
     use super::*;
+
+    #[test]
+    fn no_file_is_ignored_once_all_repositories_together_exceed_the_budget() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut rules = IgnoreRules::default();
+        let ignored = ["a", "b", "c"].map(|name| {
+            let root = dir.path().join(name);
+            fs::create_dir_all(root.join(".git")).unwrap();
+            fs::write(root.join(".gitignore"), "log").unwrap();
+            fs::File::create(root.join(".git/index")).unwrap().set_len(100 << 20).unwrap();
+            rules.is_ignored(&root.join("log"), false)
+        });
+        assert_eq!(ignored, [true, true, false]);
+        assert!(rules.is_tracked(&dir.path().join("a/log")));
+    }
 
     /// Compares the results with those of the `git` program.
     #[test]

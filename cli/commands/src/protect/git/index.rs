@@ -2,6 +2,8 @@
 //!
 //! The format is described in `gitformat-index` of the Git documentation.
 
+use super::budget::Budget;
+
 /// The number of bytes before the object ID in each entry of the index. They contain the times,
 /// device, inode, mode, owner and size of a file.
 const METADATA_BYTES: usize = 40;
@@ -9,17 +11,14 @@ const METADATA_BYTES: usize = 40;
 /// The flag bit of a Git index entry that indicates two additional bytes of flags.
 const EXTENDED_FLAG: u16 = 0x4000;
 
-/// The maximum total size of all paths, in bytes. A short entry can repeat a long path.
-const MAX_PATH_BYTES: usize = 256 << 20;
-
 /// Returns the paths of all files that Git tracks, sorted by bytes. `index` is the content of
-/// `.git/index`. If it is invalid or too large, returns an empty list.
-pub fn tracked_paths(index: &[u8]) -> Vec<Vec<u8>> {
+/// `.git/index`. If it is invalid or exceeds the budget, returns an empty list.
+pub fn tracked_paths(index: &[u8], budget: &mut Budget) -> Vec<Vec<u8>> {
     // Object IDs are SHA-1 or SHA-256 hashes. With the wrong length, the index has no valid paths.
-    parse_index(index, 20).or_else(|| parse_index(index, 32)).unwrap_or_default()
+    parse_index(index, 20, budget).or_else(|| parse_index(index, 32, budget)).unwrap_or_default()
 }
 
-fn parse_index(index: &[u8], id_bytes: usize) -> Option<Vec<Vec<u8>>> {
+fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option<Vec<Vec<u8>>> {
     let (start, mut rest) = index.split_at_checked(12)?;
     let number = |bytes: &[u8]| Some(u32::from_be_bytes(bytes.try_into().ok()?));
     let (version, count) = (number(&start[4..8])?, number(&start[8..])?);
@@ -27,7 +26,6 @@ fn parse_index(index: &[u8], id_bytes: usize) -> Option<Vec<Vec<u8>>> {
         return None;
     }
     let mut paths: Vec<Vec<u8>> = Vec::new();
-    let mut remaining_bytes = MAX_PATH_BYTES;
     for _ in 0..count {
         let entry = rest;
         let flags_at = METADATA_BYTES + id_bytes;
@@ -44,7 +42,9 @@ fn parse_index(index: &[u8], id_bytes: usize) -> Option<Vec<Vec<u8>>> {
         }
         let length = entry.get(at..)?.iter().position(|byte| *byte == 0)?;
         path.extend_from_slice(&entry[at..at + length]);
-        remaining_bytes = remaining_bytes.checked_sub(path.len())?;
+        // A short entry can repeat a long path.
+        budget.charge(path.len())?;
+        path.shrink_to_fit();
         at += length + 1;
         if version < 4 {
             // Entries are padded to a multiple of eight bytes.
@@ -93,8 +93,10 @@ mod tests {
     }
 
     #[test]
-    fn a_small_index_cannot_expand_to_any_size() {
-        assert_eq!(tracked_paths(&index_with_long_paths(3)).len(), 3);
-        assert_eq!(tracked_paths(&index_with_long_paths(300)).len(), 0);
+    fn small_indexes_cannot_expand_to_any_size() {
+        let (index, mut budget) = (index_with_long_paths(100), Budget::default());
+        let counts = [(); 3].map(|()| tracked_paths(&index, &mut budget).len());
+        assert_eq!(counts, [100, 100, 0]);
+        assert!(budget.is_exceeded());
     }
 }

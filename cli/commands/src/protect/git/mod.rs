@@ -3,6 +3,7 @@
 //! This module reads the files of the repository itself, because the `git` program may not be
 //! installed.
 
+mod budget;
 mod ignore;
 mod index;
 mod repository;

@@ -8,19 +8,19 @@ use std::path::{Path, PathBuf};
 use tenon_blobs::Ignore;
 use tenon_confined::ConfinedDir;
 
+use super::budget::Budget;
 use super::index::tracked_paths;
-use crate::input::{ResolvedPath, read_limited};
-
-/// Maximum size in bytes of a file of a repository. The index is the largest one.
-const MAX_FILE_BYTES: u64 = 1 << 30;
+use crate::input::{GitDirectories, MAX_GIT_POINTER_BYTES, ResolvedPath};
 
 /// A Git repository with a working tree, including its lists of tracked and ignored files.
 pub struct Repository {
     /// The top directory of the working tree, which contains `.git`.
     pub root: PathBuf,
-    /// The repository-wide ignore patterns, with one set per file that defines them. The first set
-    /// with a match takes precedence.
+    /// The repository's own ignore patterns for all directories, with one set per file that defines
+    /// them. The first set with a match takes precedence.
     pub excludes: Vec<Ignore>,
+    /// Whether the patterns from [`read_user_excludes`] apply after `excludes`.
+    pub uses_user_excludes: bool,
     /// The paths of all files that Git tracks, relative to `root`, sorted. `None` if the index cannot
     /// be read. All files then count as tracked, so that they are saved.
     tracked: Option<Vec<Vec<u8>>>,
@@ -29,29 +29,25 @@ pub struct Repository {
 impl Repository {
     /// Opens the repository whose working tree begins at `root`. Returns `None` if there is no
     /// `.git` in this directory.
-    pub fn open(root: &Path) -> Option<Repository> {
-        let git = root.join(".git");
-        let git = match git.symlink_metadata().ok()?.is_dir() {
-            true => git,
-            // In a worktree or submodule, `.git` is a file that contains the path of the
-            // repository.
-            false => {
-                let text = read_text(&git, root).ok()?;
-                root.join(text.strip_prefix("gitdir:")?.trim())
-            }
-        };
-        // Several worktrees share this directory.
-        let common = read_text(&git.join("commondir"), root);
-        let common = common.map_or_else(|_| git.clone(), |path| git.join(path.trim()));
-        let read = |path: PathBuf| {
-            Ignore::parse(&read_file(&path, root).unwrap_or_default()).unwrap_or_default()
-        };
-        let everywhere = find_excludes_file(&common, root).map(read).unwrap_or_default();
+    pub fn open(root: &Path, budget: &mut Budget) -> Option<Repository> {
+        let directories = find_directories(root)?;
+        let GitDirectories { root: tree, own, common } = &directories;
+        let places = [tree, common].map(PathBuf::as_path);
+        let config = read_file(&common.join("config"), &places, budget).unwrap_or_default();
+        let config = String::from_utf8_lossy(&config);
+        if !directories.is_owned(|| parse_core_setting(&config, "worktree")) {
+            return Some(Repository { tracked: None, ..Repository::empty(root) });
+        }
+        // Only the user's own configuration can name a file elsewhere.
+        let named = parse_core_setting(&config, "excludesfile").map(|path| tree.join(path));
+        let [exclude, named] = [Some(common.join("info/exclude")), named]
+            .map(|path| read_file(&path?, &places, budget).ok());
         Some(Repository {
             root: root.to_owned(),
-            excludes: vec![read(common.join("info/exclude")), everywhere],
-            tracked: match read_file(&git.join("index"), root) {
-                Ok(index) => Some(tracked_paths(&index)),
+            uses_user_excludes: named.is_none(),
+            excludes: exclude.iter().chain(&named).map(|text| budget.compile(text)).collect(),
+            tracked: match read_file(&own.join("index"), &places, budget) {
+                Ok(index) => Some(tracked_paths(&index, budget)),
                 Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Vec::new),
             },
         })
@@ -60,7 +56,12 @@ impl Repository {
     /// Creates a repository without tracked files and patterns, for a directory that Git does not
     /// manage.
     pub fn empty(root: &Path) -> Repository {
-        Repository { root: root.to_owned(), excludes: Vec::new(), tracked: Some(Vec::new()) }
+        Repository {
+            root: root.to_owned(),
+            excludes: Vec::new(),
+            uses_user_excludes: false,
+            tracked: Some(Vec::new()),
+        }
     }
 
     /// Returns whether Git tracks a file. For a directory, returns whether Git tracks any file in
@@ -78,29 +79,49 @@ impl Repository {
     }
 }
 
-/// Returns the path of the user's global Git ignore file: `core.excludesFile` if set, or else Git's
+/// Follows `.git` in a directory to the directories of its repository.
+fn find_directories(root: &Path) -> Option<GitDirectories> {
+    let is_directory = root.join(".git").symlink_metadata().ok()?.is_dir();
+    let root = root.canonicalize().ok()?;
+    let read_pointer = |directory: &Path, name: &str| {
+        let directory = ConfinedDir::open_without_links(directory).ok()?;
+        String::from_utf8(directory.read(name, MAX_GIT_POINTER_BYTES).ok()?).ok()
+    };
+    let resolve = |path: PathBuf| path.canonicalize().ok();
+    let own = if is_directory {
+        root.join(".git")
+    } else {
+        // In a worktree or submodule, `.git` is a file that contains the path of the repository.
+        resolve(root.join(read_pointer(&root, ".git")?.strip_prefix("gitdir:")?.trim()))?
+    };
+    let common = read_pointer(&own, "commondir").and_then(|path| resolve(own.join(path.trim())));
+    Some(GitDirectories { common: common.unwrap_or_else(|| own.clone()), root, own })
+}
+
+/// Returns the patterns of the user's global ignore file: `core.excludesFile` if set, or else Git's
 /// default.
-fn find_excludes_file(repository: &Path, root: &Path) -> Option<PathBuf> {
+pub fn read_user_excludes(budget: &mut Budget) -> Ignore {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let config = std::env::var_os("XDG_CONFIG_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);
     let config = config.or_else(|| Some(home.as_ref()?.join(".config")));
-    let of_user = [
+    let files = [
         home.as_ref().map(|it| it.join(".gitconfig")),
         config.as_ref().map(|it| it.join("git/config")),
     ];
-    let files = std::iter::once(Some(repository.join("config"))).chain(of_user).flatten();
-    let named = files.filter_map(|file| read_text(&file, root).ok()).find_map(|text| {
-        let value = parse_excludes_file(&text)?;
+    let mut read = |path: PathBuf| read_file(&path, &[Path::new("/")], budget).ok();
+    let named = files.into_iter().flatten().filter_map(&mut read).find_map(|text| {
+        let value = parse_core_setting(&String::from_utf8_lossy(&text), "excludesfile")?;
         Some(match value.strip_prefix("~/") {
             Some(inner) => home.as_ref()?.join(inner),
             None => PathBuf::from(value),
         })
     });
-    named.or_else(|| Some(config?.join("git/ignore")))
+    let text = named.or_else(|| Some(config?.join("git/ignore"))).and_then(read);
+    budget.compile(&text.unwrap_or_default())
 }
 
-/// Returns the value of the setting `core.excludesFile` from the text of a Git configuration file.
-fn parse_excludes_file(config: &str) -> Option<String> {
+/// Returns a value from the section `core` of a Git configuration file.
+fn parse_core_setting(config: &str, name: &str) -> Option<String> {
     let mut is_core = false;
     let mut value = None;
     for line in config.lines().map(str::trim) {
@@ -109,7 +130,7 @@ fn parse_excludes_file(config: &str) -> Option<String> {
                 section.split(']').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("core"));
         } else if let Some((key, text)) = line.split_once('=')
             && is_core
-            && key.trim().eq_ignore_ascii_case("excludesfile")
+            && key.trim().eq_ignore_ascii_case(name)
         {
             value = Some(text.trim().trim_matches('"').to_owned());
         }
@@ -117,42 +138,81 @@ fn parse_excludes_file(config: &str) -> Option<String> {
     value
 }
 
-/// Reads a regular file, unless a link leads its path out of the working tree `root`. A step can put
-/// a named pipe or a link in the place of any file there.
-fn read_file(path: &Path, root: &Path) -> io::Result<Vec<u8>> {
-    let resolved = ResolvedPath::current(path);
-    if resolved.leaves(&root.canonicalize()?) {
-        return Err(io::Error::other("a symbolic link leads out of the repository"));
+/// Reads a regular file if its real path is inside one of the `places`. A step can put a named pipe
+/// or a link in the place of any file there.
+fn read_file(path: &Path, places: &[&Path], budget: &mut Budget) -> io::Result<Vec<u8>> {
+    let real = ResolvedPath::current(path).real;
+    if !places.iter().any(|place| real.starts_with(place)) {
+        return Err(io::Error::other("the path leads out of the repository"));
     }
-    let entry = ConfinedDir::open(Path::new("/"))?.find_without_links(&resolved.real)?;
-    read_limited(entry.open_file()?, MAX_FILE_BYTES)
-}
-
-fn read_text(path: &Path, root: &Path) -> io::Result<String> {
-    String::from_utf8(read_file(path, root)?).map_err(io::Error::other)
+    budget.read(&real)
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
+    use std::process::Command;
 
     use super::*;
 
-    #[test]
-    fn files_of_git_are_not_read_through_a_link_out_of_the_repository() {
-        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let [index, exclude] = ["index", "exclude"].map(|name| root.path().join(name));
-        fs::write(root.path().join("file"), "inside").unwrap();
-        fs::write(outside.path().join("file"), "outside").unwrap();
-        symlink("file", &exclude).unwrap();
-        symlink(outside.path().join("file"), &index).unwrap();
-        assert_eq!(read_text(&exclude, root.path()).unwrap(), "inside");
-        assert!(read_text(&index, root.path()).is_err());
+    fn git(dir: &Path, args: &str) {
+        let mut git = Command::new("git");
+        git.args(["-c", "user.name=t", "-c", "user.email=t@example.test"]);
+        git.args(["-c", "protocol.file.allow=always"]).args(args.split(' '));
+        assert!(git.current_dir(dir).output().unwrap().status.success(), "{args}");
+    }
 
-        fs::create_dir(root.path().join(".git")).unwrap();
-        assert!(!Repository::open(root.path()).unwrap().tracks(Path::new("file")));
-        fs::rename(&index, root.path().join(".git/index")).unwrap();
-        assert!(Repository::open(root.path()).unwrap().tracks(Path::new("file")));
+    /// Creates the repositories `project` and `other`, which track a file with their own name.
+    fn create_repositories() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["project", "other"] {
+            git(dir.path(), &format!("init {name}"));
+            fs::write(dir.path().join(name).join(name), "secret").unwrap();
+            git(&dir.path().join(name), "add .");
+            git(&dir.path().join(name), "commit -m first");
+        }
+        dir
+    }
+
+    fn open(root: &Path) -> Repository {
+        Repository::open(root, &mut Budget::default()).unwrap()
+    }
+
+    #[test]
+    fn the_indexes_of_worktrees_and_submodules_are_read() {
+        let dir = create_repositories();
+        let project = dir.path().join("project");
+        git(&project, "worktree add ../linked");
+        git(&project, "submodule add ../other module");
+        assert_eq!(open(&dir.path().join("linked")).tracked.unwrap(), [b"project"]);
+        assert_eq!(open(&project.join("module")).tracked.unwrap(), [b"other"]);
+    }
+
+    #[test]
+    fn the_index_of_another_repository_is_not_read() {
+        let dir = create_repositories();
+        let (project, nested) = (dir.path().join("project"), dir.path().join("project/nested"));
+        fs::create_dir(&nested).unwrap();
+        fs::write(nested.join(".git"), "gitdir: ../../other/.git").unwrap();
+        assert_eq!(open(&nested).tracked, None);
+
+        fs::remove_file(project.join(".git/index")).unwrap();
+        assert_eq!(open(&project).tracked, Some(Vec::new()));
+        symlink("../../other/.git/index", project.join(".git/index")).unwrap();
+        assert_eq!(open(&project).tracked, None);
+    }
+
+    #[test]
+    fn a_repository_can_only_name_an_ignore_file_inside_itself() {
+        let dir = create_repositories();
+        let project = dir.path().join("project");
+        let ignores_secret = |file: &str| {
+            git(&project, &format!("config core.excludesFile {file}"));
+            open(&project).excludes.iter().any(|it| it.decide(Path::new("secret"), false).is_some())
+        };
+        assert!(ignores_secret("project"));
+        assert!(!ignores_secret("../other/other"));
+        assert!(!ignores_secret(dir.path().join("other/other").to_str().unwrap()));
     }
 }

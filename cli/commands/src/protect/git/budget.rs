@@ -1,0 +1,50 @@
+//! Limits the memory and time for all Git files in a directory tree. A step can create any number
+//! of repositories and ignore files there.
+
+use std::io;
+use std::path::Path;
+
+use tenon_blobs::Ignore;
+use tenon_confined::ConfinedDir;
+
+use crate::input::read_limited;
+
+/// The limit for the files that are read, the paths of all indexes, and all compiled patterns.
+const MAX_BYTES: u64 = 256 << 20;
+/// The estimated memory in bytes for each unit of [`Ignore::cost`].
+const BYTES_PER_PATTERN_COST: usize = 8;
+/// The charge for patterns that exceed their own limit, because they were partly compiled.
+const REFUSED_PATTERN_BYTES: usize = 8 << 20;
+
+/// The number of bytes that have been used, including the first charge that did not fit.
+#[derive(Default)]
+pub struct Budget(u64);
+
+impl Budget {
+    pub fn is_exceeded(&self) -> bool {
+        self.0 > MAX_BYTES
+    }
+
+    /// Charges a number of bytes. Returns `None` if this exceeds the budget.
+    pub fn charge(&mut self, bytes: usize) -> Option<()> {
+        self.0 = self.0.saturating_add(bytes as u64);
+        (!self.is_exceeded()).then_some(())
+    }
+
+    /// Reads a regular file, whose absolute path must not contain links.
+    pub fn read(&mut self, path: &Path) -> io::Result<Vec<u8>> {
+        let entry = ConfinedDir::open(Path::new("/"))?.find_without_links(path)?;
+        let file = entry.open_file()?;
+        let length = file.metadata()?.len();
+        self.charge(usize::try_from(length).unwrap_or(usize::MAX))
+            .ok_or(io::ErrorKind::FileTooLarge)?;
+        read_limited(file, length)
+    }
+
+    /// Compiles the patterns of an ignore file. If there are too many, they ignore nothing.
+    pub fn compile(&mut self, text: &[u8]) -> Ignore {
+        let patterns = Ignore::parse(text);
+        let bytes = patterns.as_ref().map(|patterns| BYTES_PER_PATTERN_COST * patterns.cost());
+        self.charge(bytes.unwrap_or(REFUSED_PATTERN_BYTES)).and(patterns.ok()).unwrap_or_default()
+    }
+}
