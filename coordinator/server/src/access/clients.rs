@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use axum::body::{Body, HttpBody};
@@ -14,11 +14,11 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use http_body::{Frame, SizeHint};
-use tenon_fault::{Fault, Result};
+use tenon_fault::Result;
 use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit};
 
+use super::request_body::BodyCharge;
 use super::request_size::{BodyMeter, head_bytes, query_bytes};
 use crate::Limits;
 
@@ -51,6 +51,12 @@ pub struct Account {
 }
 
 impl Account {
+    /// Admits a request that needs `head_bytes` of memory without its body.
+    pub(super) fn open(budget: &Arc<ClientBudget>, head_bytes: usize) -> Result<Account> {
+        let charge = Arc::new(Mutex::new(budget.admit(head_bytes)?));
+        Ok(Account { budget: budget.clone(), head_bytes, charge })
+    }
+
     /// Raises the charge for the data of this request to `bytes`, unless it is already higher.
     pub fn reserve(&self, bytes: usize) -> Result<()> {
         lock(&self.charge).grow_to(self.head_bytes + bytes)
@@ -98,17 +104,15 @@ impl Clients {
     ) -> Result<Response> {
         let budget = self.budget(Client::User(user));
         let (mut parts, body) = request.into_parts();
-        let head_bytes = head_bytes(&parts) + query_bytes(&parts);
-        let charge = Arc::new(Mutex::new(budget.admit(head_bytes)?));
-        let account = Account { budget: budget.clone(), head_bytes, charge };
+        let account = Account::open(&budget, head_bytes(&parts) + query_bytes(&parts))?;
         parts.extensions.insert(account.clone());
-        let refusal = Arc::new(OnceLock::new());
-        let body = charge_body(body, BodyMeter::new(grpc_method), account.clone(), refusal.clone());
+        let body_charge = BodyCharge::new(account.clone());
+        let body = body_charge.attach(body, BodyMeter::new(grpc_method), parts.version);
         let handled = next.run(Request::from_parts(parts, body));
         let response = ThreadLimit::for_handler(budget).scope(handled).await;
         // If the body exceeded the budget, this error explains more than the handler's response.
-        if let Some(fault) = refusal.get() {
-            return Err(fault.clone());
+        if let Some(fault) = body_charge.refusal() {
+            return Err(fault);
         }
         Ok(response.map(|body| Body::new(ChargedBody::new(body, account))))
     }
@@ -121,31 +125,10 @@ impl Clients {
         handled: impl Future<Output = Result<Response>>,
     ) -> Result<Response> {
         let budget = self.budget(Client::Anonymous(Some(name.to_owned())));
-        let charge = Arc::new(Mutex::new(budget.admit(0)?));
-        let account = Account { budget: budget.clone(), head_bytes: 0, charge };
+        let account = Account::open(&budget, 0)?;
         let response = ThreadLimit::for_handler(budget).scope(handled).await?;
         Ok(response.map(|body| Body::new(ChargedBody::new(body, account))))
     }
-}
-
-/// Charges each piece of a request body before the handler sees it. If the budget is too small, the
-/// body fails, and `refusal` gets the reason.
-fn charge_body(
-    body: Body,
-    mut meter: BodyMeter,
-    account: Account,
-    refusal: Arc<OnceLock<Fault>>,
-) -> Body {
-    if body.is_end_stream() {
-        return body;
-    }
-    Body::from_stream(body.into_data_stream().map(move |piece| -> Result<Bytes, axum::Error> {
-        let piece = piece?;
-        if let Err(fault) = account.reserve(meter.add(&piece)) {
-            refusal.get_or_init(|| fault);
-        }
-        refusal.get().map_or(Ok(piece), |fault| Err(axum::Error::new(fault.clone())))
-    }))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

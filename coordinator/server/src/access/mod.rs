@@ -17,6 +17,7 @@ pub mod listen;
 mod methods;
 mod origin;
 mod permissions;
+mod request_body;
 mod request_size;
 mod reverse_proxy;
 mod revocable_body;
