@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::event::{AuthorTrust, Event, EventKind};
 use crate::json::{has_skip_marker, list, number, text, title, value_at};
-use crate::refs::{from_branch, from_tag, parse_ref_name};
+use crate::refs::{from_branch, from_tag, is_own_branch, parse_ref_name};
 use crate::webhook::WebhookContent;
 
 /// Maximum total size, in bytes, of the events of one push. Each event repeats the sender and the
@@ -48,7 +48,7 @@ pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
         pusher: if actor == author { String::new() } else { actor },
         author,
         author_name,
-        is_on_own_branch: !source_url.is_empty() && source_url == target_url,
+        is_on_own_branch: is_own_branch(&source_url, &target_url, &part("source.branch.name")),
         source_url,
         target_url,
         comment: text(body, "comment.content.raw"),
@@ -62,14 +62,15 @@ pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
 
 fn parse_push(body: &Value, change: &Value) -> Result<Event, String> {
     let ref_name = |of: &Value| match &*text(of, "type") {
-        "tag" => from_tag(&text(of, "name")),
-        _ => from_branch(&text(of, "name")),
+        "branch" => Ok(from_branch(&text(of, "name"))),
+        "tag" | "annotated_tag" => Ok(from_tag(&text(of, "name"))),
+        other => Err(format!("a ref of the type {other:?} is neither a branch nor a tag")),
     };
     let Some(new) = value_at(change, "new") else {
         let old = value_at(change, "old").ok_or("the event contains no branch")?;
-        return Ok(Event::deleted(ref_name(old), text(old, "target.hash")));
+        return Ok(Event::deleted(ref_name(old)?, text(old, "target.hash")));
     };
-    let target_branch = ref_name(new);
+    let target_branch = ref_name(new)?;
     let message = text(new, "target.message");
     let repository = text(body, "repository.links.html.href");
     Ok(Event {
@@ -129,7 +130,7 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
         pusher: if actor == author { String::new() } else { actor },
         author_name: author.clone(),
         author,
-        is_on_own_branch: !source_url.is_empty() && source_url == target_url,
+        is_on_own_branch: is_own_branch(&source_url, &target_url, &part("fromRef.displayId")),
         source_url,
         target_url,
         comment: text(body, "comment.text"),
@@ -206,8 +207,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_ref_of_the_type_branch_counts_as_a_branch() {
+        let pushed = |kind: &str| {
+            let change = json!({"new": {"type": kind, "name": "main"}});
+            parse_push(&Value::Null, &change).map(|event| event.full_ref()).ok()
+        };
+        assert_eq!(pushed("branch").unwrap(), "refs/heads/main");
+        assert_eq!(pushed("annotated_tag").unwrap(), "refs/tags/main");
+        assert_eq!([pushed("bookmark"), pushed("")], [None, None]);
+    }
+
+    #[test]
+    fn a_request_from_another_ref_of_the_repository_is_not_on_its_own_branch() {
+        let is_own = |name: &str| {
+            let repository = json!({"slug": "r", "project": {"key": "O"}});
+            let side = json!({"displayId": name, "repository": repository});
+            let body = json!({"pullRequest": {"fromRef": side, "toRef": side}});
+            matches!(parse_server_webhook("pr:opened", &body),
+                WebhookContent::Events(events) if events[0].is_on_own_branch)
+        };
+        assert!(is_own("topic") && !is_own("refs/pull-requests/7/from"));
+    }
+
+    #[test]
     fn a_long_sender_is_not_copied_into_a_thousand_events() {
-        let changes = vec![json!({"new": {"name": "b", "target": {"hash": "a".repeat(40)}}}); 1000];
+        let changes = vec![json!({"new": {"type": "branch", "name": "b"}}); 1000];
         let body =
             json!({"actor": {"nickname": "x".repeat(100_000)}, "push": {"changes": changes}});
         let expected = WebhookContent::Nothing("the events of the push exceed 3 MiB".to_owned());

@@ -6,7 +6,7 @@ use crate::comment::CommentCommand;
 use crate::event::{AuthorTrust, Event, EventKind, LABEL_ADDED_EVENT};
 use crate::forge::Forge;
 use crate::json::{flag, has_skip_marker, is_zero_commit, list, number, text, title, value_at};
-use crate::refs::{from_branch, from_tag, parse_ref_name};
+use crate::refs::{from_branch, from_tag, is_own_branch, parse_ref_name};
 use crate::webhook::WebhookContent;
 
 pub fn parse_webhook(name: &str, forge: Forge, body: &Value) -> WebhookContent {
@@ -226,7 +226,7 @@ pub fn parse_pull_request(request: &Value) -> Event {
     // `refs/pull/…` as its branch.
     let is_same_repository = !source_url.is_empty() && source_url == target_url;
     let is_agit = is_same_repository && source_branch.starts_with("refs/pull/");
-    let is_on_own_branch = is_same_repository && !source_branch.starts_with("refs/");
+    let is_on_own_branch = is_own_branch(&source_url, &target_url, &source_branch);
     let source_branch = if is_agit { source_branch } else { from_branch(&source_branch) };
     let is_trusted = is_member(&text(request, "author_association"));
     Event {

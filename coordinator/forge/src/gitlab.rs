@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::comment::CommentCommand;
 use crate::event::{AuthorTrust, Event, EventKind, LABEL_ADDED_EVENT};
 use crate::json::{has_skip_marker, is_zero_commit, list, number, text, title, value_at};
-use crate::refs::{from_branch, parse_ref_name};
+use crate::refs::{from_branch, is_own_branch, parse_ref_name};
 use crate::webhook::WebhookContent;
 
 pub fn parse_webhook(name: &str, body: &Value) -> WebhookContent {
@@ -177,7 +177,7 @@ fn parse_merge_request(body: &Value, of: &str) -> Event {
         labels: all,
         source_url: part("source.web_url"),
         target_url: text(body, "project.web_url"),
-        is_on_own_branch: !source.is_empty() && source == target,
+        is_on_own_branch: is_own_branch(&source, &target, &part("source_branch")),
         source_project: if source == target { String::new() } else { source },
         ..Event::default()
     }

@@ -9,6 +9,14 @@ pub fn from_branch(branch: &str) -> String {
     if branch.starts_with("refs/") { format!("refs/heads/{branch}") } else { branch.to_owned() }
 }
 
+/// Returns whether the source of a pull request is a branch of the repository itself, which only
+/// writers can change. Readers may be able to create other refs, such as `refs/pull/7/head`.
+pub fn is_own_branch(source_repository: &str, target_repository: &str, branch: &str) -> bool {
+    !source_repository.is_empty()
+        && source_repository == target_repository
+        && !branch.starts_with("refs/")
+}
+
 /// Converts the short name of a tag to its name in events.
 pub fn from_tag(tag: &str) -> String {
     format!("refs/tags/{tag}")

@@ -150,7 +150,11 @@ pub async fn find_missing_permission(
         }
         _ => is_in_owners_file(checkout, user.name).await?,
     };
-    let name = if user.name.is_empty() { &event.sender } else { user.name };
+    let name = match user.name {
+        "" if event.pusher.is_empty() => &event.sender,
+        "" => "the author",
+        name => name,
+    };
     Ok((!is_allowed).then(|| match permission {
         Permission::Unknown => format!(
             "the forge does not tell whether {name} has write permission; check the token with `tenon repos test {}`",
