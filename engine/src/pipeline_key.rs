@@ -23,8 +23,7 @@ pub struct PipelineKey {
     /// The number of the pull request. It separates a pull request from pushes to a branch with the
     /// same name, such as `main` in a fork.
     pub pull_request: Option<u64>,
-    /// The name of the PipelineRun in the repository's files. For other runs, the name that
-    /// [`crate::event::pipeline_name`] returns.
+    /// See [`VerifiedOrigin::pipeline_name`].
     pub name: String,
 }
 
@@ -36,7 +35,7 @@ impl PipelineKey {
             repository: origin.repository.clone(),
             branch: origin.branch().to_owned(),
             pull_request: origin.pull_request,
-            name: origin.pipeline_in_repository().unwrap_or(pipeline).to_owned(),
+            name: origin.pipeline_name(pipeline),
         }
     }
 
@@ -54,10 +53,10 @@ impl PipelineKey {
 impl Submission {
     /// Returns the [`PipelineKey::name`] that the run will have after its start. Returns `None` if it
     /// depends on a remote Pipeline that was not fetched yet.
-    pub fn pipeline_name(&self) -> Option<&str> {
-        if let Some(name) = self.origin.as_ref().and_then(|origin| origin.pipeline_in_repository())
-        {
-            return Some(name);
+    pub fn pipeline_name(&self) -> Option<String> {
+        let origin = self.origin.as_deref();
+        if let Some(name) = origin.and_then(VerifiedOrigin::pipeline_in_repository) {
+            return Some(name.to_owned());
         }
         if let RunObject::PipelineRun(run) = &self.run
             && run.spec.pipeline_ref.as_ref().is_some_and(|it| !it.resolver.is_empty())
@@ -67,7 +66,8 @@ impl Submission {
         }
         let own_name = self.referenced_pipeline().map(|pipeline| pipeline.metadata.name.as_str());
         let own_name = own_name.or_else(|| self.context.as_ref()?.inline_name.as_deref());
-        Some(pipeline_name(own_name, self.run.name()))
+        let own_name = pipeline_name(own_name, self.run.name());
+        Some(origin.map_or_else(|| own_name.to_owned(), |origin| origin.pipeline_name(own_name)))
     }
 
     /// Returns the Pipeline that the run refers to, if the submission contains it.
@@ -107,5 +107,14 @@ mod tests {
         let key = PipelineKey::new(&main, "ci").to_string();
         assert_eq!(key, "web/ci (app, main)");
         assert_ne!(PipelineKey::new(&manual, "ci (app, main)").to_string(), key);
+    }
+
+    #[test]
+    fn a_nested_run_never_counts_as_the_pipeline_that_has_started_it() {
+        let parent = VerifiedOrigin { pipeline: "deploy".into(), ..VerifiedOrigin::default() };
+        let nested = VerifiedOrigin { is_nested: true, ..parent.clone() };
+        assert_eq!(PipelineKey::new(&parent, "deploy-x7k2p").name, "deploy");
+        assert_eq!(PipelineKey::new(&nested, "deploy").name, "deploy-nested");
+        assert_eq!(PipelineKey::new(&nested, "smoke").name, "smoke");
     }
 }

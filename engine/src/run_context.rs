@@ -210,7 +210,7 @@ impl RunDescription {
         let origin = submission.origin.as_deref().unwrap_or(&unknown);
         let rerun_of = submission.rerun.as_ref().map(|rerun| rerun.of);
         Some(Box::new(RunDescription {
-            pipeline_name: submission.pipeline_name().map(str::to_owned),
+            pipeline_name: submission.pipeline_name(),
             number: origin.number,
             origin: describe_origin(origin, context, rerun_of),
             context: RunContext { commit: None, parent: None, ..context.clone() },

@@ -101,7 +101,7 @@ pub fn prepare(
     prepared.submission.context = Some(Box::new(RunContext {
         commit: parent.context.as_ref().and_then(|context| context.commit.clone()),
         parent: Some(ParentTask { run: parent.run_id, task: task.to_owned() }),
-        inline_name: parent.pipeline_name().map(|name| child_name(name, &format!("-{task}"))),
+        inline_name: parent.pipeline_name().map(|name| child_name(&name, &format!("-{task}"))),
         ..RunContext::default()
     }));
     if has_placeholders {

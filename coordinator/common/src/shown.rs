@@ -60,10 +60,7 @@ pub fn summary_with_origin(
         commit_title: commit.title,
         commit_url: origin.commit_url.clone(),
         number: origin.number,
-        pipeline_name: origin
-            .pipeline_in_repository()
-            .unwrap_or(summary.pipeline_name())
-            .to_owned(),
+        pipeline_name: origin.pipeline_name(summary.pipeline_name()),
         needs_approval: false,
         agent_ms: summary.agent_ms,
         author: if commit.author.is_empty() { origin.actor.clone() } else { commit.author },

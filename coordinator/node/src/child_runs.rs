@@ -149,7 +149,12 @@ impl ChildRunControl for NodeRuns {
         let handle = self.handle.clone();
         let prepare = move || -> Result<Result<(PreparedRun, VerifiedOrigin), String>, Fault> {
             let (submission, materials, record) = handle.submission(parent)?;
-            let origin = trusted_origin(&submission, &materials, &record).for_nested_run(parent);
+            let mut origin =
+                trusted_origin(&submission, &materials, &record).for_nested_run(parent);
+            // The ID tokens of a fork contain this name, so it must come from the repository.
+            if !origin.has_repository() && !origin.from_fork && origin.pipeline.is_empty() {
+                record.summary.pipeline_name().clone_into(&mut origin.pipeline);
+            }
             let disk = handle.shared.disk.clone();
             let family = (&submission, &materials);
             let prepared =

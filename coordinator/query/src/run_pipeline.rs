@@ -13,8 +13,11 @@ pub fn is_unrepresentative(run: &Run) -> bool {
 /// Returns the key of the pipeline to which a run belongs.
 pub fn pipeline_key(run: &Run) -> PipelineKey {
     let in_repository = run.origin.as_ref().map(|origin| origin.pipeline.as_str());
-    let name = in_repository
-        .filter(|name| !name.is_empty())
+    // Coordinators of older releases do not send `pipeline_name`.
+    let name = [Some(&*run.pipeline_name), in_repository]
+        .into_iter()
+        .flatten()
+        .find(|name| !name.is_empty())
         .unwrap_or_else(|| pipeline_name(Some(&run.pipeline), &run.name));
     PipelineKey {
         namespace: run.namespace.clone(),

@@ -76,7 +76,8 @@ pub struct VerifiedOrigin {
     /// The login name of the user who triggered the Git event. Empty if it is unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub actor: String,
-    /// The name of the PipelineRun in the repository's files.
+    /// The name of the PipelineRun in the repository's files. A nested run has the
+    /// [name](VerifiedOrigin::pipeline_name) of the outermost run here.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pipeline: String,
     /// The URL of the commit's web page. Empty if the Git server has none.
@@ -200,6 +201,18 @@ impl VerifiedOrigin {
     /// and for nested runs, which are pipelines of their own.
     pub fn pipeline_in_repository(&self) -> Option<&str> {
         Some(self.pipeline.as_str()).filter(|name| !name.is_empty() && !self.is_nested)
+    }
+
+    /// Returns the name under which the run is counted. `own_name` is the result of
+    /// [`crate::event::pipeline_name`].
+    ///
+    /// A nested run never shares the name of the outermost run, because it would hide its result.
+    pub fn pipeline_name(&self, own_name: &str) -> String {
+        match self.pipeline_in_repository() {
+            Some(name) => name.to_owned(),
+            None if self.is_nested && own_name == self.pipeline => format!("{own_name}-nested"),
+            None => own_name.to_owned(),
+        }
     }
 
     /// Returns whether chats and dashboards report the run by default. They report main branches and

@@ -45,7 +45,7 @@ impl Replica {
             self.write_json(TOTAL_KEY.to_vec(), &0_u64)?;
         }
         let number = match (&submission.origin, submission.pipeline_name()) {
-            (Some(origin), Some(pipeline)) => self.take_next_number(origin, pipeline)?,
+            (Some(origin), Some(pipeline)) => self.take_next_number(origin, &pipeline)?,
             _ => None,
         };
         if let Some(origin) = &mut submission.origin {
