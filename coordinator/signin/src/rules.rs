@@ -49,6 +49,7 @@ impl TryFrom<RuleEntry> for Rule {
             _ => return Err("each rule needs either group or groupPattern".to_owned()),
         };
         // The pattern is first compiled alone, so that unbalanced parentheses cannot undo the anchors.
+        #[expect(clippy::disallowed_methods, reason = "the administrator writes the pattern")]
         let pattern = Regex::new(&source).and_then(|_| Regex::new(&format!("^(?:{source})$")));
         let pattern = pattern
             .map_err(|error| format!("{source:?} is not a valid regular expression: {error}"))?;

@@ -65,6 +65,7 @@ impl LineKind {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "all patterns are constants")]
 fn compile(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the pattern is a valid regular expression")
 }

@@ -59,6 +59,7 @@ impl Pattern {
         any_case: bool,
         metered: Option<tenon_cel::Pattern>,
     ) -> Result<Pattern, String> {
+        #[expect(clippy::disallowed_methods, reason = "`metered` limits expensive patterns")]
         let mut builder = RegexBuilder::new(regex);
         let regex = builder.case_insensitive(any_case).size_limit(MAX_PATTERN_MEMORY).build();
         Ok(Pattern { regex: regex.map_err(|error| error.to_string())?, metered })

@@ -25,6 +25,7 @@ pub(super) enum PatternError {
 }
 
 /// Compiles a pattern, and charges one search in a text with `text_length` bytes.
+#[expect(clippy::disallowed_methods, reason = "each stage is charged before it runs")]
 pub(super) fn compile(
     pattern: &str,
     text_length: usize,
