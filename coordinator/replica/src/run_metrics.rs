@@ -52,16 +52,31 @@ struct TektonResult {
     took_ms: i64,
     /// The time in milliseconds between the submission and the start of the run or task.
     waited_ms: Option<i64>,
-    /// The `repository` label of the alert metrics, which is empty for a manual run. `None` if the
-    /// run does not count for alerts.
-    alert_repository: Option<String>,
+    /// `None` if the run does not count for alerts.
+    alert_labels: Option<AlertLabels>,
 }
 
-/// Returns whether a run's result counts for alerts. Only manual runs and representative runs of
-/// main branches and tags count.
-fn counts_for_alerts(origin: &VerifiedOrigin) -> bool {
-    let is_tag = origin.git_ref.starts_with("refs/tags/");
-    origin.is_representative() && (origin.is_reported_by_default() || is_tag)
+/// The labels of the metrics for alerts, besides the namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct AlertLabels {
+    /// Empty for a manual run.
+    repository: String,
+    pipeline: String,
+}
+
+impl AlertLabels {
+    /// Returns `None` unless the run is a manual run, or a representative run of a main branch or tag.
+    fn of(end: &Event, origin: &VerifiedOrigin) -> Option<AlertLabels> {
+        let name = origin.pipeline_name(end.pipeline_name().unwrap_or_default());
+        let pipeline = if origin.git_ref.starts_with("refs/tags/") {
+            // The success of a tag must not hide the failures of the main branch.
+            format!("{name} (tags)")
+        } else {
+            origin.is_reported_by_default().then_some(name)?
+        };
+        let repository = origin.repository.clone();
+        origin.is_representative().then_some(AlertLabels { repository, pipeline })
+    }
 }
 
 impl TektonResult {
@@ -82,9 +97,7 @@ impl TektonResult {
         };
         let name = |name: Option<&str>| name.unwrap_or_default().to_owned();
         Some(TektonResult {
-            alert_repository: origin
-                .filter(|it| counts_for_alerts(it))
-                .map(|it| it.repository.clone()),
+            alert_labels: origin.and_then(|origin| AlertLabels::of(event, origin)),
             namespace: name(event.namespace.as_deref()),
             pipeline: if is_part { name(event.pipeline_name()) } else { String::new() },
             task: match (is_run, is_part) {
@@ -188,12 +201,12 @@ impl RunMetrics {
 
     fn count_for_tekton(&self, fared: TektonResult) {
         let is_run = fared.task.is_empty();
-        if let Some(repository) = &fared.alert_repository
+        if let Some(AlertLabels { repository, pipeline }) = &fared.alert_labels
             && is_run
             && fared.status != "cancelled"
         {
             let owner = (fared.namespace.clone(), repository.clone());
-            self.recent.add(owner, &fared.pipeline, fared.status == "success");
+            self.recent.add(owner, pipeline, fared.status == "success");
         }
         let TektonResult { namespace, pipeline, task, status, took_ms, waited_ms, .. } =
             self.limit_names(fared);
@@ -305,6 +318,29 @@ mod tests {
         let text = metrics.text(&Gauges::default());
         for repository in ["", r#",repository="app""#, r#",repository="other""#] {
             let labels = format!(r#"namespace="web",pipeline="build"{repository}"#);
+            let line = format!("tenon_pipeline_recent_failures{{{labels}}} 1");
+            assert!(text.lines().any(|it| it == line), "{line}\n{text}");
+        }
+    }
+
+    #[test]
+    fn runs_of_the_same_pipeline_object_have_separate_recent_results() {
+        let main = |pipeline: &str| VerifiedOrigin {
+            repository: "app".to_owned(),
+            is_main_branch: true,
+            pipeline: pipeline.to_owned(),
+            ..VerifiedOrigin::default()
+        };
+        let tag = VerifiedOrigin { git_ref: "refs/tags/v1".to_owned(), ..main("deploy") };
+        let nested = VerifiedOrigin { is_nested: true, ..main("deploy") };
+        let metrics = Metrics::new();
+        for origin in [main("deploy"), main("staging"), tag, nested] {
+            let result = FinishedRunResult::of(&end(Kind::RunEnd, "deploy"), Some(&origin));
+            metrics.runs.count(result.unwrap());
+        }
+        let text = metrics.text(&Gauges::default());
+        for pipeline in ["deploy", "staging", "deploy (tags)", "deploy-nested"] {
+            let labels = format!(r#"namespace="web",pipeline="{pipeline}",repository="app""#);
             let line = format!("tenon_pipeline_recent_failures{{{labels}}} 1");
             assert!(text.lines().any(|it| it == line), "{line}\n{text}");
         }
