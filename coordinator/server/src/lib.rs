@@ -55,7 +55,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
 use access::{
-    AnonymousRequests, Authorization, Clients, FailedLogins, ReverseProxies, http1, listen,
+    AnonymousRequests, Authorization, Clients, FailedLogins, ReverseProxies, UnreadResponses,
+    http1, listen,
 };
 use api::Api;
 use background_tasks::BackgroundTasks;
@@ -164,6 +165,8 @@ const RESPONSE_GRACE_PERIOD: Duration = Duration::from_secs(2);
 const STREAM_WINDOW: u32 = 4 << 20;
 /// HTTP/2 flow control window of each connection, in bytes.
 const CONNECTION_WINDOW: u32 = 16 << 20;
+/// Maximum memory, in bytes, of the unread responses that no client pays for.
+const MAX_UNREAD_BYTES: usize = 64 << 20;
 /// The idle time after which the server pings a connection. It exceeds the agents' heartbeat
 /// interval, so agent connections never need pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -209,6 +212,7 @@ pub async fn serve(
         names: options.names.into(),
         anonymous: Arc::new(AnonymousRequests::new(&options.limits)),
         clients: Arc::new(Clients::new(options.limits)),
+        unread: Arc::new(UnreadResponses::new(MAX_UNREAD_BYTES)),
         failed_logins: Arc::new(FailedLogins::new(options.limits.failed_login_interval)),
         proxies: Arc::new(ReverseProxies {
             networks: options.trusted_proxies,

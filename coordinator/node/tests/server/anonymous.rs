@@ -94,3 +94,26 @@ async fn failed_logins_are_held_back_while_valid_tokens_work() {
     drop(delayed);
     secured.server.stop().await;
 }
+
+#[tokio::test]
+async fn a_connection_that_reads_no_responses_is_closed() {
+    use http_body_util::BodyExt as _;
+    use tower::ServiceExt as _;
+
+    let server = Server::start(Limits::default()).await;
+    let endpoint = tonic::transport::Endpoint::from_shared(server.node.url.clone()).unwrap();
+    let channel = endpoint.initial_stream_window_size(1).connect().await.unwrap();
+    // Each error repeats the long name, so the responses together exceed the budget.
+    let path = format!("/healthz?{}", "a".repeat(15_000));
+    let mut unread = Vec::new();
+    while unread.len() < 4_000 {
+        let request = tonic::codegen::http::Request::get(&path).body(tonic::body::Body::empty());
+        let Ok(response) = channel.clone().oneshot(request.unwrap()).await else { break };
+        unread.push(response.into_body());
+    }
+    assert!(unread.len() > 100);
+    assert!(unread.remove(0).collect().await.is_err());
+    assert_eq!(server.get("/healthz").await.status, 200);
+    drop((unread, channel));
+    server.stop().await;
+}

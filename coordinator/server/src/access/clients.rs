@@ -5,21 +5,17 @@
 //! requests, as long as they do their expensive work in [`tenon_node::blocking`].
 
 use std::collections::HashMap;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
 
-use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
-use bytes::Bytes;
-use http_body::{Frame, SizeHint};
 use tenon_fault::Result;
 use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit};
 
 use super::request_body::BodyCharge;
 use super::request_size::{BodyMeter, head_bytes, query_bytes};
+use super::response_body::{Payer, charge_body};
 use crate::Limits;
 
 /// The owner of a budget.
@@ -79,6 +75,18 @@ impl Account {
     }
 }
 
+impl Payer for Account {
+    type Charge = ResponseCharge;
+
+    fn charge(&self, bytes: usize) -> ResponseCharge {
+        self.budget.charge_response(bytes)
+    }
+
+    fn scope<T>(&self, produce: impl FnOnce() -> T) -> T {
+        self.thread_limit().sync_scope(produce)
+    }
+}
+
 impl Clients {
     pub fn new(limits: Limits) -> Clients {
         Clients { limits, budgets: Mutex::default() }
@@ -114,7 +122,8 @@ impl Clients {
         if let Some(fault) = body_charge.refusal() {
             return Err(fault);
         }
-        Ok(response.map(|body| Body::new(ChargedBody::new(body, account))))
+        // A stream keeps parts of its request, so the request is charged until the response ends.
+        Ok(charge_body(response, account))
     }
 
     /// Executes an anonymous request with a large or streamed response, and charges the threads and
@@ -127,79 +136,10 @@ impl Clients {
         let budget = self.budget(Client::Anonymous(Some(name.to_owned())));
         let account = Account::open(&budget, 0)?;
         let response = ThreadLimit::for_handler(budget).scope(handled).await?;
-        Ok(response.map(|body| Body::new(ChargedBody::new(body, account))))
+        Ok(charge_body(response, account))
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-type NextFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
-
-/// A response whose data counts as unsent until the connection has written it.
-struct ChargedBody {
-    body: Body,
-    /// The first frame, if it was ready at once and the connection has not asked for it yet.
-    first: NextFrame,
-    /// A stream keeps parts of its request, so the request is charged until the response ends.
-    account: Account,
-}
-
-/// Data that stays charged until its last reference is dropped.
-struct ChargedData {
-    data: Bytes,
-    _charge: ResponseCharge,
-}
-
-impl AsRef<[u8]> for ChargedData {
-    fn as_ref(&self) -> &[u8] {
-        &self.data
-    }
-}
-
-impl ChargedBody {
-    /// Charges the first frame at once, because HTTP/2 may not ask for it before the client reads.
-    fn new(body: Body, account: Account) -> ChargedBody {
-        let mut charged = ChargedBody { body, first: Poll::Pending, account };
-        if !charged.body.is_end_stream() {
-            charged.first = charged.poll_and_charge(&mut Context::from_waker(Waker::noop()));
-        }
-        charged
-    }
-
-    fn poll_and_charge(&mut self, context: &mut Context<'_>) -> NextFrame {
-        let poll = || Pin::new(&mut self.body).poll_frame(context);
-        self.account.thread_limit().sync_scope(poll).map_ok(|frame| {
-            frame.map_data(|data| {
-                let charge = self.account.budget.charge_response(data.len());
-                Bytes::from_owner(ChargedData { data, _charge: charge })
-            })
-        })
-    }
-}
-
-impl HttpBody for ChargedBody {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> NextFrame {
-        match std::mem::replace(&mut self.first, Poll::Pending) {
-            Poll::Pending => self.poll_and_charge(context),
-            first @ Poll::Ready(_) => first,
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.first.is_pending() && self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        let first = match &self.first {
-            Poll::Ready(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
-            _ => 0,
-        };
-        let rest = self.body.size_hint().exact();
-        rest.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + first as u64))
-    }
 }

@@ -24,6 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::StreamExt;
 use tokio_util::either::Either;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpIncoming};
 
 use super::write_turn::WriteTurn;
@@ -51,6 +52,15 @@ pub struct ConnectionInfo {
     /// The client certificate, signed by the cluster's CA, or `None` if the client sent none. Holds
     /// an error message if the certificate cannot be parsed.
     pub certificate: Option<Result<Arc<Certificate>, String>>,
+    /// Closes the connection at once if it is cancelled.
+    pub closing: CancellationToken,
+}
+
+impl ConnectionInfo {
+    /// Describes a connection without a client certificate.
+    pub fn new(from: SocketAddr) -> ConnectionInfo {
+        ConnectionInfo { from, certificate: None, closing: CancellationToken::new() }
+    }
 }
 
 /// The channels that pass accepted connections to the HTTP/1.1 server and the HTTP/2 server.
@@ -136,7 +146,7 @@ async fn start_connection(
     permit: OwnedSemaphorePermit,
 ) -> Result<AcceptedConnection, Option<String>> {
     let late = |what: &str| Some(format!("timeout while waiting for {what}"));
-    let mut connection = ConnectionInfo { from, certificate: None };
+    let mut connection = ConnectionInfo::new(from);
     let mut stream = match acceptor {
         None => Either::Left(stream),
         Some(acceptor) => {
@@ -181,7 +191,15 @@ async fn start_connection(
     match timeout(limits.handshake_timeout, read_first_bytes).await {
         Ok(Ok(())) => {
             let (first_bytes, turn) = (first_bytes.freeze(), WriteTurn::default());
-            Ok(AcceptedConnection { stream, first_bytes, turn, connection, _permit: permit })
+            let closed = Box::pin(connection.closing.clone().cancelled_owned());
+            Ok(AcceptedConnection {
+                stream,
+                first_bytes,
+                turn,
+                connection,
+                closed,
+                _permit: permit,
+            })
         }
         Ok(Err(_)) => Err(None),
         Err(_) => Err(late("the first request")),
@@ -200,12 +218,27 @@ pub struct AcceptedConnection {
     first_bytes: Bytes,
     turn: WriteTurn,
     connection: ConnectionInfo,
+    closed: Pin<Box<WaitForCancellationFutureOwned>>,
     /// A permit that counts the connection against the connection limit until it is closed.
     _permit: OwnedSemaphorePermit,
 }
 
 /// A TCP connection, with or without TLS.
 type TransportStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+impl AcceptedConnection {
+    /// Polls an operation on the stream, or fails if the connection is closing.
+    fn unless_closing<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut TransportStream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if self.closed.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        operation(Pin::new(&mut self.stream), context)
+    }
+}
 
 impl Connected for AcceptedConnection {
     type ConnectInfo = ConnectionInfo;
@@ -223,7 +256,8 @@ impl AsyncRead for AcceptedConnection {
     ) -> Poll<io::Result<()>> {
         self.turn.start_read();
         if self.first_bytes.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            return self
+                .unless_closing(context, |stream, context| stream.poll_read(context, buffer));
         }
         let count = self.first_bytes.len().min(buffer.remaining());
         buffer.put_slice(&self.first_bytes[..count]);
@@ -240,7 +274,9 @@ impl AsyncWrite for AcceptedConnection {
     ) -> Poll<io::Result<usize>> {
         let it = self.get_mut();
         ready!(it.turn.poll_write_turn(context));
-        it.turn.finish_write(Pin::new(&mut it.stream).poll_write(context, bytes))
+        let written =
+            it.unless_closing(context, |stream, context| stream.poll_write(context, bytes));
+        it.turn.finish_write(written)
     }
 
     fn poll_write_vectored(
@@ -250,7 +286,9 @@ impl AsyncWrite for AcceptedConnection {
     ) -> Poll<io::Result<usize>> {
         let it = self.get_mut();
         ready!(it.turn.poll_write_turn(context));
-        it.turn.finish_write(Pin::new(&mut it.stream).poll_write_vectored(context, slices))
+        let written = it
+            .unless_closing(context, |stream, context| stream.poll_write_vectored(context, slices));
+        it.turn.finish_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -258,10 +296,10 @@ impl AsyncWrite for AcceptedConnection {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_flush(context)
+        self.get_mut().unless_closing(context, AsyncWrite::poll_flush)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(context)
+        self.get_mut().unless_closing(context, AsyncWrite::poll_shutdown)
     }
 }

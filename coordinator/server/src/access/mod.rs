@@ -19,8 +19,10 @@ mod origin;
 mod permissions;
 mod request_body;
 mod request_size;
+mod response_body;
 mod reverse_proxy;
 mod revocable_body;
+mod unread_responses;
 mod write_turn;
 
 use std::sync::Arc;
@@ -57,6 +59,7 @@ pub use origin::is_web_socket;
 pub use reverse_proxy::ReverseProxies;
 use revocable_body::{RevocableBody, Termination};
 pub use revocable_body::{StreamErrorFormat, wait_until_invalid};
+pub use unread_responses::UnreadResponses;
 
 /// The prefix of the WebSocket subprotocol that carries an API token, encoded as URL-safe base64.
 /// Browsers need this because they cannot set headers on WebSocket requests.
@@ -95,6 +98,8 @@ pub struct Authorization {
     pub anonymous: Arc<AnonymousRequests>,
     /// The budgets of threads and memory of all clients.
     pub clients: Arc<Clients>,
+    /// The memory budget of the responses that no client pays for.
+    pub unread: Arc<UnreadResponses>,
     /// The recent failed logins of each address.
     pub failed_logins: Arc<FailedLogins>,
     /// The reverse proxies whose requests name the real client.
@@ -112,12 +117,16 @@ pub async fn authorize(
     request: Request,
     next: Next,
 ) -> Response {
-    if let Some(refusal) = reverse_proxy::refuse_downgraded_grpc(&request) {
-        return refusal;
-    }
     let connection = request.extensions().get::<ConnectionInfo>().cloned();
+    let track = |response: Response| match &connection {
+        Some(connection) => authorization.unread.track(response, &connection.closing),
+        None => response,
+    };
+    if let Some(refusal) = reverse_proxy::refuse_downgraded_grpc(&request) {
+        return track(refusal);
+    }
     if let Err(fault) = wait_for_pool_certificate(&authorization.node, connection.as_ref()).await {
-        return to_status(fault).into_http();
+        return track(to_status(fault).into_http());
     }
     let trust = authorization.node.trust();
     let proxies = &authorization.proxies;
@@ -184,6 +193,9 @@ pub async fn authorize(
     {
         response = refuse(fault);
     }
+    if !is_machine(&caller, name.as_deref()) {
+        response = track(response);
+    }
     match caller.identity {
         _ if name.as_deref().is_some_and(|name| REVOKING_METHODS.contains(&name)) => response,
         CallerIdentity::User { .. } | CallerIdentity::Machine(_) => {
@@ -231,21 +243,23 @@ impl Authorization {
                 Ok(anonymous().scope(next.run(request.map(|_| Body::empty()))).await)
             }
             // Agents and coordinators do the work of all users, so they have no budget.
-            CallerIdentity::Machine(_) => Ok(next.run(request).await),
-            CallerIdentity::AuthDisabled if grpc_method.is_some_and(is_for_machines) => {
-                Ok(next.run(request).await)
-            }
-            CallerIdentity::AuthDisabled | CallerIdentity::User { .. } => {
-                self.clients.serve(caller.name_and_roles().0, grpc_method, request, next).await
-            }
+            _ if is_machine(&caller, grpc_method) => Ok(next.run(request).await),
+            _ => self.clients.serve(caller.name_and_roles().0, grpc_method, request, next).await,
         }
     }
 }
 
-/// Returns whether agents or coordinators call an API method.
-fn is_for_machines(name: &str) -> bool {
+/// Returns whether a request comes from an agent or a coordinator. Without authentication, only its
+/// method shows this.
+fn is_machine(caller: &Caller, grpc_method: Option<&str>) -> bool {
     use MethodAccess::{Agent, Node, NodeOr};
-    method(name).is_some_and(|method| matches!(method.right, Agent | Node | NodeOr(_)))
+    match caller.identity {
+        CallerIdentity::Machine(_) => true,
+        CallerIdentity::AuthDisabled => grpc_method
+            .and_then(method)
+            .is_some_and(|method| matches!(method.right, Agent | Node | NodeOr(_))),
+        CallerIdentity::User { .. } | CallerIdentity::Unauthenticated(_) => false,
+    }
 }
 
 /// The reason why a client's token or certificate was rejected.

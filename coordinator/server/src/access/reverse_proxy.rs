@@ -93,7 +93,7 @@ mod tests {
             ("10.0.0.1:5", &["ü, 192.0.2.2"], "192.0.2.2:0"),
             ("10.0.0.1:5", &["192.0.2.9, unknown"], "10.0.0.1:5"),
         ] {
-            let connection = ConnectionInfo { from: from.parse().unwrap(), certificate: None };
+            let connection = ConnectionInfo::new(from.parse().unwrap());
             let mut headers = HeaderMap::new();
             for line in lines {
                 headers.append(FORWARDED_FOR, HeaderValue::from_bytes(line.as_bytes()).unwrap());
