@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use select::{SelectedFiles, SkippedLinks, select_files};
-use tenon_blobs::{ChunkStore, Filter, LocalStore, Options};
+use tenon_blobs::{ChunkStore, Filter, LocalStore, Options, SearchCost};
 use tenon_confined::descriptor_path;
 use tenon_journal::output::format_size;
 use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, report};
@@ -44,10 +44,10 @@ pub async fn save_artifacts(
         (it.on_success && !has_failed) || (it.on_failure && may_have_failed)
     };
     let (mut artifacts, mut result) = (Vec::new(), Ok(()));
-    let start_ms = now_ms();
+    let (start_ms, mut cost) = (now_ms(), SearchCost::default());
     for request in plan.artifacts.iter().filter(is_due) {
         attempt.sink.progress(&format!("saving artifact {}", request.name), 0, 0);
-        let mut artifact = match save_artifact(attempt, plan, request).await {
+        let mut artifact = match save_artifact(attempt, plan, request, &mut cost).await {
             Ok(Some(artifact)) => artifact,
             Ok(None) if request.ignore_missing => continue,
             Ok(None) => unsaved(plan, &format!("no file matches {}", request.paths.join(", "))),
@@ -91,17 +91,18 @@ async fn save_artifact(
     attempt: &Attempt<'_>,
     plan: &PodPlan,
     request: &ArtifactRequest,
+    cost: &mut SearchCost,
 ) -> Result<Option<SavedArtifact>, String> {
     if !request.problem.is_empty() {
         return Err(request.problem.clone());
     }
     let (mounts, wanted) = (WritableMounts::from_plan(plan, &attempt.dir), request.clone());
-    let select = move || {
-        let mut links = SkippedLinks::default();
-        select_files(&wanted, &mounts, &mut links).map(|selected| (selected, links))
-    };
-    let selected = tokio::task::spawn_blocking(select).await;
-    let (selected, links) = selected.map_err(|error| error.to_string())??;
+    let (mut links, mut total) = (SkippedLinks::default(), *cost);
+    let select = move || (select_files(&wanted, &mounts, &mut links, &mut total), links, total);
+    let searched = tokio::task::spawn_blocking(select).await;
+    let (selected, links, total) = searched.map_err(|error| error.to_string())?;
+    *cost = total;
+    let selected = selected?;
     if let Some(links) = links.describe() {
         let warning = format!("warning: artifact {}: {}", request.name, mask(plan, &links));
         attempt.sink.note(&warning).await;

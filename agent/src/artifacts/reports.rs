@@ -14,6 +14,9 @@ use super::select::SelectedFiles;
 const MAX_CANDIDATES: usize = 1_000;
 /// The maximum size of a coverage report in bytes. Larger reports are ignored.
 const MAX_REPORT_BYTES: u64 = 64 << 20;
+/// The number of bytes that are read from an artifact for each format. If its reports are larger, it
+/// gets no coverage.
+const MAX_TOTAL_BYTES: u64 = 256 << 20;
 /// The maximum number of source files in an LCOV report. Reports with more are ignored.
 const MAX_SOURCES: u32 = 200_000;
 
@@ -42,11 +45,14 @@ fn sum_reports(
     let files = selected.files.iter();
     let files =
         files.filter(|(path, size)| has_extension(path, extensions) && **size <= MAX_REPORT_BYTES);
-    let reports = files.take(MAX_CANDIDATES).filter_map(|(path, _)| {
-        let file = selected.root.open_file(path).ok()?;
-        parse(&mut BufReader::new(file.take(MAX_REPORT_BYTES)))
-    });
-    let valid = reports.filter(|(covered, total)| *total > 0 && covered <= total);
+    let (mut reports, mut room) = (Vec::new(), MAX_TOTAL_BYTES);
+    for (path, _) in files.take(MAX_CANDIDATES) {
+        let Ok(file) = selected.root.open_file(path) else { continue };
+        let mut file = file.take(MAX_REPORT_BYTES);
+        reports.extend(parse(&mut BufReader::new(&mut file)));
+        room = room.checked_sub(MAX_REPORT_BYTES - file.limit())?;
+    }
+    let valid = reports.into_iter().filter(|(covered, total)| *total > 0 && covered <= total);
     valid.reduce(|sum, next| (sum.0.saturating_add(next.0), sum.1.saturating_add(next.1)))
 }
 

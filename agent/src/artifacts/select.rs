@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tenon_blobs::{Ignore, TooManyPatterns};
+use tenon_blobs::{Ignore, SearchCost, TooManyPatterns};
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::ArtifactRequest;
 
@@ -19,6 +19,8 @@ use crate::task_files::WritableMounts;
 const MAX_FILES: usize = 100_000;
 /// The maximum number of files and directories that are examined for one artifact.
 const MAX_ENTRIES: usize = 2_000_000;
+/// The [`SearchCost`] of reading the metadata of a file.
+const ENTRY_COST: u64 = 100;
 
 /// The number of symbolic links that a message lists by name.
 const MAX_LISTED_LINKS: usize = 3;
@@ -66,11 +68,12 @@ pub struct SelectedFiles {
 ///
 /// Relative paths are searched in the working directories of the steps, then in the workspaces, and
 /// then in the results. Only the first directory with a match is used. `links` receives the
-/// matching links.
+/// matching links. All artifacts of an attempt share the `cost`.
 pub fn select_files(
     request: &ArtifactRequest,
     mounts: &WritableMounts,
     links: &mut SkippedLinks,
+    cost: &mut SearchCost,
 ) -> Result<Option<SelectedFiles>, String> {
     let mut is_in_a_mount = false;
     for base in &mounts.bases {
@@ -81,7 +84,7 @@ pub fn select_files(
         is_in_a_mount = true;
         let mut own_links = SkippedLinks::default();
         let selected =
-            search(&patterns, (mounts, mount), &below, request.max_bytes, &mut own_links)?;
+            search(&patterns, (mounts, mount), &below, request.max_bytes, &mut own_links, cost)?;
         if selected.is_some() || links.count == 0 {
             *links = own_links;
         }
@@ -106,6 +109,7 @@ fn search(
     below: &str,
     max_bytes: u64,
     links: &mut SkippedLinks,
+    cost: &mut SearchCost,
 ) -> Result<Option<SelectedFiles>, String> {
     let Ok(mount) = mount.open_directory() else { return Ok(None) };
     let mut container_root: PathBuf = patterns.root.iter().collect();
@@ -117,6 +121,7 @@ fn search(
     }
     let Ok(root) = root else { return Ok(None) };
     let merged = MergedDir::new(&root, &container_root, mounts);
+    let is_included = patterns.included.decide(&container_root, true, cost) == Some(true);
     let mut search = FileSearch {
         patterns,
         root: &merged,
@@ -124,8 +129,8 @@ fn search(
         files: BTreeMap::new(),
         links,
         entries: 0,
+        cost,
     };
-    let is_included = matches(&patterns.included, &search.container_root, true);
     let mut pending = vec![(PathBuf::new(), is_included)];
     while let Some((directory, is_included)) = pending.pop() {
         pending.extend(search.visit(&directory, is_included)?);
@@ -197,10 +202,6 @@ fn to_matcher<'a>(patterns: impl Iterator<Item = &'a [String]>) -> Result<Ignore
     Ignore::from_lines(patterns.map(|names| format!("/{}", names.join("/"))))
 }
 
-fn matches(patterns: &Ignore, path: &Path, is_directory: bool) -> bool {
-    patterns.decide(path, is_directory) == Some(true)
-}
-
 /// The state of a search in the root directory of an artifact.
 struct FileSearch<'a> {
     patterns: &'a Patterns,
@@ -211,6 +212,7 @@ struct FileSearch<'a> {
     links: &'a mut SkippedLinks,
     /// The number of examined files and directories.
     entries: usize,
+    cost: &'a mut SearchCost,
 }
 
 impl FileSearch<'_> {
@@ -229,14 +231,16 @@ impl FileSearch<'_> {
             self.count_entry()?;
             let (name, is_directory) = (PathBuf::from(name), metadata.is_dir());
             let in_container = shown.join(&name);
+            let mut matches = |patterns: &Ignore, path: &Path| {
+                patterns.decide(path, is_directory, self.cost) == Some(true)
+            };
             let is_hidden = name.to_string_lossy().starts_with('.')
-                && !matches(&patterns.allowed_hidden, &name, is_directory);
-            if is_hidden || matches(&patterns.excluded, &in_container, is_directory) {
+                && !matches(&patterns.allowed_hidden, &name);
+            if is_hidden || matches(&patterns.excluded, &in_container) {
                 continue;
             }
-            let is_included =
-                is_included || matches(&patterns.included, &in_container, is_directory);
-            if is_directory && (is_included || matches(&patterns.ancestors, &in_container, true)) {
+            let is_included = is_included || matches(&patterns.included, &in_container);
+            if is_directory && (is_included || matches(&patterns.ancestors, &in_container)) {
                 subdirectories.push((directory.join(name), is_included));
             } else if is_included && metadata.is_file() {
                 self.files.insert(directory.join(name), metadata.len());
@@ -255,7 +259,8 @@ impl FileSearch<'_> {
                  narrower paths or pack the files into an archive"
             ));
         }
-        Ok(())
+        self.cost.add(ENTRY_COST);
+        self.cost.check().map_err(|error| error.to_string())
     }
 }
 
@@ -265,6 +270,10 @@ mod tests {
 
     /// Returns the selected files of a sample workspace, separated by spaces.
     fn select(paths: &str) -> Result<String, String> {
+        select_with_cost(paths, &mut SearchCost::default())
+    }
+
+    fn select_with_cost(paths: &str, cost: &mut SearchCost) -> Result<String, String> {
         let dir = tempfile::tempdir().unwrap();
         let source = dir.path().join("source");
         for file in ["app", "dist/a.js", "dist/.env", "dist/x/b.js", "dist/x/b.map", "../outside"] {
@@ -280,9 +289,18 @@ mod tests {
         };
         let paths = paths.split(' ').map(str::to_owned).collect();
         let request = ArtifactRequest { paths, ..Default::default() };
-        let selected = select_files(&request, &mounts, &mut SkippedLinks::default())?;
+        let selected = select_files(&request, &mounts, &mut SkippedLinks::default(), cost)?;
         let files = selected.iter().flat_map(|it| it.files.keys());
         Ok(files.map(|path| path.to_str().unwrap()).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn the_searches_of_an_attempt_share_one_limit() {
+        let mut cost = SearchCost::default();
+        cost.add(SearchCost::MAX - 10_000);
+        assert_eq!(select_with_cost("dist/*.js", &mut cost).unwrap(), "a.js");
+        let error = (0..100).find_map(|_| select_with_cost("dist/*.js", &mut cost).err());
+        assert!(error.unwrap().contains("one billion comparisons"));
     }
 
     #[test]

@@ -253,8 +253,11 @@ impl InputFiles {
             // An input that the task has not seen was created while it was running. This is a conflict.
             let selection =
                 Selection::new(&self.state.patterns, workspace).map_err(io::Error::other)?;
-            let paths = others.iter().map(Entry::path).filter(|it| !selection.includes_file(it));
-            unseen.extend(paths.map(|path| self.displayed_root(workspace).join(path)));
+            for path in others.iter().map(Entry::path) {
+                if !selection.includes_file(path)? {
+                    unseen.push(self.displayed_root(workspace).join(path));
+                }
+            }
         }
         describe_unseen(&unseen).map_or(Ok(outputs), |message| Err(io::Error::other(message)))
     }

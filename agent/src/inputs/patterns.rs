@@ -3,10 +3,12 @@
 //! A pattern matches a whole path, and a directory includes everything below it. If several patterns
 //! match a path or its parents, the last one decides.
 
+use std::cell::RefCell;
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use tenon_blobs::{Globs, TooManyPatterns};
+use tenon_blobs::{Globs, SearchCost, TooManyPatterns};
 
 use super::workspace::{Workspace, as_path};
 
@@ -20,6 +22,7 @@ pub struct Selection<'a> {
     /// The position in `rules` for each glob of `parents`.
     parent_rules: Vec<usize>,
     workspace: &'a Workspace,
+    cost: RefCell<SearchCost>,
 }
 
 struct Rule {
@@ -57,14 +60,23 @@ impl<'a> Selection<'a> {
             }
         }
         let (globs, parents) = (Globs::new(globs)?, Globs::new(parents)?);
-        Ok(Selection { globs, rules, parents, parent_rules, workspace })
+        Ok(Selection { globs, rules, parents, parent_rules, workspace, cost: RefCell::default() })
+    }
+
+    /// Fails if the patterns have taken too much work so far.
+    pub fn check_cost(&self) -> io::Result<()> {
+        self.cost.borrow().check().map_err(io::Error::other)
+    }
+
+    fn matching(&self, globs: &Globs, path: &Path) -> Vec<usize> {
+        globs.matching(path.as_os_str().as_bytes(), &mut self.cost.borrow_mut())
     }
 
     /// Returns the decision for a path, given that of its parent. Sets the element of `matched` for
     /// each pattern that matches the path.
     pub fn decide(&self, path: &Path, parent: Decision, matched: &mut [bool]) -> Decision {
         let mut decision = parent;
-        for position in self.globs.matching(path.as_os_str().as_bytes()) {
+        for position in self.matching(&self.globs, path) {
             decision = decision.max(Decision(Some(position)));
             if let Some(flag) = self.rules[position].pattern.and_then(|at| matched.get_mut(at)) {
                 *flag = true;
@@ -79,10 +91,13 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns whether a file at this path is an input.
-    pub fn includes_file(&self, path: &Path) -> bool {
-        let paths = path.ancestors().filter(|it| !it.as_os_str().is_empty());
-        let decision = paths.fold(Decision::default(), |last, it| self.decide(it, last, &mut []));
-        self.includes(path, decision)
+    pub fn includes_file(&self, path: &Path) -> io::Result<bool> {
+        let mut decision = Decision::default();
+        for path in path.ancestors().filter(|it| !it.as_os_str().is_empty()) {
+            self.check_cost()?;
+            decision = self.decide(path, decision, &mut []);
+        }
+        Ok(self.includes(path, decision))
     }
 
     /// Returns whether the containers need an entry, regardless of the patterns.
@@ -99,7 +114,7 @@ impl<'a> Selection<'a> {
 
     /// Returns whether a directory that is not included can contain entries that are.
     pub fn may_include_below(&self, path: &Path, decision: Decision) -> bool {
-        let mut parents = self.parents.matching(path.as_os_str().as_bytes());
+        let mut parents = self.matching(&self.parents, path).into_iter();
         parents.any(|position| Decision(Some(self.parent_rules[position])) > decision)
             || self.workspace.required.iter().any(|required| as_path(required).starts_with(path))
     }

@@ -101,6 +101,7 @@ impl<'a> Scan<'a> {
             let path = path.join(&name);
             let (mut decision, mut is_included) = (parent, true);
             if let Some(selection) = self.selection {
+                selection.check_cost()?;
                 decision = selection.decide(&path, parent, self.matched);
                 is_included = selection.includes(&path, decision);
                 let is_needed = is_included || selection.may_include_below(&path, decision);

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 
-use tenon_blobs::Globs;
+use tenon_blobs::{Globs, SearchCost};
 
 use super::encoding::decode;
 use crate::pod::Bind;
@@ -112,7 +112,8 @@ fn search(
         let glob = part.replace('\\', "\\\\");
         if wildcards.contains('[') { glob } else { glob.replace('[', "\\[") }
     };
-    let Ok(globs) = Globs::new(parts.iter().rev().map(to_glob)) else { return };
+    let globs = parts.iter().rev().map(|part| Globs::new([to_glob(part)]));
+    let Ok(globs) = globs.collect() else { return };
     let walk = DirectorySearch { places, mount, directory: &directory, rest: &rest, globs };
     walk.visit("", parts, MAX_DEPTH, left, found);
 }
@@ -125,7 +126,7 @@ struct DirectorySearch<'a> {
     /// The path of the directory in which the search starts, relative to the mount.
     rest: &'a str,
     /// The patterns for the names below this directory, starting with the file name.
-    globs: Globs,
+    globs: Vec<Globs>,
 }
 
 impl DirectorySearch<'_> {
@@ -162,12 +163,14 @@ impl DirectorySearch<'_> {
             names.extend(name.into_string().ok().map(|name| (name, metadata.is_dir())));
         }
         names.sort();
+        // Each entry is compared with only one name, so the limit for entries also limits this cost.
+        let cost = &mut SearchCost::default();
         for (name, is_dir) in names {
             let path = if below.is_empty() { name.clone() } else { format!("{below}/{name}") };
             match *part {
                 "**" if is_dir => self.visit(&path, parts, depth - 1, left, found),
                 "**" => {}
-                _ if !self.globs.matching(name.as_bytes()).any(|at| at == next.len()) => {}
+                _ if self.globs[next.len()].matching(name.as_bytes(), cost).is_empty() => {}
                 _ if !next.is_empty() => self.visit(&path, next, depth - 1, left, found),
                 _ if !is_dir => found.push(ReportFile {
                     name: format!("{}/{path}", self.directory.trim_end_matches('/')),

@@ -181,8 +181,10 @@ fn named(tag: &BytesStart<'_>, suite_file: String) -> TestFailure {
 }
 
 fn attribute(tag: &BytesStart<'_>, name: &[u8]) -> Option<String> {
-    let attribute =
-        tag.html_attributes().flatten().find(|it| it.key.local_name().as_ref() == name)?;
+    let mut attributes = tag.html_attributes();
+    // The check for repeated names takes quadratic time.
+    attributes.with_checks(false);
+    let attribute = attributes.flatten().find(|it| it.key.local_name().as_ref() == name)?;
     let text = String::from_utf8_lossy(&attribute.value);
     Some(unescape(&text).unwrap_or(text.as_ref().into()).into_owned())
 }

@@ -2,22 +2,26 @@
 //!
 //! `*`, `?` and `[…]` match bytes within a name, including a leading dot. `**` matches any number of
 //! directories, and `\` escapes the next character. No pattern is invalid: braces, an unclosed `[`
-//! and a final `\` are normal characters. The crate `globset` does the matching, after the patterns
-//! were translated to its syntax.
+//! and a final `\` are normal characters.
+//!
+//! Steps and cloned repositories control both the patterns and the paths. The crate `globset` is not
+//! used, because it neither reports its work nor limits the total size of its caches.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
-use globset::{Candidate, Glob, GlobBuilder, GlobSet};
-
-/// The limit for the total cost of a set of patterns. A literal pattern costs its length in bytes.
-const MAX_COST: usize = 1 << 20;
-/// The cost of each byte of a pattern with wildcards, which becomes a regular expression.
-const WILDCARD_BYTE_COST: usize = 32;
-/// The minimum cost of a pattern with wildcards.
-const MIN_WILDCARD_COST: usize = 1 << 10;
-/// The number of patterns that share one regular expression. Its memory grows with the square of
-/// this number, but each expression also has a cache of up to 10 MiB.
-const BATCH_SIZE: usize = 64;
+/// The limit for the total size of a set of patterns.
+const MAX_SIZE: usize = 1 << 20;
+/// The minimum size of a literal pattern, which otherwise counts with its length in bytes.
+const MIN_LITERAL_SIZE: usize = 16;
+/// The size of each byte of a pattern with wildcards, which can be compared with each byte of a path.
+const WILDCARD_BYTE_SIZE: usize = 32;
+/// The minimum size of a pattern with wildcards.
+const MIN_WILDCARD_SIZE: usize = 1 << 10;
+/// The distance in bytes up to which the `]` of a class is searched.
+const MAX_CLASS_BYTES: usize = 512;
+/// The estimated memory in bytes of a compiled pattern, and of each of its bytes.
+const PATTERN_MEMORY: usize = 256;
+const PATTERN_BYTE_MEMORY: usize = 48;
 
 /// The error for patterns that would need too much time or memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,21 +30,58 @@ const BATCH_SIZE: usize = 64;
 )]
 pub struct TooManyPatterns;
 
+/// The error for a search whose [`SearchCost`] exceeds the limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the search exceeds the limit of one billion comparisons; use fewer or simpler patterns, or \
+     fewer files"
+)]
+pub struct SearchTooExpensive;
+
+/// Counts the work of a search with patterns. One unit is the comparison of one byte.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SearchCost(u64);
+
+impl SearchCost {
+    /// The highest cost that [`SearchCost::check`] accepts.
+    pub const MAX: u64 = 1_000_000_000;
+
+    /// Adds other work of the search.
+    pub fn add(&mut self, units: u64) {
+        self.0 += units;
+    }
+
+    /// Fails if the search must end.
+    pub fn check(self) -> Result<(), SearchTooExpensive> {
+        if self.0 > SearchCost::MAX { Err(SearchTooExpensive) } else { Ok(()) }
+    }
+}
+
 /// A list of compiled patterns.
 #[derive(Clone, Debug, Default)]
 pub struct Globs {
-    batches: Vec<Batch>,
-    cost: usize,
+    patterns: Vec<Box<[Name]>>,
+    /// The positions of the patterns that end with a literal name, by this name.
+    by_last_name: HashMap<Vec<u8>, Vec<usize>>,
+    /// The positions of all other patterns.
+    others: Vec<usize>,
+    memory_bytes: usize,
 }
 
-#[derive(Clone, Debug)]
-struct Batch {
-    globs: GlobSet,
-    /// The position of each glob in the list of all patterns.
-    positions: Vec<usize>,
-    /// True if the patterns are not valid UTF-8. `globset` only accepts UTF-8, so these patterns and
-    /// the paths that they are compared with are decoded as Latin-1.
-    is_latin1: bool,
+/// The part of a pattern between two slashes.
+#[derive(Clone, Debug, PartialEq)]
+enum Name {
+    AnyDirectories,
+    Tokens(Box<[Token]>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Token {
+    Byte(u8),
+    AnyByte,
+    AnyBytes,
+    /// Says for each byte whether it matches.
+    Class(Box<[bool; 256]>),
 }
 
 impl Globs {
@@ -48,51 +89,94 @@ impl Globs {
     pub fn new(
         patterns: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Globs, TooManyPatterns> {
-        let mut kinds: BTreeMap<(bool, bool), Vec<(usize, Glob)>> = BTreeMap::new();
-        let mut budget = MAX_COST;
+        let (mut globs, mut room) = (Globs::default(), MAX_SIZE);
         for (position, pattern) in patterns.into_iter().enumerate() {
             let pattern = pattern.as_ref();
-            let is_literal = is_literal(pattern);
-            let wildcard_cost = (pattern.len() * WILDCARD_BYTE_COST).max(MIN_WILDCARD_COST);
-            let cost = if is_literal { pattern.len() } else { wildcard_cost };
-            budget = budget.checked_sub(cost).ok_or(TooManyPatterns)?;
-            let utf8 = str::from_utf8(pattern);
-            let mut text = utf8.map_or_else(|_| translate(&decode_latin1(pattern)), translate);
-            if !is_literal {
-                // Otherwise, each pattern with a file extension gets its own regular expression.
-                text.push_str("{}");
+            let size = if is_literal(pattern) {
+                pattern.len().max(MIN_LITERAL_SIZE)
+            } else {
+                (pattern.len() * WILDCARD_BYTE_SIZE).max(MIN_WILDCARD_SIZE)
+            };
+            room = room.checked_sub(size).ok_or(TooManyPatterns)?;
+            let names = parse_pattern(pattern);
+            match names.last().and_then(Name::to_literal) {
+                Some(name) => globs.by_last_name.entry(name).or_default().push(position),
+                None => globs.others.push(position),
             }
-            let glob = GlobBuilder::new(&text).literal_separator(true).build();
-            let glob = glob.map_err(|_| TooManyPatterns)?;
-            kinds.entry((is_literal, utf8.is_err())).or_default().push((position, glob));
+            globs.patterns.push(names);
+            globs.memory_bytes += PATTERN_MEMORY + PATTERN_BYTE_MEMORY * pattern.len();
         }
-        let mut batches = Vec::new();
-        for ((is_literal, is_latin1), globs) in kinds {
-            for batch in globs.chunks(if is_literal { usize::MAX } else { BATCH_SIZE }) {
-                let globs = GlobSet::new(batch.iter().map(|(_, glob)| glob));
-                let positions = batch.iter().map(|(position, _)| *position).collect();
-                batches.push(Batch {
-                    globs: globs.map_err(|_| TooManyPatterns)?,
-                    positions,
-                    is_latin1,
-                });
-            }
-        }
-        Ok(Globs { batches, cost: MAX_COST - budget })
+        Ok(globs)
     }
 
-    /// Returns the cost of the patterns, which roughly follows their memory. It is at most 1 MiB.
-    pub fn cost(&self) -> usize {
-        self.cost
+    /// Returns the estimated memory of the compiled patterns, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
-    /// Returns the positions of the patterns that match a path, in any order.
-    pub fn matching(&self, path: &[u8]) -> impl Iterator<Item = usize> {
-        self.batches.iter().flat_map(move |batch| {
-            let decoded = batch.is_latin1.then(|| decode_latin1(path));
-            let path = Candidate::from_bytes(decoded.as_ref().map_or(path, String::as_bytes));
-            batch.globs.matches_candidate(&path).into_iter().map(|index| batch.positions[index])
+    /// Returns the positions of the patterns that match a path, in any order. Adds the work to `cost`.
+    pub fn matching(&self, path: &[u8], cost: &mut SearchCost) -> Vec<usize> {
+        if self.patterns.is_empty() {
+            return Vec::new();
+        }
+        cost.add(path.len() as u64);
+        let names: Vec<&[u8]> = path.split(|byte| *byte == b'/').collect();
+        let by_name = names.last().and_then(|name| self.by_last_name.get(*name));
+        let candidates = by_name.into_iter().flatten().chain(&self.others).copied();
+        let is_match = |position: &usize| {
+            let is_name = |name: &Name, text: &&[u8]| name.matches(text, cost);
+            matches_sequence(&self.patterns[*position], &Name::AnyDirectories, &names, is_name)
+        };
+        candidates.filter(is_match).collect()
+    }
+}
+
+impl Name {
+    fn matches(&self, text: &[u8], cost: &mut SearchCost) -> bool {
+        let Name::Tokens(tokens) = self else { return false };
+        cost.add(1);
+        matches_sequence(tokens, &Token::AnyBytes, text, |token, byte| {
+            cost.add(1);
+            match token {
+                Token::Byte(own) => own == byte,
+                Token::Class(members) => members[usize::from(*byte)],
+                Token::AnyByte | Token::AnyBytes => true,
+            }
         })
+    }
+
+    /// Returns the only name that matches, or `None` if there are wildcards.
+    fn to_literal(&self) -> Option<Vec<u8>> {
+        let Name::Tokens(tokens) = self else { return None };
+        tokens
+            .iter()
+            .map(|it| if let Token::Byte(byte) = it { Some(*byte) } else { None })
+            .collect()
+    }
+}
+
+/// Returns whether a pattern matches a whole text. `star` stands for any number of items.
+///
+/// The comparison begins at the end, where paths differ most. After a mismatch, only the latest star
+/// takes another item, so the work is at most the product of both lengths.
+fn matches_sequence<P: PartialEq, T>(
+    mut pattern: &[P],
+    star: &P,
+    mut text: &[T],
+    mut is_match: impl FnMut(&P, &T) -> bool,
+) -> bool {
+    let mut retry: Option<(&[P], &[T])> = None;
+    loop {
+        (pattern, text) = match (pattern, text) {
+            ([], []) => return true,
+            ([only], _) if only == star => return true,
+            ([before @ .., last], _) if last == star => *retry.insert((before, text)),
+            ([before @ .., last], [rest @ .., item]) if is_match(last, item) => (before, rest),
+            _ => match retry {
+                Some((before, [rest @ .., _])) => *retry.insert((before, rest)),
+                _ => return false,
+            },
+        };
     }
 }
 
@@ -103,70 +187,53 @@ fn is_literal(pattern: &[u8]) -> bool {
     !pattern.is_empty() && !name.unwrap_or(pattern).iter().any(|byte| b"*?[".contains(byte))
 }
 
-fn decode_latin1(bytes: &[u8]) -> String {
-    bytes.iter().copied().map(char::from).collect()
-}
-
-/// Translates a pattern to a valid glob of `globset`.
-fn translate(pattern: &str) -> String {
-    let mut names: Vec<String> = pattern.split('/').map(translate_name).collect();
+fn parse_pattern(pattern: &[u8]) -> Box<[Name]> {
+    let mut names: Vec<Name> = pattern.split(|byte| *byte == b'/').map(parse_name).collect();
     // A final `**` matches the content of a directory, but not the directory itself.
-    if names.last().is_some_and(|name| name == "**") {
-        names.push("*".to_owned());
+    if names.last() == Some(&Name::AnyDirectories) {
+        names.push(parse_name(b"*"));
     }
-    names.join("/")
+    // Stars cost no comparison, so their repetitions must not remain.
+    names.dedup_by(|one, other| *one == Name::AnyDirectories && one == other);
+    names.into()
 }
 
-fn translate_name(name: &str) -> String {
-    let name: Vec<char> = name.chars().collect();
-    let mut rest = &name[..];
-    let mut glob = String::new();
-    while let [first, after @ ..] = rest {
-        rest = after;
-        match (first, after) {
-            ('*' | '?', _) => glob.push(*first),
-            ('\\', [escaped, after @ ..]) => {
-                glob.extend(['\\', *escaped]);
-                rest = after;
-            }
-            ('[', _) => {
-                let (class, after) = translate_class(after).unwrap_or(("\\[".to_owned(), after));
-                glob.push_str(&class);
-                rest = after;
-            }
-            _ => glob.extend(['\\', *first]),
-        }
+fn parse_name(mut text: &[u8]) -> Name {
+    if text == b"**" {
+        return Name::AnyDirectories;
     }
-    glob
+    let mut tokens = Vec::new();
+    while let [first, after @ ..] = text {
+        let literal = (Token::Byte(*first), after);
+        let (token, rest) = match (first, after) {
+            (b'*', _) => (Token::AnyBytes, after),
+            (b'?', _) => (Token::AnyByte, after),
+            (b'\\', [escaped, rest @ ..]) => (Token::Byte(*escaped), rest),
+            (b'[', _) => parse_class(after).unwrap_or(literal),
+            _ => literal,
+        };
+        tokens.push(token);
+        text = rest;
+    }
+    tokens.dedup_by(|one, other| *one == Token::AnyBytes && one == other);
+    Name::Tokens(tokens.into())
 }
 
-/// Translates the character class after a `[`, and returns it with the rest of the name. Returns
-/// `None` if the class is not closed.
-///
-/// The result lists the members, because `globset` rejects classes such as `[a-z-_]` and `[z-a0]`.
-fn translate_class(text: &[char]) -> Option<(String, &[char])> {
-    let (start, text) = match text {
-        ['!' | '^', rest @ ..] => ("[!", rest),
-        _ => ("[", text),
+/// Parses the class after a `[`, and returns it with the rest of the name. Returns `None` if the
+/// class is not closed.
+fn parse_class(text: &[u8]) -> Option<(Token, &[u8])> {
+    let (is_negated, text) = match text {
+        [b'!' | b'^', rest @ ..] => (true, rest),
+        _ => (false, text),
     };
     // A bracket that comes first in a class is a member.
-    let end = text.iter().skip(1).position(|c| *c == ']')? + 1;
-    let mut members = &text[..end];
-    let mut ranges = Vec::new();
-    while let [first, '-', last, rest @ ..] | [first @ last, rest @ ..] = members {
-        ranges.push(*first..=*last);
-        members = rest;
+    let end = text.iter().skip(1).take(MAX_CLASS_BYTES).position(|byte| *byte == b']')? + 1;
+    let (mut listed, mut members) = (&text[..end], Box::new([is_negated; 256]));
+    while let [first, b'-', last, rest @ ..] | [first @ last, rest @ ..] = listed {
+        (*first..=*last).for_each(|byte| members[usize::from(byte)] = !is_negated);
+        listed = rest;
     }
-    let is_member = |c: &char| ranges.iter().any(|range| range.contains(c));
-    let mut class = start.to_owned();
-    // `]` must be first, and `-` last. The slash never matches, and keeps `!` from being first.
-    class.extend(Some(']').filter(is_member).into_iter().chain(['/']));
-    class.extend(('\x01'..='\x7f').filter(|c| !matches!(c, ']' | '-')).filter(is_member));
-    for range in ranges.iter().filter(|range| !range.is_empty() && !range.end().is_ascii()) {
-        class.extend(['\u{80}'.max(*range.start()), '-', *range.end()]);
-    }
-    class.extend(Some('-').filter(is_member).into_iter().chain([']']));
-    Some((class, &text[end + 1..]))
+    Some((Token::Class(members), &text[end + 1..]))
 }
 
 #[cfg(test)]
@@ -174,7 +241,11 @@ mod tests {
     use super::*;
 
     fn is_match(pattern: impl AsRef<[u8]>, path: impl AsRef<[u8]>) -> bool {
-        Globs::new([pattern]).unwrap().matching(path.as_ref()).next().is_some()
+        !matching(&Globs::new([pattern]).unwrap(), path.as_ref()).is_empty()
+    }
+
+    fn matching(globs: &Globs, path: &[u8]) -> Vec<usize> {
+        globs.matching(path, &mut SearchCost::default())
     }
 
     #[test]
@@ -214,12 +285,24 @@ mod tests {
     fn the_number_and_the_length_of_patterns_are_limited() {
         let numbered =
             |count, end| Globs::new((0..count).map(|number| format!("**/{number}{end}")));
-        assert_eq!(numbered(1024, ".*").unwrap().matching(b"a/1000.o").collect::<Vec<_>>(), [1000]);
+        assert_eq!(matching(&numbered(1024, ".*").unwrap(), b"a/1000.o"), [1000]);
         assert_eq!(numbered(1025, ".*").unwrap_err(), TooManyPatterns);
-        assert_eq!(numbered(5000, ".o").unwrap().matching(b"4000.o").collect::<Vec<_>>(), [4000]);
+        assert_eq!(matching(&numbered(5000, ".o").unwrap(), b"4000.o"), [4000]);
         assert!(!is_match("?".repeat(32 << 10), "a"));
         assert!(Globs::new(["?".repeat(33 << 10)]).is_err());
         assert!(Globs::new(std::iter::repeat("a".repeat(100_000))).is_err());
+        assert!(Globs::new(std::iter::repeat_n("a", 100_000)).is_err());
+    }
+
+    #[test]
+    fn the_cost_follows_the_comparisons() {
+        let cost = |pattern: &str| {
+            let mut cost = SearchCost::default();
+            Globs::new([pattern; 100]).unwrap().matching(&[b'a'; 250], &mut cost);
+            cost.0
+        };
+        assert!(cost("**/*.o") < 500);
+        assert!(cost("**/*b????????????????????*") > 100 * 200 * 20);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::glob::{Globs, TooManyPatterns};
+use crate::glob::{Globs, SearchCost, TooManyPatterns};
 use crate::save::join_path;
 
 /// Patterns for entries that a save leaves out. If several patterns match, the last one decides. If
@@ -48,9 +48,9 @@ impl Ignore {
         Ok(Ignore { globs, rules, always_ignored: Vec::new() })
     }
 
-    /// Returns the [cost](Globs::cost) of the patterns.
-    pub fn cost(&self) -> usize {
-        self.globs.cost()
+    /// Returns the estimated memory of the patterns, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.globs.memory_bytes()
     }
 
     /// Adds a path that is always ignored, even if an earlier negated pattern re-includes it. The
@@ -65,23 +65,25 @@ impl Ignore {
     /// Returns `Some(true)` if the path is ignored, `Some(false)` if it is re-included, and `None`
     /// if no pattern matches. The last matching pattern wins. Patterns that match only a parent
     /// directory are not considered.
-    pub fn decide(&self, path: &Path, is_directory: bool) -> Option<bool> {
-        self.decide_bytes(path.as_os_str().as_bytes(), is_directory)
+    pub fn decide(&self, path: &Path, is_directory: bool, cost: &mut SearchCost) -> Option<bool> {
+        self.decide_bytes(path.as_os_str().as_bytes(), is_directory, cost)
     }
 
     /// Returns whether the entry `name` is ignored. `dir` is the path of its parent, relative to
     /// the saved directory.
     pub(crate) fn leaves_out(&self, dir: &[u8], name: &[u8], is_directory: bool) -> bool {
+        // Only users save with patterns, on their own machines, so the cost has no limit.
+        let cost = &mut SearchCost::default();
         !(self.rules.is_empty() && self.always_ignored.is_empty())
-            && self.decide_bytes(&join_path(dir, name), is_directory) == Some(true)
+            && self.decide_bytes(&join_path(dir, name), is_directory, cost) == Some(true)
     }
 
-    fn decide_bytes(&self, path: &[u8], is_directory: bool) -> Option<bool> {
+    fn decide_bytes(&self, path: &[u8], is_directory: bool, cost: &mut SearchCost) -> Option<bool> {
         if self.always_ignored.iter().any(|ignored| ignored == path) {
             return Some(true);
         }
         let applies = |position: &usize| is_directory || !self.rules[*position].only_directories;
-        let last = self.globs.matching(path).filter(applies).max()?;
+        let last = self.globs.matching(path, cost).into_iter().filter(applies).max()?;
         Some(!self.rules[last].includes)
     }
 }

@@ -115,9 +115,11 @@ impl ConfinedDir {
 
     /// Reads a regular file. Fails with [`ErrorKind::FileTooLarge`] if it has more than `max_bytes`.
     pub fn read(&self, path: impl AsRef<Path>, max_bytes: u64) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        self.open_file(path)?.take(max_bytes.saturating_add(1)).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > max_bytes {
+        let (file, mut bytes) = (self.open_file(path)?, Vec::new());
+        // The file can still grow after its length was checked.
+        if file.metadata()?.len() > max_bytes
+            || file.take(max_bytes.saturating_add(1)).read_to_end(&mut bytes)? as u64 > max_bytes
+        {
             let message = format!("the file is larger than {max_bytes} bytes");
             return Err(io::Error::new(ErrorKind::FileTooLarge, message));
         }

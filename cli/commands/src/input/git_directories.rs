@@ -37,6 +37,9 @@ impl GitDirectories {
                 .unwrap_or_default();
             String::from_utf8_lossy(&recorded).trim_end().strip_suffix(".git").is_some_and(is_root)
                 && own.parent() == Some(&common.join("worktrees"))
+                // A project or its parent can also have the name `worktrees`.
+                && common.join("objects").is_dir()
+                && common.join("HEAD").is_file()
         }
     }
 }

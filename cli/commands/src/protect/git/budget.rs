@@ -4,30 +4,32 @@
 use std::io;
 use std::path::Path;
 
-use tenon_blobs::Ignore;
+use tenon_blobs::{Ignore, SearchCost};
 use tenon_confined::ConfinedDir;
 
 use crate::input::read_limited;
 
 /// The limit for the files that are read, the paths of all indexes, and all compiled patterns.
 const MAX_BYTES: u64 = 256 << 20;
-/// The estimated memory in bytes for each unit of [`Ignore::cost`].
-const BYTES_PER_PATTERN_COST: usize = 8;
 /// The charge for patterns that exceed their own limit, because they were partly compiled.
-const REFUSED_PATTERN_BYTES: usize = 8 << 20;
+const REFUSED_PATTERN_BYTES: usize = 32 << 20;
 
-/// The number of bytes that have been used, including the first charge that did not fit.
+/// The resources that have been used, including the first charge that did not fit.
 #[derive(Default)]
-pub struct Budget(u64);
+pub struct Budget {
+    bytes: u64,
+    /// The work of comparing paths with patterns.
+    pub search: SearchCost,
+}
 
 impl Budget {
     pub fn is_exceeded(&self) -> bool {
-        self.0 > MAX_BYTES
+        self.bytes > MAX_BYTES || self.search.check().is_err()
     }
 
     /// Charges a number of bytes. Returns `None` if this exceeds the budget.
     pub fn charge(&mut self, bytes: usize) -> Option<()> {
-        self.0 = self.0.saturating_add(bytes as u64);
+        self.bytes = self.bytes.saturating_add(bytes as u64);
         (!self.is_exceeded()).then_some(())
     }
 
@@ -44,7 +46,7 @@ impl Budget {
     /// Compiles the patterns of an ignore file. If there are too many, they ignore nothing.
     pub fn compile(&mut self, text: &[u8]) -> Ignore {
         let patterns = Ignore::parse(text);
-        let bytes = patterns.as_ref().map(|patterns| BYTES_PER_PATTERN_COST * patterns.cost());
+        let bytes = patterns.as_ref().map(Ignore::memory_bytes);
         self.charge(bytes.unwrap_or(REFUSED_PATTERN_BYTES)).and(patterns.ok()).unwrap_or_default()
     }
 }

@@ -47,9 +47,7 @@ impl IgnoreRules {
         let Some(parent) = path.parent() else { return false };
         let rules = self.rules_for(parent);
         // Most files are tracked. Checking this first is faster than matching all patterns.
-        !self.budget.is_exceeded()
-            && !rules.tracks(path)
-            && rules.matches(path, is_directory, &self.user_excludes)
+        !rules.tracks(path) && self.matches(&rules, path, is_directory)
     }
 
     /// Returns whether Git tracks a file. For a directory, returns whether Git tracks any file in
@@ -91,13 +89,28 @@ impl IgnoreRules {
             Some(_) => self.read_patterns(path),
             None => Ignore::default(),
         };
-        let is_ignored =
-            parent.as_ref().is_some_and(|parent| parent.matches(path, true, &self.user_excludes));
+        let is_ignored = parent.as_ref().is_some_and(|parent| self.matches(parent, path, true));
         let rules =
             DirectoryRules { path: path.to_owned(), repository, parent, patterns, is_ignored };
         let rules = Arc::new(rules);
         self.directories.insert(path.to_owned(), Arc::clone(&rules));
         rules
+    }
+
+    /// Returns whether a pattern ignores a file in the directory of `rules`. Patterns of the nearest
+    /// `.gitignore` file take precedence.
+    fn matches(&mut self, rules: &DirectoryRules, path: &Path, is_directory: bool) -> bool {
+        let Some(repository) = &rules.repository else { return false };
+        let above = std::iter::successors(Some(rules), |rules| rules.parent.as_deref());
+        let of_user = repository.uses_user_excludes.then_some(&self.user_excludes);
+        let everywhere = repository.excludes.iter().chain(of_user).map(|it| (it, &repository.root));
+        let mut sets = above.map(|rules| (&rules.patterns, &rules.path)).chain(everywhere);
+        let budget = &mut self.budget;
+        let decide = |(patterns, top): (&Ignore, &PathBuf)| {
+            let path = path.strip_prefix(top).ok().filter(|_| !budget.is_exceeded())?;
+            patterns.decide(path, is_directory, &mut budget.search)
+        };
+        (rules.is_ignored || sets.find_map(decide) == Some(true)) && !self.budget.is_exceeded()
     }
 
     /// Reads the `.gitignore` file of a directory. Like Git, it does not follow a link with this
@@ -111,23 +124,6 @@ impl IgnoreRules {
 }
 
 impl DirectoryRules {
-    /// Returns whether a pattern ignores a file in this directory. Patterns of the nearest
-    /// `.gitignore` file take precedence.
-    fn matches(&self, path: &Path, is_directory: bool, user_excludes: &Ignore) -> bool {
-        let Some(repository) = &self.repository else { return false };
-        if self.is_ignored {
-            return true;
-        }
-        let decide = |patterns: &Ignore, top: &Path| {
-            patterns.decide(path.strip_prefix(top).ok()?, is_directory)
-        };
-        let above = std::iter::successors(Some(self), |rules| rules.parent.as_deref());
-        let nearest = above.filter_map(|rules| decide(&rules.patterns, &rules.path)).next();
-        let of_user = repository.uses_user_excludes.then_some(user_excludes);
-        let mut everywhere = repository.excludes.iter().chain(of_user);
-        nearest.or_else(|| everywhere.find_map(|it| decide(it, &repository.root))).unwrap_or(false)
-    }
-
     fn tracks(&self, path: &Path) -> bool {
         self.repository.as_ref().is_some_and(|repository| {
             path.strip_prefix(&repository.root).is_ok_and(|path| repository.tracks(path))

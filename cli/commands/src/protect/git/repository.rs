@@ -40,13 +40,13 @@ impl Repository {
         }
         // Only the user's own configuration can name a file elsewhere.
         let named = parse_core_setting(&config, "excludesfile").map(|path| tree.join(path));
-        let [exclude, named] = [Some(common.join("info/exclude")), named]
-            .map(|path| read_file(&path?, &places, budget).ok());
+        let named = named.and_then(|path| read_file(&path, &[tree], budget).ok());
+        let exclude = read_file(&common.join("info/exclude"), &places, budget).ok();
         Some(Repository {
             root: root.to_owned(),
             uses_user_excludes: named.is_none(),
             excludes: exclude.iter().chain(&named).map(|text| budget.compile(text)).collect(),
-            tracked: match read_file(&own.join("index"), &places, budget) {
+            tracked: match read_file(&own.join("index"), &[tree, own], budget) {
                 Ok(index) => Some(tracked_paths(&index, budget)),
                 Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Vec::new),
             },
@@ -204,12 +204,26 @@ mod tests {
     }
 
     #[test]
+    fn a_project_cannot_pose_as_the_record_of_a_linked_worktree() {
+        let dir = create_repositories();
+        let (project, other) = (dir.path().join("worktrees/project"), dir.path().join("other"));
+        fs::create_dir_all(project.join("nested")).unwrap();
+        fs::write(project.join("nested/.git"), "gitdir: ..").unwrap();
+        fs::write(project.join("commondir"), "../..").unwrap();
+        fs::write(project.join("gitdir"), "nested/.git").unwrap();
+        symlink(other.join(".git/index"), project.join("index")).unwrap();
+        assert_eq!(open(&project.join("nested")).tracked, None);
+    }
+
+    #[test]
     fn a_repository_can_only_name_an_ignore_file_inside_itself() {
         let dir = create_repositories();
         let project = dir.path().join("project");
         let ignores_secret = |file: &str| {
             git(&project, &format!("config core.excludesFile {file}"));
-            open(&project).excludes.iter().any(|it| it.decide(Path::new("secret"), false).is_some())
+            let cost = &mut tenon_blobs::SearchCost::default();
+            let decide = |it: &Ignore| it.decide(Path::new("secret"), false, cost);
+            open(&project).excludes.iter().find_map(decide) == Some(true)
         };
         assert!(ignores_secret("project"));
         assert!(!ignores_secret("../other/other"));
