@@ -117,3 +117,22 @@ async fn a_connection_that_reads_no_responses_is_closed() {
     drop((unread, channel));
     server.stop().await;
 }
+
+#[tokio::test]
+async fn an_evicted_stream_closes_its_connection_even_if_the_client_does_not_read() {
+    use tonic_health::pb::HealthCheckRequest;
+    use tonic_health::pb::health_client::HealthClient;
+
+    let server = Server::start(Limits { anonymous_bytes: 200_000, ..Limits::default() }).await;
+    let endpoint = tonic::transport::Endpoint::from_shared(server.node.url.clone()).unwrap();
+    let channel = endpoint.initial_stream_window_size(1).connect().await.unwrap();
+    let mut client = HealthClient::new(channel);
+    let mut first = client.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+    let mut others = Vec::new();
+    for _ in 0..20 {
+        others.push(client.watch(HealthCheckRequest::default()).await);
+    }
+    assert!(first.message().await.is_err());
+    drop((first, others, client));
+    server.stop().await;
+}

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
+use axum::http::Version;
 use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::StreamExt;
@@ -19,6 +20,7 @@ use tenon_fault::{Fault, Result, codes};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::ConnectionInfo;
 use super::request_size::head_bytes;
 use crate::http::{MAX_WEBHOOK_BYTES, body};
 use crate::{Limits, deadline};
@@ -45,6 +47,9 @@ struct Charge {
     bytes: usize,
     since: Instant,
     aborted: CancellationToken,
+    /// Closes the connection of a streamed HTTP/2 response. If its client does not read, nothing
+    /// else frees its memory.
+    closing: Option<CancellationToken>,
 }
 
 /// A request's share of the budget. Dropping it frees the share.
@@ -75,13 +80,18 @@ impl AnonymousRequests {
         let (id, aborted) = self.budget().add(Instant::now());
         let share = Share { requests: self.clone(), id, aborted };
         share.grow(head_bytes(&parts))?;
+        let connection = parts.extensions.get::<ConnectionInfo>();
+        let closing =
+            connection.filter(|_| parts.version == Version::HTTP_2).map(|it| it.closing.clone());
         let handled = async {
             let read = timeout_at(deadline, share.read_body(body, limit)).await;
             let content = read.map_err(|_| body::timeout_error())??;
             Ok::<_, Fault>(next.run(Request::from_parts(parts, content.into())).await)
         };
         let response = share.aborted.run_until_cancelled(handled).await;
-        Ok(response.ok_or_else(overloaded_error)??.map(|body| share.keep_while_streaming(body)))
+        Ok(response
+            .ok_or_else(overloaded_error)??
+            .map(|body| share.keep_while_streaming(body, closing)))
     }
 
     fn budget(&self) -> MutexGuard<'_, Budget> {
@@ -94,8 +104,8 @@ impl Budget {
     fn add(&mut self, now: Instant) -> (u64, CancellationToken) {
         self.next_id += 1;
         let aborted = CancellationToken::new();
-        self.charges
-            .insert(self.next_id, Charge { bytes: 0, since: now, aborted: aborted.clone() });
+        let charge = Charge { bytes: 0, since: now, aborted: aborted.clone(), closing: None };
+        self.charges.insert(self.next_id, charge);
         (self.next_id, aborted)
     }
 
@@ -109,6 +119,7 @@ impl Budget {
             let costliest = self.charges.iter().max_by_key(|(_, charge)| cost(charge));
             let Some((&id, charge)) = costliest else { return };
             charge.aborted.cancel();
+            charge.closing.iter().for_each(CancellationToken::cancel);
             self.remove(id);
         }
     }
@@ -149,9 +160,12 @@ impl Share {
 
     /// Keeps the share until a streamed response has ended, and ends the stream if the request is
     /// aborted.
-    fn keep_while_streaming(self, body: Body) -> Body {
+    fn keep_while_streaming(self, body: Body, closing: Option<CancellationToken>) -> Body {
         if body.size_hint().exact().is_some() || body.is_end_stream() {
             return body;
+        }
+        if let Some(charge) = self.requests.budget().charges.get_mut(&self.id) {
+            charge.closing = closing;
         }
         let aborted = async move {
             self.aborted.cancelled().await;

@@ -8,8 +8,10 @@ use axum::response::Response;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
-/// The estimated memory in bytes that a connection keeps for a waiting part of a response.
-pub(super) const FRAME_OVERHEAD_BYTES: usize = 2 << 10;
+/// The estimated memory in bytes that a connection keeps for a waiting response.
+pub(super) const RESPONSE_OVERHEAD_BYTES: usize = 2 << 10;
+/// The estimated memory in bytes of each further part of a response, without its data.
+const FRAME_OVERHEAD_BYTES: usize = 256;
 
 /// The budget that a response is charged to.
 pub(super) trait Payer: Send + Unpin + 'static {
@@ -34,7 +36,8 @@ pub(super) fn charge_body(mut response: Response, payer: impl Payer) -> Response
         return response;
     }
     response.map(|body| {
-        let mut charged = ChargedBody { body, first: Poll::Pending, payer };
+        let mut charged =
+            ChargedBody { body, first: Poll::Pending, overhead: RESPONSE_OVERHEAD_BYTES, payer };
         // HTTP/2 may not ask for the first frame before the client reads.
         if !charged.body.is_end_stream() {
             charged.first = charged.poll_and_charge(&mut Context::from_waker(Waker::noop()));
@@ -65,6 +68,8 @@ struct ChargedBody<P> {
     body: Body,
     /// The first frame, if it was ready at once and the connection has not asked for it yet.
     first: NextFrame,
+    /// The bytes that the next frame is charged in addition to its data.
+    overhead: usize,
     payer: P,
 }
 
@@ -73,7 +78,8 @@ impl<P: Payer> ChargedBody<P> {
         let poll = || Pin::new(&mut self.body).poll_frame(context);
         self.payer.scope(poll).map_ok(|frame| {
             frame.map_data(|data| {
-                let charge = self.payer.charge(FRAME_OVERHEAD_BYTES + data.len());
+                let overhead = std::mem::replace(&mut self.overhead, FRAME_OVERHEAD_BYTES);
+                let charge = self.payer.charge(overhead + data.len());
                 attach_charge(data, charge)
             })
         })

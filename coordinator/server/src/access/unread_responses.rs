@@ -13,7 +13,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::response_body::{FRAME_OVERHEAD_BYTES, Payer, attach_charge, charge_body};
+use super::response_body::{Payer, RESPONSE_OVERHEAD_BYTES, attach_charge, charge_body};
 
 /// The waiting parts of the responses of all connections.
 pub struct UnreadResponses {
@@ -54,7 +54,7 @@ impl UnreadResponses {
     ) -> Response {
         let recipient = Recipient { responses: self.clone(), closing: closing.clone() };
         let headers = response.headers().iter().map(|(name, it)| name.as_str().len() + it.len());
-        let charge = recipient.charge(FRAME_OVERHEAD_BYTES + headers.sum::<usize>());
+        let charge = recipient.charge(RESPONSE_OVERHEAD_BYTES + headers.sum::<usize>());
         // Many responses have no body, so a header that suits all of them carries this charge.
         let text = attach_charge(Bytes::from_static(b"nosniff"), charge);
         if let Ok(mut value) = HeaderValue::from_maybe_shared(text) {
