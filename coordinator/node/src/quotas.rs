@@ -1,7 +1,7 @@
 //! Measures how much of its quota each namespace uses, and refuses new runs if the storage quota is
 //! used up. The scheduler enforces the limits for running tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,10 +9,12 @@ use std::time::{Duration, Instant};
 use tenon_engine::explain::Explanation;
 use tenon_engine::plan::QuotaWait;
 use tenon_engine::plan::quota::{
-    QuotaLimits, QuotaResource, RunCharge, WARNING_PERCENT, describe_holders, percent_used,
+    QuotaLimits, QuotaResource, RunCharge, UsageByOrigin, WARNING_PERCENT, describe_holders,
+    percent_used,
 };
 use tenon_fault::{Fault, Result, codes};
 use tenon_replica::Coordinator;
+use tenon_replica::artifacts::ArtifactFilter;
 use tenon_replica::command::IdempotencyKey;
 use tenon_replica::metrics::QuotaSample;
 use tenon_replica::replica::StoredObject;
@@ -29,7 +31,7 @@ const MAX_STORAGE_CACHE_AGE: Duration = Duration::from_secs(120);
 
 /// The latest measurement of the stored bytes in each namespace, with the time at which it expires.
 #[derive(Default)]
-pub(crate) struct StorageCache(Mutex<Option<(Instant, BTreeMap<String, u64>)>>);
+pub(crate) struct StorageCache(Mutex<Option<(Instant, BTreeMap<String, UsageByOrigin>)>>);
 
 /// The limits of a namespace, and how much of them it uses.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +93,7 @@ impl Handle {
                     QuotaResource::Runs => runs.len() as u64,
                     QuotaResource::Storage => self
                         .stored_bytes(&namespace)?
+                        .total()
                         .saturating_add(self.cached_bytes(namespace.clone())?),
                     _ => amounts.fold(0, u64::saturating_add),
                 };
@@ -145,7 +148,7 @@ impl Handle {
 
     /// Returns the bytes that a namespace stores besides cached directories, from a recent
     /// measurement. Blocks the thread.
-    fn stored_bytes(&self, namespace: &str) -> Result<u64> {
+    fn stored_bytes(&self, namespace: &str) -> Result<UsageByOrigin> {
         let mut cache = self.shared.storage_cache.0.lock().unwrap_or_else(PoisonError::into_inner);
         let start = Instant::now();
         if cache.as_ref().is_none_or(|(expiry, _)| *expiry <= start) {
@@ -153,25 +156,30 @@ impl Handle {
             let lifetime = (start.elapsed() * STORAGE_CACHE_FACTOR).min(MAX_STORAGE_CACHE_AGE);
             *cache = Some((Instant::now() + lifetime, bytes));
         }
-        Ok(cache.as_ref().and_then(|(_, bytes)| bytes.get(namespace)).copied().unwrap_or(0))
+        Ok(cache.as_ref().and_then(|(_, bytes)| bytes.get(namespace)).copied().unwrap_or_default())
     }
 
     /// Adds up, by namespace, the data for [`Handle::stored_bytes`]. Blocks the thread.
-    fn measure_storage(&self) -> Result<BTreeMap<String, u64>> {
-        let mut totals: BTreeMap<String, u64> = BTreeMap::new();
-        let mut add = |namespace: String, bytes: u64| {
-            let total = totals.entry(namespace).or_default();
-            *total = total.saturating_add(bytes);
+    fn measure_storage(&self) -> Result<BTreeMap<String, UsageByOrigin>> {
+        let member = self.require_member()?;
+        let mut totals: BTreeMap<String, UsageByOrigin> = BTreeMap::new();
+        let mut add = |namespace: String, bytes: u64, is_main_branch: bool| {
+            totals.entry(namespace).or_default().add(bytes, is_main_branch);
         };
-        self.require_member()?.index.visit(None, &mut |run| {
-            add(run.summary.namespace, run.bytes);
+        let mut main_runs = BTreeSet::new();
+        member.index.visit(None, &mut |run| {
+            let is_main_branch = run.origin().is_main_branch;
+            main_runs.extend(is_main_branch.then_some(run.summary.id));
+            add(run.summary.namespace, run.bytes, is_main_branch);
             ControlFlow::Continue(())
         })?;
-        for usage in self.require_member()?.artifacts.usage() {
-            add(usage.namespace, usage.bytes);
+        for artifact in member.artifacts.list(ArtifactFilter::default(), usize::MAX, &|_| true) {
+            let is_main_branch = main_runs.contains(&artifact.run);
+            add(artifact.namespace.clone(), artifact.saved.bytes, is_main_branch);
         }
+        // Pull requests cannot write to shared claims, so claims count fully for every origin.
         for claim in self.claims()? {
-            add(claim.namespace, claim.bytes.unwrap_or_default());
+            add(claim.namespace, claim.bytes.unwrap_or_default(), true);
         }
         Ok(totals)
     }
@@ -181,6 +189,7 @@ impl Handle {
     pub(crate) async fn check_storage_quota(
         &self,
         namespace: String,
+        is_main_branch: bool,
         key: Option<&IdempotencyKey>,
     ) -> Result<()> {
         let resource = QuotaResource::Storage;
@@ -191,10 +200,12 @@ impl Handle {
         let (node, key) = (self.clone(), key.map(|key| key.key.clone()));
         blocking(move || {
             let used = node.stored_bytes(&namespace)?;
-            if used < limit || node.is_repeated_submission(namespace.clone(), key)? {
+            if used.has_room(limit, is_main_branch)
+                || node.is_repeated_submission(namespace.clone(), key)?
+            {
                 return Ok(());
             }
-            let (used, limit) = (resource.describe(used), resource.describe(limit));
+            let (used, limit) = (resource.describe(used.total()), resource.describe(limit));
             let message =
                 format!("namespace {namespace} has used up its storage quota: {used} of {limit}");
             Err(Fault::new(codes::DENIED_QUOTA_STORAGE, message).hint(

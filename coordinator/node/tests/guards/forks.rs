@@ -419,6 +419,31 @@ async fn a_commit_that_exceeds_a_limit_gets_a_status_with_this_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pull_requests_cannot_use_up_the_quotas_of_the_main_branch() {
+    for (resource, limit) in [("count/pipelineruns.tekton.dev", "1"), ("requests.storage", "1")] {
+        let (check, build) = (run("check", &ON_REQUEST), run("build", &ON_PUSH));
+        let files = [(".tekton/check.yaml", &*check), (".tekton/build.yaml", &*build)];
+        let mut project = Project::add(&files).await.process();
+        let proposed = project.repository.propose(&[]);
+        let first = project.deliver("first", request(&proposed, 7, "open", false)).await;
+        assert_eq!(started(&first).len(), 1, "{first:#}");
+        let quota = json!({
+            "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "small"},
+            "spec": {"hard": {resource: limit}},
+        });
+        let stored = project.node.post("/api/v1/namespaces/default/resourcequotas", quota).await;
+        assert_eq!(stored.status, 201);
+
+        let second = project.deliver("second", request(&proposed, 8, "open", false)).await;
+        assert!(started(&second).is_empty() && second.to_string().contains("quota"), "{second:#}");
+        let commit = project.repository.commit(&[]);
+        let pushed = project.deliver("push", push("refs/heads/main", "", &commit)).await;
+        assert_eq!(started(&pushed).len(), 1, "{resource}: {pushed:#}");
+        project.node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_fork_cannot_keep_the_commit_of_another_pull_request_pending() {
     let check = run("check", &ON_REQUEST);
     let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();

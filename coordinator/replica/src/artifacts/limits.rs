@@ -1,6 +1,7 @@
 //! The limits for the size and the retention of artifacts.
 
 use serde::{Deserialize, Serialize};
+use tenon_engine::plan::quota::unreserved_share;
 use tenon_journal::output::format_size;
 
 const GIGABYTE: u64 = 1_000_000_000;
@@ -56,6 +57,16 @@ impl ArtifactLimits {
         }
     }
 
+    /// Returns the limits for a pull request, which leave a quarter of the space to other runs.
+    pub(crate) fn for_pull_request(&self) -> ArtifactLimits {
+        ArtifactLimits {
+            max_namespace_bytes: unreserved_share(self.max_namespace_bytes),
+            max_cluster_bytes: unreserved_share(self.max_cluster_bytes),
+            max_retention_days: self.max_retention_days.min(self.default_retention_days),
+            ..*self
+        }
+    }
+
     /// Returns how many days an artifact is kept. `requested` is 0 if its task specifies no
     /// retention.
     pub(crate) fn retention_days(&self, requested: u32) -> u32 {
@@ -106,6 +117,14 @@ mod tests {
             let (bytes, message) = limits.available(in_namespace * GIGABYTE, in_cluster * GIGABYTE);
             assert!(bytes == left * GIGABYTE && message.contains(expected), "{message}");
         }
+    }
+
+    #[test]
+    fn pull_requests_leave_a_quarter_of_the_space_and_keep_it_no_longer_than_by_default() {
+        let limits = ArtifactLimits::default().for_pull_request();
+        assert_eq!(limits.available(37 * GIGABYTE, 37 * GIGABYTE).0, GIGABYTE / 2);
+        assert_eq!(limits.available(0, 150 * GIGABYTE).0, 0);
+        assert_eq!([7, 400].map(|days| limits.retention_days(days)), [7, 30]);
     }
 
     #[test]

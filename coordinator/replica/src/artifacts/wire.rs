@@ -38,7 +38,7 @@ fn create_requests(replica: &Replica, attempt: &AttemptId) -> Vec<ArtifactReques
         }
     };
     let namespace = engine.pod(attempt).map_or("", |pod| &pod.namespace);
-    let (max_bytes, limit_message) = replica.available_artifact_bytes(namespace);
+    let (max_bytes, limit_message) = replica.available_artifact_bytes(attempt.run, namespace);
     let problem = replica.check_artifact_count(attempt.run, namespace).err().unwrap_or_default();
     let to_limited_request = |spec: ArtifactSpec| {
         let store = replica.local_store();

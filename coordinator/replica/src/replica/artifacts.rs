@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use tenon_engine::artifacts::SavedArtifact;
+use tenon_engine::plan::quota::unreserved_share;
 use tenon_engine::{AttemptId, RunId, Time};
 use tenon_history::{RunFile, Store};
 use tenon_journal::output::format_size;
 use tenon_store::prefix;
 
 use super::Replica;
-use crate::artifacts::{ArtifactFilter, ArtifactIndex, ArtifactRecord};
+use crate::artifacts::{ArtifactFilter, ArtifactIndex, ArtifactLimits, ArtifactRecord};
 use crate::error::{Error, Result};
 
 /// Prefix of the store keys for artifacts. Each value is an [`ArtifactRecord`] as JSON.
@@ -19,6 +20,9 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 /// Maximum number of artifacts in a namespace, because all their records are kept in memory.
 /// Changing this value needs a new generation of commands.
 const MAX_NAMESPACE_ARTIFACTS: usize = 100_000;
+
+/// The end of a message about the limits of a pull request.
+const RESERVE_NOTE: &str = " (pull requests can fill three quarters of the configured space)";
 
 fn store_key(id: u64) -> Vec<u8> {
     format!("{KEY_PREFIX}{id:016x}").into_bytes()
@@ -36,12 +40,26 @@ impl Replica {
 
     /// Returns the maximum size in bytes of a new artifact in a namespace, and a message that
     /// explains this limit. `tenon run` without a cluster has no limit.
-    pub(crate) fn available_artifact_bytes(&self, namespace: &str) -> (u64, String) {
+    pub(crate) fn available_artifact_bytes(&self, run: RunId, namespace: &str) -> (u64, String) {
         if self.local_store().is_some() {
             return (u64::MAX, String::new());
         }
         let (_, in_cluster) = self.artifacts.totals();
-        self.meta.artifacts.limits.available(self.artifacts.namespace_bytes(namespace), in_cluster)
+        let in_namespace = self.artifacts.namespace_bytes(namespace);
+        let (bytes, message) = self.artifact_limits(run).available(in_namespace, in_cluster);
+        let note = if self.leaves_reserve(run) { RESERVE_NOTE } else { "" };
+        (bytes, message + note)
+    }
+
+    /// Returns whether a run belongs to a pull request, and must leave room for other artifacts.
+    fn leaves_reserve(&self, run: RunId) -> bool {
+        self.engine.has_generation_15_limits(run)
+            && self.engine.pool_of(run).is_some_and(|pool| pool.class.is_pull_request)
+    }
+
+    fn artifact_limits(&self, run: RunId) -> ArtifactLimits {
+        let limits = &self.meta.artifacts.limits;
+        if self.leaves_reserve(run) { limits.for_pull_request() } else { limits.clone() }
     }
 
     /// Fails with a message if a run cannot save artifacts because its namespace has too many.
@@ -50,12 +68,14 @@ impl Replica {
         run: RunId,
         namespace: &str,
     ) -> std::result::Result<(), String> {
-        let is_full = self.artifacts.namespace_count(namespace) >= MAX_NAMESPACE_ARTIFACTS;
+        let all = MAX_NAMESPACE_ARTIFACTS as u64;
+        let limit = if self.leaves_reserve(run) { unreserved_share(all) } else { all };
+        let is_full = self.artifacts.namespace_count(namespace) as u64 >= limit;
         if !is_full || !self.engine.has_generation_15_limits(run) {
             return Ok(());
         }
         Err(format!(
-            "the namespace has reached the limit of {MAX_NAMESPACE_ARTIFACTS} artifacts; remove old \
+            "the namespace has reached the limit of {limit} artifacts; remove old \
              artifacts, or shorten their retention"
         ))
     }
@@ -123,7 +143,7 @@ impl Replica {
         of_task: &mut BTreeMap<String, u64>,
     ) -> Result<()> {
         // Parallel tasks may have used up the storage since the attempt started.
-        let (available, limit) = self.available_artifact_bytes(&record.namespace);
+        let (available, limit) = self.available_artifact_bytes(record.run, &record.namespace);
         let SavedArtifact { name, bytes, retention_days, .. } = record.saved.clone();
         if bytes > available {
             let problem = Some(format!("its files have {}, but {limit}", format_size(bytes)));
@@ -140,7 +160,7 @@ impl Replica {
         let settings = &mut self.meta.artifacts;
         settings.last_id += 1;
         record.id = settings.last_id;
-        let days = i64::from(settings.limits.retention_days(retention_days));
+        let days = i64::from(self.artifact_limits(record.run).retention_days(retention_days));
         record.expires = record.created.plus_millis(days * DAY_MS).clamp_to_valid();
         self.values.put(store_key(record.id), to_json(&record)?);
         of_task.insert(record.saved.name.clone(), record.id);

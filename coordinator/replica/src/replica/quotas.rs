@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use tenon_engine::plan::quota::{QuotaLimits, QuotaResource, object};
+use tenon_engine::Submission;
+use tenon_engine::plan::quota::{QuotaLimits, QuotaResource, UsageByOrigin, object};
 use tenon_fault::Fault;
 
 use super::record::keys;
@@ -39,13 +40,23 @@ impl Objects {
 impl Replica {
     /// Returns the error for a new run if its namespace already has the maximum number of
     /// unfinished runs.
-    pub(super) fn check_run_quota(&self, namespace: &str) -> Result<Option<Fault>> {
+    pub(super) fn check_run_quota(
+        &self,
+        namespace: &str,
+        run: &Submission,
+    ) -> Result<Option<Fault>> {
         let limits = self.objects.quota_limits(Some(namespace))?.remove(namespace);
         let Some(&limit) = limits.as_ref().and_then(|it| it.hard.get(&QuotaResource::Runs)) else {
             return Ok(None);
         };
-        let used = self.engine.unfinished_runs(namespace).count() as u64;
-        Ok((used >= limit).then(|| {
+        let mut usage = UsageByOrigin::default();
+        for other in self.engine.unfinished_runs(namespace) {
+            usage.add(1, self.engine.pool_of(other).is_some_and(|pool| pool.class.is_main_branch));
+        }
+        let is_main_branch = run.origin.as_ref().is_some_and(|origin| origin.is_main_branch);
+        let has_room = usage.has_room(limit, is_main_branch && run.has_generation_15_limits());
+        Ok((!has_room).then(|| {
+            let used = usage.total();
             let message = format!(
                 "namespace {namespace} has reached its quota of unfinished runs: {used} of {limit}"
             );

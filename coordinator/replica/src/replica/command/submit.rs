@@ -165,7 +165,7 @@ impl Submit {
         if only && let Some(other) = replica.names.of(&key)?.first() {
             return Ok(Reply::RunExists { key, run: *other });
         }
-        if let Some(fault) = replica.check_run_quota(&summary.namespace)? {
+        if let Some(fault) = replica.check_run_quota(&summary.namespace, &submission)? {
             return Ok(Reply::Refused(fault));
         }
         if let Some((id, key)) = &name {
