@@ -6,7 +6,8 @@
 mod reports;
 mod select;
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
+use std::ops::Bound::{Included, Unbounded};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -145,9 +146,12 @@ fn upload(
     store: &dyn ChunkStore,
     options: &Options,
 ) -> tenon_blobs::Result<SavedArtifact> {
-    let paths = selected.files.keys().flat_map(|path| path.ancestors());
-    let paths: HashSet<PathBuf> = paths.map(Path::to_owned).collect();
-    let filter = Filter::new(move |entry| paths.contains(entry.path));
+    // The files in a directory directly follow its path in this order.
+    let paths: BTreeSet<PathBuf> = selected.files.keys().cloned().collect();
+    let filter = Filter::new(move |entry| {
+        let next = paths.range::<Path, _>((Included(entry.path), Unbounded)).next();
+        next.is_some_and(|path| path.starts_with(entry.path))
+    });
     let options = Options { filter, shared: true, unfinished: true, ..options.clone() };
     let saved = tenon_blobs::save(&descriptor_path(&selected.root), store, None, &options)?;
     let (covered_lines, coverable_lines) = reports::measure_coverage(selected).unwrap_or_default();

@@ -19,7 +19,9 @@ use crate::task_files::WritableMounts;
 const MAX_FILES: usize = 100_000;
 /// The maximum number of files and directories that are examined for one artifact.
 const MAX_ENTRIES: usize = 2_000_000;
-/// The [`SearchCost`] of reading the metadata of a file.
+/// The maximum total length in bytes of the selected paths and of the directories to search.
+const MAX_PATH_BYTES: usize = 64 << 20;
+/// The [`SearchCost`] of reading the metadata of a file, besides the length of its path.
 const ENTRY_COST: u64 = 100;
 
 /// The number of symbolic links that a message lists by name.
@@ -77,7 +79,10 @@ pub fn select_files(
 ) -> Result<Option<SelectedFiles>, String> {
     let mut is_in_a_mount = false;
     for base in &mounts.bases {
+        cost.check().map_err(|error| error.to_string())?;
         let patterns = Patterns::new(request, base).map_err(|error| error.to_string())?;
+        let Patterns { included, excluded, ancestors, .. } = &patterns;
+        cost.add([included, excluded, ancestors].map(|it| it.memory_bytes() as u64).iter().sum());
         let Some((mount, below)) = mounts.find(&format!("/{}", patterns.root.join("/"))) else {
             continue;
         };
@@ -129,6 +134,7 @@ fn search(
         files: BTreeMap::new(),
         links,
         entries: 0,
+        path_bytes: 0,
         cost,
     };
     let mut pending = vec![(PathBuf::new(), is_included)];
@@ -212,6 +218,8 @@ struct FileSearch<'a> {
     links: &'a mut SkippedLinks,
     /// The number of examined files and directories.
     entries: usize,
+    /// The total length of the paths of `files` and of the directories that are not searched yet.
+    path_bytes: usize,
     cost: &'a mut SearchCost,
 }
 
@@ -223,12 +231,14 @@ impl FileSearch<'_> {
         directory: &Path,
         is_included: bool,
     ) -> Result<Vec<(PathBuf, bool)>, String> {
+        self.path_bytes -= directory.as_os_str().len();
         let shown = self.container_root.join(directory);
+        self.cost.add(ENTRY_COST * shown.iter().count() as u64);
         let failed = |why: String| format!("cannot list the directory /{}: {why}", shown.display());
         let entries = self.root.subdirectory(directory).and_then(|opened| opened.entries());
         let (patterns, mut subdirectories) = (self.patterns, Vec::new());
         for (name, metadata) in entries.map_err(|error| failed(error.to_string()))? {
-            self.count_entry()?;
+            self.count_entry(shown.as_os_str().len())?;
             let (name, is_directory) = (PathBuf::from(name), metadata.is_dir());
             let in_container = shown.join(&name);
             let mut matches = |patterns: &Ignore, path: &Path| {
@@ -241,9 +251,10 @@ impl FileSearch<'_> {
             }
             let is_included = is_included || matches(&patterns.included, &in_container);
             if is_directory && (is_included || matches(&patterns.ancestors, &in_container)) {
-                subdirectories.push((directory.join(name), is_included));
+                subdirectories.push((self.keep(directory.join(name))?, is_included));
             } else if is_included && metadata.is_file() {
-                self.files.insert(directory.join(name), metadata.len());
+                let path = self.keep(directory.join(name))?;
+                self.files.insert(path, metadata.len());
             } else if is_included && metadata.is_symlink() {
                 self.links.add(directory.join(name));
             }
@@ -251,7 +262,19 @@ impl FileSearch<'_> {
         Ok(subdirectories)
     }
 
-    fn count_entry(&mut self) -> Result<(), String> {
+    /// Counts a path that stays in memory.
+    fn keep(&mut self, path: PathBuf) -> Result<PathBuf, String> {
+        self.path_bytes += path.as_os_str().len();
+        if self.path_bytes > MAX_PATH_BYTES {
+            let limit = MAX_PATH_BYTES >> 20;
+            return Err(format!(
+                "its paths exceed the limit of {limit} MiB; pack the files into an archive"
+            ));
+        }
+        Ok(path)
+    }
+
+    fn count_entry(&mut self, path_bytes: usize) -> Result<(), String> {
         self.entries += 1;
         if self.files.len() > MAX_FILES || self.entries > MAX_ENTRIES {
             return Err(format!(
@@ -259,7 +282,7 @@ impl FileSearch<'_> {
                  narrower paths or pack the files into an archive"
             ));
         }
-        self.cost.add(ENTRY_COST);
+        self.cost.add(ENTRY_COST + path_bytes as u64);
         self.cost.check().map_err(|error| error.to_string())
     }
 }
@@ -301,6 +324,25 @@ mod tests {
         assert_eq!(select_with_cost("dist/*.js", &mut cost).unwrap(), "a.js");
         let error = (0..100).find_map(|_| select_with_cost("dist/*.js", &mut cost).err());
         assert!(error.unwrap().contains("one billion comparisons"));
+    }
+
+    #[test]
+    fn the_total_length_of_deep_paths_is_limited() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut deepest = ConfinedDir::open(dir.path()).unwrap();
+        for _ in 0..250 {
+            deepest = deepest.find_or_create("d".repeat(250)).unwrap().into_directory().unwrap();
+        }
+        (0..1_100).for_each(|name| drop(deepest.create_new(name.to_string(), 0o644).unwrap()));
+        let mounts = WritableMounts {
+            binds: vec![Bind::new(dir.path().to_owned(), "/w", false)],
+            bases: vec!["/w".to_owned()],
+            ..WritableMounts::default()
+        };
+        let request = ArtifactRequest { paths: vec![".".to_owned()], ..Default::default() };
+        let (links, cost) = (&mut SkippedLinks::default(), &mut SearchCost::default());
+        let error = select_files(&request, &mounts, links, cost).err().unwrap();
+        assert!(error.contains("limit of 64 MiB"), "{error}");
     }
 
     #[test]

@@ -71,9 +71,13 @@ impl Ignore {
 
     /// Returns whether the entry `name` is ignored. `dir` is the path of its parent, relative to
     /// the saved directory.
-    pub(crate) fn leaves_out(&self, dir: &[u8], name: &[u8], is_directory: bool) -> bool {
-        // Only users save with patterns, on their own machines, so the cost has no limit.
-        let cost = &mut SearchCost::default();
+    pub(crate) fn leaves_out(
+        &self,
+        dir: &[u8],
+        name: &[u8],
+        is_directory: bool,
+        cost: &mut SearchCost,
+    ) -> bool {
         !(self.rules.is_empty() && self.always_ignored.is_empty())
             && self.decide_bytes(&join_path(dir, name), is_directory, cost) == Some(true)
     }
@@ -152,6 +156,7 @@ mod tests {
                 dir.as_bytes(),
                 name.as_bytes(),
                 is_directory,
+                &mut SearchCost::default(),
             );
             assert_eq!(found, left_out, "{patterns:?} {path:?}");
         }
@@ -160,7 +165,7 @@ mod tests {
     #[test]
     fn added_paths_are_literal_and_cannot_be_included_again() {
         let ignore = Ignore::parse(b"!*").unwrap().and(Path::new("keys//[a]*/"));
-        assert!(ignore.leaves_out(b"keys", b"[a]*", false));
-        assert!(!ignore.leaves_out(b"keys", b"a", false));
+        assert!(ignore.leaves_out(b"keys", b"[a]*", false, &mut SearchCost::default()));
+        assert!(!ignore.leaves_out(b"keys", b"a", false, &mut SearchCost::default()));
     }
 }

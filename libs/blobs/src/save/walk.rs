@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rustix::fs::{FileType, Stat, readlinkat};
 use rustix::io::Errno;
 
+use crate::glob::SearchCost;
 use crate::index::FileState;
 use crate::manifest::{Meta, Segment, SnapshotBudget};
 use crate::options::MAX_DEPTH;
@@ -90,6 +91,8 @@ pub(crate) struct DirectoryWalk<'a> {
     linked: HashMap<(u64, u64), usize>,
     /// Limits the paths in memory, before the manifest is written.
     budget: SnapshotBudget,
+    /// The work of comparing entries with the ignore patterns.
+    search: SearchCost,
 }
 
 impl<'a> DirectoryWalk<'a> {
@@ -105,6 +108,7 @@ impl<'a> DirectoryWalk<'a> {
             options,
             linked: HashMap::new(),
             budget: SnapshotBudget::default(),
+            search: SearchCost::default(),
         };
         let stat = rustix::fs::fstat(dir).map_err(Error::io("read the metadata", root))?;
         let top = dir.try_clone().map_err(Error::io("open", root))?;
@@ -174,8 +178,11 @@ impl<'a> DirectoryWalk<'a> {
             }
         };
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        let is_left_out = self.options.ignore.leaves_out(path, &name, is_directory)
-            || !self.is_included(path, &name, &stat, is_directory);
+        let is_left_out =
+            self.options.ignore.leaves_out(path, &name, is_directory, &mut self.search)
+                || !self.is_included(path, &name, &stat, is_directory);
+        let limit = "one billion comparisons with ignore patterns";
+        self.search.check().map_err(|_| Error::TooLarge { limit })?;
         if is_left_out {
             self.ignored += 1;
             return Ok(None);
