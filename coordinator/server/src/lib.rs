@@ -55,8 +55,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
 use access::{
-    AnonymousRequests, Authorization, Clients, FailedLogins, ReverseProxies, UnreadResponses,
-    http1, listen,
+    AnonymousRequests, Authorization, Clients, ClosingBudget, FailedLogins, ReverseProxies, http1,
+    listen,
 };
 use api::Api;
 use background_tasks::BackgroundTasks;
@@ -167,6 +167,8 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 /// Maximum memory, in bytes, of the unread responses that no client pays for.
 const MAX_UNREAD_BYTES: usize = 64 << 20;
+/// Maximum memory, in bytes, of the HTTP/2 connections that have only sent anonymous requests.
+const MAX_ANONYMOUS_CONNECTION_BYTES: usize = 128 << 20;
 /// The idle time after which the server pings a connection. It exceeds the agents' heartbeat
 /// interval, so agent connections never need pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -212,7 +214,8 @@ pub async fn serve(
         names: options.names.into(),
         anonymous: Arc::new(AnonymousRequests::new(&options.limits)),
         clients: Arc::new(Clients::new(options.limits)),
-        unread: Arc::new(UnreadResponses::new(MAX_UNREAD_BYTES)),
+        unread: ClosingBudget::new(MAX_UNREAD_BYTES),
+        anonymous_connections: ClosingBudget::new(MAX_ANONYMOUS_CONNECTION_BYTES),
         failed_logins: Arc::new(FailedLogins::new(options.limits.failed_login_interval)),
         proxies: Arc::new(ReverseProxies {
             networks: options.trusted_proxies,

@@ -27,6 +27,7 @@ use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpIncoming};
 
+use super::connection_memory::ConnectionMemory;
 use super::write_turn::WriteTurn;
 use crate::Limits;
 
@@ -54,12 +55,18 @@ pub struct ConnectionInfo {
     pub certificate: Option<Result<Arc<Certificate>, String>>,
     /// Closes the connection at once if it is cancelled.
     pub closing: CancellationToken,
+    pub memory: Arc<ConnectionMemory>,
 }
 
 impl ConnectionInfo {
     /// Describes a connection without a client certificate.
     pub fn new(from: SocketAddr) -> ConnectionInfo {
-        ConnectionInfo { from, certificate: None, closing: CancellationToken::new() }
+        ConnectionInfo {
+            from,
+            certificate: None,
+            closing: CancellationToken::new(),
+            memory: Arc::default(),
+        }
     }
 }
 
@@ -256,8 +263,12 @@ impl AsyncRead for AcceptedConnection {
     ) -> Poll<io::Result<()>> {
         self.turn.start_read();
         if self.first_bytes.is_empty() {
-            return self
-                .unless_closing(context, |stream, context| stream.poll_read(context, buffer));
+            let before = buffer.filled().len();
+            ready!(
+                self.unless_closing(context, |stream, context| stream.poll_read(context, buffer))
+            )?;
+            self.connection.memory.add_received(buffer.filled().len() - before);
+            return Poll::Ready(Ok(()));
         }
         let count = self.first_bytes.len().min(buffer.remaining());
         buffer.put_slice(&self.first_bytes[..count]);

@@ -11,6 +11,8 @@
 mod anonymous;
 mod caller;
 mod clients;
+mod closing_budget;
+mod connection_memory;
 mod failed_logins;
 pub mod http1;
 pub mod listen;
@@ -30,6 +32,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::Version;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, SEC_WEBSOCKET_PROTOCOL};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -43,6 +46,7 @@ use tenon_trust::{Millis, Token, TokenKind, Trust};
 pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
 pub use clients::{Account, Clients};
+pub use closing_budget::ClosingBudget;
 pub use failed_logins::{FailedLogins, network_of};
 pub use listen::ConnectionInfo;
 pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
@@ -59,7 +63,7 @@ pub use origin::is_web_socket;
 pub use reverse_proxy::ReverseProxies;
 use revocable_body::{RevocableBody, Termination};
 pub use revocable_body::{StreamErrorFormat, wait_until_invalid};
-pub use unread_responses::UnreadResponses;
+use unread_responses::charge_response;
 
 /// The prefix of the WebSocket subprotocol that carries an API token, encoded as URL-safe base64.
 /// Browsers need this because they cannot set headers on WebSocket requests.
@@ -99,7 +103,9 @@ pub struct Authorization {
     /// The budgets of threads and memory of all clients.
     pub clients: Arc<Clients>,
     /// The memory budget of the responses that no client pays for.
-    pub unread: Arc<UnreadResponses>,
+    pub unread: Arc<ClosingBudget>,
+    /// The memory budget of the HTTP/2 connections that have only sent anonymous requests.
+    pub anonymous_connections: Arc<ClosingBudget>,
     /// The recent failed logins of each address.
     pub failed_logins: Arc<FailedLogins>,
     /// The reverse proxies whose requests name the real client.
@@ -119,7 +125,9 @@ pub async fn authorize(
 ) -> Response {
     let connection = request.extensions().get::<ConnectionInfo>().cloned();
     let track = |response: Response| match &connection {
-        Some(connection) => authorization.unread.track(response, &connection.closing),
+        Some(connection) => {
+            charge_response(response, authorization.unread.share(&connection.closing))
+        }
         None => response,
     };
     if let Some(refusal) = reverse_proxy::refuse_downgraded_grpc(&request) {
@@ -141,6 +149,9 @@ pub async fn authorize(
         Ok(identity) => Caller::new(identity, from),
         Err(RejectedCredential { name, fault }) => Caller::rejected(fault, &name, from),
     };
+    if let Some(connection) = connection.as_ref().filter(|_| request.version() == Version::HTTP_2) {
+        authorization.charge_connection(connection, &caller);
+    }
     if let (Some(audit), CallerIdentity::User { id, .. }) = (&authorization.audit, &caller.identity)
     {
         audit.uses().record(id, from, now());
@@ -211,6 +222,16 @@ pub async fn authorize(
 }
 
 impl Authorization {
+    /// Charges the memory of an HTTP/2 connection until it sends valid credentials.
+    fn charge_connection(&self, connection: &ConnectionInfo, caller: &Caller) {
+        if let CallerIdentity::Unauthenticated(_) = caller.identity {
+            let share = self.anonymous_connections.share(&connection.closing);
+            connection.memory.add_anonymous_request(share);
+        } else {
+            connection.memory.add_authenticated_request();
+        }
+    }
+
     /// Executes a permitted request within the budget of its sender. `open_method` is the API method
     /// if the request needs no credentials.
     async fn serve(
