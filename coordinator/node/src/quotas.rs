@@ -163,23 +163,23 @@ impl Handle {
     fn measure_storage(&self) -> Result<BTreeMap<String, UsageByOrigin>> {
         let member = self.require_member()?;
         let mut totals: BTreeMap<String, UsageByOrigin> = BTreeMap::new();
-        let mut add = |namespace: String, bytes: u64, is_main_branch: bool| {
-            totals.entry(namespace).or_default().add(bytes, is_main_branch);
+        let mut add = |namespace: String, bytes: u64, is_pull_request: bool| {
+            totals.entry(namespace).or_default().add(bytes, is_pull_request);
         };
-        let mut main_runs = BTreeSet::new();
+        let mut runs_of_requests = BTreeSet::new();
         member.index.visit(None, &mut |run| {
-            let is_main_branch = run.origin().is_main_branch;
-            main_runs.extend(is_main_branch.then_some(run.summary.id));
-            add(run.summary.namespace, run.bytes, is_main_branch);
+            let is_pull_request = run.origin().is_proposal();
+            runs_of_requests.extend(is_pull_request.then_some(run.summary.id));
+            add(run.summary.namespace, run.bytes, is_pull_request);
             ControlFlow::Continue(())
         })?;
         for artifact in member.artifacts.list(ArtifactFilter::default(), usize::MAX, &|_| true) {
-            let is_main_branch = main_runs.contains(&artifact.run);
-            add(artifact.namespace.clone(), artifact.saved.bytes, is_main_branch);
+            let is_pull_request = runs_of_requests.contains(&artifact.run);
+            add(artifact.namespace.clone(), artifact.saved.bytes, is_pull_request);
         }
-        // Pull requests cannot write to shared claims, so claims count fully for every origin.
+        // Pull requests cannot write to shared claims.
         for claim in self.claims()? {
-            add(claim.namespace, claim.bytes.unwrap_or_default(), true);
+            add(claim.namespace, claim.bytes.unwrap_or_default(), false);
         }
         Ok(totals)
     }
@@ -189,7 +189,7 @@ impl Handle {
     pub(crate) async fn check_storage_quota(
         &self,
         namespace: String,
-        is_main_branch: bool,
+        is_pull_request: bool,
         key: Option<&IdempotencyKey>,
     ) -> Result<()> {
         let resource = QuotaResource::Storage;
@@ -199,13 +199,11 @@ impl Handle {
         };
         let (node, key) = (self.clone(), key.map(|key| key.key.clone()));
         blocking(move || {
-            let used = node.stored_bytes(&namespace)?;
-            if used.has_room(limit, is_main_branch)
-                || node.is_repeated_submission(namespace.clone(), key)?
-            {
+            let used = node.stored_bytes(&namespace)?.counted_for(is_pull_request);
+            if used < limit || node.is_repeated_submission(namespace.clone(), key)? {
                 return Ok(());
             }
-            let (used, limit) = (resource.describe(used.total()), resource.describe(limit));
+            let (used, limit) = (resource.describe(used), resource.describe(limit));
             let message =
                 format!("namespace {namespace} has used up its storage quota: {used} of {limit}");
             Err(Fault::new(codes::DENIED_QUOTA_STORAGE, message).hint(

@@ -112,10 +112,10 @@ impl Handle {
             prepared.submission.context = Some(context);
         }
         origin.correct_labels(&mut prepared.submission.run.metadata_mut().labels);
-        let is_main_branch = origin.is_main_branch;
+        let is_pull_request = origin.is_proposal();
         self.attach_origin(&member, &mut prepared, origin).await?;
         let namespace = history::namespace_of(&prepared.submission);
-        self.check_storage_quota(namespace, is_main_branch, key.as_ref()).await?;
+        self.check_storage_quota(namespace, is_pull_request, key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;
         let mut submit = Submit::new(now(), prepared, key, self.options().key.as_ref())?;
         submit.only = only;

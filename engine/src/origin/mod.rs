@@ -227,7 +227,7 @@ impl VerifiedOrigin {
     }
 
     /// Returns whether the run executes a pull request, or other code of a fork.
-    fn is_proposal(&self) -> bool {
+    pub fn is_proposal(&self) -> bool {
         self.pull_request.is_some() || self.from_fork
     }
 }

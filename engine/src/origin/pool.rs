@@ -20,8 +20,7 @@ pub struct RunPool {
 
 impl VerifiedOrigin {
     pub(crate) fn class(&self) -> OriginClass {
-        let is_pull_request = self.pull_request.is_some();
-        OriginClass { is_main_branch: self.is_main_branch, is_pull_request }
+        OriginClass { is_main_branch: self.is_main_branch, is_pull_request: self.is_proposal() }
     }
 }
 

@@ -1,10 +1,14 @@
 //! The limits for the size and the retention of artifacts.
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::plan::quota::unreserved_share;
 use tenon_journal::output::format_size;
 
 const GIGABYTE: u64 = 1_000_000_000;
+
+/// Returns the part of a limit that pull requests can fill: three quarters, rounded down.
+pub(crate) fn unreserved_share(limit: u64) -> u64 {
+    limit - limit.div_ceil(4)
+}
 
 /// The limits for the size and the retention of artifacts. Sizes are in bytes, before compression.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

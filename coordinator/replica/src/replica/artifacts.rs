@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use tenon_engine::artifacts::SavedArtifact;
-use tenon_engine::plan::quota::unreserved_share;
 use tenon_engine::{AttemptId, RunId, Time};
 use tenon_history::{RunFile, Store};
 use tenon_journal::output::format_size;
 use tenon_store::prefix;
 
 use super::Replica;
-use crate::artifacts::{ArtifactFilter, ArtifactIndex, ArtifactLimits, ArtifactRecord};
+use crate::artifacts::{
+    ArtifactFilter, ArtifactIndex, ArtifactLimits, ArtifactRecord, unreserved_share,
+};
 use crate::error::{Error, Result};
 
 /// Prefix of the store keys for artifacts. Each value is an [`ArtifactRecord`] as JSON.
@@ -22,7 +23,7 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 const MAX_NAMESPACE_ARTIFACTS: usize = 100_000;
 
 /// The end of a message about the limits of a pull request.
-const RESERVE_NOTE: &str = " (pull requests can fill three quarters of the configured space)";
+const RESERVE_NOTE: &str = " (pull requests leave a quarter of the configured space free)";
 
 fn store_key(id: u64) -> Vec<u8> {
     format!("{KEY_PREFIX}{id:016x}").into_bytes()

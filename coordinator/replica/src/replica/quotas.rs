@@ -51,12 +51,15 @@ impl Replica {
         };
         let mut usage = UsageByOrigin::default();
         for other in self.engine.unfinished_runs(namespace) {
-            usage.add(1, self.engine.pool_of(other).is_some_and(|pool| pool.class.is_main_branch));
+            usage.add(1, self.engine.pool_of(other).is_some_and(|pool| pool.class.is_pull_request));
         }
-        let is_main_branch = run.origin.as_ref().is_some_and(|origin| origin.is_main_branch);
-        let has_room = usage.has_room(limit, is_main_branch && run.has_generation_15_limits());
-        Ok((!has_room).then(|| {
-            let used = usage.total();
+        let is_pull_request = run.origin.as_ref().is_some_and(|origin| origin.is_proposal());
+        let used = if run.has_generation_15_limits() {
+            usage.counted_for(is_pull_request)
+        } else {
+            usage.total()
+        };
+        Ok((used >= limit).then(|| {
             let message = format!(
                 "namespace {namespace} has reached its quota of unfinished runs: {used} of {limit}"
             );

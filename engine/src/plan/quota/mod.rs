@@ -37,33 +37,27 @@ const BYTE_SUFFIXES: [(&str, u64); 8] = [
     ("k", 1_000),
 ];
 
-/// Returns the part of a limit that is not reserved for main branches: three quarters, rounded down.
-pub fn unreserved_share(limit: u64) -> u64 {
-    limit - limit.div_ceil(4)
-}
-
 /// How much a namespace uses of its quota for runs or storage.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UsageByOrigin {
-    main_branches: u64,
+    pull_requests: u64,
     others: u64,
 }
 
 impl UsageByOrigin {
-    pub fn add(&mut self, amount: u64, is_main_branch: bool) {
-        let sum = if is_main_branch { &mut self.main_branches } else { &mut self.others };
+    pub fn add(&mut self, amount: u64, is_pull_request: bool) {
+        let sum = if is_pull_request { &mut self.pull_requests } else { &mut self.others };
         *sum = sum.saturating_add(amount);
     }
 
     pub fn total(self) -> u64 {
-        self.main_branches.saturating_add(self.others)
+        self.pull_requests.saturating_add(self.others)
     }
 
-    /// Returns whether a new run is accepted. Other runs alone cannot block a main branch, which can
-    /// therefore exceed the limit by a quarter.
-    pub fn has_room(self, limit: u64, is_main_branch: bool) -> bool {
-        let counted = if is_main_branch { unreserved_share(limit) } else { u64::MAX };
-        self.main_branches.saturating_add(self.others.min(counted)) < limit
+    /// Returns the usage that counts for a new run. Pull requests can only block each other, because
+    /// strangers control them.
+    pub fn counted_for(self, is_pull_request: bool) -> u64 {
+        if is_pull_request { self.total() } else { self.others }
     }
 }
 
