@@ -21,6 +21,8 @@ const MAX_FILES: usize = 100_000;
 const MAX_ENTRIES: usize = 2_000_000;
 /// The maximum total length in bytes of the selected paths and of the directories to search.
 const MAX_PATH_BYTES: usize = 64 << 20;
+/// The maximum size in bytes of the copies of a base directory in the patterns of an artifact.
+const MAX_COPIED_BYTES: usize = 1 << 20;
 /// The [`SearchCost`] of reading the metadata of a file, besides the length of its path.
 const ENTRY_COST: u64 = 100;
 
@@ -165,6 +167,10 @@ struct Patterns {
 impl Patterns {
     /// Resolves the paths of an artifact against the directory `base`.
     fn new(request: &ArtifactRequest, base: &str) -> Result<Patterns, TooManyPatterns> {
+        // Each pattern gets a copy of the base.
+        if request.paths.len().saturating_mul(base.len()) > MAX_COPIED_BYTES {
+            return Err(TooManyPatterns);
+        }
         let (mut included, mut excluded) = (Vec::new(), Vec::new());
         for path in &request.paths {
             match path.strip_prefix('!') {
@@ -324,6 +330,13 @@ mod tests {
         assert_eq!(select_with_cost("dist/*.js", &mut cost).unwrap(), "a.js");
         let error = (0..100).find_map(|_| select_with_cost("dist/*.js", &mut cost).err());
         assert!(error.unwrap().contains("one billion comparisons"));
+    }
+
+    #[test]
+    fn a_long_base_is_not_copied_into_thousands_of_patterns() {
+        let request = ArtifactRequest { paths: vec!["a".to_owned(); 1_000], ..Default::default() };
+        assert!(Patterns::new(&request, "/workspace").is_ok());
+        assert!(Patterns::new(&request, &"/a".repeat(1_500)).is_err());
     }
 
     #[test]

@@ -11,6 +11,8 @@ use crate::task_files::WritableMounts;
 
 /// The maximum number of files and directories that are examined in a search for test reports.
 const MAX_ENTRIES: usize = 20_000;
+/// The length of a pattern, in bytes, that counts as one further examined entry.
+const BYTES_PER_ENTRY: usize = 64;
 /// The maximum number of test reports that are read after a task.
 const MAX_REPORTS: usize = 1_000;
 /// The maximum size of a single test report, in bytes.
@@ -60,6 +62,10 @@ pub fn find(
         let wildcards = ["*?"].into_iter().chain(pattern.contains('[').then_some("*?["));
         for (wildcards, base) in wildcards.flat_map(|set| bases.iter().map(move |base| (set, base)))
         {
+            if left == 0 {
+                break;
+            }
+            left -= left.min(1 + (base.len() + pattern.len()) / BYTES_PER_ENTRY);
             search(places, &format!("{base}/{pattern}"), wildcards, &mut left, &mut found);
             if found.len() > before {
                 break;

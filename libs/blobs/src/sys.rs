@@ -115,12 +115,12 @@ pub fn xattrs(file: impl AsFd) -> Result<Xattrs> {
             got => got,
         };
         match got {
-            Ok(length) => value.truncate(length),
+            // A copy does not keep the capacity of the buffer.
+            Ok(length) => xattrs.push((name.to_vec(), value[..length].to_vec())),
             // The attribute was removed meanwhile, or this user may not read it.
-            Err(Errno::NODATA | Errno::NOTSUP | Errno::PERM | Errno::ACCESS) => continue,
+            Err(Errno::NODATA | Errno::NOTSUP | Errno::PERM | Errno::ACCESS) => {}
             Err(error) => return Err(error),
         }
-        xattrs.push((name.to_vec(), value));
     }
     xattrs.sort_unstable();
     Ok(xattrs)

@@ -73,6 +73,15 @@ impl SnapshotBudget {
                 self.charge_name(name)?;
             }
         }
+        self.count_record()
+    }
+
+    /// Counts an entry that has no record yet. Its path has `length` bytes.
+    pub fn charge_entry(&mut self, length: usize) -> Result<()> {
+        self.charge_path(length).and_then(|()| self.count_record())
+    }
+
+    fn count_record(&mut self) -> Result<()> {
         self.records += 1;
         check_limit(self.records, MAX_RECORDS, "10,000,000 entries, parts of files and attributes")
     }

@@ -12,6 +12,7 @@ pub(crate) mod chunking;
 mod content;
 mod description;
 mod limit;
+mod metadata_budget;
 mod plan;
 mod share;
 mod upload;
@@ -28,6 +29,7 @@ use crate::manifest::{ManifestWriter, Meta, Record, Segment};
 use crate::{ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
 use content::{ReadPart, ReadResult, Reader};
 pub use description::Description;
+use metadata_budget::MetadataBudget;
 use plan::ReadJob;
 use upload::{ChunkBatch, Upload};
 pub(crate) use walk::join_path;
@@ -91,8 +93,9 @@ pub fn save(
 ) -> Result<SaveResult> {
     let begun = sys::file_clock();
     let top = sys::open_top(dir, options.refuses_links).map_err(Error::io("open", dir))?;
+    let metadata = MetadataBudget::default();
     let DirectoryWalk { mut items, mut skipped, mut unreadable, mut changed, ignored, .. } =
-        DirectoryWalk::of(dir, &top, options)?;
+        DirectoryWalk::of(dir, &top, options, &metadata)?;
     let upload = Upload::new(store, options);
     if let Some(previous) = previous {
         plan::reuse_unchanged(&mut items, previous, &upload)?;
@@ -101,7 +104,7 @@ pub fn save(
     count_files(&items, options);
     let jobs = plan::plan(&mut items, &top);
     share::share_files(&mut items, &top, store)?;
-    let (read, read_bytes) = read_all(&items, dir, &top, &jobs, &upload, options)?;
+    let (read, read_bytes) = read_all(&items, dir, &top, &jobs, &upload, options, &metadata)?;
     drop(jobs);
     let before = unreadable.len();
     combine_parts(&mut items, read, &mut unreadable, &mut changed);
@@ -152,10 +155,11 @@ fn read_all(
     jobs: &[ReadJob],
     upload: &Upload<'_>,
     options: &Options,
+    metadata: &MetadataBudget,
 ) -> Result<(Vec<ReadPart>, u64)> {
     let next = AtomicUsize::new(0);
     let work = || {
-        let mut reader = Reader::new(items, dir, top, ChunkBatch::new(upload), options);
+        let mut reader = Reader::new(items, dir, top, ChunkBatch::new(upload), options, metadata);
         while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let done = options.check().and_then(|()| reader.run_job(job));
             if let Err(error) = done {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rustix::fs::{FileType, Stat, readlinkat};
 use rustix::io::Errno;
 
+use super::metadata_budget::MetadataBudget;
 use crate::glob::SearchCost;
 use crate::index::FileState;
 use crate::manifest::{Meta, Segment, SnapshotBudget};
@@ -86,6 +87,7 @@ pub(crate) struct DirectoryWalk<'a> {
     pub ignored: u64,
     root: &'a Path,
     options: &'a Options,
+    metadata: &'a MetadataBudget,
     /// Maps the device and inode of each file with multiple hard links to its index in the item
     /// list.
     linked: HashMap<(u64, u64), usize>,
@@ -97,7 +99,12 @@ pub(crate) struct DirectoryWalk<'a> {
 
 impl<'a> DirectoryWalk<'a> {
     /// Lists all entries of a directory tree.
-    pub fn of(root: &'a Path, dir: &OwnedFd, options: &'a Options) -> Result<DirectoryWalk<'a>> {
+    pub fn of(
+        root: &'a Path,
+        dir: &OwnedFd,
+        options: &'a Options,
+        metadata: &'a MetadataBudget,
+    ) -> Result<DirectoryWalk<'a>> {
         let mut walk = DirectoryWalk {
             items: Vec::new(),
             skipped: 0,
@@ -106,6 +113,7 @@ impl<'a> DirectoryWalk<'a> {
             ignored: 0,
             root,
             options,
+            metadata,
             linked: HashMap::new(),
             budget: SnapshotBudget::default(),
             search: SearchCost::default(),
@@ -147,6 +155,7 @@ impl<'a> DirectoryWalk<'a> {
         let mut meta = sys::meta(stat);
         meta.xattrs = sys::xattrs(&dir)
             .map_err(|error| Error::io("read the extended attributes", &here())(error))?;
+        self.metadata.charge_attributes(&meta.xattrs)?;
         let names = sys::names(&dir).map_err(|error| Error::io("list", &here())(error))?;
         self.items.push(Item { name, meta, what: ItemKind::Directory });
         Ok(OpenDirectory { dir, path: path.into(), depth, names: names.into_iter() })
@@ -181,13 +190,13 @@ impl<'a> DirectoryWalk<'a> {
         let is_left_out =
             self.options.ignore.leaves_out(path, &name, is_directory, &mut self.search)
                 || !self.is_included(path, &name, &stat, is_directory);
-        let limit = "one billion comparisons with ignore patterns";
+        let limit = "one billion comparisons with the patterns in .tenonignore";
         self.search.check().map_err(|_| Error::TooLarge { limit })?;
         if is_left_out {
             self.ignored += 1;
             return Ok(None);
         }
-        self.budget.charge_path(path.len() + name.len())?;
+        self.budget.charge_entry(path.len() + name.len())?;
         if !is_directory {
             return self.entry(dir, path, name, &stat).map(|()| None);
         }
@@ -249,7 +258,10 @@ impl<'a> DirectoryWalk<'a> {
                 }
             },
             FileType::Symlink => match readlinkat(dir, &name[..], Vec::new()) {
-                Ok(target) => ItemKind::Symlink(target.into_bytes()),
+                Ok(target) => {
+                    self.metadata.charge(target.as_bytes().len())?;
+                    ItemKind::Symlink(target.as_bytes().to_vec())
+                }
                 Err(Errno::NOENT | Errno::INVAL) => {
                     self.changed += 1;
                     return Ok(());
