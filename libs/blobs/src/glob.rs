@@ -219,8 +219,8 @@ fn parse_name(mut text: &[u8]) -> Name {
     Name::Tokens(tokens.into())
 }
 
-/// Parses the class after a `[`, and returns it with the rest of the name. Returns `None` if the
-/// class is not closed.
+/// Parses a character class such as `[a-z]`. `text` begins after the `[`. Returns the class and the
+/// text after it, or `None` if the closing `]` is missing.
 fn parse_class(text: &[u8]) -> Option<(Token, &[u8])> {
     let (is_negated, text) = match text {
         [b'!' | b'^', rest @ ..] => (true, rest),

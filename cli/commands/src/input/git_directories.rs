@@ -6,10 +6,11 @@ use std::path::PathBuf;
 
 use tenon_confined::ConfinedDir;
 
-/// The maximum size in bytes of a file of Git that only contains a path.
+/// The maximum size in bytes of the files in which Git stores a path: `.git`, `commondir` and
+/// `gitdir`.
 pub const MAX_GIT_POINTER_BYTES: u64 = 8 << 10;
 
-/// The absolute paths of a repository's directories, without links.
+/// The directories of a Git repository. All paths are absolute, and contain no symbolic links.
 pub struct GitDirectories {
     /// The top directory of the working tree.
     pub root: PathBuf,

@@ -1,4 +1,5 @@
-//! A memory budget that closes connections if it is exceeded, the one with the oldest charge first.
+//! A memory budget that several connections share. If a new charge does not fit, connections are
+//! closed until it does, beginning with the connection that has the oldest charge.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::response_body::Payer;
 
-/// Memory that only closing a connection can free.
+/// A budget for memory that the server can only free by closing a connection.
 pub struct ClosingBudget {
     max_bytes: usize,
     queue: Mutex<Queue>,

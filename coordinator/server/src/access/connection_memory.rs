@@ -1,8 +1,8 @@
-//! Charges the memory that an anonymous HTTP/2 connection keeps after its requests have ended.
+//! Limits the total memory of the HTTP/2 connections that have only sent anonymous requests.
 //!
-//! The tables for its frames and streams never shrink, and the library does not report their size.
-//! The charge is therefore the most that the received bytes can have caused. It is renewed with each
-//! read, so idle connections are closed first.
+//! The HTTP/2 library keeps tables of frames and streams until a connection closes, and does not
+//! report their size. This module estimates the size from the number of received bytes, and charges
+//! it to a shared budget. Each read renews the charge, so idle connections are closed first.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -55,6 +55,7 @@ pub struct ConnectionInfo {
     pub certificate: Option<Result<Arc<Certificate>, String>>,
     /// Closes the connection at once if it is cancelled.
     pub closing: CancellationToken,
+    /// Tracks the memory of an anonymous HTTP/2 connection.
     pub memory: Arc<ConnectionMemory>,
 }
 

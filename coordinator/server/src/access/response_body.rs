@@ -66,7 +66,8 @@ type NextFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
 
 struct ChargedBody<P> {
     body: Body,
-    /// The first frame, if it was ready at once and the connection has not asked for it yet.
+    /// The first frame of the body, which is read and charged in advance. It is `Pending` if the
+    /// frame was not ready then, or if the connection has taken it.
     first: NextFrame,
     /// The bytes that the next frame is charged in addition to its data.
     overhead: usize,

@@ -93,7 +93,7 @@ pub(crate) struct DirectoryWalk<'a> {
     linked: HashMap<(u64, u64), usize>,
     /// Limits the paths in memory, before the manifest is written.
     budget: SnapshotBudget,
-    /// The work of comparing entries with the ignore patterns.
+    /// Counts the comparisons between paths and ignore patterns. Above a limit, the save fails.
     search: SearchCost,
 }
 

@@ -18,7 +18,7 @@ const REFUSED_PATTERN_BYTES: usize = 32 << 20;
 #[derive(Default)]
 pub struct Budget {
     bytes: u64,
-    /// The work of comparing paths with patterns.
+    /// Counts the comparisons between paths and ignore patterns, which have their own limit.
     pub search: SearchCost,
 }
 

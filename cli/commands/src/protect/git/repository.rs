@@ -98,8 +98,8 @@ fn find_directories(root: &Path) -> Option<GitDirectories> {
     Some(GitDirectories { common: common.unwrap_or_else(|| own.clone()), root, own })
 }
 
-/// Returns the patterns of the user's global ignore file: `core.excludesFile` if set, or else Git's
-/// default.
+/// Reads the ignore patterns that apply to all repositories of the user. The user's setting
+/// `core.excludesFile` names their file, which is `~/.config/git/ignore` by default.
 pub fn read_user_excludes(budget: &mut Budget) -> Ignore {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let config = std::env::var_os("XDG_CONFIG_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);
@@ -138,8 +138,8 @@ fn parse_core_setting(config: &str, name: &str) -> Option<String> {
     value
 }
 
-/// Reads a regular file if its real path is inside one of the `places`. A step can put a named pipe
-/// or a link in the place of any file there.
+/// Reads a file of a repository. A step can replace it with a named pipe or a link, so this fails
+/// unless the path resolves to a regular file below one of the directories in `places`.
 fn read_file(path: &Path, places: &[&Path], budget: &mut Budget) -> io::Result<Vec<u8>> {
     let real = ResolvedPath::current(path).real;
     if !places.iter().any(|place| real.starts_with(place)) {
