@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::{FutureExt, TryFutureExt, TryStreamExt};
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::Handle;
 use tenon_node::audit::Audit;
@@ -52,11 +52,11 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::server::TcpIncoming;
+use tonic::transport::server::{Connected, TcpIncoming};
 
 use access::{
-    AnonymousRequests, Authorization, Clients, ClosingBudget, FailedLogins, ReverseProxies, http1,
-    listen,
+    AnonymousRequests, Authorization, Clients, ClosingBudget, ConnectionBudgets, FailedLogins,
+    ReverseProxies, http1, listen,
 };
 use api::Api;
 use background_tasks::BackgroundTasks;
@@ -167,8 +167,6 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 /// Maximum memory, in bytes, of the unread responses that no client pays for.
 const MAX_UNREAD_BYTES: usize = 64 << 20;
-/// Maximum memory, in bytes, of the HTTP/2 connections that have only sent anonymous requests.
-const MAX_ANONYMOUS_CONNECTION_BYTES: usize = 128 << 20;
 /// The idle time after which the server pings a connection. It exceeds the agents' heartbeat
 /// interval, so agent connections never need pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -206,6 +204,7 @@ pub async fn serve(
 ) -> Result<()> {
     let secured = options.identity.is_some();
     check_address(listener.local_addr().map_err(Fault::internal)?, options.insecure || secured)?;
+    let connections = Arc::new(ConnectionBudgets::default());
     let authorization = Authorization {
         node: node.clone(),
         secured,
@@ -215,7 +214,7 @@ pub async fn serve(
         anonymous: Arc::new(AnonymousRequests::new(&options.limits)),
         clients: Arc::new(Clients::new(options.limits)),
         unread: ClosingBudget::new(MAX_UNREAD_BYTES),
-        anonymous_connections: ClosingBudget::new(MAX_ANONYMOUS_CONNECTION_BYTES),
+        connections: connections.clone(),
         failed_logins: Arc::new(FailedLogins::new(options.limits.failed_login_interval)),
         proxies: Arc::new(ReverseProxies {
             networks: options.trusted_proxies,
@@ -268,7 +267,9 @@ pub async fn serve(
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .add_routes(routes)
         .serve_with_incoming_shutdown(
-            ReceiverStream::new(connections2),
+            ReceiverStream::new(connections2).inspect_ok(|it: &listen::AcceptedConnection| {
+                connections.admit(&it.connect_info())
+            }),
             closing.clone().cancelled_owned(),
         );
     let stopping = async {

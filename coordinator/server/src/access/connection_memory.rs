@@ -1,19 +1,31 @@
-//! Limits the total memory of the HTTP/2 connections that have only sent anonymous requests.
+//! Limits the total memory of each user's HTTP/2 connections, and of all anonymous ones.
 //!
 //! The HTTP/2 library keeps tables of frames and streams until a connection closes, and does not
-//! report their size. This module estimates the size from the number of received bytes, and charges
-//! it to a shared budget. Each read renews the charge, so idle connections are closed first.
+//! report their size. This module estimates the size from the received frames, and charges it to a
+//! budget. Each read renews the charge, so idle connections are closed first.
 
+use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use super::closing_budget::{Charge, ConnectionShare};
+use super::closing_budget::{Charge, ClosingBudget, ConnectionShare};
+use super::frame_meter::FrameMeter;
 use super::response_body::Payer;
+use super::{CallerIdentity, ConnectionInfo};
 
-/// The memory in bytes that one received byte can keep, as a part of a tiny frame or request.
-const BYTES_PER_RECEIVED_BYTE: usize = 50;
-/// The size in bytes at which the library's own limits end the growth.
+/// The size in bytes at which the library's own limits end the growth of one connection.
 const MAX_BYTES: usize = 8 << 20;
+/// Maximum memory, in bytes, of the connections that have only sent anonymous requests.
+const MAX_ANONYMOUS_BYTES: usize = 128 << 20;
+/// Maximum memory, in bytes, of the connections of one user.
+const MAX_USER_BYTES: usize = 256 << 20;
+
+/// The budgets for the memory of connections.
+pub struct ConnectionBudgets {
+    anonymous: Arc<ClosingBudget>,
+    /// The budgets by the names of the users. A budget ends with the user's last connection.
+    users: Mutex<HashMap<String, Weak<ClosingBudget>>>,
+}
 
 /// The charge of one connection.
 #[derive(Default)]
@@ -21,33 +33,59 @@ pub struct ConnectionMemory(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    received_bytes: usize,
+    meter: FrameMeter,
     is_authenticated: bool,
-    /// `Some` if the connection has sent requests, and all of them were anonymous.
+    /// `None` for a connection without a limit.
     share: Option<ConnectionShare>,
     charge: Option<Charge>,
 }
 
+impl Default for ConnectionBudgets {
+    fn default() -> ConnectionBudgets {
+        let anonymous = ClosingBudget::new(MAX_ANONYMOUS_BYTES);
+        ConnectionBudgets { anonymous, users: Mutex::default() }
+    }
+}
+
+impl ConnectionBudgets {
+    /// Counts a new connection as anonymous, because the library also keeps memory for requests
+    /// that it refuses itself.
+    pub fn admit(&self, connection: &ConnectionInfo) {
+        lock(&connection.memory.0).share = Some(self.anonymous.share(&connection.closing));
+    }
+
+    /// Charges a connection to the sender of its newest request. An anonymous request does not
+    /// change the budget of a connection that has sent valid credentials before.
+    pub(super) fn assign(&self, connection: &ConnectionInfo, sender: &CallerIdentity) {
+        let mut state = lock(&connection.memory.0);
+        let budget = match sender {
+            CallerIdentity::Unauthenticated(_) if state.is_authenticated => return,
+            CallerIdentity::Unauthenticated(_) => Some(self.anonymous.clone()),
+            CallerIdentity::User { name, .. } => Some(self.budget_of(name)),
+            CallerIdentity::Machine(_) | CallerIdentity::AuthDisabled => None,
+        };
+        state.is_authenticated = !matches!(sender, CallerIdentity::Unauthenticated(_));
+        state.share = budget.map(|budget| budget.share(&connection.closing));
+        state.renew_charge();
+    }
+
+    fn budget_of(&self, user: &str) -> Arc<ClosingBudget> {
+        let mut users = lock(&self.users);
+        users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let budget = ClosingBudget::new(MAX_USER_BYTES);
+            users.retain(|_, budget| budget.strong_count() > 0);
+            users.insert(user.to_owned(), Arc::downgrade(&budget));
+            budget
+        })
+    }
+}
+
 impl ConnectionMemory {
-    pub(super) fn add_received(&self, bytes: usize) {
-        let mut state = self.state();
-        state.received_bytes = state.received_bytes.saturating_add(bytes);
+    /// Counts the next bytes that the client has sent after the preface of the connection.
+    pub(super) fn add_received(&self, bytes: &[u8]) {
+        let mut state = lock(&self.0);
+        state.meter.read(bytes);
         state.renew_charge();
-    }
-
-    pub(super) fn add_anonymous_request(&self, share: ConnectionShare) {
-        let mut state = self.state();
-        state.share = (!state.is_authenticated).then_some(share);
-        state.renew_charge();
-    }
-
-    /// Ends the charge for the rest of the connection.
-    pub(super) fn add_authenticated_request(&self) {
-        *self.state() = State { is_authenticated: true, ..State::default() };
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -55,8 +93,8 @@ impl State {
     fn renew_charge(&mut self) {
         // The old charge must not count against the new one.
         self.charge = None;
-        let bytes = self.received_bytes.saturating_mul(BYTES_PER_RECEIVED_BYTE).min(MAX_BYTES);
-        self.charge = self.share.as_ref().map(|share| share.charge(bytes));
+        let bytes = self.meter.estimated_bytes().min(MAX_BYTES);
+        self.charge = self.share.as_ref().filter(|_| bytes > 0).map(|share| share.charge(bytes));
     }
 }
 
@@ -66,29 +104,68 @@ impl fmt::Debug for ConnectionMemory {
     }
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 #[cfg(test)]
 mod tests {
-    use tokio_util::sync::CancellationToken;
+    use tenon_fault::Fault;
 
     use super::*;
-    use crate::access::ClosingBudget;
+
+    /// A DATA frame with one byte.
+    const TINY_FRAME: [u8; 10] = [0, 0, 1, 0, 0, 0, 0, 0, 1, b'x'];
+
+    fn anonymous() -> CallerIdentity {
+        CallerIdentity::Unauthenticated(Fault::internal("no token"))
+    }
+
+    fn user(name: &str) -> CallerIdentity {
+        let (id, name) = (name.to_owned(), name.to_owned());
+        CallerIdentity::User { id, name, grants: Default::default(), is_emergency_admin: false }
+    }
+
+    /// Opens a connection that takes `MAX_BYTES`.
+    fn connect(budgets: &ConnectionBudgets, senders: &[CallerIdentity]) -> ConnectionInfo {
+        let connection = ConnectionInfo::new(([127, 0, 0, 1], 1).into());
+        budgets.admit(&connection);
+        senders.iter().for_each(|sender| budgets.assign(&connection, sender));
+        connection.memory.add_received(&TINY_FRAME.repeat(40_000));
+        connection
+    }
+
+    fn closed(connections: &[ConnectionInfo]) -> Vec<usize> {
+        (0..connections.len()).filter(|at| connections[*at].closing.is_cancelled()).collect()
+    }
 
     #[test]
     fn the_anonymous_connection_that_has_been_idle_longest_is_closed() {
-        let budget = ClosingBudget::new(2 * MAX_BYTES);
-        let connect = |is_authenticated| {
-            let (memory, closing) = (ConnectionMemory::default(), CancellationToken::new());
-            if is_authenticated {
-                memory.add_authenticated_request();
-            }
-            memory.add_anonymous_request(budget.share(&closing));
-            memory.add_received(1 << 20);
-            (memory, closing)
-        };
-        let (user, active, idle) = (connect(true), connect(false), connect(false));
-        active.0.add_received(1);
-        let new = connect(false);
-        let closed = [user, active, idle, new].map(|(_, closing)| closing.is_cancelled());
-        assert_eq!(closed, [false, false, true, false]);
+        let budgets = ConnectionBudgets::default();
+        let mut all = vec![connect(&budgets, &[user("ada"), anonymous()])];
+        all.extend((0..16).map(|_| connect(&budgets, &[])));
+        all[1].memory.add_received(&TINY_FRAME);
+        all.push(connect(&budgets, &[anonymous()]));
+        assert_eq!(closed(&all), [2]);
+    }
+
+    #[test]
+    fn many_large_webhooks_can_arrive_at_once() {
+        let budgets = ConnectionBudgets::default();
+        let frame = [&[0, 64, 0, 0, 0, 0, 0, 0, 1][..], &[b'x'; 16_384]].concat();
+        let all = [(); 100].map(|()| ConnectionInfo::new(([127, 0, 0, 1], 1).into()));
+        for connection in &all {
+            budgets.admit(connection);
+            connection.memory.add_received(&frame.repeat(64));
+        }
+        assert!(closed(&all).is_empty());
+    }
+
+    #[test]
+    fn the_connections_of_a_user_only_displace_each_other() {
+        let budgets = ConnectionBudgets::default();
+        let mut all = vec![connect(&budgets, &[user("ada")]), connect(&budgets, &[anonymous()])];
+        all.extend((0..34).map(|_| connect(&budgets, &[user("bob")])));
+        assert_eq!(closed(&all), [2, 3]);
     }
 }

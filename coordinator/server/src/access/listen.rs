@@ -55,7 +55,7 @@ pub struct ConnectionInfo {
     pub certificate: Option<Result<Arc<Certificate>, String>>,
     /// Closes the connection at once if it is cancelled.
     pub closing: CancellationToken,
-    /// Tracks the memory of an anonymous HTTP/2 connection.
+    /// Tracks the memory of an HTTP/2 connection.
     pub memory: Arc<ConnectionMemory>,
 }
 
@@ -268,7 +268,7 @@ impl AsyncRead for AcceptedConnection {
             ready!(
                 self.unless_closing(context, |stream, context| stream.poll_read(context, buffer))
             )?;
-            self.connection.memory.add_received(buffer.filled().len() - before);
+            self.connection.memory.add_received(&buffer.filled()[before..]);
             return Poll::Ready(Ok(()));
         }
         let count = self.first_bytes.len().min(buffer.remaining());

@@ -14,6 +14,7 @@ mod clients;
 mod closing_budget;
 mod connection_memory;
 mod failed_logins;
+mod frame_meter;
 pub mod http1;
 pub mod listen;
 mod methods;
@@ -47,6 +48,7 @@ pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
 pub use clients::{Account, Clients};
 pub use closing_budget::ClosingBudget;
+pub use connection_memory::ConnectionBudgets;
 pub use failed_logins::{FailedLogins, network_of};
 pub use listen::ConnectionInfo;
 pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
@@ -104,8 +106,8 @@ pub struct Authorization {
     pub clients: Arc<Clients>,
     /// The memory budget of the responses that no client pays for.
     pub unread: Arc<ClosingBudget>,
-    /// The memory budget of the HTTP/2 connections that have only sent anonymous requests.
-    pub anonymous_connections: Arc<ClosingBudget>,
+    /// The memory budgets of HTTP/2 connections.
+    pub connections: Arc<ConnectionBudgets>,
     /// The recent failed logins of each address.
     pub failed_logins: Arc<FailedLogins>,
     /// The reverse proxies whose requests name the real client.
@@ -150,7 +152,7 @@ pub async fn authorize(
         Err(RejectedCredential { name, fault }) => Caller::rejected(fault, &name, from),
     };
     if let Some(connection) = connection.as_ref().filter(|_| request.version() == Version::HTTP_2) {
-        authorization.charge_connection(connection, &caller);
+        authorization.connections.assign(connection, &caller.identity);
     }
     if let (Some(audit), CallerIdentity::User { id, .. }) = (&authorization.audit, &caller.identity)
     {
@@ -222,16 +224,6 @@ pub async fn authorize(
 }
 
 impl Authorization {
-    /// Charges the memory of an HTTP/2 connection until it sends valid credentials.
-    fn charge_connection(&self, connection: &ConnectionInfo, caller: &Caller) {
-        if let CallerIdentity::Unauthenticated(_) = caller.identity {
-            let share = self.anonymous_connections.share(&connection.closing);
-            connection.memory.add_anonymous_request(share);
-        } else {
-            connection.memory.add_authenticated_request();
-        }
-    }
-
     /// Executes a permitted request within the budget of its sender. `open_method` is the API method
     /// if the request needs no credentials.
     async fn serve(
