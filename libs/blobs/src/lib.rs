@@ -23,6 +23,7 @@ mod index;
 mod inventory;
 mod local;
 mod manifest;
+mod memory_budget;
 #[cfg(feature = "object-store")]
 mod object;
 mod options;

@@ -79,20 +79,6 @@ pub fn stat(at: impl AsFd, name: &[u8]) -> Result<Stat> {
     fs::statat(at, name, AtFlags::SYMLINK_NOFOLLOW)
 }
 
-/// Returns the names of all entries in a directory, sorted bytewise.
-pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
-    let mut names = Vec::new();
-    for entry in fs::Dir::read_from(dir)? {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if name != b"." && name != b".." {
-            names.push(name.to_vec());
-        }
-    }
-    names.sort_unstable();
-    Ok(names)
-}
-
 /// Returns the extended attributes of an open file or directory, skipping any that the current user
 /// cannot read.
 pub fn xattrs(file: impl AsFd) -> Result<Xattrs> {

@@ -67,7 +67,10 @@ fn pipes_and_large_files_are_not_read() {
     assert_eq!(volume.read("pipe", 100).unwrap_err().kind(), ErrorKind::InvalidInput);
     assert_eq!(volume.open_writable("pipe").unwrap_err().kind(), ErrorKind::InvalidInput);
     volume.create_new("endless", 0o644).unwrap().set_len(1 << 36).unwrap();
-    assert_eq!(volume.read("endless", 100).unwrap_err().kind(), ErrorKind::FileTooLarge);
+    // The second limit exceeds the memory, so the file must be refused before it is read.
+    for limit in [100, 1 << 35] {
+        assert_eq!(volume.read("endless", limit).unwrap_err().kind(), ErrorKind::FileTooLarge);
+    }
 }
 
 #[test]

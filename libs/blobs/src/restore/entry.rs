@@ -14,6 +14,7 @@ use super::selection::Selection;
 use super::shared::{RestoreContext, lock};
 use super::target::{DirectoryTarget, RestoredFile};
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
+use crate::memory_budget::MemoryBudget;
 use crate::{Error, Result, sys};
 
 /// Size in bytes of one job for a worker thread. A job covers part of a large file, or several
@@ -37,6 +38,7 @@ pub(super) struct EntryWriter<'a> {
     job_segments: usize,
     /// The paths of the restored files with several hard links.
     linked: Vec<Vec<u8>>,
+    memory: MemoryBudget,
     pub files: u64,
     pub directories: u64,
     pub skipped: u64,
@@ -68,7 +70,8 @@ impl<'a> EntryWriter<'a> {
         jobs: SyncSender<Vec<FilePart<'a>>>,
     ) -> Result<EntryWriter<'a>> {
         let fd = sys::open_dir(shared.top, b".").map_err(Error::io("open", shared.root))?;
-        let mut present = sys::names(&fd).map_err(Error::io("list", shared.root))?;
+        let memory = MemoryBudget::default();
+        let mut present = memory.list(&fd, |error| Error::io("list", shared.root)(error))?;
         present.retain(|name| name != super::MARKER.as_bytes());
         present.reverse();
         let directory =
@@ -82,6 +85,7 @@ impl<'a> EntryWriter<'a> {
             job_bytes: 0,
             job_segments: 0,
             linked: Vec::new(),
+            memory,
             files: 0,
             directories: 1,
             skipped: 0,
@@ -168,7 +172,7 @@ impl<'a> EntryWriter<'a> {
             .map_err(|error| failed(&parent, name, "open", error))?;
         let mut names = Vec::new();
         if is_there {
-            names = sys::names(&fd).map_err(|error| failed(&parent, name, "list", error))?;
+            names = self.memory.list(&fd, |error| failed(&parent, name, "list", error))?;
             names.reverse();
         }
         let path = crate::save::join_path(&parent.path, name);

@@ -11,12 +11,12 @@ use rustix::fs::FileType;
 use rustix::io::Errno;
 
 use super::chunking;
-use super::metadata_budget::MetadataBudget;
 use super::plan::ReadJob;
 use super::upload::ChunkBatch;
 use super::walk::{self, Item, ItemKind};
 use crate::chunk::looks_like_root;
 use crate::manifest::{Part, Segment, Xattrs};
+use crate::memory_budget::MemoryBudget;
 use crate::{ChunkId, Error, Options, Result, sys};
 
 /// The result of reading a file or a part of it.
@@ -43,7 +43,7 @@ pub(crate) struct Reader<'a> {
     top: &'a OwnedFd,
     batch: ChunkBatch<'a>,
     options: &'a Options,
-    metadata: &'a MetadataBudget,
+    memory: &'a MemoryBudget,
     /// The cached directory handle of the previous file. The next file is usually in the same
     /// directory.
     dir: Option<(Arc<[u8]>, OwnedFd)>,
@@ -58,9 +58,9 @@ impl<'a> Reader<'a> {
         top: &'a OwnedFd,
         batch: ChunkBatch<'a>,
         options: &'a Options,
-        metadata: &'a MetadataBudget,
+        memory: &'a MemoryBudget,
     ) -> Reader<'a> {
-        Reader { items, root, top, batch, options, metadata, dir: None, read: Vec::new(), bytes: 0 }
+        Reader { items, root, top, batch, options, memory, dir: None, read: Vec::new(), bytes: 0 }
     }
 
     /// Reads the files, or the part of a file, that a job contains.
@@ -189,7 +189,7 @@ impl<'a> Reader<'a> {
         }
         let xattrs =
             sys::xattrs(&file).map_err(Error::io("read the extended attributes", &path()))?;
-        self.metadata.charge_attributes(&xattrs)?;
+        self.memory.charge_attributes(&xattrs)?;
         let content = wanted.shared.as_ref().map_or(&file, |shared| &shared.file);
         let done = read(self, content).map_err(Error::io("read", &path()))?;
         let after = look(&file)?;

@@ -5,14 +5,12 @@
 //! next save reads the file again. Files that are removed during the save are left out.
 //!
 //! Several threads read parts of files, calculate hashes, and compress and store chunks. The memory
-//! for this is limited. The list of all entries, with their metadata and chunk IDs, needs about 300
-//! bytes of memory for each file.
+//! for this and for the list of entries is limited.
 
 pub(crate) mod chunking;
 mod content;
 mod description;
 mod limit;
-mod metadata_budget;
 mod plan;
 mod share;
 mod upload;
@@ -26,10 +24,10 @@ use bytes::Bytes;
 
 use crate::index::IndexEntry;
 use crate::manifest::{ManifestWriter, Meta, Record, Segment};
+use crate::memory_budget::MemoryBudget;
 use crate::{ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
 use content::{ReadPart, ReadResult, Reader};
 pub use description::Description;
-use metadata_budget::MetadataBudget;
 use plan::ReadJob;
 use upload::{ChunkBatch, Upload};
 pub(crate) use walk::join_path;
@@ -93,18 +91,18 @@ pub fn save(
 ) -> Result<SaveResult> {
     let begun = sys::file_clock();
     let top = sys::open_top(dir, options.refuses_links).map_err(Error::io("open", dir))?;
-    let metadata = MetadataBudget::default();
+    let memory = MemoryBudget::default();
     let DirectoryWalk { mut items, mut skipped, mut unreadable, mut changed, ignored, .. } =
-        DirectoryWalk::of(dir, &top, options, &metadata)?;
+        DirectoryWalk::of(dir, &top, options, &memory)?;
     let upload = Upload::new(store, options);
     if let Some(previous) = previous {
-        plan::reuse_unchanged(&mut items, previous, &upload)?;
+        plan::reuse_unchanged(&mut items, previous, &upload, &memory)?;
     }
     let too_large = limit::leave_out(&mut items, options);
     count_files(&items, options);
     let jobs = plan::plan(&mut items, &top);
     share::share_files(&mut items, &top, store)?;
-    let (read, read_bytes) = read_all(&items, dir, &top, &jobs, &upload, options, &metadata)?;
+    let (read, read_bytes) = read_all(&items, dir, &top, &jobs, &upload, options, &memory)?;
     drop(jobs);
     let before = unreadable.len();
     combine_parts(&mut items, read, &mut unreadable, &mut changed);
@@ -155,11 +153,11 @@ fn read_all(
     jobs: &[ReadJob],
     upload: &Upload<'_>,
     options: &Options,
-    metadata: &MetadataBudget,
+    memory: &MemoryBudget,
 ) -> Result<(Vec<ReadPart>, u64)> {
     let next = AtomicUsize::new(0);
     let work = || {
-        let mut reader = Reader::new(items, dir, top, ChunkBatch::new(upload), options, metadata);
+        let mut reader = Reader::new(items, dir, top, ChunkBatch::new(upload), options, memory);
         while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let done = options.check().and_then(|()| reader.run_job(job));
             if let Err(error) = done {

@@ -13,6 +13,7 @@ use super::chunking::{
 use super::walk::{File, Item, ItemKind};
 use crate::index::IndexEntry;
 use crate::manifest::Segment;
+use crate::memory_budget::MemoryBudget;
 use crate::{ChunkId, Result, SnapshotIndex, sys};
 
 use super::upload::Upload;
@@ -73,6 +74,7 @@ pub(crate) fn reuse_unchanged(
     items: &mut [Item],
     previous: &SnapshotIndex,
     upload: &Upload<'_>,
+    memory: &MemoryBudget,
 ) -> Result<()> {
     let known: Vec<Option<&IndexEntry>> = items
         .iter()
@@ -104,6 +106,7 @@ pub(crate) fn reuse_unchanged(
                     .filter_map(Segment::chunk)
                     .all(|id| !lacking.contains(&id) && !is_worn(id)) =>
             {
+                memory.charge_attributes(&known.xattrs)?;
                 file.content.clone_from(&known.content);
                 item.meta.xattrs.clone_from(&known.xattrs);
                 file.uncertain = false;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use rustix::fs::{FileType, Stat, readlinkat};
 use rustix::io::Errno;
 
-use super::metadata_budget::MetadataBudget;
 use crate::glob::SearchCost;
 use crate::index::FileState;
 use crate::manifest::{Meta, Segment, SnapshotBudget};
+use crate::memory_budget::MemoryBudget;
 use crate::options::MAX_DEPTH;
 use crate::{Error, FoundEntry, Options, Result, SharedFile, restore, sys};
 
@@ -87,7 +87,7 @@ pub(crate) struct DirectoryWalk<'a> {
     pub ignored: u64,
     root: &'a Path,
     options: &'a Options,
-    metadata: &'a MetadataBudget,
+    memory: &'a MemoryBudget,
     /// Maps the device and inode of each file with multiple hard links to its index in the item
     /// list.
     linked: HashMap<(u64, u64), usize>,
@@ -103,7 +103,7 @@ impl<'a> DirectoryWalk<'a> {
         root: &'a Path,
         dir: &OwnedFd,
         options: &'a Options,
-        metadata: &'a MetadataBudget,
+        memory: &'a MemoryBudget,
     ) -> Result<DirectoryWalk<'a>> {
         let mut walk = DirectoryWalk {
             items: Vec::new(),
@@ -113,7 +113,7 @@ impl<'a> DirectoryWalk<'a> {
             ignored: 0,
             root,
             options,
-            metadata,
+            memory,
             linked: HashMap::new(),
             budget: SnapshotBudget::default(),
             search: SearchCost::default(),
@@ -155,8 +155,8 @@ impl<'a> DirectoryWalk<'a> {
         let mut meta = sys::meta(stat);
         meta.xattrs = sys::xattrs(&dir)
             .map_err(|error| Error::io("read the extended attributes", &here())(error))?;
-        self.metadata.charge_attributes(&meta.xattrs)?;
-        let names = sys::names(&dir).map_err(|error| Error::io("list", &here())(error))?;
+        self.memory.charge_attributes(&meta.xattrs)?;
+        let names = self.memory.list(&dir, |error| Error::io("list", &here())(error))?;
         self.items.push(Item { name, meta, what: ItemKind::Directory });
         Ok(OpenDirectory { dir, path: path.into(), depth, names: names.into_iter() })
     }
@@ -259,7 +259,7 @@ impl<'a> DirectoryWalk<'a> {
             },
             FileType::Symlink => match readlinkat(dir, &name[..], Vec::new()) {
                 Ok(target) => {
-                    self.metadata.charge(target.as_bytes().len())?;
+                    self.memory.charge_link_target(target.as_bytes())?;
                     ItemKind::Symlink(target.as_bytes().to_vec())
                 }
                 Err(Errno::NOENT | Errno::INVAL) => {
@@ -284,5 +284,49 @@ impl<'a> DirectoryWalk<'a> {
         };
         self.items.push(Item { name, meta: sys::meta(stat), what });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Ignore;
+
+    #[test]
+    fn names_link_targets_and_attributes_are_charged_while_they_are_read() {
+        let (text, flags) = ("x".repeat(200), rustix::fs::XattrFlags::empty());
+        let fill: [&dyn Fn(&Path); 3] = [
+            &|dir| std::fs::write(dir.join(&text), "").unwrap(),
+            &|dir| std::os::unix::fs::symlink(&text, dir.join("link")).unwrap(),
+            &|dir| rustix::fs::setxattr(dir, "user.note", text.as_bytes(), flags).unwrap(),
+        ];
+        for fill in fill {
+            let dir = tempfile::tempdir().unwrap();
+            fill(dir.path());
+            let (top, options) = (sys::open_top(dir.path(), false).unwrap(), Options::default());
+            assert!(sys::xattrs(&top).unwrap().iter().all(|(_, value)| value.capacity() <= 200));
+            let memory = MemoryBudget::with_room(1_700);
+            assert!(DirectoryWalk::of(dir.path(), &top, &options, &memory).is_ok());
+            let second = DirectoryWalk::of(dir.path(), &top, &options, &memory);
+            assert!(matches!(second, Err(Error::TooLarge { .. })));
+        }
+    }
+
+    #[test]
+    fn the_comparisons_with_ignore_patterns_are_limited() {
+        let dir = tempfile::tempdir().unwrap();
+        let top = sys::open_top(dir.path(), false).unwrap();
+        std::fs::write(dir.path().join("a.txt"), "").unwrap();
+        let options = Options { ignore: Ignore::parse(b"*.log").unwrap(), ..Options::default() };
+        let memory = MemoryBudget::default();
+        let mut walk = DirectoryWalk::of(dir.path(), &top, &options, &memory).unwrap();
+        walk.search = SearchCost::default();
+        walk.search.add(SearchCost::MAX);
+        let (path, names) = (Arc::default(), Vec::new().into_iter());
+        let visited =
+            walk.visit(&OpenDirectory { dir: top, path, depth: 0, names }, b"a.txt".into());
+        assert!(
+            matches!(visited, Err(Error::TooLarge { limit }) if limit.contains(".tenonignore"))
+        );
     }
 }
