@@ -32,6 +32,14 @@ const MISSING_ARTIFACT: &str = "ArtifactNotSaved";
 /// The disk space in bytes that the artifacts of a local run leave free for its events.
 pub const MIN_FREE_BYTES: u64 = 100_000_000;
 
+/// The work that the artifacts of an attempt have taken so far. They share its limits.
+#[derive(Clone, Copy, Default)]
+struct Work {
+    search: SearchCost,
+    /// The number of bytes that were read from coverage reports.
+    report_bytes: u64,
+}
+
 /// Saves and reports the artifacts of an attempt whose steps have ended. Fails if the steps have
 /// succeeded, but a required artifact was not saved. Returns the reported artifacts.
 pub async fn save_artifacts(
@@ -45,10 +53,10 @@ pub async fn save_artifacts(
         (it.on_success && !has_failed) || (it.on_failure && may_have_failed)
     };
     let (mut artifacts, mut result) = (Vec::new(), Ok(()));
-    let (start_ms, mut cost) = (now_ms(), SearchCost::default());
+    let (start_ms, mut work) = (now_ms(), Work::default());
     for request in plan.artifacts.iter().filter(is_due) {
         attempt.sink.progress(&format!("saving artifact {}", request.name), 0, 0);
-        let mut artifact = match save_artifact(attempt, plan, request, &mut cost).await {
+        let mut artifact = match save_artifact(attempt, plan, request, &mut work).await {
             Ok(Some(artifact)) => artifact,
             Ok(None) if request.ignore_missing => continue,
             Ok(None) => unsaved(plan, &format!("no file matches {}", request.paths.join(", "))),
@@ -92,17 +100,22 @@ async fn save_artifact(
     attempt: &Attempt<'_>,
     plan: &PodPlan,
     request: &ArtifactRequest,
-    cost: &mut SearchCost,
+    work: &mut Work,
 ) -> Result<Option<SavedArtifact>, String> {
     if !request.problem.is_empty() {
         return Err(request.problem.clone());
     }
     let (mounts, wanted) = (WritableMounts::from_plan(plan, &attempt.dir), request.clone());
-    let (mut links, mut total) = (SkippedLinks::default(), *cost);
-    let select = move || (select_files(&wanted, &mounts, &mut links, &mut total), links, total);
+    let (mut links, mut total) = (SkippedLinks::default(), *work);
+    let select = move || {
+        let selected = select_files(&wanted, &mounts, &mut links, &mut total.search);
+        let files = selected.as_ref().ok().and_then(Option::as_ref);
+        let coverage = files.and_then(|it| reports::measure_coverage(it, &mut total.report_bytes));
+        (selected, coverage, links, total)
+    };
     let searched = tokio::task::spawn_blocking(select).await;
-    let (selected, links, total) = searched.map_err(|error| error.to_string())?;
-    *cost = total;
+    let (selected, coverage, links, total) = searched.map_err(|error| error.to_string())?;
+    *work = total;
     let selected = selected?;
     if let Some(links) = links.describe() {
         let warning = format!("warning: artifact {}: {}", request.name, mask(plan, &links));
@@ -121,8 +134,10 @@ async fn save_artifact(
     let upload = move |options: &Options| upload(&selected, &*store, options);
     let saved = retry(&attempt.cancel.unwanted, &attempt.cancel.lease, upload).await;
     let saved = saved.map_err(|error| format!("{error} [{}]", error.code()))?;
+    let (covered_lines, coverable_lines) = coverage.unwrap_or_default();
     // A task that shares the workspace may have enlarged the files in the meantime.
-    Ok(Some(SavedArtifact { bytes: saved.bytes.max(bytes), ..saved }))
+    let bytes = saved.bytes.max(bytes);
+    Ok(Some(SavedArtifact { bytes, covered_lines, coverable_lines, ..saved }))
 }
 
 /// Returns the chunk store of the cluster, or a store in the directory of a local run.
@@ -140,7 +155,7 @@ pub fn open_store(
     }
 }
 
-/// Writes the selected files to the store as a snapshot, and looks for reports among them.
+/// Writes the selected files to the store as a snapshot, and looks for an HTML report among them.
 fn upload(
     selected: &SelectedFiles,
     store: &dyn ChunkStore,
@@ -154,14 +169,11 @@ fn upload(
     });
     let options = Options { filter, shared: true, unfinished: true, ..options.clone() };
     let saved = tenon_blobs::save(&descriptor_path(&selected.root), store, None, &options)?;
-    let (covered_lines, coverable_lines) = reports::measure_coverage(selected).unwrap_or_default();
     Ok(SavedArtifact {
         snapshot: saved.id.to_string(),
         bytes: saved.bytes,
         files: saved.files,
         page: reports::find_page(selected).unwrap_or_default(),
-        covered_lines,
-        coverable_lines,
         ..SavedArtifact::default()
     })
 }

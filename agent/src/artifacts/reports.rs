@@ -14,8 +14,8 @@ use super::select::SelectedFiles;
 const MAX_CANDIDATES: usize = 1_000;
 /// The maximum size of a coverage report in bytes. Larger reports are ignored.
 const MAX_REPORT_BYTES: u64 = 64 << 20;
-/// The number of bytes that are read from an artifact for each format. If its reports are larger, it
-/// gets no coverage.
+/// The maximum number of bytes that are read from all artifacts of an attempt. An artifact that
+/// would exceed it gets no coverage.
 const MAX_TOTAL_BYTES: u64 = 256 << 20;
 /// The maximum number of source files in an LCOV report. Reports with more are ignored.
 const MAX_SOURCES: u32 = 200_000;
@@ -31,26 +31,31 @@ pub fn find_page(selected: &SelectedFiles) -> Option<String> {
 /// Returns the numbers of executed and of executable lines in the coverage reports of an artifact.
 ///
 /// Reports of the same format are added up. Tools often write the same data in both formats, so LCOV
-/// reports are only used if there is no Cobertura report.
-pub fn measure_coverage(selected: &SelectedFiles) -> Option<(u64, u64)> {
-    sum_reports(selected, &["xml"], parse_cobertura)
-        .or_else(|| sum_reports(selected, &["info", "lcov"], parse_lcov))
+/// reports are only used if there is no Cobertura report. All artifacts of an attempt share
+/// `read_bytes`.
+pub fn measure_coverage(selected: &SelectedFiles, read_bytes: &mut u64) -> Option<(u64, u64)> {
+    sum_reports(selected, &["xml"], parse_cobertura, read_bytes)
+        .or_else(|| sum_reports(selected, &["info", "lcov"], parse_lcov, read_bytes))
 }
 
 fn sum_reports(
     selected: &SelectedFiles,
     extensions: &[&str],
     parse: fn(&mut dyn BufRead) -> Option<(u64, u64)>,
+    read_bytes: &mut u64,
 ) -> Option<(u64, u64)> {
     let files = selected.files.iter();
     let files =
         files.filter(|(path, size)| has_extension(path, extensions) && **size <= MAX_REPORT_BYTES);
-    let (mut reports, mut room) = (Vec::new(), MAX_TOTAL_BYTES);
-    for (path, _) in files.take(MAX_CANDIDATES) {
+    let mut reports = Vec::new();
+    for (path, size) in files.take(MAX_CANDIDATES) {
+        if *read_bytes + size > MAX_TOTAL_BYTES {
+            return None;
+        }
         let Ok(file) = selected.root.open_file(path) else { continue };
         let mut file = file.take(MAX_REPORT_BYTES);
         reports.extend(parse(&mut BufReader::new(&mut file)));
-        room = room.checked_sub(MAX_REPORT_BYTES - file.limit())?;
+        *read_bytes += MAX_REPORT_BYTES - file.limit();
     }
     let valid = reports.into_iter().filter(|(covered, total)| *total > 0 && covered <= total);
     valid.reduce(|sum, next| (sum.0.saturating_add(next.0), sum.1.saturating_add(next.1)))
@@ -122,6 +127,17 @@ mod tests {
                       SF:a.c\nDA:1,2\nend_of_record\n";
         assert_eq!(parse_lcov(&mut report.as_bytes()), Some((2, 3)));
         assert_eq!(parse_lcov(&mut "SF:a.c\nDA:x".as_bytes()), None);
+    }
+
+    #[test]
+    fn the_artifacts_of_an_attempt_share_the_limit_for_reports() {
+        let (dir, report) = (tempfile::tempdir().unwrap(), "SF:a.c\nDA:1,1\n");
+        std::fs::write(dir.path().join("lcov.info"), report).unwrap();
+        let root = tenon_confined::ConfinedDir::open(dir.path()).unwrap();
+        let files = [("lcov.info".into(), report.len() as u64)].into();
+        let (selected, mut read_bytes) = (SelectedFiles { root, files }, MAX_TOTAL_BYTES - 20);
+        assert_eq!(measure_coverage(&selected, &mut read_bytes), Some((1, 1)));
+        assert_eq!(measure_coverage(&selected, &mut read_bytes), None);
     }
 
     #[test]

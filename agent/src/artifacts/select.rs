@@ -25,6 +25,10 @@ const MAX_PATH_BYTES: usize = 64 << 20;
 const MAX_COPIED_BYTES: usize = 1 << 20;
 /// The [`SearchCost`] of reading the metadata of a file, besides the length of its path.
 const ENTRY_COST: u64 = 100;
+/// The [`SearchCost`] of parsing one byte of a pattern.
+const PARSING_COST: u64 = 10;
+/// The [`SearchCost`] of copying a file, for each component of its path.
+const COPY_COST: u64 = 4 * ENTRY_COST;
 
 /// The number of symbolic links that a message lists by name.
 const MAX_LISTED_LINKS: usize = 3;
@@ -81,6 +85,7 @@ pub fn select_files(
 ) -> Result<Option<SelectedFiles>, String> {
     let mut is_in_a_mount = false;
     for base in &mounts.bases {
+        cost.add(request.paths.iter().map(|path| PARSING_COST * path.len() as u64).sum());
         cost.check().map_err(|error| error.to_string())?;
         let patterns = Patterns::new(request, base).map_err(|error| error.to_string())?;
         let Patterns { included, excluded, ancestors, .. } = &patterns;
@@ -147,8 +152,13 @@ fn search(
     // A snapshot has one root. An artifact that is too large is not saved, so it needs no copy.
     let fits = files.values().fold(0, |sum: u64, size| sum.saturating_add(*size)) <= max_bytes;
     let paths: Vec<&Path> = files.keys().filter(|_| fits).map(PathBuf::as_path).collect();
-    let gathered = merged.gather(&paths).map_err(|why| format!("cannot copy its files: {why}"))?;
-    let root = gathered.unwrap_or(root);
+    let root = if merged.has_cached_files(&paths) {
+        cost.add(paths.iter().map(|path| COPY_COST * path.iter().count() as u64).sum());
+        cost.check().map_err(|error| error.to_string())?;
+        merged.gather(&paths).map_err(|why| format!("cannot copy its files: {why}"))?
+    } else {
+        root
+    };
     Ok((!files.is_empty()).then_some(SelectedFiles { root, files }))
 }
 

@@ -43,12 +43,13 @@ impl<'a> MergedDir<'a> {
         }
     }
 
-    /// Copies files into one new directory of the attempt. Returns `None` without copying anything
-    /// if none of them is in a cache.
-    pub fn gather(&self, files: &[&Path]) -> io::Result<Option<ConfinedDir>> {
-        if files.iter().all(|path| self.find_cache(path).is_none()) {
-            return Ok(None);
-        }
+    /// Returns whether one of the files is in a cache.
+    pub fn has_cached_files(&self, files: &[&Path]) -> bool {
+        files.iter().any(|path| self.find_cache(path).is_some())
+    }
+
+    /// Copies files into one new directory of the attempt.
+    pub fn gather(&self, files: &[&Path]) -> io::Result<ConfinedDir> {
         // These files must not be in the directory of the caches, where a step could make them look
         // like a cache with its state file.
         let destination = self.attempt_dir.join(format!("gathered-{}", unique_number()));
@@ -62,6 +63,6 @@ impl<'a> MergedDir<'a> {
             io::copy(&mut io::Read::take(file, found.len()), &mut copy)?;
             copy.set_modified(found.modified()?)?;
         }
-        Ok(Some(destination))
+        Ok(destination)
     }
 }

@@ -163,6 +163,8 @@ struct Scan<'a> {
     /// A known file is not read if its status has last changed before this time.
     known_until_ns: i64,
     found: Vec<Source>,
+    /// The number of entries that are listed, but not visited yet.
+    waiting: usize,
     path_bytes: usize,
     read_bytes: u64,
 }
@@ -177,6 +179,7 @@ impl<'a> Scan<'a> {
             only_known: false,
             known_until_ns: i64::MIN,
             found,
+            waiting: 0,
             path_bytes: 0,
             read_bytes: 0,
         }
@@ -197,10 +200,17 @@ impl<'a> Scan<'a> {
         path: PathBuf,
         metadata: &Metadata,
     ) -> Option<()> {
-        let mut entries: Vec<_> = directory.entries().into_iter().flatten().collect();
+        let room = MAX_SOURCES - self.waiting;
+        let mut entries: Vec<_> =
+            directory.entries().into_iter().flatten().take(room + 1).collect();
+        if entries.len() > room {
+            return None;
+        }
+        self.waiting += entries.len();
         entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         let mut names = Vec::new();
         for (name, found) in entries {
+            self.waiting -= 1;
             let inner = path.join(&name);
             // No build depends on the times of Git's objects.
             if self.workspace.hidden.contains(&inner) || inner.ends_with(".git/objects") {

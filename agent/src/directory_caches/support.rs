@@ -71,9 +71,9 @@ impl StepUser {
         let mut parents = BTreeSet::new();
         for target in paths.iter().filter(|_| self.uid != 0).map(|it| resolve(it, &home, base)) {
             if step.binds.iter().all(|bind| !is_below(&target, &bind.target)) {
-                // Linux cannot create longer paths, and their copies would grow quadratically.
-                let ends = target.match_indices('/').skip(1).take_while(|(end, _)| *end < 4096);
-                parents.extend(ends.map(|(end, _)| target[..end].to_owned()));
+                // Without limits, the copies for a deep path would grow quadratically.
+                let ends = target.match_indices('/').skip(1).take_while(|(end, _)| *end < 1024);
+                parents.extend(ends.take(32).map(|(end, _)| target[..end].to_owned()));
             }
         }
         parents

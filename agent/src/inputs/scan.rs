@@ -14,7 +14,7 @@ use super::patterns::{Decision, Selection};
 
 /// The maximum number of nested directories.
 const MAX_DEPTH: usize = 128;
-/// The maximum number of names in one directory, including those that are not inputs.
+/// The maximum number of unvisited names in a directory and its parents, including those that are not inputs.
 const MAX_NAMES: usize = 2_000_000;
 /// The maximum total length of the paths and link targets in one scan, in bytes.
 const MAX_PATH_BYTES: usize = 64 << 20;
@@ -46,6 +46,8 @@ pub struct Scan<'a> {
     entries: Vec<Entry>,
     bytes: u64,
     path_bytes: usize,
+    /// The number of names that are listed, but not visited yet.
+    waiting: usize,
 }
 
 impl<'a> Scan<'a> {
@@ -69,6 +71,7 @@ impl<'a> Scan<'a> {
             entries: Vec::new(),
             bytes: 0,
             path_bytes: 0,
+            waiting: 0,
         }
     }
 
@@ -84,7 +87,8 @@ impl<'a> Scan<'a> {
 
     fn visit(&mut self, dir: &Node, path: &Path, parent: Decision, depth: usize) -> io::Result<()> {
         check_cancelled(self.cancel)?;
-        let names = match dir.names(MAX_NAMES) {
+        let room = MAX_NAMES - self.waiting;
+        let names = match dir.names(room) {
             Err(error) if error.kind() == ErrorKind::PermissionDenied && self.skips_closed => {
                 return Ok(());
             }
@@ -93,11 +97,13 @@ impl<'a> Scan<'a> {
             names => names.map_err(at(path))?,
         };
         // The limit also counts `.` and `..`.
-        if depth > MAX_DEPTH || names.len() + 2 >= MAX_NAMES {
+        if depth > MAX_DEPTH || names.len() + 2 >= room {
             let problem = format!("has over {MAX_DEPTH} parents or {MAX_NAMES} entries");
             return Err(io::Error::other(format!("the directory {} {problem}", path.display())));
         }
+        self.waiting += names.len();
         for name in names {
+            self.waiting -= 1;
             let path = path.join(&name);
             let (mut decision, mut is_included) = (parent, true);
             if let Some(selection) = self.selection {

@@ -11,6 +11,7 @@ use tenon_tekton::pod::Pod;
 
 use super::container::{PlanContext, sidecar_plan, step_plan};
 use super::container_names::check_container_names;
+use super::size::{charge_copies, check_size};
 use super::volume_errors::safe_name;
 use super::{
     Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, TEST_REPORTS_ANNOTATION,
@@ -103,6 +104,7 @@ pub fn build(
     task: &TaskInvocation,
     pod: &Pod,
 ) -> Result<PodPlan, BuildError> {
+    check_size(pod)?;
     machine.policy.check(pod)?;
     check_container_names(pod)?;
     if pod.breakpoints.is_some() && machine.visible_files == VisibleFiles::Copies {
@@ -173,16 +175,18 @@ pub fn build(
         remembering: task.remembering.clone().map(|it| it.images.into_iter().collect()),
         ..PodPlan::default()
     };
+    let copies = Budget::new();
     for (index, step) in pod.steps.iter().enumerate() {
-        let planned = step_plan(&context, index, step);
-        plan.steps
-            .push(planned.map_err(|error| add_step_context(error, "step", &step.name, &attempt))?);
+        let planned = step_plan(&context, index, step)
+            .map_err(|error| add_step_context(error, "step", &step.name, &attempt))?;
+        charge_copies(&copies, &planned)?;
+        plan.steps.push(planned);
     }
     for (index, sidecar) in pod.sidecars.iter().enumerate() {
-        let planned = sidecar_plan(&context, index, sidecar);
-        plan.sidecars.push(
-            planned.map_err(|error| add_step_context(error, "sidecar", &sidecar.name, &attempt))?,
-        );
+        let planned = sidecar_plan(&context, index, sidecar)
+            .map_err(|error| add_step_context(error, "sidecar", &sidecar.name, &attempt))?;
+        charge_copies(&copies, &planned)?;
+        plan.sidecars.push(planned);
     }
     context.budget.check().map_err(PodRefusal::from)?;
     machine.policy.isolate(pod, &mut plan, machine.user_isolation)?;

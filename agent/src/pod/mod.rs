@@ -23,6 +23,7 @@ pub(crate) mod paths;
 mod plan;
 mod quantity;
 mod scripts;
+mod size;
 mod token_files;
 pub(crate) mod users;
 mod volume_errors;

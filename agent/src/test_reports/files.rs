@@ -15,6 +15,8 @@ const MAX_ENTRIES: usize = 20_000;
 const BYTES_PER_ENTRY: usize = 64;
 /// The maximum number of test reports that are read after a task.
 const MAX_REPORTS: usize = 1_000;
+/// The maximum number of warnings about patterns without a match.
+const MAX_UNMATCHED: usize = 100;
 /// The maximum size of a single test report, in bytes.
 const MAX_REPORT_BYTES: u64 = 32 << 20;
 /// The maximum depth of subdirectories in which test reports are searched.
@@ -71,7 +73,7 @@ pub fn find(
                 break;
             }
         }
-        if found.len() == before {
+        if found.len() == before && warnings.len() < MAX_UNMATCHED {
             warnings.push(format!("no test report matches {pattern}"));
         }
     }
@@ -219,6 +221,7 @@ mod tests {
         assert_eq!(names("**/*.*").0.len(), 3);
         assert_eq!(names("away.xml"), (vec![("/workspace/source/away.xml".to_owned(), false)], 0));
         assert_eq!(names("../outside.xml /etc/* nothing.xml"), (Vec::new(), 3));
+        assert_eq!(names(&"nothing.xml ".repeat(1_000)), (Vec::new(), MAX_UNMATCHED));
     }
 
     #[test]

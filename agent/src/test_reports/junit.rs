@@ -220,6 +220,15 @@ at line 7</error><system-out>noise</system-out></testcase>
     }
 
     #[test]
+    fn attributes_are_not_compared_with_each_other() {
+        // A check for repeated names would take hours here.
+        let others: String = (0..1_000_000).map(|number| format!("a{number}='' ")).collect();
+        let report =
+            format!("<testsuite><testcase {others} name='a'><error/></testcase></testsuite>");
+        assert_eq!(parse(&report).unwrap().failures[0].name, "a");
+    }
+
+    #[test]
     fn the_message_and_the_text_of_a_failure_are_combined() {
         let message = |failure: &str| {
             let report = format!("<testsuite><testcase name='a'>{failure}</testcase></testsuite>");

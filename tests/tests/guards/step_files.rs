@@ -336,6 +336,37 @@ fn the_name_of_a_sidecar_cannot_select_a_directory() {
 }
 
 #[test]
+fn the_containers_of_a_task_and_their_copies_of_lists_are_limited() {
+    let tenon = Tenon::host();
+    let run = |count: usize, groups: Vec<u32>| {
+        let steps = vec![json!({"image": "busybox", "command": ["true"]}); count];
+        let template = json!({"securityContext": {"supplementalGroups": groups}});
+        let spec = json!({"podTemplate": template, "taskSpec": {"steps": steps}});
+        tenon.run(&task_run(&spec), &["-o", "json"]).expect(5).stdout
+    };
+    assert!(run(257, vec![]).contains("257 steps and sidecars, but the limit is 256"));
+    assert!(run(256, (1..20_000).collect()).contains("exceed the limit of 64 MiB"));
+}
+
+#[test]
+fn the_mounts_of_a_task_are_limited() {
+    let tenon = Tenon::host();
+    for (steps, mounts, length, expected) in [
+        (1, 257, 1, "257 mounts in one container"),
+        (20, 250, 1, "5000 mounts in all containers"),
+        (1, 200, 199, "40000 bytes of mount paths"),
+    ] {
+        let mount = |at| json!({"name": "data", "mountPath": format!("/{at:0length$}")});
+        let mounts: Vec<Value> = (0..mounts).map(mount).collect();
+        let step = json!({"image": "busybox", "command": ["true"], "volumeMounts": mounts});
+        let volumes = [json!({"name": "data", "emptyDir": {}})];
+        let spec = json!({"taskSpec": {"volumes": volumes, "steps": vec![step; steps]}});
+        let output = tenon.run(&task_run(&spec), &["-o", "json"]).expect(5);
+        assert!(output.stdout.contains(expected), "{output:?}");
+    }
+}
+
+#[test]
 fn a_task_cannot_use_the_files_that_a_shell_has_saved_as_its_image() {
     let tenon = Tenon::docker();
     let steps = [step("echo secret-marker > /netrc; exit 1", &[])];
