@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use super::closing_budget::{Charge, ClosingBudget, ConnectionShare};
 use super::frame_meter::FrameMeter;
 use super::response_body::Payer;
-use super::{CallerIdentity, ConnectionInfo};
+use super::{Caller, CallerIdentity, ConnectionInfo};
 
 /// The size in bytes at which the library's own limits end the growth of one connection.
 const MAX_BYTES: usize = 8 << 20;
@@ -56,15 +56,15 @@ impl ConnectionBudgets {
 
     /// Charges a connection to the sender of its newest request. An anonymous request does not
     /// change the budget of a connection that has sent valid credentials before.
-    pub(super) fn assign(&self, connection: &ConnectionInfo, sender: &CallerIdentity) {
+    pub(super) fn assign(&self, connection: &ConnectionInfo, sender: &Caller) {
         let mut state = lock(&connection.memory.0);
-        let budget = match sender {
+        let budget = match sender.identity {
             CallerIdentity::Unauthenticated(_) if state.is_authenticated => return,
             CallerIdentity::Unauthenticated(_) => Some(self.anonymous.clone()),
-            CallerIdentity::User { name, .. } => Some(self.budget_of(name)),
+            CallerIdentity::User { .. } => Some(self.budget_of(&sender.name_and_roles().0)),
             CallerIdentity::Machine(_) | CallerIdentity::AuthDisabled => None,
         };
-        state.is_authenticated = !matches!(sender, CallerIdentity::Unauthenticated(_));
+        state.is_authenticated = !matches!(sender.identity, CallerIdentity::Unauthenticated(_));
         state.share = budget.map(|budget| budget.share(&connection.closing));
         state.renew_charge();
     }
@@ -130,7 +130,9 @@ mod tests {
     fn connect(budgets: &ConnectionBudgets, senders: &[CallerIdentity]) -> ConnectionInfo {
         let connection = ConnectionInfo::new(([127, 0, 0, 1], 1).into());
         budgets.admit(&connection);
-        senders.iter().for_each(|sender| budgets.assign(&connection, sender));
+        for sender in senders {
+            budgets.assign(&connection, &Caller::new(sender.clone(), None));
+        }
         connection.memory.add_received(&TINY_FRAME.repeat(40_000));
         connection
     }

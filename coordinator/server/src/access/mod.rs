@@ -152,7 +152,7 @@ pub async fn authorize(
         Err(RejectedCredential { name, fault }) => Caller::rejected(fault, &name, from),
     };
     if let Some(connection) = connection.as_ref().filter(|_| request.version() == Version::HTTP_2) {
-        authorization.connections.assign(connection, &caller.identity);
+        authorization.connections.assign(connection, &caller);
     }
     if let (Some(audit), CallerIdentity::User { id, .. }) = (&authorization.audit, &caller.identity)
     {
