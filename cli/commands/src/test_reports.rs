@@ -15,7 +15,7 @@ pub fn tests(runs: &dyn RunSource, command: &TestsCommand) -> Result<Exit, Failu
         TestsCommand::List(args) => {
             let mut tests = find_tests(runs, &args.among)?;
             tests.retain(|test| args.mended || test.state != "mended");
-            print_output(args.output, &tests, || format_tests(&tests))?;
+            print_output(args.output, &tests, || format_tests(&tests, args.among.runs))?;
         }
         TestsCommand::Show(args) => {
             let mut tests = find_tests(runs, &args.among)?;
@@ -38,7 +38,12 @@ pub fn tests(runs: &dyn RunSource, command: &TestsCommand) -> Result<Exit, Failu
 
 fn find_tests(runs: &dyn RunSource, among: &TestFilterArgs) -> Result<Vec<TestView>, Failure> {
     let namespace = among.namespace.clone().unwrap_or_default();
-    let wanted = ListRunsRequest { namespace, ..ListRunsRequest::default() };
+    let wanted = ListRunsRequest {
+        namespace,
+        repository: among.repository.clone().unwrap_or_default(),
+        branch: among.branch.clone().unwrap_or_default(),
+        ..ListRunsRequest::default()
+    };
     let mut found = TestHistory::default();
     runs.list(wanted, Some(among.runs))?.iter().for_each(|run| found.add(run));
     let mut tests = found.told().tests;
@@ -49,13 +54,13 @@ fn find_tests(runs: &dyn RunSource, among: &TestFilterArgs) -> Result<Vec<TestVi
             && matches(&among.repository, key.repository)
             && matches(&among.branch, key.branch)
     });
-    tests.sort_by_key(|test| !test.main_branch);
+    tests.sort_by_key(|test| (!test.main_branch, test.repository.is_empty()));
     Ok(tests)
 }
 
-fn format_tests(tests: &[TestView]) -> String {
+fn format_tests(tests: &[TestView], runs: usize) -> String {
     if tests.is_empty() {
-        return "no test has failed recently\n".to_owned();
+        return format!("no test has failed recently (searched up to {runs} runs; see --runs)\n");
     }
     // Each repository and branch has its own table, because further columns would leave no room for
     // the names of the tests.

@@ -141,9 +141,11 @@ impl TestHistory {
     /// preferred, and then those of tasks with few failures.
     pub fn summarize(self, max_tests: usize) -> TestsView {
         let mut tasks: Vec<_> = self.0.into_iter().collect();
-        tasks.sort_by_cached_key(|(_, reports)| {
+        tasks.sort_by_cached_key(|((key, _), reports)| {
             let failures: usize = reports.iter().map(|report| report.failures.len()).sum();
-            (reports.first().is_none_or(|newest| !newest.is_main_branch), failures)
+            // Manual runs also count as a main branch, but have no repository.
+            let is_main_branch = reports.first().is_some_and(|newest| newest.is_main_branch);
+            (!is_main_branch, key.repository.is_empty(), failures)
         });
         let mut tests = Vec::new();
         for ((key, task), reports) in tasks {
@@ -330,6 +332,19 @@ mod tests {
         }
         let branches: Vec<_> = history.summarize(3).tests.into_iter().map(|it| it.branch).collect();
         assert_eq!(branches, ["fork", "main", "main"]);
+    }
+
+    #[test]
+    fn failures_of_manual_runs_do_not_displace_those_of_a_main_branch() {
+        let mut history = TestHistory::default();
+        for (repository, count) in [("", 2), ("shop", 3)] {
+            let test = |number: u32| TestCase { name: number.to_string(), ..TestCase::default() };
+            let task =
+                TaskTests { failures: (0..count).map(test).collect(), ..TaskTests::default() };
+            let (repository, tests) = (repository.to_owned(), Some(RunTests { tasks: vec![task] }));
+            history.add(&Run { repository, main_branch: true, tests, ..Run::default() });
+        }
+        assert!(history.summarize(3).tests.iter().all(|test| test.repository == "shop"));
     }
 
     #[test]

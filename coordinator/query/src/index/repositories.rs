@@ -114,14 +114,29 @@ impl Index {
         }
     }
 
-    /// Returns the pipelines of a repository's newest runs.
+    /// Returns up to `limit` of the newest runs of all main branches. Each pipeline gets the same
+    /// share.
+    pub fn newest_main_runs(&self, limit: usize) -> BTreeSet<RunId> {
+        let pipelines = self.repositories.values().flat_map(|runs| runs.main_branch.values());
+        let pipelines: Vec<&BTreeSet<RunId>> = pipelines.filter(|runs| !runs.is_empty()).collect();
+        let share = (limit / pipelines.len().max(1)).clamp(1, MAX_LATEST_RUNS);
+        let runs = pipelines.into_iter().flat_map(|runs| runs.iter().rev().take(share));
+        runs.copied().collect::<BTreeSet<RunId>>().into_iter().rev().take(limit).collect()
+    }
+
+    /// Returns the pipelines of a repository's newest runs, and those of its main branch.
     pub fn recent_pipelines(&self, scope: RepositoryScope<'_>) -> RecentPipelines {
         let Some(runs) = self.find_repository(scope.name) else {
             return RecentPipelines::default();
         };
         let mut seen = HashSet::new();
+        let main = runs.main_branch.values();
+        let mut main: Vec<&Row> =
+            main.filter_map(|runs| self.newest_in_scope(runs, scope).next()).collect();
+        main.sort_unstable_by_key(|row| Reverse(row.run));
         let newest = self
             .newest_in_scope(&runs.all, scope)
+            .chain(main)
             .filter(|row| !row.is_unrepresentative && seen.insert(row.key));
         let describe = |row: &Row| {
             let key = row.key.to_key(row.namespace, &self.texts);
@@ -137,7 +152,11 @@ impl Index {
     /// Ignores reruns, outdated runs and runs with a submitter's params.
     pub fn newest_start_after(&self, run: RunId) -> Option<RunId> {
         let earlier = self.rows.get(self.find(run).ok()?)?;
-        let runs = &self.repositories.get(&earlier.key.repository)?.all;
+        let runs = self.repositories.get(&earlier.key.repository)?;
+        let runs = match earlier.is_from_repository && earlier.is_main_branch {
+            true => runs.main_branch.get(&(earlier.namespace, earlier.key.name))?,
+            false => &runs.all,
+        };
         let later =
             runs.range((Bound::Excluded(run), Bound::Unbounded)).rev().take(MAX_RECENT_RUNS);
         later
@@ -262,6 +281,20 @@ mod tests {
         put(&mut index, &nested(6, true));
         assert_eq!(index.newest_start_after(id(1)), Some(id(3)));
         assert_eq!(index.newest_start_after(id(2)), Some(id(4)));
+    }
+
+    #[test]
+    fn many_runs_of_pull_requests_do_not_hide_the_main_branch() {
+        let mut index = Index::default();
+        (1..=2).for_each(|number| put(&mut index, &push(number, "failed")));
+        for number in 3..MAX_RECENT_RUNS as u64 + 10 {
+            let run = push(number, "succeeded");
+            put(&mut index, &Run { pull_request: Some(7), main_branch: false, ..run });
+        }
+        assert_eq!(index.newest_main_runs(10), [id(1), id(2)].into());
+        assert_eq!(index.newest_main_runs(1), [id(2)].into());
+        assert_eq!(index.newest_start_after(id(1)), Some(id(2)));
+        assert_eq!(index.recent_pipelines(SHOP).pipelines[1].1, id(2));
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! A cache of the newest runs, from which statistics about pipelines and tests are computed. The
 //! first request fills the cache, and each later request only reads the runs that have changed
-//! since.
+//! since. The cache also keeps the newest runs of each main branch, so that other runs cannot hide
+//! its failures.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};
 
-/// Maximum number of runs in the cache.
+/// The number of newest runs in the cache. It keeps up to the same number for main branches.
 const MAX_RUNS: usize = 10_000;
 /// Maximum size in bytes of the cached test reports of a namespace, separately for main branches and
 /// other runs. Older runs lose their reports.
@@ -74,8 +75,8 @@ impl RunCache {
     }
 
     /// Updates the cache with the runs that have changed. The first call loads the newest runs, and
-    /// stops early at the deadline `until`.
-    fn catch_up(&mut self, node: &Handle, until: Instant) -> Result<()> {
+    /// stops early at the deadline `until`. The runs in `kept` are cached regardless of their age.
+    fn catch_up(&mut self, node: &Handle, kept: &BTreeSet<RunId>, until: Instant) -> Result<()> {
         let changes = node.changes();
         // The version is read first. Changes during the update are then read again by the next one.
         let version = changes.version();
@@ -107,11 +108,23 @@ impl RunCache {
                 return Ok(());
             }
         }
-        while self.runs.len() > MAX_RUNS {
-            self.runs.pop_first();
-        }
         self.version = Some(version);
+        self.evict(kept);
+        for id in kept.iter().rev().take_while(|_| Instant::now() < until) {
+            if !self.runs.contains_key(id)
+                && let Some(run) = node.get_run(*id)?
+            {
+                self.insert(*id, run);
+            }
+        }
         Ok(())
+    }
+
+    /// Removes the runs that are neither among the newest ones nor in `kept`.
+    fn evict(&mut self, kept: &BTreeSet<RunId>) {
+        if let Some(&oldest) = self.runs.keys().nth_back(MAX_RUNS - 1) {
+            self.runs.retain(|id, _| *id >= oldest || kept.contains(id));
+        }
     }
 }
 
@@ -132,11 +145,17 @@ impl Api {
         self.barrier(context).await?;
         let (node, cache, caller) =
             (self.node.clone(), self.recent_runs.clone(), context.caller.clone());
+        let index = self.search_index.clone();
+        // A cluster with repositories creates this index soon after its start.
+        if index.is_created() {
+            self.before_deadline(context, index.catch_up(&node)).await?;
+        }
         // The last quarter of the time is reserved for the response.
         let until = context.deadline - context.deadline.duration_since(Instant::now()) / 4;
         let work = blocking(move || {
+            let kept = index.read(|index| index.newest_main_runs(MAX_RUNS));
             let mut cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
-            cache.catch_up(&node, until)?;
+            cache.catch_up(&node, &kept, until)?;
             for run in cache.runs.values().rev() {
                 let is_wanted = namespace.is_empty() || run.namespace == namespace;
                 if is_wanted && caller.can_access(&run.namespace) && add(&mut found, run).is_break()
@@ -186,6 +205,15 @@ mod tests {
     use tenon_proto::control::v1::{RunOrigin, RunTests, TaskTests};
 
     use super::*;
+
+    #[test]
+    fn newer_runs_do_not_displace_the_kept_runs_of_a_main_branch() {
+        let id = |number: usize| format!("{number:026}").parse::<RunId>().unwrap();
+        let mut cache = RunCache::default();
+        (0..MAX_RUNS + 3).for_each(|number| cache.insert(id(number), Run::default()));
+        cache.evict(&[id(1)].into());
+        assert_eq!(cache.runs.keys().take(2).collect::<Vec<_>>(), [&id(1), &id(3)]);
+    }
 
     #[test]
     fn large_test_reports_displace_only_older_ones_of_the_same_kind_of_run() {
