@@ -16,6 +16,9 @@ use crate::{codes, input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
+/// The number of bytes after which the remaining files of a directory are skipped. Many links can
+/// lead to the same large file.
+const MAX_DIRECTORY_BYTES: usize = 64 << 20;
 /// The search for pipeline files skips a directory whose path has more levels than this.
 const MAX_DIRECTORY_DEPTH: usize = 64;
 
@@ -159,6 +162,7 @@ struct DirectoryContent<'a> {
     bound: &'a [PathBuf],
     seen: HashSet<PathBuf>,
     sources: Vec<Source>,
+    read_bytes: usize,
     /// The names of files that cannot be read, each with the reason.
     unread: Vec<String>,
     /// The error of the first invalid file that probably contains Tekton objects. Other invalid
@@ -201,12 +205,17 @@ impl DirectoryContent<'_> {
     /// only an error if the file appears to contain Tekton objects.
     fn read_file(&mut self, project: &ProjectDirectory, path: &Path) {
         let name = path.display().to_string();
+        if self.read_bytes > MAX_DIRECTORY_BYTES {
+            let limit = MAX_DIRECTORY_BYTES >> 20;
+            return self.unread.push(format!("{name} (the directory exceeds {limit} MiB)"));
+        }
         let relative = project.relative_path(&ResolvedPath::pinned(path).real);
         let file = relative.and_then(|relative| project.open_without_links(&relative));
         let bytes = match file.and_then(|file| read_limited(file, MAX_FILE_BYTES)) {
             Ok(bytes) => bytes,
             Err(error) => return self.unread.push(format!("{name} ({error})")),
         };
+        self.read_bytes += bytes.len();
         match Source::from_bytes(&name, &bytes) {
             Ok(source) => match reject_linked_data(path, &source, self.bound) {
                 Ok(()) => self.sources.push(source),
@@ -266,6 +275,17 @@ mod tests {
         let sources = read_sources(&[dir.path().to_owned()]).unwrap();
         let names = sources.iter().map(|source| source.name.rsplit('/').next().unwrap());
         assert_eq!(names.collect::<Vec<_>>(), ["a.yml", "b.yaml", "c.json"]);
+    }
+
+    #[test]
+    fn many_links_to_a_large_file_are_only_read_up_to_a_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = format!("{{apiVersion: v1, kind: A}}\n#{}", " ".repeat(8 << 20));
+        fs::write(dir.path().join("large"), text).unwrap();
+        for number in 0..20 {
+            std::os::unix::fs::symlink("large", dir.path().join(format!("{number}.yaml"))).unwrap();
+        }
+        assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 8);
     }
 
     #[test]
