@@ -43,7 +43,7 @@ use self::result::Effects;
 pub use self::view::View;
 use self::write_back::{apply_changes, find_changes, not_applied};
 use crate::clock::now_ms;
-use crate::directories::remove_tree;
+use crate::directories::remove_tree_async;
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodDir, PodPlan, VisibleFiles};
 use crate::runner::Containers;
@@ -102,7 +102,7 @@ fn inputs_dir(dir: &PodDir) -> PathBuf {
 pub async fn remove_views(dir: &PodDir) {
     let dir = inputs_dir(dir);
     if ConfinedDir::open(&dir).is_ok() {
-        let _ = tokio::task::spawn_blocking(move || remove_tree(&dir)).await;
+        let _ = remove_tree_async(&dir).await;
     }
 }
 
@@ -144,7 +144,7 @@ pub async fn before_steps<C: Containers>(
             attempt.sink.set_inputs_use(InputsUse { problem, ..InputsUse::default() });
             // Incomplete views could fill the disk that the steps need.
             let dir = inputs_dir(&attempt.dir);
-            Ok(remove_tree(&dir)?)
+            Ok(remove_tree_async(&dir).await?)
         }
         prepared => prepared,
     }

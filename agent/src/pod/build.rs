@@ -98,7 +98,21 @@ pub enum BuildError {
 }
 
 /// Creates the directories, volumes and scripts of an attempt, and the plans of its containers.
-pub fn build(
+///
+/// It uses another thread, because an `fsGroup` can change millions of files, and the agent sends
+/// its heartbeats from a single thread.
+pub async fn build(
+    dir: &PodDir,
+    machine: &MachineContext,
+    task: &TaskInvocation,
+    pod: &Pod,
+) -> Result<PodPlan, BuildError> {
+    let (dir, machine, task, pod) = (dir.clone(), machine.clone(), task.clone(), pod.clone());
+    let built = tokio::task::spawn_blocking(move || build_blocking(&dir, &machine, &task, &pod));
+    built.await.map_err(io::Error::other)?
+}
+
+fn build_blocking(
     dir: &PodDir,
     machine: &MachineContext,
     task: &TaskInvocation,
@@ -123,7 +137,7 @@ pub fn build(
     // Each step gets its own copy of the credentials.
     generated_files::charge_files(&file_budget, credentials_size.saturating_mul(pod.steps.len()))?;
     let volumes = volumes::make(dir, machine, pod, &materials, &file_budget)?;
-    let token_files = super::token_files::find(dir, pod)?;
+    let token_files = super::token_files::find(dir, pod, &file_budget)?;
     let fs_group = super::fs_group::apply(pod, &machine.claims, &volumes)?;
     let mut warnings = Vec::new();
     if !dir.private_in_memory() {
@@ -158,6 +172,7 @@ pub fn build(
         credentials: &credential_files,
         credential_dirs: &credential_dirs,
         budget: &Budget::new(),
+        file_budget: &file_budget,
     };
     let mut plan = PodPlan {
         hostname: host_name(&pod.name),

@@ -17,6 +17,7 @@ use super::build::{BuildError, MachineContext, Volumes};
 use super::container_names::container_name;
 use super::env::environment;
 use super::expand::expand;
+use super::generated_files::charge_path;
 use super::paths::{clean, is_below};
 use super::plan::{
     Bind, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodRefusal, Probes,
@@ -48,6 +49,8 @@ pub struct PlanContext<'a> {
     pub credential_dirs: &'a [(String, PathBuf)],
     /// Limits the expansion of variables in all containers.
     pub budget: &'a Budget,
+    /// Limits the files and directories that the agent creates.
+    pub file_budget: &'a Budget,
 }
 
 /// Creates the plan for the container of a step.
@@ -85,7 +88,7 @@ pub fn step_plan(
         }
     }
     let record = own_mounts(context, &mut mounts, &container)?;
-    let working_dir = working_dir(&mut mounts, &step.working_dir)?;
+    let working_dir = working_dir(context, &mounts, &step.working_dir)?;
     let run = format!("/tekton/run/{index}");
     let mut wait_files = Vec::new();
     if index > 0 {
@@ -184,7 +187,7 @@ pub fn sidecar_plan(
         mounts.add_default("/tekton/scripts", context.dir.scripts(), true);
     }
     let record = own_mounts(context, &mut mounts, &container)?;
-    let working_dir = working_dir(&mut mounts, &sidecar.working_dir)?;
+    let working_dir = working_dir(context, &mounts, &sidecar.working_dir)?;
     let ports: BTreeMap<String, u16> = sidecar
         .ports
         .iter()
@@ -316,6 +319,7 @@ impl Mounts {
             } else {
                 expand(&mount.sub_path_expr, context.budget, |name| env.get(name))
             };
+            charge_path(context.file_budget, &sub_path)?;
             let is_visible =
                 !volume.on_host || context.machine.visible_files == VisibleFiles::Everything;
             if !sub_path.is_empty() && !is_visible {
@@ -402,7 +406,11 @@ fn own_mounts(
 /// Returns the absolute working directory of a container. Relative paths start at `/workspace`. If
 /// the directory is inside of a mount, it is created here. Otherwise the container engine creates
 /// it.
-fn working_dir(mounts: &mut Mounts, path: &str) -> Result<Option<String>, BuildError> {
+fn working_dir(
+    context: &PlanContext<'_>,
+    mounts: &Mounts,
+    path: &str,
+) -> Result<Option<String>, BuildError> {
     if path.is_empty() {
         return Ok(None);
     }
@@ -412,6 +420,7 @@ fn working_dir(mounts: &mut Mounts, path: &str) -> Result<Option<String>, BuildE
         && let Some((bind, rest)) = mounts.find(&path)
         && let Ok(source) = bind.open_directory()
     {
+        charge_path(context.file_budget, rest)?;
         match source.find_or_create_shared(rest) {
             // The path contains a link that only the container can follow.
             Err(error) if error.kind() == std::io::ErrorKind::InvalidInput => {}

@@ -77,6 +77,8 @@ pub(super) fn apply(
         let Some(location) = locations.get(&volume.name) else { continue };
         let (source, read_only) = (&location.source, location.read_only);
         match &volume.persistent_volume_claim {
+            // Several volumes can name the same claim.
+            Some(_) if volumes.contains(&(source.clone(), read_only)) => continue,
             Some(claim) if claims.is_user_directory(&claim.claim_name) => continue,
             Some(_) => group.apply_to_claim(source, read_only)?,
             None if location.on_host || volume.csi.is_some() => continue,

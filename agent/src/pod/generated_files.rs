@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
-use tenon_tekton::budget::{Budget, MAX_SIZE, OBJECT_SIZE};
+use tenon_tekton::budget::{Budget, MAX_SIZE};
 use tenon_tekton::k8s::{KeyToPath, Volume, VolumeProjection};
 use tenon_tekton::pod::Pod;
 
@@ -13,6 +13,9 @@ use super::env::{container_resource_field, pod_field};
 use super::volume_errors::{missing, missing_secret, path_error, safe_name};
 use super::{Materials, PodDir, PodRefusal};
 use crate::directories::make_dir;
+
+/// The memory in bytes that the kernel needs for an empty file or directory.
+const INODE_BYTES: usize = 1024;
 
 /// Writes the files of a volume and returns their directory. Returns `None` for other types of
 /// volumes, such as claims.
@@ -91,9 +94,15 @@ struct VolumeFile {
 impl VolumeFile {
     /// Copies the contents if the budget allows it.
     fn new(path: &str, contents: &[u8], mode: u32, budget: &Budget) -> Result<Self, BuildError> {
-        charge_files(budget, OBJECT_SIZE + contents.len())?;
+        charge_path(budget, path)?;
+        charge_files(budget, contents.len())?;
         Ok(VolumeFile { path: path.to_owned(), contents: contents.to_vec(), mode })
     }
+}
+
+/// Charges the file and the directories that the agent may create for a path.
+pub(super) fn charge_path(budget: &Budget, path: &str) -> Result<(), PodRefusal> {
+    charge_files(budget, INODE_BYTES * Path::new(path).iter().count())
 }
 
 /// Charges the size in bytes of files that the agent creates for a task.
@@ -101,8 +110,9 @@ pub(super) fn charge_files(budget: &Budget, bytes: usize) -> Result<(), PodRefus
     budget.charge_size(bytes).map_err(|_| PodRefusal {
         reason: "CreateContainerConfigError",
         message: format!(
-            "the files for the task's ConfigMaps, Secrets, Pod fields and credentials exceed the \
-             size limit of {} MiB: use fewer copies of large values, or pass them in a workspace",
+            "the files for the task's ConfigMaps, Secrets, Pod fields, credentials and mounts exceed \
+             the size limit of {} MiB: use fewer directories and copies of large values, or use \
+             a workspace",
             MAX_SIZE >> 20
         ),
     })

@@ -1,4 +1,4 @@
-//! Limits the number of containers and mounts in a Pod, and the lists that its containers copy.
+//! Limits the number of containers, volumes and mounts in a Pod, and the lists that its containers copy.
 
 use tenon_tekton::budget::{Budget, MAX_SIZE};
 use tenon_tekton::pod::Pod;
@@ -7,6 +7,8 @@ use super::plan::{ContainerPlan, PodRefusal};
 
 /// Maximum number of steps and sidecars of a task. Their containers all exist at the same time.
 const MAX_CONTAINERS: usize = 256;
+/// Maximum number of volumes of a task, including its workspaces.
+const MAX_VOLUMES: usize = 256;
 /// Maximum number of mounts in one container. Caches and inputs compare all mounts with each other.
 const MAX_CONTAINER_MOUNTS: usize = 256;
 /// Maximum number of mounts in all containers.
@@ -14,7 +16,7 @@ const MAX_MOUNTS: usize = 4096;
 /// Maximum total length in bytes of the mount paths of one container.
 const MAX_MOUNT_PATH_BYTES: usize = 32 << 10;
 
-/// Fails if a Pod has too many containers or mounts.
+/// Fails if a Pod has too many containers, volumes or mounts.
 pub(super) fn check_size(pod: &Pod) -> Result<(), PodRefusal> {
     let steps = pod.steps.iter().map(|step| &step.volume_mounts);
     let mounts = steps.chain(pod.sidecars.iter().map(|sidecar| &sidecar.volume_mounts));
@@ -22,6 +24,7 @@ pub(super) fn check_size(pod: &Pod) -> Result<(), PodRefusal> {
     let path_bytes = mounts.map(|all| all.iter().map(|mount| mount.mount_path.len()).sum());
     let sizes = [
         (counts.clone().count(), MAX_CONTAINERS, "steps and sidecars"),
+        (pod.volumes.len(), MAX_VOLUMES, "volumes"),
         (counts.clone().max().unwrap_or(0), MAX_CONTAINER_MOUNTS, "mounts in one container"),
         (counts.sum(), MAX_MOUNTS, "mounts in all containers"),
         (

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
 
 use super::PodDir;
 use super::build::BuildError;
-use super::generated_files::file_in_volume;
+use super::generated_files::{charge_path, file_in_volume};
 
 /// A file of a projected volume that contains an ID token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -23,11 +24,12 @@ pub struct TokenFile {
 }
 
 /// Returns one file for each `serviceAccountToken` source. The volumes must already exist.
-pub fn find(dir: &PodDir, pod: &Pod) -> Result<Vec<TokenFile>, BuildError> {
+pub fn find(dir: &PodDir, pod: &Pod, budget: &Budget) -> Result<Vec<TokenFile>, BuildError> {
     let mut files = Vec::new();
     for volume in &pod.volumes {
         let sources = volume.projected.iter().flat_map(|projected| &projected.sources);
         for token in sources.filter_map(|source| source.service_account_token.as_ref()) {
+            charge_path(budget, &token.path)?;
             let seconds = token.expiration_seconds.and_then(|it| u64::try_from(it).ok());
             files.push(TokenFile {
                 volume: volume.name.clone(),

@@ -40,12 +40,13 @@ fn mount_refusal(volume: &Volume, message: &str) -> PodRefusal {
 /// an error in the TaskRun; anything else is reported as a machine error.
 pub fn path_error(path: &str, error: io::Error) -> BuildError {
     match error.kind() {
-        io::ErrorKind::InvalidInput | io::ErrorKind::NotADirectory | io::ErrorKind::NotFound => {
-            BuildError::Refused(PodRefusal {
-                reason: "CreateContainerConfigError",
-                message: format!("cannot use the path \"{path}\" in a volume: {error}"),
-            })
-        }
+        io::ErrorKind::InvalidInput
+        | io::ErrorKind::InvalidFilename
+        | io::ErrorKind::NotADirectory
+        | io::ErrorKind::NotFound => BuildError::Refused(PodRefusal {
+            reason: "CreateContainerConfigError",
+            message: format!("cannot use the path \"{path}\" in a volume: {error}"),
+        }),
         _ => BuildError::Io(error),
     }
 }

@@ -31,7 +31,7 @@ use crate::attempt_sink::AttemptSink;
 use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
 use crate::codes;
-use crate::directories::{make_dir, remove_tree, unique_number, user};
+use crate::directories::{make_dir, remove_tree_async, unique_number, user};
 use crate::error::BackendError;
 use crate::lease::LeaseView;
 use crate::owner::{Owner, own_directory};
@@ -297,7 +297,7 @@ impl ClaimStore {
         Marker::remove(&dir)?;
         let restored = match &claim_use.from {
             Some(From::Empty(_)) => {
-                self.replace_by_empty(&dir)?;
+                self.replace_by_empty(&dir).await?;
                 None
             }
             Some(From::Snapshot(snapshot)) => {
@@ -312,16 +312,16 @@ impl ClaimStore {
     }
 
     /// Replaces the directory of a claim by an empty one.
-    fn replace_by_empty(&self, dir: &Path) -> std::io::Result<()> {
-        self.remove_or_move(dir)?;
+    async fn replace_by_empty(&self, dir: &Path) -> std::io::Result<()> {
+        self.remove_or_move(dir).await?;
         make_dir(dir, 0o777)
     }
 
     /// Removes a workspace directory. If some files cannot be deleted, moves the directory aside to
     /// be deleted with its run.
     #[expect(clippy::disallowed_methods, reason = "steps cannot replace the root of a claim")]
-    fn remove_or_move(&self, dir: &Path) -> std::io::Result<()> {
-        if !dir.exists() || remove_tree(dir).is_ok() {
+    async fn remove_or_move(&self, dir: &Path) -> std::io::Result<()> {
+        if !dir.exists() || remove_tree_async(dir).await.is_ok() {
             return Ok(());
         }
         let number = unique_number();
@@ -341,7 +341,7 @@ impl ClaimStore {
         let began = Instant::now();
         // The agent cannot change files of other users, so the directory is created again.
         if user() != 0 {
-            self.remove_or_move(dir)?;
+            self.remove_or_move(dir).await?;
         }
         make_dir(dir, 0o777)?;
         let (chunks, to) = (self.chunks.clone(), dir.to_owned());

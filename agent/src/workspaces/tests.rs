@@ -92,13 +92,13 @@ impl ChunkStore for EmptyChunkStore {
     }
 }
 
-#[test]
-fn outdated_claim_is_replaced_by_an_empty_directory() {
+#[tokio::test]
+async fn outdated_claim_is_replaced_by_an_empty_directory() {
     let root = TempDir::new().unwrap();
     let dir = directory(&root);
     let workspaces = Workspaces::new(root.path(), Arc::new(EmptyChunkStore));
     let store = workspaces.store.unwrap();
-    store.replace_by_empty(&dir).unwrap();
+    store.replace_by_empty(&dir).await.unwrap();
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
 }
 

@@ -21,6 +21,8 @@ use crate::{ConfinedDir, Entry, descriptor_path, invalid_path};
 const MAX_LINKS: usize = 40;
 /// Maximum number of directories in a resolved path. Each of them stays open during the lookup.
 const MAX_DEPTH: usize = 256;
+/// Maximum number of names in a path and the targets of its links.
+const MAX_NAMES: usize = 1024;
 
 /// The action for a part of a path that does not exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,8 +41,9 @@ pub(crate) fn resolve(root: &ConfinedDir, path: &Path, missing: Missing) -> io::
     let mut pending: Vec<OsString> = reversed_names(path).collect();
     let mut opened: Vec<File> = Vec::new();
     let mut resolved = PathBuf::new();
-    let mut links = 0;
+    let (mut links, mut names) = (0, 0);
     while let Some(name) = pending.pop() {
+        names += 1;
         if name == ".." {
             opened.pop().ok_or_else(leads_outside)?;
             resolved.pop();
@@ -59,7 +62,7 @@ pub(crate) fn resolve(root: &ConfinedDir, path: &Path, missing: Missing) -> io::
             opened.push(handle);
             resolved.push(name);
         }
-        if links > MAX_LINKS || opened.len() > MAX_DEPTH {
+        if links > MAX_LINKS || opened.len() > MAX_DEPTH || names > MAX_NAMES {
             return Err(invalid_path(path, "contains too many links or directories"));
         }
     }

@@ -74,6 +74,17 @@ fn pipes_and_large_files_are_not_read() {
 }
 
 #[test]
+fn links_cannot_make_a_lookup_visit_thousands_of_names() {
+    let (_base, volume) = volume();
+    volume.find_or_create("a").unwrap();
+    for (name, repeats) in [("short", 100), ("long", 800)] {
+        rustix::fs::symlinkat("a/../".repeat(repeats), &volume, name).unwrap();
+    }
+    assert!(volume.find("short").is_ok());
+    assert_eq!(volume.find("long").err().unwrap().kind(), ErrorKind::InvalidInput);
+}
+
+#[test]
 fn a_directory_that_is_swapped_with_a_link_never_leads_outside() {
     let (_base, volume) = volume();
     let is_done = AtomicBool::new(false);

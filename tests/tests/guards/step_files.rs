@@ -367,6 +367,24 @@ fn the_mounts_of_a_task_are_limited() {
 }
 
 #[test]
+fn the_volumes_and_directories_that_an_agent_creates_for_a_task_are_limited() {
+    let tenon = Tenon::host();
+    let run = |volumes: Vec<Value>| {
+        let spec = json!({"taskSpec": {"volumes": volumes, "steps": [step("true", &[])]}});
+        tenon.run(&task_run(&spec), &["-o", "json"]).expect(5).stdout
+    };
+    let empty = (0..300).map(|number| json!({"name": format!("v{number}"), "emptyDir": {}}));
+    assert!(run(empty.collect()).contains("volumes, but the limit is 256"));
+    let item = |number| {
+        let path = format!("{number}{}", "/a".repeat(250));
+        json!({"path": path, "fieldRef": {"fieldPath": "metadata.name"}})
+    };
+    let items: Vec<Value> = (0..300).map(item).collect();
+    let deep = json!({"name": "fields", "downwardAPI": {"items": items}});
+    assert!(run(vec![deep]).contains("size limit of 64 MiB"));
+}
+
+#[test]
 fn a_task_cannot_use_the_files_that_a_shell_has_saved_as_its_image() {
     let tenon = Tenon::docker();
     let steps = [step("echo secret-marker > /netrc; exit 1", &[])];

@@ -42,7 +42,7 @@ use tokio::task::JoinSet;
 use crate::backend::{Backend, BackendOptions, Sink};
 use crate::cancel::Cancel;
 use crate::codes;
-use crate::directories::{make_dir, remove_tree};
+use crate::directories::{make_dir, remove_tree_async};
 use crate::error::BackendError;
 use crate::failure::Failure;
 use crate::health::Health;
@@ -364,9 +364,9 @@ impl ClusterBackend {
         }
         if let Some(run) = run_dir.file_name() {
             let claims = self.options.data_dir.join(CLAIMS_DIR).join(run);
-            remove_tree(&claims).map_err(|error| data_dir_error(&claims, &error))?;
+            remove_tree_async(&claims).await.map_err(|error| data_dir_error(&claims, &error))?;
         }
-        remove_tree(run_dir).map_err(|error| data_dir_error(run_dir, &error))
+        remove_tree_async(run_dir).await.map_err(|error| data_dir_error(run_dir, &error))
     }
 }
 
