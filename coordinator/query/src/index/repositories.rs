@@ -24,7 +24,8 @@ pub(super) struct RepositoryRuns {
     all: BTreeSet<RunId>,
     /// The runs that have not ended.
     active: BTreeSet<RunId>,
-    /// The verified runs of the main branch, by the interned namespace and name of their pipeline.
+    /// The runs of the main branch, including nested ones, by the interned namespace and name of their
+    /// pipeline.
     main_branch: HashMap<(u32, u32), BTreeSet<RunId>>,
 }
 
@@ -114,14 +115,21 @@ impl Index {
         }
     }
 
-    /// Returns up to `limit` of the newest runs of all main branches. Each pipeline gets the same
-    /// share.
+    /// Returns up to `limit` of the newest runs of all main branches. The namespaces get equal shares,
+    /// and so do the pipelines of a namespace.
     pub fn newest_main_runs(&self, limit: usize) -> BTreeSet<RunId> {
-        let pipelines = self.repositories.values().flat_map(|runs| runs.main_branch.values());
-        let pipelines: Vec<&BTreeSet<RunId>> = pipelines.filter(|runs| !runs.is_empty()).collect();
-        let share = (limit / pipelines.len().max(1)).clamp(1, MAX_LATEST_RUNS);
-        let runs = pipelines.into_iter().flat_map(|runs| runs.iter().rev().take(share));
-        runs.copied().collect::<BTreeSet<RunId>>().into_iter().rev().take(limit).collect()
+        let mut namespaces: HashMap<u32, Vec<&BTreeSet<RunId>>> = HashMap::new();
+        let all = self.repositories.values().flat_map(|runs| &runs.main_branch);
+        for ((namespace, _), runs) in all.filter(|(_, runs)| !runs.is_empty()) {
+            namespaces.entry(*namespace).or_default().push(runs);
+        }
+        let limit = limit / namespaces.len().max(1);
+        let select = |pipelines: Vec<&BTreeSet<RunId>>| {
+            let share = (limit / pipelines.len()).clamp(1, MAX_LATEST_RUNS);
+            let runs = pipelines.into_iter().flat_map(|runs| runs.iter().rev().take(share));
+            runs.copied().collect::<BTreeSet<RunId>>().into_iter().rev().take(limit)
+        };
+        namespaces.into_values().flat_map(select).collect()
     }
 
     /// Returns the pipelines of a repository's newest runs, and those of its main branch.
@@ -152,19 +160,19 @@ impl Index {
     /// Ignores reruns, outdated runs and runs with a submitter's params.
     pub fn newest_start_after(&self, run: RunId) -> Option<RunId> {
         let earlier = self.rows.get(self.find(run).ok()?)?;
-        let runs = self.repositories.get(&earlier.key.repository)?;
-        let runs = match earlier.is_from_repository && earlier.is_main_branch {
-            true => runs.main_branch.get(&(earlier.namespace, earlier.key.name))?,
-            false => &runs.all,
+        let runs = &self.repositories.get(&earlier.key.repository)?.all;
+        // Another branch can have become the main branch in the meantime.
+        let is_same_main_pipeline = |row: &Row| {
+            row.is_main_branch && earlier.is_main_branch && row.key.name == earlier.key.name
         };
-        let later =
-            runs.range((Bound::Excluded(run), Bound::Unbounded)).rev().take(MAX_RECENT_RUNS);
-        later
+        runs.range((Bound::Excluded(run), Bound::Unbounded))
+            .rev()
             .filter_map(|run| self.rows.get(self.find(*run).ok()?))
             // A nested run is only compared with other nested runs.
             .filter(|row| row.is_from_repository == earlier.is_from_repository)
             .filter(|row| !row.is_rerun && !row.is_unrepresentative)
-            .find(|row| row.key == earlier.key && row.namespace == earlier.namespace)
+            .filter(|row| row.namespace == earlier.namespace)
+            .find(|row| row.key == earlier.key || is_same_main_pipeline(row))
             .map(|row| row.run)
     }
 
@@ -199,7 +207,7 @@ impl Index {
         if row.ended == i64::MAX {
             runs.active.insert(row.run);
         }
-        if row.is_from_repository && row.is_main_branch && !row.is_unrepresentative {
+        if row.is_main_branch && !row.is_unrepresentative {
             runs.main_branch.entry((row.namespace, row.key.name)).or_default().insert(row.run);
         }
     }
@@ -281,6 +289,28 @@ mod tests {
         put(&mut index, &nested(6, true));
         assert_eq!(index.newest_start_after(id(1)), Some(id(3)));
         assert_eq!(index.newest_start_after(id(2)), Some(id(4)));
+    }
+
+    #[test]
+    fn later_runs_are_found_after_another_branch_has_become_the_main_branch() {
+        let mut index = Index::default();
+        put(&mut index, &push(1, "failed"));
+        put(&mut index, &Run { main_branch: false, ..push(2, "succeeded") });
+        assert_eq!(index.newest_start_after(id(1)), Some(id(2)));
+        put(&mut index, &Run { branch: "trunk".into(), ..push(3, "running") });
+        assert_eq!(index.newest_start_after(id(1)), Some(id(3)));
+    }
+
+    #[test]
+    fn nested_runs_of_a_main_branch_are_kept_beside_many_pipelines_of_another_namespace() {
+        let mut index = Index::default();
+        let origin = Some(RunOrigin { kind: "parent-run".into(), ..RunOrigin::default() });
+        put(&mut index, &Run { origin, ..push(1, "failed") });
+        for number in 2..20 {
+            let (namespace, pipeline_name) = ("other".into(), number.to_string());
+            put(&mut index, &Run { namespace, pipeline_name, ..push(number, "failed") });
+        }
+        assert_eq!(index.newest_main_runs(4), [id(1), id(18), id(19)].into());
     }
 
     #[test]
