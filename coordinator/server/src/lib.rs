@@ -268,7 +268,7 @@ pub async fn serve(
         .add_routes(routes)
         .serve_with_incoming_shutdown(
             ReceiverStream::new(connections2).inspect_ok(|it: &listen::AcceptedConnection| {
-                connections.admit(&it.connect_info())
+                connections.admit(&it.connect_info());
             }),
             closing.clone().cancelled_owned(),
         );

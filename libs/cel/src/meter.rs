@@ -52,6 +52,11 @@ impl CostBudget {
     pub fn meter(&self) -> Meter {
         Meter { total: self.clone(), own: Arc::default() }
     }
+
+    /// Returns the operations that all meters have charged.
+    pub fn spent(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// The cost of one expression or annotation. Clones share the count. After a limit was exceeded,

@@ -14,6 +14,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_GIT_FILE_BYTES: u64 = 2 << 30;
 /// The maximum size in bytes of a single object that Git may hold in memory.
 const MAX_GIT_OBJECT_BYTES: u64 = 512 << 20;
+/// The maximum memory in bytes of each process of a fetch.
+const MAX_FETCH_MEMORY: u64 = 1 << 30;
+/// The maximum memory in bytes of other Git commands. A few small trees can contain millions of
+/// paths.
+const MAX_COMMAND_MEMORY: u64 = 192 << 20;
 /// The maximum size of a Git command's output, in bytes.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// The text in Git's error for a redirect that it has not followed.
@@ -34,6 +39,8 @@ pub fn create_git_config(repository: &Repository) -> GitConfig {
         ("remote.origin.promisor", "true"),
         // Git streams larger files instead of holding them in memory.
         ("core.bigFileThreshold", "16m"),
+        // Each thread has its own cache, which counts towards the memory limit.
+        ("pack.threads", "2"),
     ];
     let mut settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
     let is_web = url.starts_with("http");
@@ -55,7 +62,10 @@ pub fn create_git_config(repository: &Repository) -> GitConfig {
         protocols: protocols.to_owned(),
         settings,
         environment: vec![("GIT_ALLOC_LIMIT".to_owned(), MAX_GIT_OBJECT_BYTES.to_string())],
-        limits: ProcessLimits { file_size: Some(MAX_GIT_FILE_BYTES), memory: None },
+        limits: ProcessLimits {
+            file_size: Some(MAX_GIT_FILE_BYTES),
+            memory: Some(MAX_FETCH_MEMORY),
+        },
     }
 }
 
@@ -89,13 +99,17 @@ pub async fn run_with_credentials(
     run_git(git, dir, args, "").await
 }
 
-/// Runs a Git command with a timeout.
+/// Runs a Git command with a timeout and a memory limit.
 pub async fn run_git(
     git: &GitConfig,
     dir: &Path,
     args: &[&str],
     input: &str,
 ) -> Result<ProgramOutput, StepError> {
+    let mut git = git.clone();
+    if !args.contains(&"fetch") {
+        git.limits.memory = Some(MAX_COMMAND_MEMORY);
+    }
     let run = git.run(dir, args, input.as_bytes(), MAX_OUTPUT_BYTES);
     let output = tokio::time::timeout(COMMAND_TIMEOUT, run).await.map_err(|_| {
         let seconds = COMMAND_TIMEOUT.as_secs();
@@ -141,6 +155,11 @@ pub fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
         ("the size of the fetch", MAX_GIT_FILE_BYTES)
     } else if has_error(" over limit ") {
         ("the size of an object", MAX_GIT_OBJECT_BYTES)
+    } else if output.stderr.lines().any(|line| line.starts_with("fatal: Out of memory")) {
+        let (command, fetch) = (MAX_COMMAND_MEMORY >> 20, MAX_FETCH_MEMORY >> 20);
+        return Some(format!(
+            "git exceeds its memory limit of {command} MiB, or {fetch} MiB for a fetch"
+        ));
     } else {
         return None;
     };
@@ -162,6 +181,27 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_few_trees_with_millions_of_paths_fail_permanently() {
+        let dir = tempfile::tempdir().unwrap();
+        let git = create_git_config(&Repository { url: "/none".into(), ..Repository::default() });
+        let run = async |args: &[&str], input: &str| {
+            let Ok(output) = run_git(&git, dir.path(), args, input).await else { panic!("no Git") };
+            String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        };
+        run(&["init", "--bare", "."], "").await;
+        let empty = run(&["mktree"], "").await;
+        let mut entry = format!("100644 blob {}", run(&["hash-object", "-w", "--stdin"], "").await);
+        let mut tree = String::new();
+        for _ in 0..7 {
+            let entries: Vec<String> = (0..10).map(|name| format!("{entry}\t{name}\n")).collect();
+            tree = run(&["mktree"], &entries.concat()).await;
+            entry = format!("040000 tree {tree}");
+        }
+        let listed = run_required(&git, dir.path(), &["diff-tree", "-r", &empty, &tree]).await;
+        assert!(matches!(listed, Err(StepError::Permanent(why)) if why.contains("memory limit")));
+    }
 
     #[tokio::test]
     async fn a_token_in_a_header_does_not_follow_a_redirect() {

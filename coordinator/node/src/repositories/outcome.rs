@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use tenon_forge::{CommitState, Event, StatusReport, TriggerResult};
+use tenon_intake::as_code::CostBudget;
 
 use super::StepError;
 use super::checkout::BranchHead;
@@ -13,6 +14,8 @@ const MAX_RUNS: usize = 500;
 const MAX_OVERSIZED_RUNS: usize = 2;
 /// The maximum total size of the files in `.tekton/` of all commits of one delivery, in bytes.
 const MAX_FILE_BYTES: usize = 128 << 20;
+/// A delivery evaluates no further events after their annotations have taken this many operations.
+const MAX_OPERATIONS: usize = 300_000_000;
 /// The maximum number of commit statuses about errors that one delivery sends.
 pub const MAX_ERROR_STATUSES: usize = 50;
 /// The maximum number of stored reasons why runs have not started.
@@ -37,6 +40,8 @@ pub struct DeliveryOutcome {
     pub timeout_error: Option<String>,
     runs: usize,
     file_bytes: usize,
+    /// The operations of each event so far.
+    costs: Vec<CostBudget>,
 }
 
 impl DeliveryOutcome {
@@ -58,6 +63,19 @@ impl DeliveryOutcome {
                 MAX_FILE_BYTES >> 20
             )));
         }
+        Ok(())
+    }
+
+    /// Adds the budget of the next event. Fails if the earlier events have taken too many operations.
+    pub fn add_event_budget(&mut self, budget: &CostBudget) -> Result<(), StepError> {
+        if self.costs.iter().map(CostBudget::spent).sum::<usize>() > MAX_OPERATIONS {
+            return Err(StepError::Permanent(format!(
+                "the annotations and placeholders of all pushed commits exceed the limit of {} \
+                 million operations for one delivery; push fewer branches at once",
+                MAX_OPERATIONS / 1_000_000
+            )));
+        }
+        self.costs.push(budget.clone());
         Ok(())
     }
 
@@ -129,4 +147,19 @@ fn take_one(left: &mut usize) -> bool {
 /// Cuts a text from a repository to the length that is stored.
 pub fn shorten(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_events_of_a_delivery_share_a_limit_for_operations() {
+        let mut outcome = DeliveryOutcome::default();
+        let evaluate = |_: &usize| {
+            let budget = CostBudget::default();
+            outcome.add_event_budget(&budget).is_ok() && budget.meter().charge(90_000_000).is_ok()
+        };
+        assert_eq!((0..1_000).take_while(evaluate).count(), 4);
+    }
 }

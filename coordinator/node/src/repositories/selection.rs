@@ -139,6 +139,8 @@ pub struct Selection {
     pub skipped: Vec<String>,
     /// Whether the files are valid, but contain no PipelineRun that waits for an event.
     pub lacks_triggers: bool,
+    /// The size in bytes of the parsed values, with the copies of aliases.
+    pub yaml_size: usize,
 }
 
 /// Selects the PipelineRuns that match an event. With a name, selects the PipelineRun with this
@@ -164,7 +166,7 @@ pub fn select_runs(
         )));
     }
     let files = PipelineFiles::new(sources, &loaded);
-    let mut selection = Selection::default();
+    let mut selection = Selection { yaml_size: loaded.yaml_size, ..Selection::default() };
     let mut twice = Vec::new();
     let documents = &loaded.bundle.documents;
     let names_by_position: BTreeMap<_, _> = documents

@@ -11,6 +11,7 @@ use tenon_forge::{
 };
 use tenon_intake::as_code::{TriggerDecision, answer};
 use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::MAX_YAML_SIZE;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::annotation_event::{to_annotation_event, to_complete_annotation_event};
@@ -264,6 +265,7 @@ impl RepositoryWorker {
         outcome.count_file_bytes(sources.iter().map(|source| source.text.len()).sum())?;
         let annotation_event =
             to_complete_annotation_event(repository, delivery, event, &sources, checkout).await?;
+        outcome.add_event_budget(&annotation_event.budget)?;
         // Only large files need a slot, so that ordinary deliveries never wait for a slow server of
         // another repository. The files are not kept in memory during the wait.
         let (slots, mut slot) = (&self.handle.shared.delivery_slots, None);
@@ -276,10 +278,15 @@ impl RepositoryWorker {
             Some(CommentCommand::Test(name) | CommentCommand::Retest(name)) => name.clone(),
             _ => Some(event.only.clone()).filter(|name| !name.is_empty()),
         };
-        let Selection { mut runs, findings, skipped, lacks_triggers } =
-            tokio::task::block_in_place(|| {
-                select_runs(&sources, &FeatureFlags::default(), &annotation_event, named.as_deref())
-            })?;
+        let selection = tokio::task::block_in_place(|| {
+            select_runs(&sources, &FeatureFlags::default(), &annotation_event, named.as_deref())
+        });
+        if slot.is_some() {
+            // Aliases can make the values much larger than their files.
+            outcome
+                .count_file_bytes(selection.as_ref().map_or(MAX_YAML_SIZE, |it| it.yaml_size))?;
+        }
+        let Selection { mut runs, findings, skipped, lacks_triggers, .. } = selection?;
         if let (Some(name), true) = (&named, runs.is_empty()) {
             outcome.add_message(event, format!("the files contain no PipelineRun {name}"));
         } else if lacks_triggers && runs.is_empty() {
