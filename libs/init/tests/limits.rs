@@ -57,6 +57,27 @@ fn gitlab_variables_that_are_used_many_times() {
 }
 
 #[test]
+fn work_that_leaves_no_large_result() {
+    let workflow = |job: &str| format!("on: push\njobs: {{a: {{{job}}}}}");
+    let (items, text) = ("1,".repeat(20_000), "x".repeat(60_000));
+    let search = format!("${{{{ contains(fromJSON('[{items}1]'), '{text}') }}}}");
+    exceeds_a_limit(WORKFLOW, &workflow(&format!("steps: [{{run: \"echo {search}\"}}]")));
+    let numbers = lines(64, |n| format!("{n}, "));
+    let matrix = format!("{{a: [{numbers}], b: [{numbers}], exclude: [{{a: [{items}1]}}]}}");
+    exceeds_a_limit(WORKFLOW, &workflow(&format!("strategy: {{matrix: {matrix}}}")));
+    let keys = lines(10_000, |n| format!("k{n}: [], "));
+    exceeds_a_limit(GITLAB, &format!("a: {{script: [make], parallel: {{matrix: [{{{keys}}}]}}}}"));
+}
+
+#[test]
+fn templates_that_repeat_their_gaps() {
+    let (missing, uses) = ("z, ".repeat(1_000), ".t, ".repeat(380));
+    let missing = missing.replace('z', &"z".repeat(5));
+    let text = format!(".t: {{extends: [{missing}]}}\na: {{script: [make], extends: [{uses}]}}");
+    assert!(import_error(GITLAB, &text).contains("limit"));
+}
+
+#[test]
 fn expensive_patterns_in_rules() {
     let rules = "{if: '$A =~ /(x?){900}y/'}, ".repeat(100);
     let job =

@@ -15,6 +15,8 @@ use crate::{Note, codes};
 
 /// Maximum size of a file in bytes.
 const MAX_FILE_SIZE: usize = 1 << 20;
+/// Maximum length in bytes of the path of a CI file. Each note about the file has a copy of it.
+const MAX_PATH_LENGTH: usize = 255;
 /// Maximum nesting depth of a tree.
 pub const MAX_DEPTH: usize = 64;
 /// Limit on the total [`Node::size`] of the nodes copied while expanding YAML aliases and
@@ -177,6 +179,12 @@ impl Node {
 pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
     let start = Location::start_of(file);
     let invalid = |message: String| start.note(codes::INIT_INVALID_FILE, message);
+    project.budget.check().map_err(|exceeded| limit_note(exceeded, &start))?;
+    if file.len() > MAX_PATH_LENGTH {
+        return Err(invalid(format!(
+            "the path is longer than the limit of {MAX_PATH_LENGTH} bytes"
+        )));
+    }
     let text =
         project.read(file).map_err(|error| invalid(format!("cannot read the file: {error}")))?;
     if text.len() > MAX_FILE_SIZE {

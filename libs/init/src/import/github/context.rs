@@ -218,15 +218,16 @@ impl<'a> JobContext<'a> {
     }
 
     fn evaluate(&mut self, expression: &str, target: Target) -> Value {
+        let budget = &self.workflow.project.budget;
         if target == Target::Quoted && self.has_run_script {
             self.is_env_dynamic = true;
-            let value = evaluate(expression, &mut |path| self.lookup(path));
+            let value = evaluate(expression, budget, &mut |path| self.lookup(path));
             self.is_env_dynamic = false;
             if value != Value::Unknown {
                 return value;
             }
         }
-        evaluate(expression, &mut |path| self.lookup(path))
+        evaluate(expression, budget, &mut |path| self.lookup(path))
     }
 
     /// Returns the value of `key` with its expressions expanded, or `None` if any of them is not

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::io::Cursor;
 
 use serde_json::Value as Json;
+use tenon_tekton::budget::Budget;
 
 use super::value::{
     MAX_TEXT_LENGTH, Value, combine, compare, compare_text, negate, order, to_text,
@@ -12,14 +13,17 @@ use crate::shell;
 
 /// Maximum number of tokens in an expression. The limit also bounds the depth of the recursion.
 const MAX_TOKENS: usize = 400;
+/// The operations for each byte of an operand, which functions copy, convert and search.
+const OPERATIONS_PER_BYTE: usize = 8;
 
 /// A callback that resolves property paths such as `matrix.os`. A call without arguments, such as
 /// `success()`, is looked up as a one-element path.
 pub type Lookup<'a> = &'a mut dyn FnMut(&[String]) -> Value;
 
-pub fn evaluate(expression: &str, lookup: Lookup<'_>) -> Value {
+/// Returns the value of an expression. It is unknown if the budget is exceeded.
+pub fn evaluate(expression: &str, budget: &Budget, lookup: Lookup<'_>) -> Value {
     let Some(tokens) = tokenize(expression) else { return Value::Unknown };
-    let mut parser = Parser { tokens: &tokens, lookup };
+    let mut parser = Parser { tokens: &tokens, budget, lookup };
     parser.parse_logic("||").filter(|_| parser.tokens.is_empty()).unwrap_or(Value::Unknown)
 }
 
@@ -76,6 +80,7 @@ fn tokenize(expression: &str) -> Option<Vec<&str>> {
 /// syntax.
 struct Parser<'a, 'l> {
     tokens: &'a [&'a str],
+    budget: &'a Budget,
     lookup: Lookup<'l>,
 }
 
@@ -115,6 +120,22 @@ impl<'a> Parser<'a, '_> {
     }
 
     fn parse_operand(&mut self) -> Option<Value> {
+        let value = self.parse_uncharged_operand()?;
+        self.charge(&value, 1)?;
+        Some(value)
+    }
+
+    /// Charges the operations to use a value `count` times.
+    fn charge(&self, value: &Value, count: usize) -> Option<()> {
+        let size = match value {
+            Value::Known(value) => self.budget.charge_reading(value).ok()?,
+            Value::Dynamic { text, condition, .. } => text.len() + condition.len(),
+            Value::Unknown => 0,
+        };
+        self.budget.charge_operations((size * OPERATIONS_PER_BYTE).saturating_mul(count)).ok()
+    }
+
+    fn parse_uncharged_operand(&mut self) -> Option<Value> {
         let token = self.next()?;
         let value = match token {
             "!" => return Some(negate(&self.parse_operand()?)),
@@ -164,6 +185,9 @@ impl<'a> Parser<'a, '_> {
         }
         if arguments.is_empty() || name == "hashfiles" {
             return Some((self.lookup)(&[format!("{name}()")]));
+        }
+        if let ("contains", [Value::Known(Json::Array(items)), item]) = (name, &arguments[..]) {
+            self.charge(item, items.len())?;
         }
         let known = arguments.iter().map(|argument| match argument {
             Value::Known(value) => Some(value.clone()),
@@ -251,7 +275,7 @@ mod tests {
     use super::*;
 
     fn evaluate_example(expression: &str) -> Value {
-        evaluate(expression, &mut |path| match path[0].as_str() {
+        evaluate(expression, &Budget::new(), &mut |path| match path[0].as_str() {
             "matrix" => select(&json!({"os": "Ubuntu", "node": 20}), &path[1..]),
             "env" => Value::variable(&path[1]),
             _ => Value::Unknown,

@@ -50,6 +50,8 @@ pub fn combinations(matrix: &Node, budget: &Budget) -> Result<Vec<Combination>, 
     budget
         .charge_operations((size / 16).saturating_mul(include.len() + exclude.len()))
         .map_err(exceeded)?;
+    let pattern_size = budget.charge_reading(&(&include, &exclude)).map_err(exceeded)?;
+    budget.charge_operations(pattern_size.saturating_mul(all.len())).map_err(exceeded)?;
     all.retain(|combination| !exclude.iter().any(|pattern| is_subset(pattern, combination)));
     let original_count = all.len();
     for entry in include {
@@ -93,10 +95,12 @@ pub fn to_json(node: &Node, budget: &Budget) -> Option<Json> {
         }
         yaml::Value::Scalar { text, is_quoted } => match split_template(text) {
             Some(_) if budget.is_exceeded() => return None,
-            Some(("", expression, "")) => match evaluate(expression, &mut |_| Value::Unknown) {
-                Value::Known(value) if budget.charge(&value).is_ok() => value,
-                _ => return None,
-            },
+            Some(("", expression, "")) => {
+                match evaluate(expression, budget, &mut |_| Value::Unknown) {
+                    Value::Known(value) if budget.charge(&value).is_ok() => value,
+                    _ => return None,
+                }
+            }
             Some(_) => return None,
             None => {
                 // A text that only JSON reads as another value, such as `1E+30`, stays a string.

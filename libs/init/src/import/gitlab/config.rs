@@ -126,14 +126,21 @@ impl Config {
             let name = parent.text().unwrap_or_default();
             match self.inherit(name, depth + 1, gaps)? {
                 Some(template) => merge(&mut merged, template, &self.budget)?,
-                None => gaps.push(parent.location.note(
-                    codes::INIT_INCLUDE,
-                    format!("the template {name} is ignored, because no imported file defines it"),
-                )),
+                None => self.add_undefined(&format!("the template {name}"), parent, gaps)?,
             }
         }
         merge(&mut merged, job, &self.budget)?;
         Ok(Some(merged))
+    }
+
+    /// Adds the gap for a missing template. Each use of a template repeats its gaps.
+    fn add_undefined(&self, what: &str, node: &Node, gaps: &mut Vec<Note>) -> Result<(), Note> {
+        let message = format!("{what} is ignored, because no imported file defines it");
+        let gap = node.location.note(codes::INIT_INCLUDE, message);
+        let charged =
+            self.budget.charge_size(size_of::<Note>() + gap.file.len() + gap.message.len());
+        gaps.push(gap);
+        charged.map_err(|exceeded| limit_note(exceeded, &node.location))
     }
 
     /// Adds the values that a job inherits from `default`. A key with the value null counts as missing.
@@ -171,11 +178,8 @@ impl Config {
                     .as_ref()
                     .and_then(|it| keys.iter().skip(1).try_fold(it, |it, key| it.get(key)));
                 if target.is_none() {
-                    let message = format!(
-                        "the reference to {} is ignored, because no imported file defines it",
-                        keys.join(".")
-                    );
-                    gaps.push(node.location.note(codes::INIT_INCLUDE, message));
+                    let what = format!("the reference to {}", keys.join("."));
+                    self.add_undefined(&what, node, gaps)?;
                 }
                 node.value = target.map(|it| it.value.clone()).unwrap_or_default();
                 self.replace_references(node, depth + 1, gaps)

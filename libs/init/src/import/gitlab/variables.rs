@@ -187,6 +187,7 @@ pub fn combinations(job: &Node, budget: &Budget) -> Option<Vec<Combination>> {
     for entry in parallel.items_of("matrix") {
         let mut product = vec![Combination::new()];
         for (name, _) in entry.entries() {
+            budget.charge_operations(entry.entries().len() * 8).ok()?;
             let values = entry.texts_of(name);
             if all.len() + product.len() * values.len() > MAX_COMBINATIONS {
                 return None;
