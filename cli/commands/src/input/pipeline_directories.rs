@@ -44,7 +44,7 @@ pub fn find_pipeline_directories(root: &Path) -> Vec<PathBuf> {
             }
             let extension = path.extension().and_then(|it| it.to_str()).unwrap_or_default();
             let is_candidate = ["yaml", "yml", "json"].contains(&extension)
-                && metadata.len() <= MAX_FILE_BYTES
+                && fs::metadata(root.join(&path)).is_ok_and(|it| it.len() <= MAX_FILE_BYTES)
                 && found.last() != Some(&dir);
             if is_candidate && files_left > 0 {
                 files_left -= 1;

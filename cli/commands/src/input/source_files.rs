@@ -16,9 +16,8 @@ use crate::{codes, input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// The number of bytes after which the remaining files of a directory are skipped. Many links can
-/// lead to the same large file.
-const MAX_DIRECTORY_BYTES: usize = 64 << 20;
+/// The maximum total size of the YAML and JSON files in a directory, in bytes.
+const MAX_DIRECTORY_BYTES: usize = 256 << 20;
 /// The search for pipeline files skips a directory whose path has more levels than this.
 const MAX_DIRECTORY_DEPTH: usize = 64;
 
@@ -172,7 +171,7 @@ struct DirectoryContent<'a> {
 
 impl DirectoryContent<'_> {
     /// Reads the files of a directory and its subdirectories in alphabetical order, except hidden
-    /// files. If links lead to the same directory several times, it is only read once. Links that
+    /// files. If links lead to the same directory or file several times, it is only read once. Links that
     /// lead out of the project are skipped.
     fn read_dir(&mut self, project: &ProjectDirectory, dir: &Path) {
         if dir.iter().count() > MAX_DIRECTORY_DEPTH {
@@ -207,9 +206,17 @@ impl DirectoryContent<'_> {
         let name = path.display().to_string();
         if self.read_bytes > MAX_DIRECTORY_BYTES {
             let limit = MAX_DIRECTORY_BYTES >> 20;
-            return self.unread.push(format!("{name} (the directory exceeds {limit} MiB)"));
+            let message =
+                format!("cannot read {name}: the files before it exceed the limit of {limit} MiB");
+            let hint = "select a smaller directory or single files with -f";
+            self.fault.get_or_insert(Failure::new(Exit::Validation, message).hint(hint));
+            return;
         }
-        let relative = project.relative_path(&ResolvedPath::pinned(path).real);
+        let real = ResolvedPath::pinned(path).real;
+        let relative = project.relative_path(&real);
+        if !self.seen.insert(real) {
+            return;
+        }
         let file = relative.and_then(|relative| project.open_without_links(&relative));
         let bytes = match file.and_then(|file| read_limited(file, MAX_FILE_BYTES)) {
             Ok(bytes) => bytes,
@@ -278,14 +285,13 @@ mod tests {
     }
 
     #[test]
-    fn many_links_to_a_large_file_are_only_read_up_to_a_limit() {
+    fn a_file_with_many_links_is_read_once() {
         let dir = tempfile::tempdir().unwrap();
-        let text = format!("{{apiVersion: v1, kind: A}}\n#{}", " ".repeat(8 << 20));
-        fs::write(dir.path().join("large"), text).unwrap();
+        fs::write(dir.path().join("large"), "{apiVersion: v1, kind: A}").unwrap();
         for number in 0..20 {
             std::os::unix::fs::symlink("large", dir.path().join(format!("{number}.yaml"))).unwrap();
         }
-        assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 8);
+        assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 1);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Reads the Tasks and Pipelines that annotations of runs refer to. They can be files of this
 //! repository, or remote documents.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -15,6 +16,9 @@ use crate::exit::Failure;
 use crate::input::ProjectDirectory;
 use crate::references;
 
+/// Maximum total size in bytes of the files that annotations name. Many links can lead to one file.
+const MAX_READ_BYTES: usize = 16 << 20;
+
 /// Finds the Tasks and Pipelines that annotations of runs refer to.
 pub struct LocalLibrary<'a> {
     /// The options for fetching remote documents, from the command line.
@@ -23,16 +27,23 @@ pub struct LocalLibrary<'a> {
     pub state_dir: &'a Path,
     /// The top directory of the repository, to which paths in annotations are relative.
     pub root: &'a Path,
+    /// The total size in bytes of the files that were read so far.
+    pub read_bytes: Cell<usize>,
 }
 
 impl LocalLibrary<'_> {
     fn read(&self, path: &str) -> Result<Source, String> {
+        if self.read_bytes.get() > MAX_READ_BYTES {
+            let limit = MAX_READ_BYTES >> 20;
+            return Err(format!("the files that annotations name exceed the limit of {limit} MiB"));
+        }
         let file = self.root.join(path.trim_start_matches('/'));
         let text = ProjectDirectory::open(self.root).and_then(|project| project.read_text(&file));
         let text = text.map_err(|error| match error.kind() {
             ErrorKind::NotFound => format!("the file does not exist below {}", self.root.display()),
             _ => error.to_string(),
         })?;
+        self.read_bytes.update(|bytes| bytes + text.len());
         Ok(Source { name: path.to_owned(), text: text.into() })
     }
 }

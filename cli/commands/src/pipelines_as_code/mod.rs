@@ -153,7 +153,12 @@ impl Preparation<'_> {
         let mut sources: Vec<Source> = sources.iter().map(|it| filler.fill(it)).collect();
 
         let bundle = load(&sources, flags).bundle;
-        let here = LocalLibrary { resolvers: &args.resolvers, state_dir, root: &checkout.root };
+        let here = LocalLibrary {
+            resolvers: &args.resolvers,
+            state_dir,
+            root: &checkout.root,
+            read_bytes: 0.into(),
+        };
         let finder =
             AnnotationResolver { flags, library: &here, fill: &|source| filler.fill(source) };
         let is_task = args.task.as_ref().is_some_and(|name| bundle.find("Task", name).is_some());
@@ -264,7 +269,7 @@ pub fn check_files(
     }
     let checkout = Checkout::containing(&sources);
     let filler = display_filler(&checkout);
-    let here = LocalLibrary { resolvers, state_dir, root: &checkout.root };
+    let here = LocalLibrary { resolvers, state_dir, root: &checkout.root, read_bytes: 0.into() };
     let finder = AnnotationResolver { flags, library: &here, fill: &|source| filler.fill(source) };
     let mut found = finder.find(&input.bundle)?;
     found.notes.iter().for_each(|note| terminal::note(note));
