@@ -110,8 +110,7 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
     parent.remove_tree(name)
 }
 
-/// Like [`remove_tree`], but on another thread. Removing the files of a step can take minutes, and
-/// the agent sends its reports and heartbeats from a single thread.
+/// Like [`remove_tree`], but on another thread. Removing the files of a step can take minutes.
 pub(crate) async fn remove_tree_async(path: &Path) -> io::Result<()> {
     let path = path.to_owned();
     tokio::task::spawn_blocking(move || remove_tree(&path)).await.map_err(io::Error::other)?

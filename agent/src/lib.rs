@@ -41,6 +41,7 @@ mod main_loop;
 mod metrics;
 pub mod native;
 mod outgoing;
+mod own_thread;
 pub mod owner;
 pub mod pod;
 pub mod policy;

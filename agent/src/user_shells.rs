@@ -29,6 +29,7 @@ use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
 use crate::codes;
 use crate::error::BackendError;
+use crate::own_thread::on_own_thread;
 use crate::record::PendingMark;
 use crate::shell::{ShellRequest, Streams, TerminalOutput, TerminalSize};
 use crate::workspaces::Workspaces;
@@ -74,11 +75,11 @@ impl UserShells {
         let mut open = self.open.lock().await;
         while open.try_join_next().is_some() {}
         let has_room = open.len() < self.max_shells;
-        open.spawn(async move {
+        open.spawn(on_own_thread(async move {
             if let Err(error) = shells.serve(&url, call, has_room).await {
                 tracing::warn!(%error, "cannot open a shell");
             }
-        });
+        }));
     }
 
     /// Closes all shells of users, and waits until their containers are removed.

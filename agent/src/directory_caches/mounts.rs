@@ -33,6 +33,8 @@ const WORKSPACE_VOLUME_PREFIX: &str = "ws-";
 /// it.
 const TEMPORARY_MODE: u32 = 0o1777;
 const MAX_EMPTY_LEVELS: usize = 8;
+/// Maximum number of mount points that an attempt creates, or expects in an empty directory.
+const MAX_MOUNT_POINTS: usize = 128;
 const SHELL_MOUNTS_FILE: &str = "mounts.json";
 
 /// Mounts empty directories where the images lack a parent of a cached directory. The backend would
@@ -134,7 +136,7 @@ fn create_mount_point(
     }
     let is_claim = bind.source.starts_with(runs_dir(&attempt.options.data_dir));
     let existing = bind.open_directory().and_then(|root| root.subdirectory(path));
-    if is_claim && existing.is_ok_and(|directory| has_files(&directory, MAX_EMPTY_LEVELS)) {
+    if is_claim && existing.is_ok_and(|directory| has_files(&directory, MAX_EMPTY_LEVELS, &mut 0)) {
         return Err(format!(
             "the cache would hide the files that the checkout or an earlier task has put in {target}"
         ));
@@ -144,13 +146,15 @@ fn create_mount_point(
     created.map_err(|error| format!("cannot create {target}: {error}"))
 }
 
-/// Returns whether a directory contains any file, or is more than `levels` levels deep. Empty
-/// subdirectories do not count, because they can be the mount points of other caches.
-fn has_files(directory: &ConfinedDir, levels: usize) -> bool {
+/// Returns whether a directory contains any file, is more than `levels` levels deep, or has too many
+/// entries. Empty subdirectories do not count, because they can be the mount points of other caches.
+fn has_files(directory: &ConfinedDir, levels: usize, visited: &mut usize) -> bool {
     let Ok(mut entries) = directory.entries() else { return true };
     entries.any(|(name, found)| {
-        let inner = (found.is_dir() && levels > 0).then(|| directory.subdirectory(name));
-        inner.and_then(Result::ok).is_none_or(|inner| has_files(&inner, levels - 1))
+        *visited += 1;
+        let inner = (found.is_dir() && levels > 0 && *visited <= MAX_MOUNT_POINTS)
+            .then(|| directory.subdirectory(name));
+        inner.and_then(Result::ok).is_none_or(|inner| has_files(&inner, levels - 1, visited))
     })
 }
 
@@ -172,6 +176,11 @@ impl MountPoints {
     fn create(&mut self, bind: &Bind, path: &Path, is_temporary: bool) -> io::Result<()> {
         let source = bind.source.join(path);
         while !self.0.contains_key(&source) {
+            if self.0.len() >= MAX_MOUNT_POINTS {
+                let limit =
+                    format!("the task has more than {MAX_MOUNT_POINTS} mount points for caches");
+                return Err(io::Error::other(limit));
+            }
             let root = bind.open_directory()?;
             let (directory, created) = create_directories(&root, path)?;
             #[expect(clippy::disallowed_methods, reason = "the path of an open descriptor")]

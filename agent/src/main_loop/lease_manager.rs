@@ -19,6 +19,7 @@ use crate::clock::since_boot;
 use crate::directory_caches::AttemptCaches;
 use crate::guard::{Guard, OnExpiry};
 use crate::lease::Lease;
+use crate::own_thread::on_own_thread;
 use crate::record::Mark;
 use crate::{attempt, codes};
 
@@ -265,9 +266,9 @@ impl MainLoop {
         let (backend, slots) = (self.backend.clone(), self.slots.clone());
         // The claims are locked immediately, so that no other attempt can use them first.
         let (workspaces, known) = (self.workspaces.clone(), self.workspaces.recall(&attempt));
-        let handle = self.tasks.spawn(async move {
+        let handle = self.tasks.spawn(on_own_thread(async move {
             attempt::adopt(&*backend, &workspaces, known, &slots, &marks, &sink, &cancel).await;
-        });
+        }));
         self.task_attempts.insert(handle.id(), attempt);
     }
 

@@ -10,6 +10,7 @@ use super::MainLoop;
 use crate::attempt_sink::AttemptSink;
 use crate::directory_caches::{Saves, evict, evict_if_due};
 use crate::housekeeping::DataInUse;
+use crate::own_thread::on_own_thread;
 
 /// The time that a save gets to complete if the agent shuts down or leaves the cluster.
 const SAVE_GRACE: Duration = Duration::from_secs(30);
@@ -35,12 +36,12 @@ impl MainLoop {
             let (backend, floor) = (self.backend.clone(), self.options.floor.bytes);
             let needed = DataInUse::of(attempts, runs.collect::<Vec<_>>());
             let needed = DataInUse { free_bytes: floor, ..needed };
-            self.housekeeping.spawn(async move {
+            self.housekeeping.spawn(on_own_thread(async move {
                 let evicted = evict(&*backend, floor).await;
                 let mut done = backend.run_housekeeping(&needed).await;
                 done.extend((evicted > 0).then(|| format!("evicted {evicted} cached directories")));
                 done
-            });
+            }));
         }
     }
 

@@ -10,6 +10,7 @@ use crate::attempt_sink::AttemptSink;
 use crate::cancel::Cancel;
 use crate::clock::now_ms;
 use crate::directory_caches::AttemptCaches;
+use crate::own_thread::on_own_thread;
 use crate::{attempt, codes};
 
 impl MainLoop {
@@ -53,9 +54,14 @@ impl MainLoop {
         }
         let (backend, workspaces) = (self.backend.clone(), self.workspaces.clone());
         let slots = self.slots.clone();
-        let handle = self.tasks.spawn(async move {
+        let work = async move {
             attempt::run(&*backend, &workspaces, &slots, &run, &task, &sink, &cancel).await;
-        });
+        };
+        let handle = match self.heartbeats {
+            Some(_) => self.tasks.spawn(on_own_thread(work)),
+            // Without heartbeats, a shared thread does no harm, and keeps the order of the starts.
+            None => self.tasks.spawn(work),
+        };
         self.task_attempts.insert(handle.id(), attempt);
         self.count_started_task();
         if self.leaving.is_interrupted {

@@ -98,21 +98,7 @@ pub enum BuildError {
 }
 
 /// Creates the directories, volumes and scripts of an attempt, and the plans of its containers.
-///
-/// It uses another thread, because an `fsGroup` can change millions of files, and the agent sends
-/// its heartbeats from a single thread.
-pub async fn build(
-    dir: &PodDir,
-    machine: &MachineContext,
-    task: &TaskInvocation,
-    pod: &Pod,
-) -> Result<PodPlan, BuildError> {
-    let (dir, machine, task, pod) = (dir.clone(), machine.clone(), task.clone(), pod.clone());
-    let built = tokio::task::spawn_blocking(move || build_blocking(&dir, &machine, &task, &pod));
-    built.await.map_err(io::Error::other)?
-}
-
-fn build_blocking(
+pub fn build(
     dir: &PodDir,
     machine: &MachineContext,
     task: &TaskInvocation,

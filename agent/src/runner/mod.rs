@@ -282,7 +282,7 @@ async fn begin<C: Containers>(
     let attempt = containers.attempt();
     let sources = attempt.sink.credential_sources();
     let resolved = external_secrets::resolve(&sources, task, attempt.cancel).await?;
-    let built = pod::build(&attempt.dir, &place, &resolved.task, &pod).await;
+    let built = pod::build(&attempt.dir, &place, &resolved.task, &pod);
     *plan = built.map_err(|error| resolved.explain(error))?;
     plan.artifacts.clone_from(&task.artifacts);
     if place.visible_files != VisibleFiles::Copies {

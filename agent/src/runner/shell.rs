@@ -254,7 +254,7 @@ impl ShellDirs {
         let mut containers = containers(attempt);
         let pod = Pod::from_json(&self.task.pod_json).map_err(io::Error::other)?;
         let place = machine_context(&containers, &self.task, &pod).await;
-        let plan = pod::build(&self.dir, &place, &self.task, &pod).await?;
+        let plan = pod::build(&self.dir, &place, &self.task, &pod)?;
         let kept = PodDir::of(&options.data_dir, &earlier)?;
         // If the containers run on another machine, the kept files are on that machine and belong
         // to another process.

@@ -28,7 +28,8 @@ use crate::codes;
 use crate::failure::Failure;
 use crate::pod::{Bind, ENTRYPOINT, PodPlan, PodRefusal};
 
-/// Maximum size in bytes of a read-only file that is copied if it cannot get a hard link.
+/// Maximum total size in bytes of the read-only files that are copied because they cannot get a hard
+/// link.
 const MAX_COPIED_BYTES: u64 = 256 << 20;
 
 /// The mounts of an attempt whose sources tasks can replace.
@@ -83,11 +84,12 @@ impl PinnedMounts {
     /// Gives each file a name in the attempt's directory, where no task can replace it.
     /// `is_copied` says that the daemon only gets a copy of this directory.
     pub fn pin_files(&self, is_copied: bool) -> Result<(), Failure> {
+        let mut room = MAX_COPIED_BYTES;
         for (number, bind) in self.files.iter().enumerate() {
             let pinned = if is_copied && !bind.read_only {
                 Err(io::Error::other("the Docker daemon is on another machine"))
             } else {
-                pin_file(bind, &ConfinedDir::open(&self.root)?, &file_name(number))
+                pin_file(bind, &ConfinedDir::open(&self.root)?, &file_name(number), &mut room)
             };
             pinned.map_err(|error| {
                 refusal(&format!(
@@ -209,14 +211,15 @@ fn refusal(message: &str) -> Failure {
     PodRefusal { reason: "CreateContainerConfigError", message: message.to_owned() }.into()
 }
 
-fn pin_file(bind: &Bind, directory: &ConfinedDir, name: &str) -> io::Result<()> {
+/// Links or copies a file. `room` is the number of bytes that may still be copied.
+fn pin_file(bind: &Bind, directory: &ConfinedDir, name: &str, room: &mut u64) -> io::Result<()> {
     let entry = bind.open_source()?;
     // An earlier shell may have used the name.
     directory.remove_tree(name)?;
     match directory.hard_link(&entry, name) {
-        Err(_) if bind.read_only && entry.metadata.len() <= MAX_COPIED_BYTES => {
+        Err(_) if bind.read_only && entry.metadata.len() <= *room => {
             let mut copy = directory.create_new(name, entry.metadata.mode() & 0o777)?;
-            io::copy(&mut entry.open_file()?.take(MAX_COPIED_BYTES), &mut copy)?;
+            *room -= io::copy(&mut entry.open_file()?.take(*room), &mut copy)?;
             // Only root can keep the owner. Otherwise, the copy belongs to the agent's user.
             let (user, group) = (entry.metadata.uid(), entry.metadata.gid());
             let _ = std::os::unix::fs::fchown(&copy, Some(user), Some(group));
