@@ -285,7 +285,11 @@ impl Handle {
     ) -> Result<StartedRun> {
         let (selected, event, files) = self.expand_revision(revision, request).await?;
         let delivery = Delivery::default();
-        let trigger = revision.to_trigger(&delivery, &event, request);
+        // A push may have started runs for a newer commit while the files were read.
+        let head = revision.checkout.find_commit_of(&revision.git_ref()).await;
+        let head = head.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;
+        let is_outdated = head.as_ref() != Some(&revision.checkout.commit);
+        let trigger = RunTrigger { is_outdated, ..revision.to_trigger(&delivery, &event, request) };
         self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
     }
 

@@ -1,8 +1,10 @@
 //! Approvals and credentials of pull requests from forks.
 
 use serde_json::{Value, json};
+use tenon_engine::origin::{Starter, StarterKind};
 use tenon_node::ObjectChange;
 use tenon_node::object_keys::{delivery_key, repository_key};
+use tenon_node::repositories::StartRequest;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_replica::replica::ObjectKey;
 use tokio::task::{JoinSet, block_in_place};
@@ -313,6 +315,29 @@ async fn only_a_push_that_a_newer_one_has_overtaken_is_outdated() {
         assert_eq!(run["origin"]["outdated"] == true, is_outdated, "push {number}");
     }
     project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manual_start_that_a_push_has_overtaken_is_outdated() {
+    let project = Project::add(&[(".tekton/build.yaml", &run("build", &ON_PUSH))]).await;
+    project.repository.commit(&[]);
+    let handle = project.node.handle();
+    let stored = block_in_place(|| handle.stored_object(&repository_key("app"))).unwrap().unwrap();
+    let repository = serde_json::from_value((*stored.content).clone()).unwrap();
+    let revision = handle.fetch_revision(&repository, "main").await.unwrap();
+    let request = StartRequest {
+        pipeline: String::new(),
+        params: Vec::new(),
+        is_operator: false,
+        starter: Starter::new(StarterKind::Schedule, "nightly"),
+        key: None,
+    };
+    for is_outdated in [false, true] {
+        let started = handle.start_revision(&revision, &request).await.unwrap();
+        assert_eq!(started.run.origin.unwrap().outdated, is_outdated);
+        project.repository.commit(&[("newer", &is_outdated.to_string())]);
+    }
     project.node.stop().await;
 }
 

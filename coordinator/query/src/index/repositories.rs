@@ -156,24 +156,29 @@ impl Index {
         }
     }
 
-    /// Returns the newest run that is later than `run` and has the same pipeline and branch.
+    /// Returns the newest later run of the same pipeline and branch. For a run of the main branch,
+    /// also returns the newest one of the main branch, which can be another branch by now.
     /// Ignores reruns, outdated runs and runs with a submitter's params.
-    pub fn newest_start_after(&self, run: RunId) -> Option<RunId> {
-        let earlier = self.rows.get(self.find(run).ok()?)?;
-        let runs = &self.repositories.get(&earlier.key.repository)?.all;
-        // Another branch can have become the main branch in the meantime.
-        let is_same_main_pipeline = |row: &Row| {
-            row.is_main_branch && earlier.is_main_branch && row.key.name == earlier.key.name
+    pub fn newest_starts_after(&self, run: RunId) -> Vec<RunId> {
+        let Some(earlier) = self.find(run).ok().and_then(|at| self.rows.get(at)) else {
+            return Vec::new();
         };
-        runs.range((Bound::Excluded(run), Bound::Unbounded))
-            .rev()
-            .filter_map(|run| self.rows.get(self.find(*run).ok()?))
-            // A nested run is only compared with other nested runs.
-            .filter(|row| row.is_from_repository == earlier.is_from_repository)
-            .filter(|row| !row.is_rerun && !row.is_unrepresentative)
-            .filter(|row| row.namespace == earlier.namespace)
-            .find(|row| row.key == earlier.key || is_same_main_pipeline(row))
-            .map(|row| row.run)
+        let Some(runs) = self.repositories.get(&earlier.key.repository) else { return Vec::new() };
+        let find_newest = |runs: &BTreeSet<RunId>, is_wanted: &dyn Fn(&Row) -> bool| {
+            runs.range((Bound::Excluded(run), Bound::Unbounded))
+                .rev()
+                .filter_map(|run| self.rows.get(self.find(*run).ok()?))
+                // A nested run is only compared with other nested runs.
+                .filter(|row| row.is_from_repository == earlier.is_from_repository)
+                .filter(|row| !row.is_rerun && !row.is_unrepresentative)
+                .find(|row| row.namespace == earlier.namespace && is_wanted(row))
+                .map(|row| row.run)
+        };
+        let main = runs.main_branch.get(&(earlier.namespace, earlier.key.name));
+        let main = main.filter(|_| earlier.is_main_branch);
+        let of_branch = find_newest(&runs.all, &|row| row.key == earlier.key);
+        let of_main = main.and_then(|runs| find_newest(runs, &|_| true));
+        of_branch.into_iter().chain(of_main.filter(|run| Some(*run) != of_branch)).collect()
     }
 
     /// Returns the rows of the newest of `runs` that are in the scope, newest first.
@@ -287,8 +292,8 @@ mod tests {
         }
         put(&mut index, &repeated);
         put(&mut index, &nested(6, true));
-        assert_eq!(index.newest_start_after(id(1)), Some(id(3)));
-        assert_eq!(index.newest_start_after(id(2)), Some(id(4)));
+        assert_eq!(index.newest_starts_after(id(1)), [id(3)]);
+        assert_eq!(index.newest_starts_after(id(2)), [id(4)]);
     }
 
     #[test]
@@ -296,9 +301,10 @@ mod tests {
         let mut index = Index::default();
         put(&mut index, &push(1, "failed"));
         put(&mut index, &Run { main_branch: false, ..push(2, "succeeded") });
-        assert_eq!(index.newest_start_after(id(1)), Some(id(2)));
+        assert_eq!(index.newest_starts_after(id(1)), [id(2)]);
         put(&mut index, &Run { branch: "trunk".into(), ..push(3, "running") });
-        assert_eq!(index.newest_start_after(id(1)), Some(id(3)));
+        put(&mut index, &Run { main_branch: false, ..push(4, "succeeded") });
+        assert_eq!(index.newest_starts_after(id(1)), [id(4), id(3)]);
     }
 
     #[test]
@@ -323,7 +329,7 @@ mod tests {
         }
         assert_eq!(index.newest_main_runs(10), [id(1), id(2)].into());
         assert_eq!(index.newest_main_runs(1), [id(2)].into());
-        assert_eq!(index.newest_start_after(id(1)), Some(id(2)));
+        assert_eq!(index.newest_starts_after(id(1)), [id(2)]);
         assert_eq!(index.recent_pipelines(SHOP).pipelines[1].1, id(2));
     }
 

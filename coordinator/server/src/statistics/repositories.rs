@@ -111,7 +111,7 @@ pub struct RefSummary {
 
 impl Api {
     /// Returns whether the pipeline of a run has since started for another commit of the same branch,
-    /// tag or pull request.
+    /// tag or pull request, or after a change of the main branch.
     pub(crate) async fn has_newer_commit(
         &self,
         id: RunId,
@@ -126,10 +126,13 @@ impl Api {
             return Ok(false);
         };
         let read = move |node: &Handle, index: &SearchIndex| {
-            let Some(newest) = index.read(|index| index.newest_start_after(id)) else {
-                return Ok(false);
-            };
-            Ok(node.get_run(newest)?.is_some_and(|newest| newest.commit != run.commit))
+            let differs = |it: Run| it.commit != run.commit || it.main_branch != run.main_branch;
+            for newest in index.read(|index| index.newest_starts_after(id)) {
+                if node.get_run(newest)?.is_some_and(differs) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
         };
         self.read_history(context, read).await
     }
