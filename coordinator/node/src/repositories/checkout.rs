@@ -1,5 +1,7 @@
 //! Fetches a commit of a repository with the program `git`, and reads its files and changes.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use tempfile::TempDir;
 use tenon_engine::Time;
 use tenon_forge::{Event, EventKind, Repository, parse_ref_name, to_full_ref};
@@ -10,7 +12,7 @@ use tenon_tekton::load::Source;
 use super::StepError;
 use super::branches::parse_ls_remote;
 use super::git_commands::{
-    find_exceeded_limit, git_error, run_git, run_required, run_with_credentials,
+    MAX_OUTPUT_BYTES, find_exceeded_limit, git_error, run_git, run_required, run_with_credentials,
 };
 use super::outcome::shorten;
 use crate::Handle;
@@ -37,6 +39,7 @@ pub struct Checkout {
     /// The Git remote that contains the commit, and the name by which the commit can be fetched
     /// from there.
     source: (&'static str, String),
+    listed_bytes: AtomicUsize,
     /// The complete commit ID.
     pub commit: String,
     /// The first line of the commit message.
@@ -145,7 +148,17 @@ impl Checkout {
             let time = time.filter(|time| time.clamp_to_valid() == *time);
             // The branch may have changed since the event. In this case, the next name is tried.
             if commit.starts_with(&revision.commit) || itself.starts_with(&revision.commit) {
-                return Ok(Checkout { git, dir, source, commit, title, author, time, message });
+                return Ok(Checkout {
+                    git,
+                    dir,
+                    source,
+                    listed_bytes: AtomicUsize::new(0),
+                    commit,
+                    title,
+                    author,
+                    time,
+                    message,
+                });
             }
         }
         Err(match last {
@@ -162,11 +175,23 @@ impl Checkout {
     }
 
     async fn run_required(&self, args: &[&str]) -> Result<String, StepError> {
-        run_required(&self.git, self.dir.path(), args).await
+        let output = run_required(&self.git, self.dir.path(), args).await;
+        let bytes = output.as_ref().map_or(MAX_OUTPUT_BYTES, String::len);
+        self.listed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        output
+    }
+
+    /// Returns the size of all lists of paths and refs so far. A failed command counts as the largest
+    /// possible list.
+    pub fn listed_bytes(&self) -> usize {
+        self.listed_bytes.load(Ordering::Relaxed)
     }
 
     async fn try_run(&self, args: &[&str]) -> Result<Option<String>, StepError> {
         let output = run_git(&self.git, self.dir.path(), args, "").await?;
+        if find_exceeded_limit(&output).is_some() {
+            return Err(git_error(&self.git, &output));
+        }
         let text = || String::from_utf8_lossy(&output.stdout).trim().to_owned();
         Ok(output.status.success().then(text))
     }
@@ -369,6 +394,8 @@ impl Checkout {
                 }
             }
         };
+        // With `-t`, the limits for Git also end a walk through endless empty directories.
+        self.run_required(&["diff-tree", "-t", "--name-only", base.trim(), &self.commit]).await?;
         // Only files with identical content count as renamed. To compare similar files, Git would
         // have to fetch all of them.
         let diff = ["diff-tree", "-r", "--name-status", "-z", "-M100%", base.trim(), &self.commit];
@@ -456,6 +483,7 @@ mod tests {
             git,
             dir,
             source: (ORIGIN, "HEAD".to_owned()),
+            listed_bytes: AtomicUsize::new(0),
             commit: "FETCH_HEAD".to_owned(),
             title: String::new(),
             author: String::new(),
@@ -463,6 +491,29 @@ mod tests {
             message: String::new(),
         };
         (checkout, server)
+    }
+
+    #[tokio::test]
+    async fn endless_empty_directories_fail_the_search_for_changed_files_permanently() {
+        let (mut checkout, _server) = check_out_many_files(false).await;
+        let run = async |args: &[&str], input: &str| {
+            let output = run_git(&checkout.git, checkout.dir.path(), args, input).await.unwrap();
+            String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        };
+        let mut tree = run(&["mktree"], "").await;
+        for _ in 0..11 {
+            let entries: Vec<_> = (0..10).map(|at| format!("040000 tree {tree}\t{at}\n")).collect();
+            tree = run(&["mktree"], &entries.concat()).await;
+        }
+        checkout.commit = tree;
+        let event = Event {
+            kind: EventKind::Push,
+            target_branch: "refs/tags/v1".into(),
+            ..Event::default()
+        };
+        let found = checkout.find_changed_files(&event).await;
+        assert!(matches!(found, Err(StepError::Permanent(why)) if why.contains("limit")));
+        assert!(checkout.listed_bytes() >= MAX_OUTPUT_BYTES);
     }
 
     #[tokio::test]

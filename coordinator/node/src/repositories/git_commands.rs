@@ -20,7 +20,7 @@ const MAX_FETCH_MEMORY: u64 = 1 << 30;
 /// paths.
 const MAX_COMMAND_MEMORY: u64 = 192 << 20;
 /// The maximum size of a Git command's output, in bytes.
-const MAX_OUTPUT_BYTES: usize = 16 << 20;
+pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// The text in Git's error for a redirect that it has not followed.
 const REDIRECT_ERROR: &str = "returned error: 30";
 
@@ -155,7 +155,7 @@ pub fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
         ("the size of the fetch", MAX_GIT_FILE_BYTES)
     } else if has_error(" over limit ") {
         ("the size of an object", MAX_GIT_OBJECT_BYTES)
-    } else if output.stderr.lines().any(|line| line.starts_with("fatal: Out of memory")) {
+    } else if output.stderr.lines().any(is_out_of_memory) {
         let (command, fetch) = (MAX_COMMAND_MEMORY >> 20, MAX_FETCH_MEMORY >> 20);
         return Some(format!(
             "git exceeds its memory limit of {command} MiB, or {fetch} MiB for a fetch"
@@ -164,6 +164,13 @@ pub fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
         return None;
     };
     Some(format!("{what} exceeds the limit of {} MiB", bytes >> 20))
+}
+
+/// Returns whether a line of Git's errors says that this process, and not the server, lacks memory.
+fn is_out_of_memory(line: &str) -> bool {
+    let line = line.to_lowercase();
+    !line.starts_with("remote:")
+        && ["out of memory", "cannot allocate memory"].iter().any(|text| line.contains(text))
 }
 
 /// Runs a Git command that must succeed, and returns its output.
@@ -201,6 +208,7 @@ mod tests {
         }
         let listed = run_required(&git, dir.path(), &["diff-tree", "-r", &empty, &tree]).await;
         assert!(matches!(listed, Err(StepError::Permanent(why)) if why.contains("memory limit")));
+        assert!(is_out_of_memory("fatal: inflateInit: out of memory (no message)"));
     }
 
     #[tokio::test]

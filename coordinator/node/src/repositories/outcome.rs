@@ -12,7 +12,7 @@ use super::checkout::BranchHead;
 const MAX_RUNS: usize = 500;
 /// A delivery stops starting runs after this many of them have exceeded their budget.
 const MAX_OVERSIZED_RUNS: usize = 2;
-/// The maximum total size of the files in `.tekton/` of all commits of one delivery, in bytes.
+/// The maximum total size in bytes of the files in `.tekton/` and the listed paths of one delivery.
 const MAX_FILE_BYTES: usize = 128 << 20;
 /// A delivery evaluates no further events after their annotations have taken this many operations.
 const MAX_OPERATIONS: usize = 300_000_000;
@@ -56,10 +56,20 @@ impl DeliveryOutcome {
     /// Counts the files of an event. Fails if the delivery has read too much.
     pub fn count_file_bytes(&mut self, bytes: usize) -> Result<(), StepError> {
         self.file_bytes += bytes;
+        self.check_file_bytes()
+    }
+
+    /// Counts the paths that Git has listed for an event.
+    pub fn add_listed_bytes(&mut self, bytes: usize) {
+        self.file_bytes += bytes;
+    }
+
+    /// Fails if the delivery has read too much.
+    pub fn check_file_bytes(&self) -> Result<(), StepError> {
         if self.file_bytes > MAX_FILE_BYTES {
             return Err(StepError::Permanent(format!(
-                "the files in .tekton of all pushed commits exceed the limit of {} MiB for one \
-                 delivery; push fewer branches at once",
+                "the files in .tekton and the changed paths of all pushed commits exceed the limit \
+                 of {} MiB for one delivery; push fewer branches at once",
                 MAX_FILE_BYTES >> 20
             )));
         }

@@ -237,6 +237,7 @@ impl RepositoryWorker {
             Err(StepError::Permanent(why)) => report_error(repository, event, why, outcome),
             started => started?,
         }
+        outcome.add_listed_bytes(checkout.listed_bytes());
         if refuses_text || (has_text && event.kind == EventKind::Push) {
             // The text can be the cause of an error, or of a skipped run.
             let added = outcome.reports.split_off(earlier_reports.min(outcome.reports.len()));
@@ -257,6 +258,7 @@ impl RepositoryWorker {
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let command = CommentCommand::parse(&event.comment);
+        outcome.check_file_bytes()?;
         let mut sources = checkout.read_pipeline_files().await?;
         if sources.is_empty() {
             outcome.add_message(event, NO_PIPELINE_FILES);
@@ -467,8 +469,13 @@ impl RepositoryWorker {
             return;
         }
         let annotation_event = to_annotation_event(repository, &request, None);
+        if outcome.add_event_budget(&annotation_event.budget).is_err() {
+            return;
+        }
         runs.retain(|run| {
-            let is_its = answer(&run.annotations, &annotation_event) == Ok(TriggerDecision::Starts);
+            let is_its =
+                tokio::task::block_in_place(|| answer(&run.annotations, &annotation_event))
+                    == Ok(TriggerDecision::Starts);
             if is_its {
                 let why = format!("it is started by {}", request.what());
                 outcome.findings.push(TriggerResult {
