@@ -31,7 +31,9 @@ pub async fn removable_claims(
         true => tokio::task::spawn_blocking(|| largest_first(others)).await.unwrap_or_default(),
         false => Vec::new(),
     };
-    expired.into_iter().chain(largest.into_iter().take_while(move |_| lacks_space()))
+    let all = expired.into_iter().chain(largest.into_iter().take_while(move |_| lacks_space()));
+    // A run can have started in the meantime.
+    all.filter(|dir| !dir.join(OWNER_FILE).exists())
 }
 
 fn largest_first(mut dirs: Vec<PathBuf>) -> Vec<PathBuf> {

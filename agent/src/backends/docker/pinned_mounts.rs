@@ -94,8 +94,9 @@ impl PinnedMounts {
             pinned.map_err(|error| {
                 refusal(&format!(
                     "cannot mount the single file {} safely: {error}; mount its directory, or set \
-                     readOnly: true",
-                    bind.target
+                     readOnly: true for files of at most {} MiB in total",
+                    bind.target,
+                    MAX_COPIED_BYTES >> 20
                 ))
             })?;
         }
