@@ -16,8 +16,10 @@ use crate::{codes, input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// The maximum total size of the YAML and JSON files in a directory, in bytes.
-const MAX_DIRECTORY_BYTES: usize = 256 << 20;
+/// The maximum total size of the files that are kept from a directory, in bytes.
+const MAX_DIRECTORY_BYTES: usize = 64 << 20;
+/// The size in bytes up to which a file without objects is kept, to recognize other CI systems.
+const MAX_OTHER_FILE_BYTES: usize = 64 << 10;
 /// The search for pipeline files skips a directory whose path has more levels than this.
 const MAX_DIRECTORY_DEPTH: usize = 64;
 
@@ -161,7 +163,7 @@ struct DirectoryContent<'a> {
     bound: &'a [PathBuf],
     seen: HashSet<PathBuf>,
     sources: Vec<Source>,
-    read_bytes: usize,
+    kept_bytes: usize,
     /// The names of files that cannot be read, each with the reason.
     unread: Vec<String>,
     /// The error of the first invalid file that probably contains Tekton objects. Other invalid
@@ -204,7 +206,7 @@ impl DirectoryContent<'_> {
     /// only an error if the file appears to contain Tekton objects.
     fn read_file(&mut self, project: &ProjectDirectory, path: &Path) {
         let name = path.display().to_string();
-        if self.read_bytes > MAX_DIRECTORY_BYTES {
+        if self.kept_bytes > MAX_DIRECTORY_BYTES {
             let limit = MAX_DIRECTORY_BYTES >> 20;
             let message =
                 format!("cannot read {name}: the files before it exceed the limit of {limit} MiB");
@@ -222,10 +224,15 @@ impl DirectoryContent<'_> {
             Ok(bytes) => bytes,
             Err(error) => return self.unread.push(format!("{name} ({error})")),
         };
-        self.read_bytes += bytes.len();
         match Source::from_bytes(&name, &bytes) {
             Ok(source) => match reject_linked_data(path, &source, self.bound) {
-                Ok(()) => self.sources.push(source),
+                Ok(()) if bytes.len() > MAX_OTHER_FILE_BYTES && !holds_objects(&source.text) => {
+                    self.sources.push(Source { name, text: "".into() });
+                }
+                Ok(()) => {
+                    self.kept_bytes += bytes.len();
+                    self.sources.push(source);
+                }
                 Err(fault) => _ = self.fault.get_or_insert(fault),
             },
             Err(fault) if holds_objects(&String::from_utf8_lossy(&bytes)) => {
@@ -292,6 +299,20 @@ mod tests {
             std::os::unix::fs::symlink("large", dir.path().join(format!("{number}.yaml"))).unwrap();
         }
         assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn only_files_with_objects_count_towards_the_limit_of_a_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, start: &str| {
+            let text = format!("{start}{}", " ".repeat(33 << 20));
+            (0..2).for_each(|at| fs::write(dir.path().join(format!("{at}{name}")), &text).unwrap());
+        };
+        fs::write(dir.path().join("z.yaml"), "{apiVersion: v1, kind: A}").unwrap();
+        write(".json", "[]");
+        assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 1);
+        write(".yaml", "{apiVersion: v1, kind: A}");
+        assert!(read_sources(&[dir.path().to_owned()]).is_err());
     }
 
     #[test]
