@@ -4,6 +4,7 @@
 
 mod files;
 mod host_programs;
+mod watchdog;
 
 use std::path::Path;
 
@@ -114,7 +115,7 @@ fn create_plan(args: &InitProjectArgs) -> Result<Plan, Failure> {
     };
     let read = |path: &str| files::read_project_file(path, &args.from);
     let project = Project::new(paths, &read).with_source_files(files::list_source_files());
-    let plan = tenon_init::plan(&project, origin).map_err(|notes| {
+    let plan = watchdog::with_limits(|| tenon_init::plan(&project, origin)).map_err(|notes| {
         let lines: Vec<String> =
             notes.iter().map(|note| format!("{note} [{}]", note.code)).collect();
         Failure::new(Exit::Validation, lines.join("\n")).hint(DETECT_HINT)

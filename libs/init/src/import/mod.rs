@@ -61,6 +61,12 @@ impl Location {
     }
 }
 
+impl Note {
+    fn memory_bytes(&self) -> usize {
+        size_of::<Note>() + self.file.len() + self.message.len()
+    }
+}
+
 /// Translates the CI files of a project into a pipeline. Returns `None` if no job runs by default.
 ///
 /// GitHub Actions workflows take precedence. The GitLab file is only used if they have no job that

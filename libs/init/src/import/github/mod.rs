@@ -269,8 +269,12 @@ fn add_variants(
     let mut reasons = Vec::new();
     let shared = ["env", "defaults"].map(|key| workflow.root.get(key).map_or(0, Node::size));
     let size = id.len() + node.size() - matrix.map_or(0, Node::size) + shared.iter().sum::<usize>();
+    let searched = workflow.root.entries().iter().filter(|(key, _)| key != "jobs");
+    let searched: usize = searched.map(|(key, node)| key.len() + node.size()).sum();
     for (index, combination) in combinations.iter().enumerate() {
-        if charge_job(size, budget).and_then(|()| budget.charge(combination)).is_err() {
+        let charged =
+            charge_job(size, budget).and_then(|()| budget.charge_operations(8 * searched));
+        if charged.and_then(|()| budget.charge(combination)).is_err() {
             break;
         }
         let values = combination.values().filter(|value| !value.is_object()).map(to_text).collect();

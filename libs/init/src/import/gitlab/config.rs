@@ -137,8 +137,7 @@ impl Config {
     fn add_undefined(&self, what: &str, node: &Node, gaps: &mut Vec<Note>) -> Result<(), Note> {
         let message = format!("{what} is ignored, because no imported file defines it");
         let gap = node.location.note(codes::INIT_INCLUDE, message);
-        let charged =
-            self.budget.charge_size(size_of::<Note>() + gap.file.len() + gap.message.len());
+        let charged = self.budget.charge_size(gap.memory_bytes());
         gaps.push(gap);
         charged.map_err(|exceeded| limit_note(exceeded, &node.location))
     }

@@ -142,7 +142,8 @@ fn plan_job<'a>(
         None => deployment,
     };
     let lacks_instances = is_missed && disabled.is_none();
-    let stage = stages.iter().position(|stage| *stage == node.text_of("stage").unwrap_or("test"));
+    let stage_name = node.text_of("stage").unwrap_or("test");
+    let stage = stages.iter().position(|stage| *stage == stage_name);
     Ok(PlannedJob { definition, stage, instances, total, lacks_instances, disabled })
 }
 
@@ -173,7 +174,7 @@ fn translate_job(
     let mut result = check_supported(planned);
     for instance in &planned.instances {
         budget.charge(&job.after)?;
-        budget.charge_size(gaps.iter().map(|gap| gap.message.len()).sum())?;
+        budget.charge_size(gaps.iter().map(Note::memory_bytes).sum())?;
         result = result.and_then(|()| {
             let mut variant = translate_instance(file, planned, instance, &sources, notes)?;
             variant.task.gaps.extend(gaps.iter().cloned());
