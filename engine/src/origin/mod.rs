@@ -4,6 +4,7 @@
 //! set or change it. [`rights`] defines what a run may do to others (invariant 15).
 
 mod labels;
+mod overtaking;
 mod pool;
 mod rights;
 

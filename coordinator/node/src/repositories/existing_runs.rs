@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
+use tenon_engine::{RunId, Time};
 use tenon_fault::{Result, codes};
 use tenon_forge::{Event, EventKind, Repository};
 use tenon_proto::control::v1::Run;
@@ -216,6 +216,38 @@ impl Handle {
             Ok(found)
         };
         blocking(visit).await
+    }
+
+    /// Returns the commits of a branch or tag for which current runs have started since a time, each
+    /// with whether a push has started it. Reruns and nested runs do not count.
+    pub(super) async fn find_started_commits(
+        &self,
+        repository: &str,
+        git_ref: &str,
+        since: Time,
+    ) -> Result<Vec<(String, bool)>> {
+        let (handle, repository, git_ref) =
+            (self.clone(), repository.to_owned(), git_ref.to_owned());
+        blocking(move || {
+            let (mut found, mut seen) = (Vec::new(), 0);
+            handle.visit_runs(None, &mut |run| {
+                seen += 1;
+                let is_old = run.id.parse().is_ok_and(|id| tenon_query::created(id) < since);
+                if is_old || seen > MAX_SEARCHED_RUNS {
+                    return ControlFlow::Break(());
+                }
+                if let Some(origin) = &run.origin
+                    && (&run.repository, &origin.git_ref) == (&repository, &git_ref)
+                    && !["rerun", "parent-run"].contains(&&*origin.kind)
+                    && !origin.outdated
+                {
+                    found.push((run.commit, origin.kind == "push"));
+                }
+                ControlFlow::Continue(())
+            })?;
+            Ok(found)
+        })
+        .await
     }
 
     /// Returns whether the annotation `cancel-in-progress` of a run is `true`.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use tenon_engine::Time;
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Repository, compare_refs};
@@ -13,6 +14,7 @@ use tenon_intake::as_code::{TriggerEvent, TriggerKind};
 use tenon_intake::{SecretLimits, did_you_mean};
 use tenon_proto::control::v1::RepositoryPipeline;
 use tenon_replica::command::IdempotencyKey;
+use tenon_replica::wall_clock::now;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source, load};
 use tokio::task::block_in_place;
@@ -75,6 +77,8 @@ pub struct RepositoryRevision {
     /// A push of the commit to the branch or tag.
     push: Event,
     main_branch: Option<String>,
+    /// The time at which the fetch began.
+    since: Time,
     sources: Vec<Source>,
     /// Whether only operators may set params.
     is_protected: bool,
@@ -242,6 +246,7 @@ impl Handle {
         let slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
         let client = self.create_forge_client(repository)?;
         let repository = with_token(&client, repository).await.map_err(&unreadable)?;
+        let since = now();
         let revision = Revision::named(if name.is_empty() { "HEAD" } else { name });
         let checkout = Checkout::fetch(self, &repository, &revision, None).await;
         let checkout = checkout.map_err(to_fault(codes::INVALID_GIT_REF))?;
@@ -271,6 +276,7 @@ impl Handle {
             checkout,
             push,
             main_branch,
+            since,
             sources,
             is_protected,
             _slot: slot,
@@ -286,9 +292,10 @@ impl Handle {
         let (selected, event, files) = self.expand_revision(revision, request).await?;
         let delivery = Delivery::default();
         // A push may have started runs for a newer commit while the files were read.
-        let head = revision.checkout.find_commit_of(&revision.git_ref()).await;
-        let head = head.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;
-        let is_outdated = head.as_ref() != Some(&revision.checkout.commit);
+        let (git_ref, commit) = (revision.git_ref(), &revision.checkout.commit);
+        let started =
+            self.find_started_commits(&revision.repository.name, &git_ref, revision.since);
+        let is_outdated = started.await?.iter().any(|(other, _)| other != commit);
         let trigger = RunTrigger { is_outdated, ..revision.to_trigger(&delivery, &event, request) };
         self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
     }

@@ -2,6 +2,7 @@
 //!
 //! The delivery of a push can arrive late, be retried after a failure, or be repeated by a user.
 
+use tenon_engine::Time;
 use tenon_forge::{Delivery, Event, EventKind, Repository, Stage};
 
 use super::checkout::Checkout;
@@ -9,7 +10,7 @@ use super::{RepositoryWorker, StepError};
 
 impl RepositoryWorker {
     /// Returns whether `event` pushes a commit that is no longer the head of its branch or tag, and
-    /// either a user has repeated it or a newer push was processed first.
+    /// either a user has repeated it, or a newer push or a manual start of the head came first.
     ///
     /// Pushes in quick succession are not outdated if they are processed in order.
     pub(super) async fn is_outdated_push(
@@ -38,7 +39,11 @@ impl RepositoryWorker {
             earlier_ms <= later_ms && earlier.commit == later.before
         });
         let is_repeated = delivery.again > 0;
-        if is_in_order && !is_repeated {
+        let since = Time(delivery.received_ms);
+        let mut started =
+            self.handle.find_started_commits(&repository.name, &full_ref, since).await?;
+        started.retain(|(commit, is_push)| !is_push && *commit != checkout.commit);
+        if is_in_order && !is_repeated && started.is_empty() {
             // The usual case needs no request to the Git server.
             return Ok(false);
         }
@@ -46,6 +51,8 @@ impl RepositoryWorker {
         let is_newer =
             |push: &Event| head.as_ref() == Some(&push.commit) || push.before == event.commit;
         let has_moved = head.as_ref() != Some(&checkout.commit);
-        Ok(has_moved && (is_repeated || processed.iter().any(|(_, push)| is_newer(push))))
+        let is_overtaken = processed.iter().any(|(_, push)| is_newer(push))
+            || started.iter().any(|(commit, _)| head.as_ref() == Some(commit));
+        Ok(has_moved && (is_repeated || is_overtaken))
     }
 }

@@ -320,8 +320,9 @@ async fn only_a_push_that_a_newer_one_has_overtaken_is_outdated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manual_start_that_a_push_has_overtaken_is_outdated() {
-    let project = Project::add(&[(".tekton/build.yaml", &run("build", &ON_PUSH))]).await;
-    project.repository.commit(&[]);
+    let file = run("build", &ON_PUSH);
+    let mut project = Project::add(&[(".tekton/build.yaml", &file)]).await.process();
+    let old = project.repository.commit(&[]);
     let handle = project.node.handle();
     let stored = block_in_place(|| handle.stored_object(&repository_key("app"))).unwrap().unwrap();
     let repository = serde_json::from_value((*stored.content).clone()).unwrap();
@@ -336,8 +337,26 @@ async fn a_manual_start_that_a_push_has_overtaken_is_outdated() {
     for is_outdated in [false, true] {
         let started = handle.start_revision(&revision, &request).await.unwrap();
         assert_eq!(started.run.origin.unwrap().outdated, is_outdated);
-        project.repository.commit(&[("newer", &is_outdated.to_string())]);
+        let newer = project.repository.commit(&[("newer", &is_outdated.to_string())]);
+        project.deliver(&newer, push("refs/heads/main", &old, &newer)).await;
     }
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_that_a_manual_start_has_overtaken_is_outdated() {
+    let mut project = Project::add(&[(".tekton/build.yaml", &run("build", &ON_PUSH))]).await;
+    let [before, old, _] = ["a", "b", "c"].map(|text| project.repository.commit(&[("file", text)]));
+    let event = push("refs/heads/main", &before, &old);
+    assert_eq!(tell(&project.node.url, "app", "late", &event).await.status, 202);
+    let manual = project.node.post("/v1/repositories/app/runs", json!({})).await.json();
+    assert!(manual["id"].is_string() && manual["origin"]["outdated"] != true, "{manual:#}");
+    project = project.process();
+    let id = started(&outcome(&project.node, "app", "late").await).remove("build").unwrap();
+    let run = project.node.get(&format!("/v1/runs/{id}")).await.json();
+    assert_eq!(run["origin"]["outdated"], true, "{run:#}");
+    project.workers.shutdown().await;
     project.node.stop().await;
 }
 

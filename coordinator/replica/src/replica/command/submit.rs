@@ -175,6 +175,7 @@ impl Submit {
         if bugs::is_on(bugs::Bug::DropAcknowledged) && index.is_multiple_of(4) {
             return Ok(Reply::Submitted { run, existing: false });
         }
+        replica.engine.mark_overtaken_rerun(&mut submission);
         if is_numbered {
             replica.assign_run_number(&mut submission)?;
         }
@@ -214,5 +215,34 @@ impl Submit {
             effects,
         )?;
         Ok(Reply::Submitted { run, existing: false })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_engine::VerifiedOrigin;
+    use tenon_engine::rerun::Rerun;
+
+    use crate::command::Command;
+    use crate::replica::forget_tests::{TestMember, id, submit};
+
+    #[test]
+    fn a_rerun_is_outdated_if_a_newer_commit_has_reached_the_log_before_it() {
+        let mut member = TestMember::new();
+        let mut start = |run, commit: &str, rerun_of: Option<_>| {
+            let Command::Submit(mut command) = submit(id(run), 10, None) else { panic!() };
+            let namespace = crate::history::namespace_of(&command.submission);
+            let (repository, commit) = ("app".to_owned(), commit.to_owned());
+            let push = VerifiedOrigin { namespace, repository, commit, ..Default::default() };
+            let origin = if rerun_of.is_some() { push.for_rerun("ada") } else { push };
+            command.submission.context.get_or_insert_default().has_warm_caches = true;
+            command.submission.origin = Some(origin.into());
+            command.submission.rerun = rerun_of.map(|of| Rerun::whole(id(of)));
+            member.apply(&Command::Submit(command));
+            member.replica.index().get(id(run)).unwrap().unwrap().origin().is_outdated
+        };
+        assert!(!start(1, "old", None) && !start(2, "old", Some(1)));
+        assert!(!start(3, "new", None));
+        assert!(start(4, "old", Some(1)) && !start(5, "new", Some(3)));
     }
 }
