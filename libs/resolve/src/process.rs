@@ -20,13 +20,15 @@ pub struct ProgramOutput {
     pub too_much: bool,
 }
 
-/// The limits in bytes for a program, and for each process that it starts.
+/// The limits for a program, and for each process that it starts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessLimits {
-    /// The size of each file that the process writes.
+    /// The size in bytes of each file that the process writes.
     pub file_size: Option<u64>,
-    /// The memory that the process allocates.
+    /// The memory in bytes that the process allocates.
     pub memory: Option<u64>,
+    /// The CPU time after which the process gets the signal SIGXCPU.
+    pub cpu_seconds: Option<u64>,
 }
 
 /// Maximum number of bytes that are read from the standard error output.
@@ -71,6 +73,13 @@ pub async fn run(
             if limit.is_some() {
                 setrlimit(resource, Rlimit { current: limit, maximum: limit })?;
             }
+        }
+        if let Some(seconds) = limits.cpu_seconds {
+            setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+            setrlimit(
+                Resource::Cpu,
+                Rlimit { current: Some(seconds), maximum: Some(seconds + 1) },
+            )?;
         }
         Ok(())
     };

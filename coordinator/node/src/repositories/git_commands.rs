@@ -1,8 +1,10 @@
 //! Runs the program `git` with the credentials of a repository, and with limits on time and size.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tenon_forge::{Forge, Repository, remove_credentials};
 use tenon_resolve::git::{GitConfig, ProcessLimits, ProgramOutput};
 
@@ -19,6 +21,8 @@ const MAX_FETCH_MEMORY: u64 = 1 << 30;
 /// The maximum memory in bytes of other Git commands. A few small trees can contain millions of
 /// paths.
 const MAX_COMMAND_MEMORY: u64 = 192 << 20;
+/// The maximum CPU time of other Git commands.
+const MAX_COMMAND_CPU_SECONDS: u64 = 5;
 /// The maximum size of a Git command's output, in bytes.
 pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// The text in Git's error for a redirect that it has not followed.
@@ -65,6 +69,7 @@ pub fn create_git_config(repository: &Repository) -> GitConfig {
         limits: ProcessLimits {
             file_size: Some(MAX_GIT_FILE_BYTES),
             memory: Some(MAX_FETCH_MEMORY),
+            cpu_seconds: None,
         },
     }
 }
@@ -99,7 +104,7 @@ pub async fn run_with_credentials(
     run_git(git, dir, args, "").await
 }
 
-/// Runs a Git command with a timeout and a memory limit.
+/// Runs a Git command with limits for its time and memory.
 pub async fn run_git(
     git: &GitConfig,
     dir: &Path,
@@ -109,6 +114,7 @@ pub async fn run_git(
     let mut git = git.clone();
     if !args.contains(&"fetch") {
         git.limits.memory = Some(MAX_COMMAND_MEMORY);
+        git.limits.cpu_seconds = Some(MAX_COMMAND_CPU_SECONDS);
     }
     let run = git.run(dir, args, input.as_bytes(), MAX_OUTPUT_BYTES);
     let output = tokio::time::timeout(COMMAND_TIMEOUT, run).await.map_err(|_| {
@@ -155,6 +161,8 @@ pub fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
         ("the size of the fetch", MAX_GIT_FILE_BYTES)
     } else if has_error(" over limit ") {
         ("the size of an object", MAX_GIT_OBJECT_BYTES)
+    } else if output.status.signal() == Some(Signal::XCPU.as_raw()) {
+        return Some(format!("git exceeds its limit of {MAX_COMMAND_CPU_SECONDS} CPU seconds"));
     } else if output.stderr.lines().any(is_out_of_memory) {
         let (command, fetch) = (MAX_COMMAND_MEMORY >> 20, MAX_FETCH_MEMORY >> 20);
         return Some(format!(
@@ -190,24 +198,27 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_few_trees_with_millions_of_paths_fail_permanently() {
+    async fn a_few_trees_with_endless_paths_fail_permanently() {
         let dir = tempfile::tempdir().unwrap();
         let git = create_git_config(&Repository { url: "/none".into(), ..Repository::default() });
         let run = async |args: &[&str], input: &str| {
-            let Ok(output) = run_git(&git, dir.path(), args, input).await else { panic!("no Git") };
+            let output = run_git(&git, dir.path(), args, input).await.unwrap();
             String::from_utf8(output.stdout).unwrap().trim().to_owned()
         };
         run(&["init", "--bare", "."], "").await;
-        let empty = run(&["mktree"], "").await;
-        let mut entry = format!("100644 blob {}", run(&["hash-object", "-w", "--stdin"], "").await);
-        let mut tree = String::new();
-        for _ in 0..7 {
-            let entries: Vec<String> = (0..10).map(|name| format!("{entry}\t{name}\n")).collect();
-            tree = run(&["mktree"], &entries.concat()).await;
-            entry = format!("040000 tree {tree}");
+        let (empty, blob) = (run(&["mktree"], "").await, ["hash-object", "-w", "--stdin"]);
+        let file = format!("100644 blob {}", run(&blob, "").await);
+        for (mut entry, limit) in [(file, "memory limit"), (format!("040000 tree {empty}"), "CPU")]
+        {
+            let mut tree = String::new();
+            for _ in 0..14 {
+                let entries: Vec<_> = (0..10).map(|name| format!("{entry}\t{name}\n")).collect();
+                tree = run(&["mktree"], &entries.concat()).await;
+                entry = format!("040000 tree {tree}");
+            }
+            let listed = run_required(&git, dir.path(), &["diff-tree", "-r", &empty, &tree]).await;
+            assert!(matches!(listed, Err(StepError::Permanent(why)) if why.contains(limit)));
         }
-        let listed = run_required(&git, dir.path(), &["diff-tree", "-r", &empty, &tree]).await;
-        assert!(matches!(listed, Err(StepError::Permanent(why)) if why.contains("memory limit")));
         assert!(is_out_of_memory("fatal: inflateInit: out of memory (no message)"));
     }
 

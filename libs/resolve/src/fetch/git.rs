@@ -158,6 +158,7 @@ impl Repository<'_> {
             limits: ProcessLimits {
                 file_size: Some(MAX_REPOSITORY_SIZE),
                 memory: self.restrictions.memory,
+                cpu_seconds: None,
             },
         };
         git.run(&self.dir, args, input, MAX_OBJECT_SIZE + 4096).await
