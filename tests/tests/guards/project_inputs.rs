@@ -33,6 +33,16 @@ fn assert_refuses_link(checkout: &Checkout, args: &[&str]) {
 }
 
 #[test]
+fn the_config_file_of_a_clone_has_limits() {
+    let many = format!("[run]\nparam = [{}]\n", "'a=b', ".repeat(257));
+    for (text, limit) in [(many, "more than 256 values"), ("#".repeat(70_000), "than 64 KiB")] {
+        let checkout = Checkout::new(&[("tenon.toml", &text)]);
+        let error = checkout.tenon(&["list"]).expect(2).stderr;
+        assert!(error.contains(limit), "{error}");
+    }
+}
+
+#[test]
 fn a_path_for_a_step_follows_no_link_out_of_the_project() {
     let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
     checkout.link("inside", "src");

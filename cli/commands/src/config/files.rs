@@ -14,6 +14,9 @@ use super::defaults::expand_home_in_path;
 use crate::exit::{Exit, Failure};
 use crate::input::{self, ProjectDirectory, project_config};
 
+/// The maximum size in bytes of the config file of a project. Every command parses it.
+const MAX_PROJECT_FILE_BYTES: usize = 64 << 10;
+
 /// The content of a config file.
 pub struct ConfigFile {
     pub(super) source: Arc<Source>,
@@ -29,6 +32,10 @@ impl ConfigFile {
         let read = || {
             path.symlink_metadata()?;
             let text = ProjectDirectory::containing(root)?.read_text(&path)?;
+            if text.len() > MAX_PROJECT_FILE_BYTES {
+                let message = format!("it is larger than {} KiB", MAX_PROJECT_FILE_BYTES >> 10);
+                return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+            }
             Ok((text, Some(ProjectDirectory::open(root)?)))
         };
         ConfigFile::new(&path, read()).map_err(|failure| {

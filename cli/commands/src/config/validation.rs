@@ -13,6 +13,9 @@ use super::{configurable_flags, is_configurable};
 use crate::codes;
 use crate::exit::{Exit, Failure};
 
+/// Maximum number of values of one key. Each value can name a file that must be read.
+const MAX_VALUES: usize = 256;
+
 /// Checks that every key of a config file is a flag or a command, and that its value has the right
 /// type.
 pub(super) fn check_keys(
@@ -54,7 +57,12 @@ pub(super) fn check_keys(
             let message = format!("\"{name}\" must be {wanted}");
             return Err(failure_at(source, value.span(), &message, None));
         }
-        for text in format_values(value.get_ref()) {
+        let texts = format_values(value.get_ref());
+        if texts.len() > MAX_VALUES {
+            let message = format!("\"{name}\" has more than {MAX_VALUES} values");
+            return Err(failure_at(source, value.span(), &message, None));
+        }
+        for text in texts {
             check_value(flag, &text, value.span(), source)?;
         }
     }

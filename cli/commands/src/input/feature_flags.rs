@@ -18,6 +18,8 @@ pub struct Settings(Vec<(String, String)>);
 /// The name of the setting that contains VerificationPolicies as JSON. They define which Tasks and
 /// Pipelines must be signed.
 const VERIFICATION_POLICIES: &str = "verification-policies";
+/// The maximum size in bytes of a file with settings.
+const MAX_FILE_BYTES: usize = 128 << 10;
 
 /// Parses the value of `--feature-flag`.
 ///
@@ -29,6 +31,9 @@ pub fn parse_settings(text: &str) -> Result<Settings, String> {
     }
     let read = super::read_text(Path::new(&super::expand_home(text)))
         .map_err(|error| format!("this is neither NAME=VALUE nor a readable file: {error}"))?;
+    if read.len() > MAX_FILE_BYTES {
+        return Err(format!("the file is larger than {} KiB", MAX_FILE_BYTES >> 10));
+    }
     let source = [Source { name: text.to_owned(), text: read.into() }];
     let loaded = load(&source, &FeatureFlags::default());
     let maps = loaded.bundle.documents.into_iter().filter_map(|document| match document.object {

@@ -16,10 +16,12 @@ use crate::{codes, input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// The maximum total size of the files that are kept from a directory, in bytes.
-const MAX_DIRECTORY_BYTES: usize = 64 << 20;
-/// The size in bytes up to which a file without objects is kept, to recognize other CI systems.
-const MAX_OTHER_FILE_BYTES: usize = 64 << 10;
+/// The maximum total size in bytes of the pipeline files of a command.
+const MAX_TOTAL_BYTES: usize = 64 << 20;
+/// The maximum total size in bytes of all files that a command reads, including those without objects.
+const MAX_READ_BYTES: usize = 256 << 20;
+/// The total size in bytes up to which files without objects are kept, to recognize other CI systems.
+const MAX_OTHER_BYTES: usize = 1 << 20;
 /// The search for pipeline files skips a directory whose path has more levels than this.
 const MAX_DIRECTORY_DEPTH: usize = 64;
 
@@ -38,8 +40,9 @@ pub fn read_sources_of_run(paths: &[PathBuf], bound: &[PathBuf]) -> Result<Vec<S
     } else {
         paths
     };
-    let mut sources = Vec::new();
+    let (mut sources, mut sizes) = (Vec::new(), Sizes::default());
     for path in paths {
+        sizes.check(path)?;
         let path = &path.to_str().map_or_else(|| path.clone(), |text| expand_home(text).into());
         // Only the Secrets from `--secret` may have names that look like this flag.
         let is_like_flag = is_secret_flag(&path.to_string_lossy());
@@ -56,9 +59,11 @@ pub fn read_sources_of_run(paths: &[PathBuf], bound: &[PathBuf]) -> Result<Vec<S
                 path.display()
             )));
         } else if path.is_dir() {
-            sources.extend(read_directory(path, bound)?);
+            sources.extend(read_directory(path, bound, &mut sizes)?);
         } else {
-            sources.push(read_file(path, bound)?);
+            let source = read_file(path, bound)?;
+            sizes.pipelines += source.text.len();
+            sources.push(source);
         }
     }
     Ok(sources)
@@ -89,12 +94,17 @@ fn reject_linked_data(path: &Path, source: &Source, bound: &[PathBuf]) -> Result
 }
 
 /// Reads all files in a directory that contain Tekton objects.
-fn read_directory(dir: &Path, bound: &[PathBuf]) -> Result<Vec<Source>, Failure> {
+fn read_directory(
+    dir: &Path,
+    bound: &[PathBuf],
+    sizes: &mut Sizes,
+) -> Result<Vec<Source>, Failure> {
     // Fails if the top directory itself is unreadable. Unreadable files inside it are only skipped.
     fs::read_dir(dir).map_err(|error| cannot_read(dir, &error))?;
-    let mut found = DirectoryContent { bound, ..DirectoryContent::default() };
+    let mut found = DirectoryContent { bound, sizes: *sizes, ..DirectoryContent::default() };
     let project = ProjectDirectory::containing(dir).map_err(|error| cannot_read(dir, &error))?;
     found.read_dir(&project, dir);
+    *sizes = found.sizes;
     let DirectoryContent { sources, unread, fault, .. } = found;
     if let Some(fault) = fault {
         return Err(fault);
@@ -156,6 +166,30 @@ pub(super) fn contains_text(path: &Path, text: &str) -> bool {
     found.sources.iter().any(|source| source.text.contains(text))
 }
 
+/// The total sizes in bytes of the files that a command has read so far.
+#[derive(Clone, Copy, Default)]
+struct Sizes {
+    pipelines: usize,
+    read: usize,
+}
+
+impl Sizes {
+    /// Fails if no further file may be read.
+    fn check(self, next: &Path) -> Result<(), Failure> {
+        if self.pipelines <= MAX_TOTAL_BYTES && self.read <= MAX_READ_BYTES {
+            return Ok(());
+        }
+        let message = format!(
+            "cannot read {}: the files before it exceed the limit of {} MiB, or {} MiB including \
+             files without objects",
+            next.display(),
+            MAX_TOTAL_BYTES >> 20,
+            MAX_READ_BYTES >> 20
+        );
+        Err(Failure::new(Exit::Validation, message).hint("select fewer files with -f"))
+    }
+}
+
 /// The files that were found in a directory and its subdirectories.
 #[derive(Default)]
 struct DirectoryContent<'a> {
@@ -163,7 +197,7 @@ struct DirectoryContent<'a> {
     bound: &'a [PathBuf],
     seen: HashSet<PathBuf>,
     sources: Vec<Source>,
-    kept_bytes: usize,
+    sizes: Sizes,
     /// The names of files that cannot be read, each with the reason.
     unread: Vec<String>,
     /// The error of the first invalid file that probably contains Tekton objects. Other invalid
@@ -206,12 +240,8 @@ impl DirectoryContent<'_> {
     /// only an error if the file appears to contain Tekton objects.
     fn read_file(&mut self, project: &ProjectDirectory, path: &Path) {
         let name = path.display().to_string();
-        if self.kept_bytes > MAX_DIRECTORY_BYTES {
-            let limit = MAX_DIRECTORY_BYTES >> 20;
-            let message =
-                format!("cannot read {name}: the files before it exceed the limit of {limit} MiB");
-            let hint = "select a smaller directory or single files with -f";
-            self.fault.get_or_insert(Failure::new(Exit::Validation, message).hint(hint));
+        if let Err(fault) = self.sizes.check(path) {
+            self.fault.get_or_insert(fault);
             return;
         }
         let real = ResolvedPath::pinned(path).real;
@@ -222,17 +252,21 @@ impl DirectoryContent<'_> {
         let file = relative.and_then(|relative| project.open_without_links(&relative));
         let bytes = match file.and_then(|file| read_limited(file, MAX_FILE_BYTES)) {
             Ok(bytes) => bytes,
-            Err(error) => return self.unread.push(format!("{name} ({error})")),
+            Err(error) => {
+                let is_too_large = error.kind() == io::ErrorKind::FileTooLarge;
+                self.sizes.read += if is_too_large { MAX_FILE_BYTES as usize } else { 0 };
+                return self.unread.push(format!("{name} ({error})"));
+            }
         };
+        self.sizes.read += bytes.len();
         match Source::from_bytes(&name, &bytes) {
             Ok(source) => match reject_linked_data(path, &source, self.bound) {
-                Ok(()) if bytes.len() > MAX_OTHER_FILE_BYTES && !holds_objects(&source.text) => {
-                    self.sources.push(Source { name, text: "".into() });
-                }
-                Ok(()) => {
-                    self.kept_bytes += bytes.len();
+                Ok(()) if source.text.contains("apiVersion") => {
+                    self.sizes.pipelines += bytes.len();
                     self.sources.push(source);
                 }
+                Ok(()) if self.sizes.read <= MAX_OTHER_BYTES => self.sources.push(source),
+                Ok(()) => self.sources.push(Source { name, text: "".into() }),
                 Err(fault) => _ = self.fault.get_or_insert(fault),
             },
             Err(fault) if holds_objects(&String::from_utf8_lossy(&bytes)) => {
@@ -302,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn only_files_with_objects_count_towards_the_limit_of_a_directory() {
+    fn only_files_with_objects_count_towards_the_limit_for_pipelines() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, start: &str| {
             let text = format!("{start}{}", " ".repeat(33 << 20));
@@ -313,6 +347,7 @@ mod tests {
         assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 1);
         write(".yaml", "{apiVersion: v1, kind: A}");
         assert!(read_sources(&[dir.path().to_owned()]).is_err());
+        assert!(read_sources(&vec![dir.path().join("0.yaml"); 3]).is_err());
     }
 
     #[test]

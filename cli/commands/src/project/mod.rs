@@ -51,7 +51,7 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
             "run it with `tenon run`; --dry-run shows the new pipeline, --force writes it to {PIPELINE_PATH}"
         )));
     }
-    let plan = create_plan(args)?;
+    let plan = watchdog::with_limits(|| create_plan(args))?;
     let mut next = "tenon run".to_owned();
     let is_generated = |path: &str| [PIPELINE_PATH, TRIGGERS_PATH].contains(&path);
     if existing.iter().any(|path| !is_generated(path) && path.starts_with(".tekton/")) {
@@ -115,7 +115,7 @@ fn create_plan(args: &InitProjectArgs) -> Result<Plan, Failure> {
     };
     let read = |path: &str| files::read_project_file(path, &args.from);
     let project = Project::new(paths, &read).with_source_files(files::list_source_files());
-    let plan = watchdog::with_limits(|| tenon_init::plan(&project, origin)).map_err(|notes| {
+    let plan = tenon_init::plan(&project, origin).map_err(|notes| {
         let lines: Vec<String> =
             notes.iter().map(|note| format!("{note} [{}]", note.code)).collect();
         Failure::new(Exit::Validation, lines.join("\n")).hint(DETECT_HINT)
