@@ -261,12 +261,14 @@ impl DirectoryContent<'_> {
         self.sizes.read += bytes.len();
         match Source::from_bytes(&name, &bytes) {
             Ok(source) => match reject_linked_data(path, &source, self.bound) {
-                Ok(()) if source.text.contains("apiVersion") => {
+                Ok(()) if self.sizes.read > MAX_OTHER_BYTES && !holds_objects(&source.text) => {
+                    // An empty mapping stands for the content, which is not needed.
+                    self.sources.push(Source { name, text: "{}".into() });
+                }
+                Ok(()) => {
                     self.sizes.pipelines += bytes.len();
                     self.sources.push(source);
                 }
-                Ok(()) if self.sizes.read <= MAX_OTHER_BYTES => self.sources.push(source),
-                Ok(()) => self.sources.push(Source { name, text: "".into() }),
                 Err(fault) => _ = self.fault.get_or_insert(fault),
             },
             Err(fault) if holds_objects(&String::from_utf8_lossy(&bytes)) => {
@@ -343,7 +345,7 @@ mod tests {
             (0..2).for_each(|at| fs::write(dir.path().join(format!("{at}{name}")), &text).unwrap());
         };
         fs::write(dir.path().join("z.yaml"), "{apiVersion: v1, kind: A}").unwrap();
-        write(".json", "[]");
+        write(".json", "{}");
         assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 1);
         write(".yaml", "{apiVersion: v1, kind: A}");
         assert!(read_sources(&[dir.path().to_owned()]).is_err());
