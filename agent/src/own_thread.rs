@@ -1,6 +1,6 @@
 //! Runs work that depends on the files of a task on a thread of its own.
 //!
-//! A task controls how long system calls on its files take. On the thread of the main loop, they
+//! A task controls how long the work on its files takes. On the thread of the main loop, this work
 //! would delay the heartbeats, and the agent would lose the tasks of all namespaces.
 
 use std::sync::mpsc;

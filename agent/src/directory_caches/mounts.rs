@@ -33,7 +33,8 @@ const WORKSPACE_VOLUME_PREFIX: &str = "ws-";
 /// it.
 const TEMPORARY_MODE: u32 = 0o1777;
 const MAX_EMPTY_LEVELS: usize = 8;
-/// Maximum number of mount points that an attempt creates, or expects in an empty directory.
+/// Maximum number of mount points that an attempt creates. A directory with more subdirectories does
+/// not count as empty.
 const MAX_MOUNT_POINTS: usize = 128;
 const SHELL_MOUNTS_FILE: &str = "mounts.json";
 

@@ -14,7 +14,8 @@ use super::patterns::{Decision, Selection};
 
 /// The maximum number of nested directories.
 const MAX_DEPTH: usize = 128;
-/// The maximum number of unvisited names in a directory and its parents, including those that are not inputs.
+/// The maximum number of unvisited names in a directory and its parents, including those that are
+/// not inputs.
 const MAX_NAMES: usize = 2_000_000;
 /// The maximum total length of the paths and link targets in one scan, in bytes.
 const MAX_PATH_BYTES: usize = 64 << 20;

@@ -1,4 +1,5 @@
-//! Limits the number of containers, volumes and mounts in a Pod, and the lists that its containers copy.
+//! Limits the number of containers, volumes and mounts in a Pod, and the lists that its
+//! containers copy.
 
 use tenon_tekton::budget::{Budget, MAX_SIZE};
 use tenon_tekton::pod::Pod;

@@ -20,7 +20,7 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// The maximum total size in bytes of all files that a command reads, including those without objects.
 const MAX_READ_BYTES: usize = 256 << 20;
-/// The total size in bytes up to which files without objects are kept, to recognize other CI systems.
+/// Files without objects are kept to recognise other CI systems, until this many bytes were read.
 const MAX_OTHER_BYTES: usize = 1 << 20;
 /// The search for pipeline files skips a directory whose path has more levels than this.
 const MAX_DIRECTORY_DEPTH: usize = 64;

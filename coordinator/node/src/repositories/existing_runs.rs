@@ -218,8 +218,8 @@ impl Handle {
         blocking(visit).await
     }
 
-    /// Returns the commits of a branch or tag for which current runs have started since a time, each
-    /// with whether a push has started it. Reruns and nested runs do not count.
+    /// Returns the commits of a branch or tag whose runs have started since a time. The flag is true
+    /// for the run of a push. Reruns, nested runs and outdated runs do not count.
     pub(super) async fn find_started_commits(
         &self,
         repository: &str,
