@@ -347,7 +347,7 @@ mod tests {
         fs::write(dir.path().join("z.yaml"), "{apiVersion: v1, kind: A}").unwrap();
         write(".json", "{}");
         assert_eq!(read_sources(&[dir.path().to_owned()]).unwrap().len(), 1);
-        write(".yaml", "{apiVersion: v1, kind: A}");
+        write(".yaml", "{apiVersion: tekton.dev/v1, kind: Task}");
         assert!(read_sources(&[dir.path().to_owned()]).is_err());
         assert!(read_sources(&vec![dir.path().join("0.yaml"); 3]).is_err());
     }
