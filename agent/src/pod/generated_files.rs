@@ -110,7 +110,7 @@ pub(super) fn charge_files(budget: &Budget, bytes: usize) -> Result<(), PodRefus
     budget.charge_size(bytes).map_err(|_| PodRefusal {
         reason: "CreateContainerConfigError",
         message: format!(
-            "the files for the task's ConfigMaps, Secrets, Pod fields, credentials and mounts exceed \
+            "the files for the task's ConfigMaps, Secrets, Pod fields, mounts and credentials exceed \
              the size limit of {} MiB: use fewer directories and copies of large values, or use \
              a workspace",
             MAX_SIZE >> 20
