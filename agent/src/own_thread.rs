@@ -24,8 +24,10 @@ impl<T> Drop for Worker<T> {
     }
 }
 
-/// Behaves like `work.await`, including panics and cancellation, but `work` may block. If the system
-/// refuses a new thread, the current one is used.
+/// Runs `work` on a new thread, where it may block, and returns its result.
+///
+/// A panic in `work` reaches the caller, and dropping the returned future cancels `work`. If no
+/// thread can be created, `work` runs on the current one.
 pub(crate) async fn on_own_thread<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {

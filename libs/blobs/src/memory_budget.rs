@@ -17,7 +17,7 @@ const ATTRIBUTE_BYTES: usize = 128;
 /// The number of copies of each text: in the list of entries, the manifest, the index and its file.
 const COPIES: usize = 4;
 
-/// The bytes that all threads of one save or restore have charged.
+/// The estimated memory, in bytes, that one save or restore uses. Its threads share this counter.
 #[derive(Default)]
 pub(crate) struct MemoryBudget(AtomicUsize);
 

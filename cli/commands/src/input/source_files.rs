@@ -18,7 +18,8 @@ use crate::{codes, input, terminal};
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The maximum total size in bytes of the pipeline files of a command.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
-/// The maximum total size in bytes of all files that a command reads, including those without objects.
+/// The maximum number of bytes that a command reads while it searches directories for pipeline files.
+/// Unrelated YAML and JSON files count too.
 const MAX_READ_BYTES: usize = 256 << 20;
 /// Files without objects are kept to recognise other CI systems, until this many bytes were read.
 const MAX_OTHER_BYTES: usize = 1 << 20;

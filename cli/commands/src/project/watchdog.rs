@@ -1,7 +1,7 @@
 //! Ends the program if translating the files of a project takes too much time or memory.
 //!
-//! The importers charge a budget for the known ways in which files can grow. They parse many
-//! formats, so this limit covers all other ways.
+//! The importers limit known expensive input, such as large matrices, themselves. This watchdog
+//! stops expensive input that their limits miss.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;

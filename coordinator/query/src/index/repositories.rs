@@ -24,8 +24,8 @@ pub(super) struct RepositoryRuns {
     all: BTreeSet<RunId>,
     /// The runs that have not ended.
     active: BTreeSet<RunId>,
-    /// The runs of the main branch, including nested ones, by the interned namespace and name of their
-    /// pipeline.
+    /// The runs of the main branch, including nested runs.
+    /// The key is the interned namespace and name of their pipeline.
     main_branch: HashMap<(u32, u32), BTreeSet<RunId>>,
 }
 
@@ -115,8 +115,9 @@ impl Index {
         }
     }
 
-    /// Returns up to `limit` of the newest runs of all main branches. The namespaces get equal shares,
-    /// and so do the pipelines of a namespace.
+    /// Returns the newest runs of the main branches of all repositories.
+    ///
+    /// `limit` is divided equally between the namespaces, and then between their pipelines.
     pub fn newest_main_runs(&self, limit: usize) -> BTreeSet<RunId> {
         let mut namespaces: HashMap<u32, Vec<&BTreeSet<RunId>>> = HashMap::new();
         let all = self.repositories.values().flat_map(|runs| &runs.main_branch);

@@ -54,8 +54,8 @@ impl ConnectionBudgets {
         lock(&connection.memory.0).share = Some(self.anonymous.share(&connection.closing));
     }
 
-    /// Charges a connection to the sender of its newest request. An anonymous request does not
-    /// change the budget of a connection that has sent valid credentials before.
+    /// Moves a connection's memory to the budget of `sender`, who has just sent a request on it.
+    /// After a request with valid credentials, anonymous requests do not move it.
     pub(super) fn assign(&self, connection: &ConnectionInfo, sender: &Caller) {
         let mut state = lock(&connection.memory.0);
         let budget = match sender.identity {

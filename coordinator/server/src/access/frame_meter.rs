@@ -41,7 +41,8 @@ impl FrameMeter {
         }
     }
 
-    /// Returns the size of the tables if the library has kept all frames at the same time.
+    /// Estimates the memory, in bytes, that the HTTP/2 library keeps for this connection. It assumes
+    /// that the library has stored all received frames at once.
     pub fn estimated_bytes(&self) -> usize {
         let buffers =
             self.requests.saturating_mul(BYTES_PER_HEADER_BUFFER).min(self.received_bytes);
