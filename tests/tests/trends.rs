@@ -112,6 +112,8 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
     assert_eq!(broken("&allBranches=true").len(), 3);
     let tests = fleet.json(&["tests", "list", "--repository", "shop"]);
     assert_eq!([&tests[0]["state"], &tests[0]["branch"]], ["broken", "main"]);
+    let tests = fleet.json(&["tests", "list", "--runs", "2"]);
+    assert_eq!([&tests[0]["repository"], &tests[0]["branch"]], ["shop", "main"]);
 
     let ambiguous = fleet.ask(&["trends", "ci"]).expect(2);
     assert!(ambiguous.stderr.contains("default/ci (blog); default/ci (shop)"));

@@ -1,6 +1,7 @@
 //! The command `tenon tests`: lists tests that have failed in recent runs, and shows their history.
 
-use tenon_proto::control::v1::ListRunsRequest;
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_proto::control::v1::{ListRunsRequest, Run};
 use tenon_query::test_reports::{TestHistory, TestView};
 use tenon_reporter::pretty::escape_controls;
 
@@ -45,7 +46,7 @@ fn find_tests(runs: &dyn RunSource, among: &TestFilterArgs) -> Result<Vec<TestVi
         ..ListRunsRequest::default()
     };
     let mut found = TestHistory::default();
-    runs.list(wanted, Some(among.runs))?.iter().for_each(|run| found.add(run));
+    list_newest_runs(runs, wanted, among.runs)?.iter().for_each(|run| found.add(run));
     let mut tests = found.told().tests;
     let matches = |filter: &Option<String>, value| filter.as_ref().is_none_or(|it| *it == value);
     tests.retain(|test| {
@@ -56,6 +57,23 @@ fn find_tests(runs: &dyn RunSource, among: &TestFilterArgs) -> Result<Vec<TestVi
     });
     tests.sort_by_key(|test| (!test.main_branch, test.repository.is_empty()));
     Ok(tests)
+}
+
+/// Returns the newest `count` runs, and the newest `count` runs of main branches, so that other
+/// runs cannot hide their failures.
+fn list_newest_runs(
+    runs: &dyn RunSource,
+    wanted: ListRunsRequest,
+    count: usize,
+) -> Result<Vec<Run>, Failure> {
+    let mut newest = runs.list(wanted.clone(), Some(count))?;
+    if newest.len() == count {
+        let of_main = ListRunsRequest { labels: format!("{MAIN_BRANCH_LABEL}=true"), ..wanted };
+        newest.extend(runs.list(of_main, Some(count))?);
+        newest.sort_by(|one, other| other.id.cmp(&one.id));
+        newest.dedup_by(|one, other| one.id == other.id);
+    }
+    Ok(newest)
 }
 
 fn format_tests(tests: &[TestView], runs: usize) -> String {
