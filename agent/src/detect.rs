@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use rustix::process::geteuid;
+use tenon_tekton::pod::HostPermission;
+
 use crate::backend::{Backend, BackendOptions};
 use crate::backends::docker::DockerBackend;
 use crate::backends::docker::endpoint::{self, DaemonSetting};
@@ -17,6 +20,8 @@ const OWN_CONTAINERS: &str = "Tenon's own containers";
 /// Tells the owner of an agent how to get the host backend in a secured cluster.
 const HOST_NEEDS_OPTION: &str = "in a secured cluster, steps only run on the host with \
     `--backend host`, which lets them read the files of this machine";
+/// Tells the owner of an agent how steps on the host become root in a secured cluster.
+const ROOT_NEEDS_OPTION: &str = "`--allow-privileged` makes all steps root on this machine";
 
 /// The backend that should run the steps, as requested by the user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +39,8 @@ pub enum BackendChoice {
     Containers,
     /// Runs the steps directly on this machine, without a container engine.
     Host,
+    /// Like `Host`, but steps are root on the machine only if the policy grants this anyway.
+    UnprivilegedHost,
     /// Lets a Kubernetes cluster with Tekton execute whole runs. Never selected automatically.
     Cluster(ClusterOptions),
 }
@@ -53,7 +60,17 @@ pub async fn detect(
             let backend = HostBackend::with_images(options)?;
             Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, as requested")))
         }
-        BackendChoice::Host => Ok((host_backend(options)?, "the host, as requested".to_owned())),
+        BackendChoice::UnprivilegedHost if geteuid().is_root() && !grants_root(&options) => {
+            let backend = HostBackend::unprivileged(options).map_err(|error| BackendError {
+                message: format!("{}; {ROOT_NEEDS_OPTION}", error.message),
+                ..error
+            })?;
+            let why = format!("the host without privileges; {ROOT_NEEDS_OPTION}");
+            Ok((Arc::new(backend), why))
+        }
+        BackendChoice::Host | BackendChoice::UnprivilegedHost => {
+            Ok((host_backend(options)?, "the host, as requested".to_owned()))
+        }
         BackendChoice::Cluster(cluster) => {
             let backend = ClusterBackend::connect(options, cluster).await?;
             Ok((Arc::new(backend), "a Kubernetes cluster with Tekton, as requested".to_owned()))
@@ -132,6 +149,13 @@ fn fall_back<T>(
         code,
         message: format!("{message}; steps cannot run without Docker either: {host}"),
     })
+}
+
+/// Returns whether the owner allows tasks something that needs root's rights on the machine.
+fn grants_root(options: &BackendOptions) -> bool {
+    [HostPermission::Privileged, HostPermission::ContainerSocket]
+        .iter()
+        .any(|permission| options.policy.grants.contains(permission))
 }
 
 fn host_backend(options: BackendOptions) -> Result<Arc<dyn Backend>, BackendError> {

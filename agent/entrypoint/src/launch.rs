@@ -7,7 +7,7 @@
 use crate::image_launch::ImageLaunch;
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENLNCH4";
+const MAGIC: &[u8; 8] = b"TENLNCH5";
 
 /// The signal with which the agent tells the launcher to kill its container. The launcher exits
 /// when all processes of the container have ended. It forwards other signals to the container.
@@ -21,6 +21,11 @@ pub const OOM_SCORE_ADJUSTMENT: i16 = 1000;
 /// more. A task has caused this error, not the machine. Launchers of earlier releases, which an
 /// upgraded agent still uses for its running attempts, report the cause only with this text.
 pub const SOURCE_CHANGED: &str = "the path was removed or leads outside of its volume";
+
+/// A part of the launcher's error message if a task with [`ShiftedHost`] has chosen a mount point or
+/// a working directory that it may not access.
+pub const PATH_DENIED: &str = "steps have no privileges on this machine; choose another path, or \
+    start the agent with --allow-privileged";
 
 /// The description of a container that the launcher creates without a container engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,6 +66,17 @@ pub struct Launch {
     pub outlives: Option<String>,
     /// The image of the container. With `None`, the container sees the files of the host.
     pub image: Option<ImageLaunch>,
+    /// If set, a container without an image runs with [`SHIFTED_IDS`](crate::SHIFTED_IDS), and so has
+    /// no privileges on the host. This requires root, and values for `uid` and `gid`.
+    pub shifted_host: Option<ShiftedHost>,
+}
+
+/// The settings of a container that sees the files of the host as an unprivileged user.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShiftedHost {
+    /// The directory with the in-memory files of attempts. If it does not support ID-mapped mounts,
+    /// the launcher changes the owners of the mounted files in it.
+    pub private_dir: String,
 }
 
 /// A file, directory or file system that is mounted in a container.
@@ -142,6 +158,7 @@ impl Launch {
         e.pairs(&self.env);
         e.option(self.outlives.as_deref(), Encoder::str);
         e.option(self.image.as_ref(), |e, image| image.encode(e));
+        e.option(self.shifted_host.as_ref(), |e, host| e.str(&host.private_dir));
         let mut framed = Encoder::default();
         framed.bytes(&e.bytes);
         framed.bytes
@@ -185,6 +202,7 @@ impl Launch {
             env: d.pairs()?,
             outlives: d.option(Decoder::str)?,
             image: d.option(ImageLaunch::decode)?,
+            shifted_host: d.option(|d| Ok(ShiftedHost { private_dir: d.str()? }))?,
         };
         d.end()?;
         Ok(launch)
@@ -226,6 +244,7 @@ mod tests {
             argv: vec!["/tekton/bin/entrypoint".into()],
             env: vec![("PATH".into(), "/bin".into())],
             outlives: Some("/data/exit".into()),
+            shifted_host: Some(ShiftedHost { private_dir: "/run/tenon".into() }),
             image: Some(ImageLaunch {
                 layers: vec!["top".into(), "base".into()],
                 changes: Some("/data/changes".into()),

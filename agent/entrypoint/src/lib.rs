@@ -28,7 +28,10 @@ mod typed;
 mod wire;
 
 pub use image_launch::{ControlGroup, ImageLaunch, SHIFTED_IDS, Sandbox, TapInterface, TaskUsers};
-pub use launch::{KILL_SIGNAL, Launch, Mount, OOM_SCORE_ADJUSTMENT, SOURCE_CHANGED, Source};
+pub use launch::{
+    KILL_SIGNAL, Launch, Mount, OOM_SCORE_ADJUSTMENT, PATH_DENIED, SOURCE_CHANGED, ShiftedHost,
+    Source,
+};
 pub use spec::{
     Certificates, CredentialFile, Mode, OnError, SpanEndpoint, Spec, WaitFile, When, WhenOperator,
 };

@@ -227,6 +227,11 @@ impl PodDir {
         &self.private
     }
 
+    /// Returns the directory that contains the private trees of all attempts.
+    pub fn private_parent(&self) -> &Path {
+        self.private.parent().unwrap_or(&self.private)
+    }
+
     /// Returns whether the attempt's private files are in memory, so that Secrets are not written
     /// to the disk.
     pub fn private_in_memory(&self) -> bool {

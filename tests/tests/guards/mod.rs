@@ -2,6 +2,7 @@
 
 mod budgets;
 mod cached_files;
+mod host_steps;
 mod isolation;
 mod project_inputs;
 mod projects;

@@ -42,6 +42,12 @@ pub fn become_user(launch: &Launch) -> Result<(), String> {
     end_with_parent()
 }
 
+/// Makes this process root of its user namespace, without the groups of the agent.
+pub fn become_root() -> Result<(), String> {
+    set_ids(&Launch { uid: Some(0), gid: Some(0), ..Launch::default() })?;
+    end_with_parent()
+}
+
 fn set_ids(launch: &Launch) -> Result<(), String> {
     let groups = &launch.groups;
     let has_user = launch.uid.is_some() || launch.gid.is_some();

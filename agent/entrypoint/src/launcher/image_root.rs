@@ -11,7 +11,6 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
 use libc::{MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_RDONLY};
-use tenon_confined::descriptor_path;
 use tenon_entrypoint::{ImageLaunch, Launch, Mount, Source, TaskUsers};
 
 use super::detached::DetachedMount;
@@ -106,24 +105,19 @@ struct HostFiles<'a> {
 impl HostFiles<'_> {
     /// Opens the host path that is the source of a bind mount. Returns `None` for a tmpfs mount.
     fn open_source(&self, one: &Mount) -> io::Result<Option<DetachedMount>> {
-        let open = |path: &str, read_only: bool| {
-            self.open(path, if read_only { MOUNT_ATTR_RDONLY } else { 0 }).map(Some)
-        };
-        match &one.source {
-            Source::Bind { path, read_only } => open(path, *read_only),
-            Source::Confined { root, path, read_only } => {
-                let entry = mounts::open_confined(root, path)?;
-                open(&descriptor_path(&entry).to_string_lossy(), *read_only)
-            }
-            Source::Tmpfs { .. } => Ok(None),
-        }
+        mounts::open_source(&one.source, |path, attributes| self.open(path, attributes))
     }
 
     fn open(&self, path: &str, attributes: u64) -> io::Result<DetachedMount> {
         let mount = DetachedMount::copy(path, attributes | self.device_attribute())?;
         if let Some(namespace) = self.shifted_users {
-            let read_only = attributes & MOUNT_ATTR_RDONLY != 0;
-            shifted_files::map_owners(&mount, path, read_only, namespace, self.image)?;
+            shifted_files::map_owners(
+                &mount,
+                path,
+                attributes,
+                namespace,
+                &self.image.private_dir,
+            )?;
         }
         Ok(mount)
     }

@@ -28,6 +28,7 @@ mod sealed;
 mod shifted_files;
 mod subgroups;
 mod task_users;
+mod unprivileged_host;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -42,6 +43,7 @@ use tenon_entrypoint::{DecodeError, ImageLaunch, KILL_SIGNAL, Launch, OOM_SCORE_
 use control_groups::ControlGroups;
 pub use enter::enter;
 use shifted_files::ExposedDirectories;
+use unprivileged_host::UnprivilegedHost;
 
 use crate::sys::{self, Exit, PollEntry, Signals};
 
@@ -86,11 +88,12 @@ fn try_launch(sandbox: Option<&OsStr>) -> Result<u8, String> {
     if launch.user_namespace {
         namespaces::enter_user(0, 0)?;
     }
+    let host = UnprivilegedHost::create(&launch)?;
     namespaces::create(libc::CLONE_NEWPID)?;
     let Some(child) = fork()? else {
         // Only the outer process must notice that the agent closes its end.
         drop((input, exposed));
-        let why = become_container(&launch, control_groups.as_ref(), joined);
+        let why = become_container(&launch, control_groups.as_ref(), host.as_ref(), joined);
         // The outer process removes the control groups.
         std::mem::forget(control_groups);
         return Err(why);
@@ -164,6 +167,7 @@ fn read_request<T>(
 fn isolate(
     launch: &Launch,
     control_groups: Option<&ControlGroups<'_>>,
+    host: Option<&UnprivilegedHost<'_>>,
     joined: libc::c_int,
 ) -> Result<(), String> {
     identity::end_with_parent()?;
@@ -188,8 +192,13 @@ fn isolate(
             namespaces::enter_user(ids.0, ids.1)?;
         }
     } else {
-        mounts::make(launch)?;
-        mounts::enter(&launch.cwd)?;
+        if let Some(host) = host {
+            close_inherited_files();
+            host.enter()?;
+        } else {
+            mounts::make(launch)?;
+            mounts::enter(&launch.cwd)?;
+        }
         mounts::seal(&launch.sealed)?;
     }
     identity::become_user(launch)
@@ -209,9 +218,10 @@ fn close_inherited_files() {
 fn become_container(
     launch: &Launch,
     control_groups: Option<&ControlGroups<'_>>,
+    host: Option<&UnprivilegedHost<'_>>,
     joined: libc::c_int,
 ) -> String {
-    if let Err(why) = isolate(launch, control_groups, joined) {
+    if let Err(why) = isolate(launch, control_groups, host, joined) {
         return why;
     }
     let Some((program, arguments)) = launch.argv.split_first() else {

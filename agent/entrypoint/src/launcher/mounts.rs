@@ -3,13 +3,13 @@
 //!
 //! Steps can therefore create new top-level directories such as `/www`. Nobody else can see them,
 //! and they are deleted when the step ends. If a mount point does not exist in a read-only
-//! directory, for example `/etc/foo`, a writable overlay is mounted on the directory.
+//! directory, for example `/etc/foo`, the directory is replaced in the same way as the root.
 
 use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{MetadataExt as _, chown, symlink};
+use std::path::Path;
 
 use tenon_confined::{ConfinedDir, Entry, descriptor_path};
 use tenon_entrypoint::{Launch, SOURCE_CHANGED, Source};
@@ -18,9 +18,6 @@ use super::namespaces::describe_solution;
 
 /// The path at which the host's root file system is visible while the container is being created.
 const OLD_ROOT: &str = "/.old";
-/// The directory that stores the changes to read-only directories of the host. Only the container
-/// sees these changes.
-const OVERLAYS: &str = "/.over";
 /// The directory that holds the sources of all bind mounts while the container is being created.
 const SOURCES: &str = "/.sources";
 
@@ -29,28 +26,8 @@ const HIDDEN_DIRECTORIES: [&str; 5] = ["proc", "tmp", "tekton", "workspace", "lo
 
 /// Creates the root file system of the container, and makes it the root of this process.
 pub fn make(launch: &Launch) -> Result<(), String> {
-    // Prevent that new mounts become visible outside of the container.
-    mount(None, "/", None, libc::MS_REC | libc::MS_PRIVATE, None)
-        .map_err(describe_failure("make mounts private"))?;
-    let root = &launch.root;
-    mount(Some("tmpfs"), root, Some("tmpfs"), 0, Some("mode=755"))
-        .map_err(describe_failure("mount the new root"))?;
-    fs::create_dir(format!("{root}{OLD_ROOT}")).map_err(describe_failure("create the new root"))?;
-    pivot(root, &format!("{root}{OLD_ROOT}")).map_err(describe_failure("change the root"))?;
-    std::env::set_current_dir("/").map_err(describe_failure("enter the new root"))?;
-
-    mount_host_directories().map_err(describe_failure("mount the directories of the host"))?;
-    for one in ["/proc", "/tmp", OVERLAYS, SOURCES] {
-        fs::create_dir_all(one).map_err(describe_failure("create the new root"))?;
-    }
-    mount(
-        Some("proc"),
-        "/proc",
-        Some("proc"),
-        libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC,
-        None,
-    )
-    .map_err(describe_failure("mount /proc"))?;
+    make_private()?;
+    change_root(&launch.root)?;
     mount_tmpfs(SOURCES, 0o700, 0).map_err(describe_failure("create the new root"))?;
     let staged = |index: usize| format!("{SOURCES}/{index}");
     for (index, one) in launch.mounts.iter().enumerate() {
@@ -59,8 +36,7 @@ pub fn make(launch: &Launch) -> Result<(), String> {
     }
     // A mount point can be inside of a volume, where steps create links. Therefore the writable
     // files of the host must be gone before the first mount point is created.
-    unmount(OLD_ROOT).map_err(describe_failure("unmount the old root"))?;
-    fs::remove_dir(OLD_ROOT).map_err(describe_failure("unmount the old root"))?;
+    remove_old_root()?;
     for (index, one) in launch.mounts.iter().enumerate() {
         let mounted = match one.source {
             Source::Tmpfs { mode, size } => mount_tmpfs(&one.target, mode, size),
@@ -71,6 +47,36 @@ pub fn make(launch: &Launch) -> Result<(), String> {
     unmount(SOURCES)
         .and_then(|()| fs::remove_dir(SOURCES))
         .map_err(describe_failure("create the new root"))
+}
+
+/// Prevents that new mounts become visible outside of the container.
+pub fn make_private() -> Result<(), String> {
+    mount(None, "/", None, libc::MS_REC | libc::MS_PRIVATE, None)
+        .map_err(describe_failure("make mounts private"))
+}
+
+/// Changes to a new root with the directories of the host. The old root stays mounted and writable
+/// until [`remove_old_root`] is called.
+pub fn change_root(root: &str) -> Result<(), String> {
+    mount(Some("tmpfs"), root, Some("tmpfs"), 0, Some("mode=755"))
+        .map_err(describe_failure("mount the new root"))?;
+    fs::create_dir(format!("{root}{OLD_ROOT}")).map_err(describe_failure("create the new root"))?;
+    pivot(root, &format!("{root}{OLD_ROOT}")).map_err(describe_failure("change the root"))?;
+    std::env::set_current_dir("/").map_err(describe_failure("enter the new root"))?;
+
+    mount_host_directories().map_err(describe_failure("mount the directories of the host"))?;
+    for one in ["/proc", "/tmp"] {
+        fs::create_dir_all(one).map_err(describe_failure("create the new root"))?;
+    }
+    let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
+    mount(Some("proc"), "/proc", Some("proc"), flags, None).map_err(describe_failure("mount /proc"))
+}
+
+/// Unmounts the writable root file system of the host.
+pub fn remove_old_root() -> Result<(), String> {
+    unmount(OLD_ROOT)
+        .and_then(|()| fs::remove_dir(OLD_ROOT))
+        .map_err(describe_failure("unmount the old root"))
 }
 
 /// Changes to the working directory of the container, and creates it if it does not exist.
@@ -106,26 +112,25 @@ fn mount_host_directories() -> io::Result<()> {
         let Some(name) = name.to_str().filter(|name| !HIDDEN_DIRECTORIES.contains(name)) else {
             continue;
         };
-        let (old, new) = (format!("{OLD_ROOT}/{name}"), format!("/{name}"));
-        let kind = entry.file_type()?;
-        if kind.is_symlink() {
-            symlink(fs::read_link(&old)?, &new)?;
-            continue;
-        }
-        if kind.is_dir() {
-            fs::create_dir(&new)?;
-        } else if kind.is_file() {
-            fs::write(&new, "")?;
-        } else {
-            continue;
-        }
-        mount(Some(&old), &new, None, libc::MS_BIND | libc::MS_REC, None)?;
+        let target = format!("/{name}");
         // Device files have their own permissions, and terminals are created in /dev.
-        if name != "dev" {
-            make_read_only(&new)?;
+        if mirror_entry(&entry, &target)? && name != "dev" {
+            make_read_only(&target)?;
         }
     }
     Ok(())
+}
+
+/// Makes a directory entry appear at `target`, with all mounts below it. Returns whether `target`
+/// is a mount, which is false for symbolic links.
+fn mirror_entry(entry: &fs::DirEntry, target: &str) -> io::Result<bool> {
+    let source = entry.path();
+    let kind = entry.file_type()?;
+    if kind.is_symlink() {
+        return symlink(fs::read_link(&source)?, target).map(|()| false);
+    }
+    if kind.is_dir() { fs::create_dir(target) } else { fs::File::create_new(target).map(drop) }?;
+    mount(source.to_str(), target, None, libc::MS_BIND | libc::MS_REC, None).map(|()| true)
 }
 
 /// Mounts the source of a bind mount at a temporary path. Does nothing for a tmpfs.
@@ -143,6 +148,23 @@ fn stage(source: &Source, staged: &str) -> io::Result<()> {
         Source::Tmpfs { .. } => false,
     };
     if read_only { make_read_only(staged) } else { Ok(()) }
+}
+
+/// Calls `open` with the host path and the `MOUNT_ATTR_*` attributes of a bind mount. Returns `None`
+/// for a tmpfs.
+pub fn open_source<T>(
+    source: &Source,
+    open: impl FnOnce(&str, u64) -> io::Result<T>,
+) -> io::Result<Option<T>> {
+    let attributes = |read_only: bool| if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
+    match source {
+        Source::Bind { path, read_only } => open(path, attributes(*read_only)).map(Some),
+        Source::Confined { root, path, read_only } => {
+            let entry = open_confined(root, path)?;
+            open(&descriptor_path(&entry).to_string_lossy(), attributes(*read_only)).map(Some)
+        }
+        Source::Tmpfs { .. } => Ok(None),
+    }
 }
 
 /// Opens the source of a [`Source::Confined`]. `root` must contain no symbolic links.
@@ -170,15 +192,15 @@ pub fn mount_tmpfs(target: &str, mode: u32, size: u64) -> io::Result<()> {
     mount(Some("tmpfs"), target, Some("tmpfs"), libc::MS_NOSUID | libc::MS_NODEV, Some(&options))
 }
 
-/// Creates a directory and its missing parents in the container. If the parent is read-only, a
-/// writable overlay is mounted on it first.
-fn create_directory(path: &str) -> io::Result<()> {
-    create_with_overlay(path, || fs::create_dir_all(path))
+/// Creates a directory and its missing parents in the container. If the parent is read-only, it is
+/// replaced first.
+pub fn create_directory(path: &str) -> io::Result<()> {
+    create_in_any_parent(path, || fs::create_dir_all(path))
 }
 
 /// Creates an empty file and its missing parent directories in the container.
-fn create_file(path: &str) -> io::Result<()> {
-    create_with_overlay(path, || {
+pub fn create_file(path: &str) -> io::Result<()> {
+    create_in_any_parent(path, || {
         if Path::new(path).exists() {
             return Ok(());
         }
@@ -189,33 +211,40 @@ fn create_file(path: &str) -> io::Result<()> {
     })
 }
 
-fn create_with_overlay(path: &str, make: impl Fn() -> io::Result<()>) -> io::Result<()> {
+fn create_in_any_parent(path: &str, make: impl Fn() -> io::Result<()>) -> io::Result<()> {
     match make() {
         Err(error) if error.raw_os_error() == Some(libc::EROFS) => {
-            mount_overlay(Path::new(path))?;
+            replace_parent(Path::new(path))?;
             make()
         }
         done => done,
     }
 }
 
-/// Makes the deepest existing parent directory of `path` writable, by mounting an overlay on it.
-/// The changes are only visible in the container.
-fn mount_overlay(path: &Path) -> io::Result<()> {
-    let existing =
+/// Replaces the deepest existing parent directory of `path` with a writable one in memory that has
+/// the same entries. An overlay would omit the mounts below the directory, and so reveal the files
+/// that they hide.
+fn replace_parent(path: &Path) -> io::Result<()> {
+    let parent =
         path.ancestors().skip(1).find(|ancestor| ancestor.is_dir()).unwrap_or(Path::new("/"));
-    let existing = fs::canonicalize(existing)?;
-    let number = fs::read_dir(OVERLAYS)?.count();
-    let over = PathBuf::from(OVERLAYS).join(number.to_string());
-    for part in ["upper", "work"] {
-        fs::create_dir_all(over.join(part))?;
+    let parent = fs::canonicalize(parent)?.to_string_lossy().into_owned();
+    let original = fs::File::open(&parent)?;
+    let entries = fs::read_dir(descriptor_path(&original))?;
+    let metadata = original.metadata()?;
+    mount_tmpfs(&parent, metadata.mode() & 0o7777, 0)?;
+    // In a user namespace, the owner may not exist.
+    let _ = chown(&parent, Some(metadata.uid()), Some(metadata.gid()));
+    for entry in entries {
+        let entry = entry?;
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        // Programs on the host can remove an entry at any time.
+        if let Err(error) = mirror_entry(&entry, &format!("{parent}/{name}"))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(error);
+        }
     }
-    let lower = existing.to_string_lossy().into_owned();
-    let options = format!("lowerdir={lower},upperdir={0}/upper,workdir={0}/work", over.display());
-    // In a user namespace, an overlay must use extended attributes of the type `user`.
-    mount(Some("overlay"), &lower, Some("overlay"), 0, Some(&options)).or_else(|_| {
-        mount(Some("overlay"), &lower, Some("overlay"), 0, Some(&format!("{options},userxattr")))
-    })
+    Ok(())
 }
 
 fn text(text: &str) -> io::Result<CString> {

@@ -12,7 +12,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::Path;
 
 use tenon_confined::descriptor_path;
-use tenon_entrypoint::{ImageLaunch, Launch, SHIFTED_IDS, Source, TaskUsers};
+use tenon_entrypoint::{Launch, SHIFTED_IDS, Source, TaskUsers};
 
 use super::detached::DetachedMount;
 use super::mounts::check;
@@ -21,22 +21,22 @@ use super::mounts::check;
 const MAX_SEARCHES: usize = 5;
 
 /// Makes the owners of the files in `mount`, which is a copy of `path`, appear unchanged in the
-/// user namespace of the task.
+/// user namespace of the task. `attributes` has the `MOUNT_ATTR_*` flags of the mount.
 pub fn map_owners(
     mount: &DetachedMount,
     path: &str,
-    read_only: bool,
+    attributes: u64,
     namespace: &File,
-    image: &ImageLaunch,
+    private_dir: &str,
 ) -> io::Result<()> {
     let Err(error) = mount.map_ids(namespace) else { return Ok(()) };
     let real_path = fs::canonicalize(path)?;
-    if fs::canonicalize(&image.private_dir).is_ok_and(|private| real_path.starts_with(private)) {
+    if fs::canonicalize(private_dir).is_ok_and(|private| real_path.starts_with(private)) {
         // A tmpfs supports ID-mapped mounts only since Linux 6.3. These few files belong to one
         // attempt, so their owners can change instead.
         return visit_tree(&open_path(path, 0)?, |found| shifted_owner(found).is_some(), shift);
     }
-    if read_only {
+    if attributes & libc::MOUNT_ATTR_RDONLY != 0 {
         // Without the mapping, the files appear to belong to `nobody`. The task can still read
         // those that are world-readable.
         return Ok(());
@@ -79,8 +79,8 @@ pub struct ExposedDirectories {
 impl ExposedDirectories {
     /// Opens the exposed directories of a container that is about to start.
     pub fn open(launch: &Launch) -> ExposedDirectories {
-        let is_shifted =
-            launch.image.as_ref().is_some_and(|image| image.task_users == TaskUsers::Shifted);
+        let is_shifted = launch.shifted_host.is_some()
+            || launch.image.as_ref().is_some_and(|image| image.task_users == TaskUsers::Shifted);
         let open = |source: &Source| match source {
             Source::Bind { path, read_only: false } if is_exposed(path) => open_path(path, 0).ok(),
             // The path can lead elsewhere by the time it is mounted, but not out of `root`.

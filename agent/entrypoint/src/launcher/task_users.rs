@@ -18,8 +18,9 @@ use super::{fork, namespaces};
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
 const SECBIT_NO_SETUID_FIXUP: libc::c_ulong = 0x4;
 
-/// New namespaces that belong to the user namespace of a task.
+/// The user namespace of a task, and the new namespaces that belong to it.
 pub struct OwnedNamespaces {
+    pub user: File,
     pub ipc: File,
     pub network: Option<File>,
 }
@@ -74,7 +75,7 @@ fn map_and_open(pid: i32, users: TaskUsers, with_network: bool) -> io::Result<Ow
     }
     let open = |kind: &str| File::open(format!("/proc/{pid}/ns/{kind}"));
     let network = with_network.then(|| open("net")).transpose()?;
-    Ok(OwnedNamespaces { ipc: open("ipc")?, network })
+    Ok(OwnedNamespaces { user: open("user")?, ipc: open("ipc")?, network })
 }
 
 /// Returns the ID map of a child namespace that has the same IDs as the namespace with `own_map`.

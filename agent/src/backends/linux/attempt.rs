@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _, iter, poll_fn};
 use serde::{Deserialize, Serialize};
 use tenon_confined::ConfinedDir;
-use tenon_entrypoint::{Launch, SOURCE_CHANGED};
+use tenon_entrypoint::{Launch, PATH_DENIED, SOURCE_CHANGED, ShiftedHost};
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
@@ -90,15 +90,15 @@ impl ContainerFiles {
     ) -> Result<ContainerEvent, Failure> {
         let spec = ConfinedDir::containing(&self.spec).and_then(|(dir, name)| dir.metadata(name));
         let never_ran = spec.is_ok_and(|spec| spec.is_file() && spec.len() > 0);
+        let is_caused_by_task =
+            [SOURCE_CHANGED, PATH_DENIED].iter().any(|text| exited.error.contains(text));
         match exited.code {
             None if never_ran && is_recovered => Ok(ContainerEvent::NotStarted(index)),
             None if !seen => Ok(ContainerEvent::Vanished(index)),
-            Some(LAUNCH_FAILED) if never_ran && exited.error.contains(SOURCE_CHANGED) => {
-                Err(Failure::Refused {
-                    reason: "CreateContainerConfigError".to_owned(),
-                    message: format!("cannot start {}: {}", self.name, exited.error),
-                })
-            }
+            Some(LAUNCH_FAILED) if never_ran && is_caused_by_task => Err(Failure::Refused {
+                reason: "CreateContainerConfigError".to_owned(),
+                message: format!("cannot start {}: {}", self.name, exited.error),
+            }),
             Some(LAUNCH_FAILED) if never_ran => Err(Failure::Infra {
                 reason: codes::INFRA_HOST_LAUNCH,
                 message: format!("cannot start {}: {}", self.name, exited.error),
@@ -154,11 +154,25 @@ impl<'a> HostContainers<'a> {
         let hosts = write_hosts_file(plan, dir.root())?;
         let root = dir.root().join("root");
         crate::directories::make_dir(&root, 0o700)?;
+        let private_dir = launch_request::path_to_text(dir.private_parent())?;
+        let shifted = self.backend.shifts_ids.then_some(ShiftedHost { private_dir });
         let mut requests = Vec::new();
         for one in plan.containers() {
             launch_request::check_user(one)?;
             one.write_spec(launch_request::command(one)?, false)?;
-            requests.push(launch_request::create(plan, one, &root, hosts.as_deref(), data_dir)?);
+            let request = launch_request::create(
+                plan,
+                one,
+                &root,
+                hosts.as_deref(),
+                data_dir,
+                shifted.clone(),
+            )?;
+            if shifted.is_some() {
+                let ids = request.groups.iter().copied().chain(request.uid).chain(request.gid);
+                launch_request::check_shifted_ids(one, ids)?;
+            }
+            requests.push(request);
         }
         Ok(requests)
     }

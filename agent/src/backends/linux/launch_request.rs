@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use rustix::process::geteuid;
-use tenon_entrypoint::{Launch, Mount, Source};
+use tenon_entrypoint::{Launch, Mount, SHIFTED_IDS, ShiftedHost, Source};
 use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_PROGRAM};
 
 use crate::pod::{
@@ -51,20 +51,43 @@ pub fn check_user(plan: &ContainerPlan) -> Result<(), PodRefusal> {
     Ok(())
 }
 
+/// Fails if one of a container's user and group IDs does not exist in a namespace with
+/// [`SHIFTED_IDS`].
+pub fn check_shifted_ids(
+    plan: &ContainerPlan,
+    ids: impl IntoIterator<Item = u32>,
+) -> Result<(), PodRefusal> {
+    let count = SHIFTED_IDS.end - SHIFTED_IDS.start;
+    match ids.into_iter().find(|id| *id >= count) {
+        None => Ok(()),
+        Some(id) => Err(PodRefusal {
+            reason: "CreateContainerConfigError",
+            message: format!(
+                "{}: the ID {id} does not exist in the user namespace of the task; use user and \
+                 group IDs below {count}",
+                plan.container
+            ),
+        }),
+    }
+}
+
 /// Creates the request that tells a launcher to create a container.
 ///
 /// `root` is an empty directory that becomes the root of the container's file system. `data_dir` is
-/// hidden inside the container.
+/// hidden inside the container, unless `shifted_host` denies the access to its private files.
 pub fn create(
     pod: &PodPlan,
     plan: &ContainerPlan,
     root: &Path,
     hosts: Option<&Path>,
     data_dir: &Path,
+    shifted_host: Option<ShiftedHost>,
 ) -> io::Result<Launch> {
     let number = |value: Option<i64>| value.and_then(|value| u32::try_from(value).ok());
     let root_user = plan.identity.user.unwrap_or(0) == 0;
-    let home = if root_user { home_directory() } else { "/".to_owned() };
+    let is_shifted = shifted_host.is_some();
+    let agent_home = if is_shifted { "/root".to_owned() } else { home_directory() };
+    let home = if root_user { agent_home } else { "/".to_owned() };
     let mut mounts = Vec::new();
     // Temporary directories of the machine are replaced by empty ones, so that attempts do not see
     // files of others.
@@ -76,7 +99,7 @@ pub fn create(
         mounts.push(tmpfs(&home, 0o700, None));
     }
     let hides = |mount: &Mount| data_dir.starts_with(&mount.target);
-    if !mounts.iter().any(hides) {
+    if !is_shifted && !mounts.iter().any(hides) {
         mounts.push(tmpfs(&path_to_text(data_dir)?, 0o700, None));
     }
     if let Some(hosts) = hosts {
@@ -105,15 +128,15 @@ pub fn create(
         sealed.extend(["/", "/tmp", "/var/tmp"].map(str::to_owned));
         sealed.extend(Some(home.clone()).filter(|home| home != "/"));
     }
-    let has_user =
-        geteuid().is_root() && (plan.identity.user.is_some() || plan.identity.group.is_some());
+    let has_user = is_shifted
+        || geteuid().is_root() && (plan.identity.user.is_some() || plan.identity.group.is_some());
     Ok(Launch {
         user_namespace: !geteuid().is_root(),
         root: path_to_text(root)?,
         hostname: pod.hostname.clone(),
         mounts,
         cwd: plan.working_dir.clone().unwrap_or_else(|| "/".to_owned()),
-        uid: number(plan.identity.user).filter(|_| has_user),
+        uid: number(plan.identity.user).or(Some(0)).filter(|_| has_user),
         gid: if has_user { number(plan.identity.group).or(Some(0)) } else { None },
         groups: if geteuid().is_root() {
             plan.identity.groups.iter().filter_map(|&group| number(Some(group))).collect()
@@ -131,6 +154,7 @@ pub fn create(
         ],
         outlives: None,
         image: None,
+        shifted_host,
     })
 }
 

@@ -38,7 +38,7 @@ use std::sync::{Mutex, PoisonError};
 use attempt::HostContainers;
 use futures_util::future::BoxFuture;
 use rustix::process::geteuid;
-use tenon_entrypoint::Launch;
+use tenon_entrypoint::{Launch, ShiftedHost};
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
 use crate::backend::{Backend, BackendOptions, Sink};
@@ -67,6 +67,8 @@ pub struct HostBackend {
     orphans: Mutex<Orphans>,
     /// The runtime that runs steps in their images, or `None` on the host backend.
     runtime: Option<Runtime>,
+    /// Whether steps on the host run in a user namespace that has no rights on the machine.
+    shifts_ids: bool,
 }
 
 impl HostBackend {
@@ -91,7 +93,25 @@ impl HostBackend {
             has_warned: AtomicBool::new(false),
             orphans: Mutex::default(),
             runtime: None,
+            shifts_ids: false,
         })
+    }
+
+    /// Creates a host backend whose steps have only the rights of an unprivileged user on the
+    /// machine. The agent must be root. Fails if the kernel or the file system does not support this.
+    pub fn unprivileged(options: BackendOptions) -> Result<HostBackend, BackendError> {
+        let backend = HostBackend::new(options)?;
+        let data_dir = &backend.options.data_dir;
+        make_dir(data_dir, 0o700).map_err(|error| BackendError {
+            code: codes::AGENT_DATA_DIR,
+            message: format!("cannot make {} private: {error}", data_dir.display()),
+        })?;
+        try_container(data_dir, codes::HOST_FORBIDDEN, None, |launch| {
+            launch.shifted_host = Some(ShiftedHost::default());
+            launch.mounts.push(launch_request::bind("/workspace", launch.root.clone(), false));
+            Ok(())
+        })?;
+        Ok(HostBackend { shifts_ids: true, ..backend })
     }
 
     /// Creates the backend `containers`, which runs steps in their images. Does not check whether

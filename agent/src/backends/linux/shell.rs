@@ -1,10 +1,11 @@
 //! Interactive containers on the backends `host` and `containers`.
 
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd, RawFd};
 use std::process::Stdio;
 
 use futures_util::stream::{self, StreamExt as _};
+use rustix::fs::{Mode, fchmod};
 use tenon_confined::ConfinedDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
@@ -83,6 +84,10 @@ impl InteractiveContainers for HostContainers<'_> {
         else {
             return Err(Failure::Stopped);
         };
+        // The shell can run as another user, who must be able to open `/dev/stdout` and the like.
+        for pipe in [ours.as_fd(), output.as_fd(), error.as_fd()] {
+            fchmod(pipe, Mode::from_raw_mode(0o666)).map_err(io::Error::from)?;
+        }
         life.write_all(&order.encode()).await?;
         let input = pipe::Sender::from_owned_fd(ours.into())?;
         let shown = stream::select(

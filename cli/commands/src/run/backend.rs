@@ -70,6 +70,9 @@ pub async fn open_backend_or(
         BackendChoice::Auto => default,
         BackendChoice::Docker => detect::BackendChoice::Docker,
         BackendChoice::Containers => detect::BackendChoice::Containers,
+        BackendChoice::Host if default == detect::BackendChoice::Isolated => {
+            detect::BackendChoice::UnprivilegedHost
+        }
         BackendChoice::Host => detect::BackendChoice::Host,
         BackendChoice::Cluster => detect::BackendChoice::Cluster(config.kube.options()),
     };

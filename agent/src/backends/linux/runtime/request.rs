@@ -68,7 +68,7 @@ impl Runtime {
             task_users: self.task_users(rights.has_own_users),
             may_nest: rights.may_nest || rights.has_own_users && seccomp::allows_mounts(rights),
             // A shell also mounts the private files of the attempt that it examines.
-            private_dir: path_to_text(dir.private().parent().unwrap_or(dir.private()))?,
+            private_dir: path_to_text(dir.private_parent())?,
             shared_memory: Some(path_to_text(&shared_memory_dir(dir))?),
             keeps_groups: matches!(self.ownership, Ownership::Subordinate(_))
                 && mounts_group_socket(plan, &attempt.options.policy),
@@ -85,6 +85,7 @@ impl Runtime {
         }
         let image_dir = Some(image.config.working_dir.as_str()).filter(|it| !it.is_empty());
         Ok(Launch {
+            shifted_host: None,
             root: path_to_text(&root)?,
             hostname: hostname.to_owned(),
             mounts: mounts(dir, plan, image)?,

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
-use tenon_entrypoint::{ControlGroup, Launch, SHIFTED_IDS, TaskUsers, lent};
+use tenon_entrypoint::{ControlGroup, Launch, TaskUsers, lent};
 
 use super::checks::user_limitation;
 use super::images::ContainerImage;
 use super::request::{can_store_changes, changes_dir};
 use super::sandbox::SandboxPlan;
 use super::{Limitation, Runtime, network};
+use crate::backends::linux::launch_request::check_shifted_ids;
 use crate::failure::Failure;
 use crate::pod::users::User;
 use crate::pod::{ContainerPlan, PodDir, PodPlan, PodRefusal};
@@ -127,7 +128,7 @@ impl Runtime {
                 user.gid = grouped.group;
             }
             if self.task_users(container.rights.has_own_users) == TaskUsers::Shifted {
-                check_shifted_ids(container, &user)?;
+                check_shifted_ids(container, user.groups.iter().copied().chain([user.uid]))?;
             }
             let config = &image.config;
             write_spec(container, &config.entrypoint, &config.cmd, &config.stop_signal)?;
@@ -232,22 +233,6 @@ fn resolve_user(
         Err(root_refusal(attempt, plan))
     } else {
         Ok(user)
-    }
-}
-
-/// Fails if the user or a group of a container does not exist in a namespace with [`SHIFTED_IDS`].
-fn check_shifted_ids(plan: &ContainerPlan, user: &User) -> Result<(), PodRefusal> {
-    let count = SHIFTED_IDS.end - SHIFTED_IDS.start;
-    match user.groups.iter().chain([&user.uid]).find(|id| **id >= count) {
-        None => Ok(()),
-        Some(id) => Err(PodRefusal {
-            reason: "CreateContainerConfigError",
-            message: format!(
-                "{}: the ID {id} does not exist in the user namespace of the task; use user and \
-                 group IDs below {count}",
-                plan.container
-            ),
-        }),
     }
 }
 
