@@ -125,7 +125,7 @@ impl Expression {
         if self.uses_variable(name)
             && let Some(value) = Variable::new(value())
         {
-            self.meter.charge(charges::size_of(value.0.as_ref()))?;
+            self.meter.charge_completed(charges::size_of(value.0.as_ref()))?;
             self.share(name, value);
         }
         Ok(())

@@ -94,6 +94,11 @@ impl Meter {
         Ok(())
     }
 
+    /// Charges work that was already done. It counts towards the total even if it exceeds a limit.
+    pub(crate) fn charge_completed(&self, cost: usize) -> Result<(), Limit> {
+        self.charge(cost).inspect_err(|_| _ = self.total.0.fetch_add(cost, Ordering::Relaxed))
+    }
+
     /// Charges a value of this size in bytes.
     pub(crate) fn charge_value(&self, size: usize) -> Result<(), Limit> {
         self.charge(size.min(MAX_VALUE_SIZE))?;

@@ -29,7 +29,7 @@ fn assert_events(created: &Created, events: &[&str]) {
         let is_push = words.next() == Some("push");
         let kind = if is_push { TriggerKind::Push } else { TriggerKind::PullRequest };
         let mut event = TriggerEvent::new(kind, words.next().unwrap());
-        event.files.modified = words.map(str::to_owned).collect();
+        std::sync::Arc::make_mut(&mut event.files).modified = words.map(str::to_owned).collect();
         let decision = answer(annotations(&loaded.bundle.documents[0]), &event).unwrap();
         let starts = decision == TriggerDecision::Starts;
         assert_eq!(starts, is_expected, "{description}\n{}", plan.triggers);

@@ -171,7 +171,7 @@ impl Checkout {
             title: self.git(&["log", "-1", "--format=%s"]).unwrap_or_default(),
             target_url: self.remote_url(self.pull_request_remote(kind)).unwrap_or_default(),
             source_url: self.remote_url(self.remote.as_deref()).unwrap_or_default(),
-            files: self.changed_files(kind, &target).unwrap_or_default(),
+            files: self.changed_files(kind, &target).unwrap_or_default().into(),
             ..TriggerEvent::new(kind, &target)
         }
     }

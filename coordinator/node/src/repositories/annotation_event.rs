@@ -47,7 +47,7 @@ pub(super) async fn to_complete_annotation_event(
     annotation_event.comment = is_comment.then(|| event.comment.clone());
     let words = ["on-path-change", "pathChanged", "files."];
     if sources.iter().any(|source| words.iter().any(|word| source.text.contains(word))) {
-        annotation_event.files = checkout.find_changed_files(event).await?;
+        annotation_event.files = checkout.find_changed_files(event).await?.into();
     }
     Ok(annotation_event)
 }

@@ -211,12 +211,15 @@ pub fn select_runs(
                 )));
             }
             Ok(TriggerDecision::Waits(why)) => {
-                if path_filters.are_only_obstacle(annotations) {
-                    selection.skipped.push(name.to_owned());
+                let mut why = describe_expression(annotations, event).unwrap_or(why);
+                match path_filters.are_only_obstacle(annotations) {
+                    Ok(true) => selection.skipped.push(name.to_owned()),
+                    Ok(false) => {}
+                    Err(error) => {
+                        why += &format!("; it gets no status \"skipped\": {}", error.message)
+                    }
                 }
-                selection
-                    .findings
-                    .push(waits(describe_expression(annotations, event).unwrap_or(why)));
+                selection.findings.push(waits(why));
             }
             Err(wrong) => {
                 let found = wrong.locate(run, Severity::Error);

@@ -1,12 +1,17 @@
 //! Decides from the annotations of a run whether an event starts it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use tenon_cel::{CostBudget, Meter, Pattern};
+use tenon_cel::{CostBudget, Limit, Meter, Pattern};
 
 use super::annotations::{AnnotationError, full_branch_name, get, parse_list, parse_patterns};
 use super::event::{ChangedFiles, TriggerEvent, TriggerKind};
 use super::expression;
+use super::pattern::AnnotationPattern;
+
+/// The cost of copying and splitting one byte of an annotation.
+const ANNOTATION_BYTE_COST: usize = 32;
 
 /// Whether an event starts a run, and if not, why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,13 +61,13 @@ pub fn answer(
         return not_started(format!("it waits for {}", events.join(", ")));
     }
     let target = full_branch_name(&event.target_branch);
-    let branches = match_patterns(annotations, "on-target-branch", event, &[&target])?;
+    let branches =
+        match_patterns(annotations, "on-target-branch", event, &std::iter::once(&*target))?;
     if branches == Some(false) {
         let expected = parse_list(annotations, "on-target-branch")?.unwrap_or_default();
         return not_started(format!("it waits for the branch {}", expected.join(", ")));
     }
-    let paths: Vec<&str> = event.files.all().collect();
-    let changed = |name| match_patterns(annotations, name, event, &paths);
+    let changed = |name| match_patterns(annotations, name, event, &event.files.all());
     if changed("on-path-change")? == Some(false) {
         return not_started("none of the files that it waits for has changed".to_owned());
     }
@@ -84,21 +89,51 @@ pub fn answer(
 
 /// Returns whether a pattern of the annotation `name` matches one of the texts. Returns `None` if
 /// the annotation is missing.
-fn match_patterns(
+fn match_patterns<'a>(
     annotations: &BTreeMap<String, String>,
     name: &str,
     event: &TriggerEvent,
-    texts: &[&str],
+    texts: &(impl Iterator<Item = &'a str> + Clone),
 ) -> Result<Option<bool>, AnnotationError> {
     let meter = event.budget.meter();
     let Some(patterns) = parse_patterns(annotations, name, &meter)? else { return Ok(None) };
+    matches_any(&patterns, texts, &meter)
+        .map(Some)
+        .map_err(|limit| AnnotationError::limit(name, limit))
+}
+
+fn matches_any<'a>(
+    patterns: &[AnnotationPattern],
+    texts: &(impl Iterator<Item = &'a str> + Clone),
+    meter: &Meter,
+) -> Result<bool, Limit> {
     for pattern in patterns {
-        let is_match = pattern.matches_any(texts.iter().copied(), &meter);
-        if is_match.map_err(|limit| AnnotationError::limit(name, limit))? {
-            return Ok(Some(true));
+        if pattern.matches_any(texts.clone(), meter)? {
+            return Ok(true);
         }
     }
-    Ok(Some(false))
+    Ok(false)
+}
+
+/// Returns whether one of the `paths` matches the annotation `on-path-change` of a run, and not its
+/// `on-path-change-ignore`.
+pub fn needs_any_path<'a>(
+    annotations: &BTreeMap<String, String>,
+    paths: impl Iterator<Item = &'a str>,
+    meter: &Meter,
+) -> Result<bool, AnnotationError> {
+    let wanted = parse_patterns(annotations, "on-path-change", meter)?;
+    let ignored = parse_patterns(annotations, "on-path-change-ignore", meter)?.unwrap_or_default();
+    for path in paths {
+        let matches = |patterns: &[AnnotationPattern]| {
+            matches_any(patterns, &std::iter::once(path), meter)
+                .map_err(|limit| AnnotationError::limit("on-path-change", limit))
+        };
+        if wanted.as_deref().map_or(Ok(true), matches)? && !matches(&ignored)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Parses the regular expression in the annotation `on-comment`.
@@ -128,7 +163,7 @@ pub fn common(runs: &[&BTreeMap<String, String>]) -> Option<TriggerKind> {
             files.push(text.replace(['*', '?'], "x"));
         }
     }
-    let files = ChangedFiles { modified: files, ..ChangedFiles::default() };
+    let files = Arc::new(ChangedFiles { modified: files, ..ChangedFiles::default() });
     let starts = |annotations: &BTreeMap<String, String>, event: &TriggerEvent| {
         let labels = parse_list(annotations, "on-label").ok().flatten().unwrap_or_default();
         let event = TriggerEvent { labels, ..event.clone() };
@@ -138,8 +173,13 @@ pub fn common(runs: &[&BTreeMap<String, String>]) -> Option<TriggerKind> {
         !matches!(answer(&annotations, &event), Ok(TriggerDecision::Waits(_)) | Err(_))
     };
     let budget = CostBudget::default();
+    let all = runs.iter().flat_map(|annotations| annotations.iter());
+    let bytes: usize = all.map(|(key, value)| key.len() + value.len()).sum();
+    let is_affordable = |branch: &&String| {
+        budget.meter().charge(ANNOTATION_BYTE_COST * bytes + branch.len() * runs.len()).is_ok()
+    };
     [TriggerKind::Push, TriggerKind::PullRequest].into_iter().find(|kind| {
-        branches.iter().any(|branch| {
+        branches.iter().take_while(is_affordable).any(|branch| {
             let event = TriggerEvent {
                 files: files.clone(),
                 budget: budget.clone(),

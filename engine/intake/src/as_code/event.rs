@@ -1,6 +1,7 @@
 //! Events of Git repositories, such as pushes, which can start runs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tenon_cel::CostBudget;
 
@@ -45,7 +46,7 @@ pub struct TriggerEvent {
     /// The labels of the pull request.
     pub labels: Vec<String>,
     /// The files that the commits have changed.
-    pub files: ChangedFiles,
+    pub files: Arc<ChangedFiles>,
     /// The body and headers of the webhook request with which the Git server reported the event.
     pub payload: Option<WebhookPayload>,
     /// A synthetic webhook payload, used when there is no real `payload`. It is only used to
@@ -93,7 +94,7 @@ impl ChangedFiles {
     }
 
     /// All changed files, regardless of the type of the change.
-    pub fn all(&self) -> impl Iterator<Item = &str> {
+    pub fn all(&self) -> impl Iterator<Item = &str> + Clone {
         [&self.added, &self.deleted, &self.modified, &self.renamed]
             .into_iter()
             .flatten()
@@ -113,7 +114,7 @@ impl TriggerEvent {
             target_url: String::new(),
             source_url: String::new(),
             labels: Vec::new(),
-            files: ChangedFiles::default(),
+            files: Arc::default(),
             payload: None,
             assumed_payload: None,
             params: BTreeMap::new(),

@@ -34,7 +34,7 @@ pub fn evaluate(text: &str, event: &TriggerEvent) -> Result<bool, AnnotationErro
         if event.is_label() && !expression.uses_variable("event_type") && !text.contains("labels") {
             return Ok(Ok(false));
         }
-        define_variables(&mut expression, text, event, &meter)?;
+        define_variables(&mut expression, text, event)?;
         Ok(match expression.evaluate()? {
             Value::Bool(answer) => Ok(answer),
             other => Err(other.type_of()),
@@ -75,7 +75,6 @@ fn define_variables(
     expression: &mut Expression,
     text: &str,
     event: &TriggerEvent,
-    meter: &Meter,
 ) -> Result<(), Limit> {
     // If the expression contains full names of branches, the variables contain full names too.
     let uses_full_names = event.kind == TriggerKind::Push && text.contains("refs/heads/");
@@ -104,7 +103,6 @@ fn define_variables(
         payload.define_variables(expression, str::to_ascii_lowercase)?;
     }
     if expression.uses_function(PATH_CHANGED) {
-        meter.charge(event.files.all().map(|path| size_of::<String>() + path.len()).sum())?;
         expression.define_predicate(PATH_CHANGED, path_changed(event));
     }
     Ok(())
@@ -112,19 +110,18 @@ fn define_variables(
 
 /// Creates the function `"PATTERN".pathChanged()`.
 fn path_changed(event: &TriggerEvent) -> Predicate {
-    let paths: Vec<String> = event.files.all().map(str::to_owned).collect();
+    let files = event.files.clone();
     Box::new(move |pattern, meter| {
         let failed = |message: String| ExecutionError::function_error(PATH_CHANGED, message);
         let pattern =
             AnnotationPattern::new(pattern, meter).map_err(|error| failed(error.to_string()))?;
-        let paths = paths.iter().map(String::as_str);
-        pattern.matches_any(paths, meter).map_err(|limit| failed(limit.to_string()))
+        pattern.matches_any(files.all(), meter).map_err(|limit| failed(limit.to_string()))
     })
 }
 
 /// Returns the changed files, grouped by the type of the change, such as `added`.
 pub(super) fn files_by_change(event: &TriggerEvent) -> HashMap<String, Vec<String>> {
-    let ChangedFiles { added, deleted, modified, renamed, .. } = &event.files;
+    let ChangedFiles { added, deleted, modified, renamed, .. } = &*event.files;
     let all = event.files.all().map(str::to_owned).collect();
     let kinds =
         [("added", added), ("deleted", deleted), ("modified", modified), ("renamed", renamed)];

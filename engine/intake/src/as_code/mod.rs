@@ -20,7 +20,7 @@ mod values;
 pub use annotations::{AnnotationError, check, find_unknown, key, waits_for};
 pub(super) use choose::allow_long_name;
 pub use choose::{RunPositions, annotations, is_run, run_name};
-pub use decide::{TriggerDecision, answer, common};
+pub use decide::{TriggerDecision, answer, common, needs_any_path};
 pub use event::{ChangedFiles, TriggerEvent, TriggerKind};
 pub use fill::{PlaceholderFiller, access_to_git};
 pub use find::{

@@ -9,6 +9,8 @@ use super::annotations::{AnnotationError, parse_list};
 
 /// The maximum number of Tasks and Pipelines in the annotations of one object.
 const MAX_REFERENCES: usize = 1_000;
+/// The maximum length of a reference in bytes. Each Task of a Pipeline repeats the Pipeline's path.
+const MAX_REFERENCE_BYTES: usize = 4 << 10;
 
 /// A reference to a Task or Pipeline in an annotation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +61,10 @@ pub fn named(
                 format!("the list contains {} Pipelines", items.len()),
                 help,
             ));
+        }
+        if items.iter().any(|text| text.len() > MAX_REFERENCE_BYTES) {
+            let message = format!("a reference exceeds the limit of {MAX_REFERENCE_BYTES} bytes");
+            return Err(AnnotationError::new(name, message, "use a shorter path or URL"));
         }
         let own = |text| AnnotationReference { kind, key: name.to_owned(), text };
         let items = items.into_iter().filter(|text| !text.is_empty());

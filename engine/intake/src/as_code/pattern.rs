@@ -102,6 +102,7 @@ impl AnnotationPattern {
         texts: impl Iterator<Item = &'t str>,
         meter: &Meter,
     ) -> Result<bool, Limit> {
+        meter.charge(STEP_COST * self.elements.len())?;
         let mut search = Search {
             elements: &self.elements,
             visited: vec![0; self.elements.len() + 1],

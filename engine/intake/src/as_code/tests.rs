@@ -24,7 +24,7 @@ fn request(paths: &[&str]) -> TriggerEvent {
     let files = ChangedFiles { modified, ..ChangedFiles::default() };
     TriggerEvent {
         source_branch: "topic".to_owned(),
-        files,
+        files: files.into(),
         ..TriggerEvent::new(TriggerKind::PullRequest, "main")
     }
 }
@@ -399,4 +399,17 @@ fn text_of_an_event_is_marked_as_literal_but_a_param_of_the_repository_is_not() 
     let source = Source { name: "a.yaml".to_owned(), text: text.into() };
     let filled = PlaceholderFiller::new(values, event, Vec::new()).fill(&source).text;
     assert!(filled.contains("$\u{2060}(KEY)") && filled.contains("$(HOME)"), "{filled}");
+}
+
+#[test]
+fn a_reference_has_a_limited_length() {
+    let error = named::named(&annotations(&[("pipeline", &"a/".repeat(3_000))])).unwrap_err();
+    assert!(error.message.contains("limit of 4096 bytes"), "{error:?}");
+}
+
+#[test]
+fn a_variable_that_exceeds_the_cost_limit_counts_towards_the_total() {
+    let event = request(&[&*"x".repeat(tenon_cel::MAX_COST / 2)]);
+    answer(&annotations(&[("on-cel-expression", "size(files.all) > 0")]), &event).unwrap_err();
+    assert!(event.budget.spent() > tenon_cel::MAX_COST);
 }
