@@ -7,6 +7,7 @@
 
 mod cache;
 pub mod codes;
+mod cpu_time;
 mod error;
 mod fetch;
 pub mod git;

@@ -2,7 +2,10 @@
 //! child processes of a program are killed with it.
 
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, setrlimit, setsid};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,6 +21,10 @@ pub struct ProgramOutput {
     pub stderr: String,
     /// Whether `stdout` was truncated, because it exceeded the limit.
     pub too_much: bool,
+    /// The CPU time of the program and its child processes.
+    pub cpu_time: Duration,
+    /// Whether the program was killed because of its CPU time.
+    pub exceeds_cpu_limit: bool,
 }
 
 /// The limits for a program, and for each process that it starts.
@@ -27,12 +34,14 @@ pub struct ProcessLimits {
     pub file_size: Option<u64>,
     /// The memory in bytes that the process allocates.
     pub memory: Option<u64>,
-    /// The CPU time after which the process gets the signal SIGXCPU.
+    /// The CPU time of all processes together.
     pub cpu_seconds: Option<u64>,
 }
 
 /// Maximum number of bytes that are read from the standard error output.
 const MAX_ERROR_OUTPUT: usize = 64 << 10;
+/// The interval at which the CPU time of a program is measured.
+const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A guard that kills a process and all of its children when dropped, unless the process has
 /// already exited.
@@ -74,7 +83,8 @@ pub async fn run(
                 setrlimit(resource, Rlimit { current: limit, maximum: limit })?;
             }
         }
-        if let Some(seconds) = limits.cpu_seconds {
+        // The kernel's limit is only a fallback, because Git hides why a child process has died.
+        if let Some(seconds) = limits.cpu_seconds.map(|seconds| seconds + 2) {
             setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
             setrlimit(
                 Resource::Cpu,
@@ -95,8 +105,20 @@ pub async fn run(
             let _ = stdin.write_all(input).await;
         }
     };
-    let ((), stdout, stderr) =
-        tokio::join!(write, read(stdout, largest), read(stderr, MAX_ERROR_OUTPUT));
+    let mut transfer =
+        pin!(async { tokio::join!(write, read(stdout, largest), read(stderr, MAX_ERROR_OUTPUT)) });
+    let (mut cpu_time, mut exceeds_cpu_limit) = (Duration::ZERO, false);
+    let ((), stdout, stderr) = loop {
+        let ended = tokio::time::timeout(CPU_CHECK_INTERVAL, &mut transfer).await;
+        cpu_time = cpu_time.max(child.id().map_or(Duration::ZERO, crate::cpu_time::of_tree));
+        if let Ok(ended) = ended {
+            break ended;
+        }
+        if limits.cpu_seconds.is_some_and(|limit| cpu_time.as_secs() >= limit) {
+            exceeds_cpu_limit = true;
+            group.kill();
+        }
+    };
     let (stdout, too_much) = stdout?;
     let (stderr, _) = stderr?;
     if too_much {
@@ -104,8 +126,9 @@ pub async fn run(
     }
     let status = child.wait().await?;
     group.0 = None;
+    exceeds_cpu_limit |= status.signal() == Some(Signal::XCPU.as_raw());
     let stderr = String::from_utf8_lossy(&stderr).into_owned();
-    Ok(ProgramOutput { status, stdout, stderr, too_much })
+    Ok(ProgramOutput { status, stdout, stderr, too_much, cpu_time, exceeds_cpu_limit })
 }
 
 /// Reads up to `largest` bytes. The returned `bool` is `true` if the input was longer.

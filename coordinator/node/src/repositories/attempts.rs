@@ -13,7 +13,7 @@ use tenon_replica::wall_clock::now;
 use super::failures::{StepError, record_failure};
 use super::main_statuses::name_with_source;
 use super::outcome::MAX_ERROR_STATUSES;
-use super::{LEADER_CHECK_INTERVAL, RepositoryWorker};
+use super::{LEADER_CHECK_INTERVAL, RepositoryWorker, git_budget};
 use crate::object_keys::delivery_key;
 
 /// The number of unfinished attempts after which a delivery is given up.
@@ -53,7 +53,8 @@ impl RepositoryWorker {
 
     async fn run_attempt(&self, repository: &Repository, key: &ObjectKey) -> Result<()> {
         let Some((mut delivery, version)) = self.read_waiting(key).await? else { return Ok(()) };
-        if let Err(error) = self.start_runs(repository, &mut delivery).await {
+        let start = self.start_runs(repository, &mut delivery);
+        if let Err(error) = git_budget::scope(git_budget::UNAPPROVED, start).await {
             record_failure(&mut delivery, &error, now().0);
             tracing::warn!(repository = repository.name, delivery = delivery.id, %error, "a webhook delivery has not started its runs");
         }

@@ -1,7 +1,6 @@
 //! Fetches a commit of a repository with the program `git`, and reads its files and changes.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenon_engine::Time;
@@ -24,8 +23,6 @@ const MAX_FILES: usize = 1_000;
 const MAX_PATH_BYTES: usize = 512;
 /// The maximum total size of the YAML files below `.tekton/`, in bytes.
 pub const MAX_FILE_BYTES: usize = 8 << 20;
-/// The time above which a comparison of two commits counts as slow.
-const SLOW_COMPARISON: Duration = Duration::from_secs(1);
 /// The increasing depths tried when fetching Git history, until the merge base of a pull request is
 /// found.
 const FETCH_DEPTHS: [&str; 3] = ["--depth=50", "--depth=2000", "--depth=2147483647"];
@@ -178,17 +175,14 @@ impl Checkout {
     }
 
     async fn run_required(&self, args: &[&str]) -> Result<String, StepError> {
-        let start = Instant::now();
         let output = run_required(&self.git, self.dir.path(), args).await;
-        // Git can compare trees for a long time without any output.
-        let is_slow = args.first() == Some(&"diff-tree") && start.elapsed() > SLOW_COMPARISON;
-        let bytes = output.as_ref().ok().filter(|_| !is_slow).map_or(MAX_OUTPUT_BYTES, String::len);
+        let bytes = output.as_ref().map_or(MAX_OUTPUT_BYTES, String::len);
         self.listed_bytes.fetch_add(bytes, Ordering::Relaxed);
         output
     }
 
-    /// Returns the size of all lists of paths and refs so far. A failed command or slow comparison
-    /// counts as the largest possible list.
+    /// Returns the size of all lists of paths and refs so far. A failed command counts as the
+    /// largest possible list.
     pub fn listed_bytes(&self) -> usize {
         self.listed_bytes.load(Ordering::Relaxed)
     }

@@ -1,14 +1,12 @@
 //! Runs the program `git` with the credentials of a repository, and with limits on time and size.
 
-use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::Signal;
 use tenon_forge::{Forge, Repository, remove_credentials};
 use tenon_resolve::git::{GitConfig, ProcessLimits, ProgramOutput};
 
-use super::StepError;
+use super::{StepError, git_budget};
 
 /// The timeout of a Git command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
@@ -112,6 +110,10 @@ pub async fn run_git(
     input: &str,
 ) -> Result<ProgramOutput, StepError> {
     let mut git = git.clone();
+    // Listing refs reads no commits, and is needed to report that the budget is used up.
+    if args.first() != Some(&"ls-remote") {
+        git.limits.cpu_seconds = Some(git_budget::remaining_seconds()?);
+    }
     if !args.contains(&"fetch") {
         git.limits.memory = Some(MAX_COMMAND_MEMORY);
         git.limits.cpu_seconds = Some(MAX_COMMAND_CPU_SECONDS);
@@ -124,7 +126,9 @@ pub async fn run_git(
             remove_credentials(&git.url)
         ))
     })?;
-    output.map_err(|error| StepError::Temporary(error.to_string()))
+    let output = output.map_err(|error| StepError::Temporary(error.to_string()))?;
+    git_budget::charge(output.cpu_time);
+    Ok(output)
 }
 
 /// Converts the output of a failed Git command to an error. Network problems are temporary errors.
@@ -161,8 +165,11 @@ pub fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
         ("the size of the fetch", MAX_GIT_FILE_BYTES)
     } else if has_error(" over limit ") {
         ("the size of an object", MAX_GIT_OBJECT_BYTES)
-    } else if output.status.signal() == Some(Signal::XCPU.as_raw()) {
-        return Some(format!("git exceeds its limit of {MAX_COMMAND_CPU_SECONDS} CPU seconds"));
+    } else if output.exceeds_cpu_limit {
+        return Some(format!(
+            "git exceeds its limit of {MAX_COMMAND_CPU_SECONDS} CPU seconds for a local command, or {} in total",
+            git_budget::limit().as_secs()
+        ));
     } else if output.stderr.lines().any(is_out_of_memory) {
         let (command, fetch) = (MAX_COMMAND_MEMORY >> 20, MAX_FETCH_MEMORY >> 20);
         return Some(format!(
@@ -220,6 +227,22 @@ mod tests {
             assert!(matches!(listed, Err(StepError::Permanent(why)) if why.contains(limit)));
         }
         assert!(is_out_of_memory("fatal: inflateInit: out of memory (no message)"));
+    }
+
+    #[tokio::test]
+    async fn the_cpu_time_of_child_processes_counts_towards_one_budget() {
+        let git = create_git_config(&Repository { url: "/none".into(), ..Repository::default() });
+        let dir = std::env::temp_dir();
+        // The last argument gives the command the limits of a fetch.
+        let endless =
+            ["-c", "alias.spin=!exec 2>/dev/null; (while :; do :; done); false", "spin", "fetch"];
+        let commands = async {
+            for (args, limit) in [(&endless[..], "in total"), (&["version"], "together")] {
+                let output = run_required(&git, &dir, args).await;
+                assert!(matches!(output, Err(StepError::Permanent(why)) if why.contains(limit)));
+            }
+        };
+        git_budget::scope(Duration::from_millis(100), commands).await;
     }
 
     #[tokio::test]

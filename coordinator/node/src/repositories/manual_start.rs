@@ -19,7 +19,6 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source, load};
 use tokio::task::block_in_place;
 
-use super::StepError;
 use super::annotation_event::to_complete_annotation_event;
 use super::annotation_files::FETCH_TIMEOUT;
 use super::checkout::{Checkout, Revision};
@@ -29,6 +28,7 @@ use super::pipeline_params::{create_sample_params, describe_pipelines};
 use super::run_metadata::commit_details;
 use super::selection::{SelectedRun, format_diagnostic, select_runs};
 use super::submit::{RunFiles, RunTrigger};
+use super::{StepError, git_budget};
 use crate::namespace_slots::NamespaceSlot;
 use crate::{Handle, StartedRun};
 
@@ -363,9 +363,10 @@ impl Handle {
             to_complete_annotation_event(repository, delivery, event, sources, checkout).await;
         let annotation_event = annotation_event.map_err(&unreadable)?;
         let trigger = revision.to_trigger(delivery, &annotation_event, request);
-        let files =
+        let expand = async {
             block_in_place(|| self.expand_files(&trigger, &selected, FETCH_TIMEOUT, &mut 0))
-                .map_err(&unreadable)?;
+        };
+        let files = git_budget::scope(git_budget::TRUSTED, expand).await.map_err(&unreadable)?;
         let files = files.map_err(|errors| {
             invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
         })?;

@@ -26,6 +26,7 @@ mod failures;
 mod forge_checks;
 mod forge_requests;
 pub mod generator;
+mod git_budget;
 mod git_commands;
 pub mod keys;
 pub mod limited_secrets;

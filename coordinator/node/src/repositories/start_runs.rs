@@ -32,7 +32,7 @@ use super::start_statuses::{
 };
 use super::submit::{DELIVERY_LABEL, RunTrigger, repository_urls, run_name_label, to_label_value};
 use super::verified_origin::is_main_branch;
-use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
+use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError, git_budget};
 
 /// The message for an event that starts no runs because of its commit message.
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
@@ -54,8 +54,17 @@ impl RepositoryWorker {
         let repository = &*self.with_token(repository, MAX_TOKEN_AGE).await?;
         let mut outcome = DeliveryOutcome::default();
         let mut events = delivery.events.clone();
-        for event in &mut events {
-            self.process_event(repository, delivery, event, &mut outcome).await?;
+        for (position, event) in (0..).zip(&mut events) {
+            if event.is_own_code() {
+                git_budget::raise(git_budget::TRUSTED + git_budget::PER_REF * position);
+            }
+            match self.process_event(repository, delivery, event, &mut outcome).await {
+                // The runs of the other branches and tags must still get their statuses.
+                Err(StepError::Permanent(why)) if position > 0 => {
+                    outcome.add_message(event, why);
+                }
+                processed => processed?,
+            }
             outcome.truncate();
         }
         self.protect_statuses_of_main_branch(repository, &mut outcome).await?;
@@ -154,6 +163,7 @@ impl RepositoryWorker {
         }
         match admission {
             Admission::Start(review) => {
+                git_budget::raise(git_budget::TRUSTED);
                 // Only the runs record this approval. If the delivery stored it, a repetition of
                 // the delivery would ignore that the approval of a contributor was withdrawn.
                 let event = &Event { review, ..event.clone() };

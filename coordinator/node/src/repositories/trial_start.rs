@@ -12,6 +12,7 @@ use tokio::task::block_in_place;
 use super::annotation_event::to_annotation_event;
 use super::check::{check, unchecked};
 use super::checkout::Checkout;
+use super::git_budget;
 use super::outcome::shorten;
 use super::selection::{SelectedRun, select_all_runs};
 use super::submit::{RunTrigger, explain_rejection, is_rejection};
@@ -53,7 +54,8 @@ impl Handle {
                 problems.push(unchecked("files", message));
                 break;
             }
-            problems.extend(self.try_run(&trigger, run, files, remaining).await);
+            let trial = self.try_run(&trigger, run, files, remaining);
+            problems.extend(git_budget::scope(TRIAL_TIMEOUT, trial).await);
         }
         problems
     }

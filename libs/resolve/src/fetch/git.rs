@@ -20,6 +20,8 @@ use crate::{RefSource, ResolvedObject};
 const MAX_REPOSITORY_SIZE: u64 = 1 << 30;
 /// Maximum memory in bytes of each Git process that fetches another user's reference.
 const MAX_MEMORY: u64 = 128 << 20;
+/// Maximum CPU time of each Git process that fetches another user's reference.
+const MAX_CPU_SECONDS: u64 = 20;
 /// The settings with which Git needs little memory even for large repositories.
 const LOW_MEMORY_SETTINGS: [(&str, &str); 4] = [
     ("core.bigFileThreshold", "2m"),
@@ -47,6 +49,7 @@ struct Restrictions {
     settings: Vec<(String, String)>,
     environment: Vec<(String, String)>,
     memory: Option<u64>,
+    cpu_seconds: Option<u64>,
 }
 
 /// The response of a Git server to the request for a file.
@@ -158,7 +161,7 @@ impl Repository<'_> {
             limits: ProcessLimits {
                 file_size: Some(MAX_REPOSITORY_SIZE),
                 memory: self.restrictions.memory,
-                cpu_seconds: None,
+                cpu_seconds: self.restrictions.cpu_seconds,
             },
         };
         git.run(&self.dir, args, input, MAX_OBJECT_SIZE + 4096).await
@@ -209,6 +212,12 @@ impl Repository<'_> {
                  enable uploadpack.allowFilter on the server, or use `tenon run`"
             );
             return Error::new(ErrorKind::Unusable, message);
+        }
+        if output.exceeds_cpu_limit {
+            let message =
+                format!("{what}: {url}: git exceeds its limit of {MAX_CPU_SECONDS} CPU seconds");
+            return Error::new(ErrorKind::Unusable, message)
+                .help("enable uploadpack.allowFilter on the server, or use `tenon run`");
         }
         let message = format!("{what}: {url}: {why}");
         if output.has_untrusted_certificate() {
@@ -311,7 +320,12 @@ impl Restrictions {
             ("GIT_ASKPASS", ""),
         ];
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Ok(Restrictions { settings, environment: environment.to_vec(), memory: Some(MAX_MEMORY) })
+        Ok(Restrictions {
+            settings,
+            environment: environment.to_vec(),
+            memory: Some(MAX_MEMORY),
+            cpu_seconds: Some(MAX_CPU_SECONDS),
+        })
     }
 }
 
