@@ -24,6 +24,37 @@ pub(crate) enum Admission {
     Refused(String),
 }
 
+/// A run that is about to join a concurrency group.
+struct Applicant {
+    run: RunId,
+    name: String,
+    origin: Option<Box<VerifiedOrigin>>,
+    group: GroupId,
+    membership: GroupSettings,
+    /// Whether the order of commits matters. Runs of older releases must replay without it.
+    keeps_order: bool,
+}
+
+impl Applicant {
+    fn new(submission: &Submission, (group, membership): (GroupId, GroupSettings)) -> Applicant {
+        Applicant {
+            run: submission.run_id,
+            name: submission.run.name().to_owned(),
+            origin: submission.origin.clone(),
+            group,
+            membership,
+            keeps_order: submission.has_generation_15_limits(),
+        }
+    }
+}
+
+impl Submission {
+    /// Returns whether the run will join a concurrency group.
+    pub fn joins_group(&self) -> bool {
+        Run::future_group_settings(self).is_some()
+    }
+}
+
 impl Engine {
     /// Decides whether a new run can start now. If the run replaces other runs of its concurrency
     /// group, this function cancels them.
@@ -34,60 +65,100 @@ impl Engine {
         submission: &Submission,
     ) -> Admission {
         match Run::current_group_settings(submission) {
-            Some((id, membership)) => {
-                let origin = submission.origin.as_deref();
-                self.admit(now, log, &id, &membership, submission.run.name(), origin)
-            }
+            Some(group) => self.admit(now, log, &Applicant::new(submission, group)),
             None => Admission::Begins,
         }
     }
 
-    fn admit(
-        &mut self,
-        now: Time,
-        log: &mut EventBuffer,
-        id: &GroupId,
-        membership: &GroupSettings,
-        name: &str,
-        origin: Option<&VerifiedOrigin>,
-    ) -> Admission {
+    fn admit(&mut self, now: Time, log: &mut EventBuffer, applicant: &Applicant) -> Admission {
+        let Applicant { group: id, membership, .. } = applicant;
+        if membership.policy == GroupFullPolicy::CancelRunning && applicant.keeps_order {
+            self.replace(now, log, applicant, self.find_overtaken_runs(applicant));
+        }
         let Some(group) = self.groups.get(id) else { return Admission::Begins };
         if group.waiting.is_empty() && has_room(group, membership.limit) {
             return Admission::Begins;
         }
         let message = self.waits_in_group(id, group, group.waiting.len());
         match membership.policy {
+            GroupFullPolicy::Reject if self.has_only_outdated_rivals(applicant, group) => {
+                return Admission::Waits(message);
+            }
             GroupFullPolicy::Reject => return Admission::Refused(message),
             GroupFullPolicy::Queue => return Admission::Waits(message),
             GroupFullPolicy::CancelRunning => {}
         }
-        let may_replace = |run: &RunId| self.may_replace(origin, *run);
+        let may_replace = |run: &RunId| self.may_replace(applicant, *run);
         let running = group.running.len();
         let waiting = group.waiting.iter().map(|(_, run)| *run).filter(may_replace);
         let limit = usize::try_from(membership.limit).unwrap_or(usize::MAX);
         let too_many = (running + 1).saturating_sub(limit);
         let oldest = group.running.iter().copied().filter(may_replace).take(too_many);
         let superseded: Vec<RunId> = waiting.chain(oldest).collect();
-        let why = format!("replaced by run {name} of the same concurrency group {:?}", id.1);
-        for run in superseded {
-            let mode = match self.work.is_exhausted() {
-                true => CancelMode::Cancelled,
-                false => CancelMode::CancelledRunFinally,
-            };
-            self.change(run, now, |run, now| run.cancel(now, log, mode, &why));
-        }
+        self.replace(now, log, applicant, superseded);
         match self.groups.get(id) {
             Some(group) if !has_room(group, membership.limit) => Admission::Waits(message),
             _ => Admission::Begins,
         }
     }
 
-    /// Returns whether a new run with this origin may cancel the run `other`. A run without a stored
-    /// origin may cancel all runs, and is cancelled like a manual run.
-    fn may_replace(&self, origin: Option<&VerifiedOrigin>, other: RunId) -> bool {
+    /// Cancels the runs whose place the applicant takes.
+    fn replace(&mut self, now: Time, log: &mut EventBuffer, by: &Applicant, runs: Vec<RunId>) {
+        let why =
+            format!("replaced by run {} of the same concurrency group {:?}", by.name, by.group.1);
+        for run in runs {
+            let mode = match self.work.is_exhausted() {
+                true => CancelMode::Cancelled,
+                false => CancelMode::CancelledRunFinally,
+            };
+            self.change(run, now, |run, now| run.cancel(now, log, mode, &why));
+        }
+    }
+
+    /// Returns the earlier runs that the applicant would replace, but that have not joined its group
+    /// because they still fetch remote references. They would otherwise run last.
+    fn find_overtaken_runs(&self, applicant: &Applicant) -> Vec<RunId> {
+        let will_join = |id: &RunId| {
+            let group = self.runs.get(id).and_then(Run::group_after_resolving);
+            group.is_some_and(|group| group == applicant.group)
+        };
+        let mut runs: Vec<RunId> = self
+            .unfinished_runs(&applicant.group.0)
+            .filter(|run| {
+                *run < applicant.run && will_join(run) && self.may_replace(applicant, *run)
+            })
+            .collect();
+        let limit = usize::try_from(applicant.membership.limit).unwrap_or(usize::MAX);
+        runs.truncate((runs.len() + 1).saturating_sub(limit));
+        runs
+    }
+
+    /// Returns whether only outdated runs keep a current run out of its group.
+    fn has_only_outdated_rivals(&self, applicant: &Applicant, group: &Group) -> bool {
+        let is_current =
+            |origin: Option<&VerifiedOrigin>| origin.is_none_or(|origin| !origin.is_outdated);
+        let all = group.running.iter().chain(group.waiting.iter().map(|(_, run)| run));
+        let current = all.filter(|run| is_current(self.origin_of(**run))).count();
+        applicant.keeps_order
+            && is_current(applicant.origin.as_deref())
+            && u32::try_from(current).is_ok_and(|current| current < applicant.membership.limit)
+    }
+
+    /// Returns whether the applicant may cancel the run `other`. A run without a stored origin may
+    /// cancel all runs, and is cancelled like a manual run.
+    fn may_replace(&self, applicant: &Applicant, other: RunId) -> bool {
+        let Some(origin) = &applicant.origin else { return true };
         let manual = VerifiedOrigin::default();
-        let other = self.runs.get(&other).and_then(|run| run.materials.origin.as_deref());
-        origin.is_none_or(|origin| origin.may_replace(other.unwrap_or(&manual)))
+        let rival = self.origin_of(other).unwrap_or(&manual);
+        // A run that was pending or resolving must not cancel the run of a later commit.
+        let has_waited = applicant.keeps_order && self.contains(applicant.run);
+        let is_later =
+            other > applicant.run && rival.is_representative() && origin.has_same_source(rival);
+        origin.may_replace(rival) && !(has_waited && is_later)
+    }
+
+    fn origin_of(&self, run: RunId) -> Option<&VerifiedOrigin> {
+        self.runs.get(&run)?.materials.origin.as_deref()
     }
 
     /// Starts a pending run. If its concurrency group is full, the run waits for the group instead.
@@ -95,11 +166,7 @@ impl Engine {
         let Some(held) = self.runs.get(&id).and_then(Run::pending) else { return };
         let membership = Run::future_group_settings(held).filter(|_| !held.to_resolve);
         let admission = match membership {
-            Some((group, membership)) => {
-                let name = held.run.name().to_owned();
-                let origin = held.origin.clone();
-                self.admit(now, log, &group, &membership, &name, origin.as_deref())
-            }
+            Some(group) => self.admit(now, log, &Applicant::new(held, group)),
             None => Admission::Begins,
         };
         self.change(id, now, |run, now| run.release(now, log, admission));
@@ -111,10 +178,7 @@ impl Engine {
         let id = complete.run_id;
         if self.is_resolving(id) {
             let admission = match Run::future_group_settings(&complete) {
-                Some((group, membership)) => {
-                    let origin = complete.origin.as_deref();
-                    self.admit(now, log, &group, &membership, complete.run.name(), origin)
-                }
+                Some(group) => self.admit(now, log, &Applicant::new(&complete, group)),
                 None => Admission::Begins,
             };
             self.change(id, now, |run, now| run.resolve(now, log, complete, admission));

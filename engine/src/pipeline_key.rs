@@ -116,5 +116,7 @@ mod tests {
         assert_eq!(PipelineKey::new(&parent, "deploy-x7k2p").name, "deploy");
         assert_eq!(PipelineKey::new(&nested, "deploy").name, "deploy-nested");
         assert_eq!(PipelineKey::new(&nested, "smoke").name, "smoke");
+        let of_repository = VerifiedOrigin { repository: "app".into(), ..nested };
+        assert_eq!(PipelineKey::new(&of_repository, "smoke").name, "smoke-nested");
     }
 }

@@ -8,7 +8,7 @@ use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::explain::RunState;
 use tenon_engine::report::{Outcome, Report};
-use tenon_engine::{Command, Engine, RunId, Submission, Time, Work};
+use tenon_engine::{Command, Engine, RunId, Submission, Time, VerifiedOrigin, Work};
 
 /// An engine with a clock and all of its events.
 struct GroupTest {
@@ -314,4 +314,54 @@ fn a_run_only_replaces_the_runs_that_its_origin_allows() {
     assert_eq!(submit(4, origins::fork(8)), [1, 4], "a fork has its own group");
     assert_eq!(submit(5, origins::fork(8)), [1, 5]);
     assert_eq!(submit(6, origins::main_branch()), [5, 6]);
+}
+
+/// Returns a run of the main branch with this `spec.status`.
+fn run_of_main(status: &str, is_outdated: bool) -> Submission {
+    let tasks = [task("t", &[], json!({}))];
+    let mut run = pipeline_run(json!({"status": status, "pipelineSpec": {"tasks": tasks}}));
+    run.can_be_released = true;
+    run.context.get_or_insert_default().has_warm_caches = true;
+    let namespace = "default".to_owned();
+    origins::with(VerifiedOrigin { namespace, is_outdated, ..origins::main_branch() }, run)
+}
+
+#[test]
+fn a_run_that_joins_its_group_late_does_not_replace_a_later_commit() {
+    let mut story = GroupTest::new();
+    let group = [DEPLOY, ("concurrency-policy", "cancel-running")];
+    story.submit_as(1, &group, Submission { to_resolve: true, ..run_of_main("", false) });
+    story.submit_as(2, &group, run_of_main("PipelineRunPending", false));
+    story.submit_as(3, &group, run_of_main("", false));
+    assert_eq!(story.engine.outcome(id(1)).unwrap().status, Status::Cancelled);
+    story.apply(Command::Release { time: story.now, run: id(2) });
+    assert_eq!(story.running(), [3]);
+}
+
+#[test]
+fn an_outdated_run_does_not_get_a_current_one_rejected() {
+    let mut story = GroupTest::new();
+    let group = [DEPLOY, ("concurrency-policy", "reject")];
+    for (number, is_outdated) in [(1, true), (2, false), (3, false)] {
+        story.submit_as(number, &group, run_of_main("", is_outdated));
+    }
+    assert_eq!(story.engine.outcome(id(3)).unwrap().status, Status::Failed);
+    story.end(1);
+    assert_eq!(story.running(), [2]);
+}
+
+#[test]
+fn a_rerun_in_a_group_is_outdated_while_another_pipeline_runs_for_a_later_commit() {
+    let mut story = GroupTest::new();
+    let rerun = serde_json::from_value(json!({"of": id(2)})).unwrap();
+    story.submit_as(3, &[DEPLOY], Submission { rerun, ..run_of_main("", false) });
+    let mut rerun = run_of_main("", false);
+    rerun.rerun = serde_json::from_value(json!({"of": id(1)})).unwrap();
+    let origin = rerun.origin.as_mut().unwrap();
+    (origin.pipeline, origin.commit) = ("migrate".into(), "older".into());
+    for (key, is_outdated) in [("", false), ("other", false), ("deploy", true)] {
+        rerun.run.metadata_mut().annotations.insert("tenon.dev/concurrency-key".into(), key.into());
+        story.engine.mark_overtaken_rerun(&mut rerun);
+        assert_eq!(rerun.origin.as_ref().unwrap().is_outdated, is_outdated);
+    }
 }

@@ -207,11 +207,16 @@ impl VerifiedOrigin {
     /// Returns the name under which the run is counted. `own_name` is the result of
     /// [`crate::event::pipeline_name`].
     ///
-    /// A nested run never shares the name of the outermost run, because it would hide its result.
+    /// A nested run gets a suffix if it could hide the result of the outermost run, or of another
+    /// PipelineRun of its repository.
     pub fn pipeline_name(&self, own_name: &str) -> String {
+        // An embedded Pipeline is already named after the outermost run and its task.
+        let is_qualified =
+            own_name.strip_prefix(&self.pipeline).is_some_and(|rest| rest.starts_with('-'));
+        let can_collide = own_name == self.pipeline || (self.has_repository() && !is_qualified);
         match self.pipeline_in_repository() {
             Some(name) => name.to_owned(),
-            None if self.is_nested && own_name == self.pipeline => format!("{own_name}-nested"),
+            None if self.is_nested && can_collide => format!("{own_name}-nested"),
             None => own_name.to_owned(),
         }
     }

@@ -22,7 +22,7 @@ impl VerifiedOrigin {
     }
 
     /// Returns whether both runs are for the same branch, tag or pull request of one repository.
-    fn has_same_source(&self, other: &VerifiedOrigin) -> bool {
+    pub(crate) fn has_same_source(&self, other: &VerifiedOrigin) -> bool {
         self.has_repository()
             && self.repository == other.repository
             && self.git_ref == other.git_ref

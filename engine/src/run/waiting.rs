@@ -173,6 +173,12 @@ impl Run {
         held.is_some_and(|held| held.to_resolve && !is_pending(&held.run))
     }
 
+    /// Returns the concurrency group that the run will join once its references have been fetched.
+    pub(crate) fn group_after_resolving(&self) -> Option<GroupId> {
+        let held = self.held.as_deref().filter(|_| self.is_resolving())?;
+        Run::future_group_settings(held).map(|(group, _)| group)
+    }
+
     /// Starts a pending run, unless it has to wait because its concurrency group is full.
     pub(crate) fn release(&mut self, now: Time, log: &mut EventBuffer, admission: Admission) {
         if self.pending().is_none() {

@@ -1,5 +1,6 @@
 //! Fetches a commit of a repository with the program `git`, and reads its files and changes.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tempfile::TempDir;
@@ -398,6 +399,24 @@ impl Checkout {
         // have to fetch all of them.
         let diff = ["diff-tree", "-r", "--name-status", "-z", "-M100%", base.trim(), &self.commit];
         Ok(ChangedFiles::of_diff(&self.run_required(&diff).await?))
+    }
+
+    /// Returns those of the latest 50 commits of a ref that descend from this commit.
+    ///
+    /// There are none after a force push, or if this commit is much older. If the ref `is_current`,
+    /// all 50 then count as later.
+    pub async fn find_later_commits(
+        &self,
+        name: &str,
+        is_current: bool,
+    ) -> Result<BTreeSet<String>, StepError> {
+        self.run_required(&fetch("--depth=50", ORIGIN, &[name])).await?;
+        let range = format!("{}..FETCH_HEAD", self.commit);
+        let mut commits = self.run_required(&["rev-list", "--ancestry-path", &range]).await?;
+        if commits.is_empty() && is_current {
+            commits = self.run_required(&["rev-list", "FETCH_HEAD"]).await?;
+        }
+        Ok(commits.lines().map(str::to_owned).collect())
     }
 
     /// Returns the arguments to fetch the commit again with more of its history.

@@ -122,7 +122,7 @@ impl RepositoryWorker {
         related_runs: &RelatedRuns,
         commit: &str,
     ) -> Result<BTreeSet<String>, StepError> {
-        let all = self.handle.find_related_runs(related_runs.clone()).await?;
+        let all = self.handle.find_related_runs(related_runs.clone(), Time(0)).await?;
         let (mut with_status, mut succeeded) = (BTreeSet::new(), BTreeSet::new());
         for run in all.iter().rev().filter(|run| run.commit == commit) {
             let Some(origin) = &run.origin else { continue };
@@ -163,7 +163,7 @@ impl RepositoryWorker {
             pipeline: Some(origin.pipeline.clone()),
             source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
         };
-        let all = self.handle.find_related_runs(related_runs).await?;
+        let all = self.handle.find_related_runs(related_runs, Time(0)).await?;
         let is_main = |run: &Run| run.main_branch && !tenon_query::is_unrepresentative(run);
         let (main, others): (Vec<Run>, Vec<Run>) =
             all.into_iter().filter(|run| run.ended_at.is_some()).partition(is_main);
@@ -184,14 +184,21 @@ impl RepositoryWorker {
 }
 
 impl Handle {
-    /// Returns the runs that match a filter, beginning with the latest. They lack all fields that can
-    /// be large, such as their labels.
-    async fn find_related_runs(&self, related_runs: RelatedRuns) -> Result<Vec<Run>> {
+    /// Returns the runs since a time that match a filter, beginning with the latest. They lack all
+    /// fields that can be large, such as their labels.
+    pub(super) async fn find_related_runs(
+        &self,
+        related_runs: RelatedRuns,
+        since: Time,
+    ) -> Result<Vec<Run>> {
         let handle = self.clone();
         let visit = move || {
             let (mut found, mut seen) = (Vec::new(), 0);
             handle.visit_runs(None, &mut |run| {
                 seen += 1;
+                if run.id.parse().is_ok_and(|id| tenon_query::created(id) < since) {
+                    return ControlFlow::Break(());
+                }
                 if related_runs.matches(&run) {
                     let Run { id, commit, status, origin, rerun_of, main_branch, ended_at, .. } =
                         run;
@@ -216,38 +223,6 @@ impl Handle {
             Ok(found)
         };
         blocking(visit).await
-    }
-
-    /// Returns the commits of a branch or tag whose runs have started since a time. The flag is true
-    /// for the run of a push. Reruns, nested runs and outdated runs do not count.
-    pub(super) async fn find_started_commits(
-        &self,
-        repository: &str,
-        git_ref: &str,
-        since: Time,
-    ) -> Result<Vec<(String, bool)>> {
-        let (handle, repository, git_ref) =
-            (self.clone(), repository.to_owned(), git_ref.to_owned());
-        blocking(move || {
-            let (mut found, mut seen) = (Vec::new(), 0);
-            handle.visit_runs(None, &mut |run| {
-                seen += 1;
-                let is_old = run.id.parse().is_ok_and(|id| tenon_query::created(id) < since);
-                if is_old || seen > MAX_SEARCHED_RUNS {
-                    return ControlFlow::Break(());
-                }
-                if let Some(origin) = &run.origin
-                    && (&run.repository, &origin.git_ref) == (&repository, &git_ref)
-                    && !["rerun", "parent-run"].contains(&&*origin.kind)
-                    && !origin.outdated
-                {
-                    found.push((run.commit, origin.kind == "push"));
-                }
-                ControlFlow::Continue(())
-            })?;
-            Ok(found)
-        })
-        .await
     }
 
     /// Returns whether the annotation `cancel-in-progress` of a run is `true`.

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use tenon_engine::Time;
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Repository, compare_refs};
@@ -14,7 +13,6 @@ use tenon_intake::as_code::{TriggerEvent, TriggerKind};
 use tenon_intake::{SecretLimits, did_you_mean};
 use tenon_proto::control::v1::RepositoryPipeline;
 use tenon_replica::command::IdempotencyKey;
-use tenon_replica::wall_clock::now;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source, load};
 use tokio::task::block_in_place;
@@ -77,8 +75,6 @@ pub struct RepositoryRevision {
     /// A push of the commit to the branch or tag.
     push: Event,
     main_branch: Option<String>,
-    /// The time at which the fetch began.
-    since: Time,
     sources: Vec<Source>,
     /// Whether only operators may set params.
     is_protected: bool,
@@ -107,7 +103,7 @@ impl RepositoryRevision {
             main_branch: self.main_branch.as_deref(),
             request: Some(request),
             refuses_comment_text: false,
-            is_outdated: false,
+            newer_commits: Default::default(),
         }
     }
 
@@ -227,7 +223,7 @@ fn to_full_names(name: &str) -> Result<Vec<String>> {
 }
 
 /// Converts an error to a fault. A permanent error gets the code `code`.
-fn to_fault(code: &'static str) -> impl Fn(StepError) -> Fault {
+pub(super) fn to_fault(code: &'static str) -> impl Fn(StepError) -> Fault {
     move |error| match error {
         StepError::Permanent(why) => Fault::new(code, why),
         other => Fault::new(codes::UNAVAILABLE_REPOSITORY, other.to_string()),
@@ -246,7 +242,6 @@ impl Handle {
         let slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
         let client = self.create_forge_client(repository)?;
         let repository = with_token(&client, repository).await.map_err(&unreadable)?;
-        let since = now();
         let revision = Revision::named(if name.is_empty() { "HEAD" } else { name });
         let checkout = Checkout::fetch(self, &repository, &revision, None).await;
         let checkout = checkout.map_err(to_fault(codes::INVALID_GIT_REF))?;
@@ -276,7 +271,6 @@ impl Handle {
             checkout,
             push,
             main_branch,
-            since,
             sources,
             is_protected,
             _slot: slot,
@@ -291,12 +285,7 @@ impl Handle {
     ) -> Result<StartedRun> {
         let (selected, event, files) = self.expand_revision(revision, request).await?;
         let delivery = Delivery::default();
-        // A push may have started runs for a newer commit while the files were read.
-        let (git_ref, commit) = (revision.git_ref(), &revision.checkout.commit);
-        let started =
-            self.find_started_commits(&revision.repository.name, &git_ref, revision.since);
-        let is_outdated = started.await?.iter().any(|(other, _)| other != commit);
-        let trigger = RunTrigger { is_outdated, ..revision.to_trigger(&delivery, &event, request) };
+        let trigger = revision.to_trigger(&delivery, &event, request);
         self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
     }
 

@@ -33,7 +33,7 @@ pub mod limited_secrets;
 mod main_statuses;
 mod manual_start;
 mod outcome;
-mod outdated_pushes;
+mod outdated_runs;
 mod path_filters;
 mod pipeline_params;
 mod pull_request_text;

@@ -61,7 +61,8 @@ impl RepositoryWorker {
             match self.process_event(repository, delivery, event, &mut outcome).await {
                 // The runs of the other branches and tags must still get their statuses.
                 Err(StepError::Permanent(why)) if position > 0 => {
-                    outcome.add_message(event, why);
+                    let name = event.what();
+                    outcome.findings.push(TriggerResult { name, why, failed: true, run: None });
                 }
                 processed => processed?,
             }
@@ -341,7 +342,6 @@ impl RepositoryWorker {
         for remark in tokio::task::block_in_place(find_remarks) {
             outcome.add_message(event, remark);
         }
-        let is_outdated = self.is_outdated_push(repository, delivery, event, checkout).await?;
         let _slot = match slot {
             None if runs.iter().any(SelectedRun::adds_files) => {
                 Some(slots.acquire(&repository.namespace).await?)
@@ -357,7 +357,7 @@ impl RepositoryWorker {
             main_branch: main_branch.as_deref(),
             request: None,
             refuses_comment_text,
-            is_outdated,
+            newer_commits: Default::default(),
         };
         for run in &runs {
             match self.start_run(&trigger, run, outcome).await {

@@ -31,8 +31,9 @@ use super::checkout::Checkout;
 use super::comment_text::{
     COMMENT_PLACEHOLDER, NEEDS_WRITE_PERMISSION, event_params, has_params_of_comment,
 };
-use super::manual_start::StartRequest;
+use super::manual_start::{StartRequest, to_fault};
 use super::outcome::DeliveryOutcome;
+use super::outdated_runs::NewerCommitCache;
 use super::pull_request_text::{AUTHOR_NEEDS_WRITE_PERMISSION, has_unsafe_text};
 use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
@@ -67,8 +68,7 @@ pub struct RunTrigger<'a> {
     pub request: Option<&'a StartRequest>,
     /// Whether the event is a comment whose params and text must not reach the run.
     pub refuses_comment_text: bool,
-    /// Whether the event is a late or repeated push of a commit that is no longer the head.
-    pub is_outdated: bool,
+    pub newer_commits: NewerCommitCache,
 }
 
 /// The YAML files of one run, after their template variables were replaced.
@@ -144,10 +144,13 @@ impl Handle {
         details: CommitDetails,
     ) -> Result<StartedRun, Fault> {
         let RunTrigger { repository, delivery, event, .. } = *trigger;
-        let (mut prepared, origin) = self.prepare_files(trigger, selected_run, files).await?;
+        let (mut prepared, mut origin) = self.prepare_files(trigger, selected_run, files).await?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         check_no_placeholders(&prepared.submission)?;
         prepared.submission.context = Some(Box::new(run_context(trigger)));
+        let is_outdated =
+            self.is_outdated(trigger, &selected_run.name, prepared.submission.joins_group()).await;
+        origin.is_outdated = is_outdated.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;
         let key = delivery.idempotency_key(repository, event, &selected_run.name);
         let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
         let key = trigger.request.map_or(Some(key), |request| request.key.clone());

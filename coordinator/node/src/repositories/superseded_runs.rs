@@ -79,7 +79,7 @@ fn cancels_older_runs(selected: &SelectedRun, event: &Event) -> bool {
 }
 
 /// Returns the Git refs that can contain the latest commit for an event, the most reliable first.
-fn head_refs(event: &Event) -> Vec<String> {
+pub(super) fn head_refs(event: &Event) -> Vec<String> {
     let mut names = Vec::new();
     // A branch of a fork can have the same name as an unrelated branch of this repository.
     if event.kind == EventKind::Push || event.is_on_own_branch {
@@ -95,11 +95,16 @@ fn head_refs(event: &Event) -> Vec<String> {
     names
 }
 
-/// Compares the commit of an event with the first of the refs `names` that occurs in `listed`, the
-/// output of `git ls-remote`. Returns `None` if none of them occurs.
-fn age_from_refs(event: &Event, names: &[String], listed: &str) -> Option<CommitAge> {
+/// Returns the commit and the name of the first of the refs `names` that occurs in `listed`, the
+/// output of `git ls-remote`.
+pub(super) fn find_head_ref<'a>(names: &[String], listed: &'a str) -> Option<(&'a str, &'a str)> {
     let refs = || listed.lines().filter_map(|line| line.split_once('\t'));
-    let (commit, name) = names.iter().find_map(|wanted| refs().find(|(_, name)| name == wanted))?;
+    names.iter().find_map(|wanted| refs().find(|(_, name)| name == wanted))
+}
+
+/// Compares the commit of an event with the result of [`find_head_ref`].
+fn age_from_refs(event: &Event, names: &[String], listed: &str) -> Option<CommitAge> {
+    let (commit, name) = find_head_ref(names, listed)?;
     Some(if commit == event.commit {
         CommitAge::Latest
     } else if name.starts_with("refs/heads/") {

@@ -42,7 +42,7 @@ impl Handle {
             main_branch: Some(&push.target_branch),
             request: None,
             refuses_comment_text: false,
-            is_outdated: false,
+            newer_commits: Default::default(),
         };
         let deadline = Instant::now() + TRIAL_TIMEOUT;
         let runs = block_in_place(|| select_all_runs(files));

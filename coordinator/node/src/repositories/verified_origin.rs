@@ -46,7 +46,7 @@ pub fn verified_origin(
         from_fork: !event.is_own_code(),
         has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter)
             || (is_push && has_params_of_comment),
-        is_outdated: trigger.is_outdated,
+        is_outdated: false,
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
         commit_url: repository.commit_url(delivery.forge, &checkout.commit).unwrap_or_default(),

@@ -306,8 +306,8 @@ async fn only_a_push_that_a_newer_one_has_overtaken_is_outdated() {
     let mut project = Project::add(&[(".tekton/build.yaml", &file)]).await.process();
     let commit = |number: u8| project.repository.commit(&[("number", &number.to_string())]);
     let commits: Vec<String> = (0..8).map(commit).collect();
-    // The branch is already at the last commit. The pushes 3 to 5 arrive late, and push 6 never.
-    let deliveries = [(1, false), (2, false), (7, false), (3, true), (4, true), (5, true)];
+    // The branch is already at the last commit. The pushes 2, 3 and 5 arrive late, and push 6 never.
+    let deliveries = [(1, false), (4, false), (2, true), (7, false), (3, true), (5, true)];
     for (number, is_outdated) in deliveries {
         let event = push("refs/heads/main", &commits[number - 1], &commits[number]);
         let id = started(&project.deliver(&commits[number], event).await).remove("build").unwrap();
@@ -356,6 +356,55 @@ async fn a_push_that_a_manual_start_has_overtaken_is_outdated() {
     let id = started(&outcome(&project.node, "app", "late").await).remove("build").unwrap();
     let run = project.node.get(&format!("/v1/runs/{id}")).await.json();
     assert_eq!(run["origin"]["outdated"], true, "{run:#}");
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_push_is_outdated_only_for_the_pipelines_that_the_head_has_started() {
+    let (build, lint) = (run("build", &ON_PUSH), run("lint", &ON_PUSH));
+    let files = [(".tekton/build.yaml", &*build), (".tekton/lint.yaml", &*lint)];
+    let mut project = Project::add(&files).await.process();
+    let [before, old, _] = ["a", "b", "c"].map(|text| project.repository.commit(&[("file", text)]));
+    project.node.post("/v1/repositories/app/runs", json!({"pipeline": "build"})).await;
+    let runs = started(&project.deliver("late", push("refs/heads/main", &before, &old)).await);
+    for (name, is_outdated) in [("build", true), ("lint", false)] {
+        let run = project.node.get(&format!("/v1/runs/{}", runs[name])).await.json();
+        assert_eq!(run["origin"]["outdated"] == true, is_outdated, "{run:#}");
+    }
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_late_push_of_a_discarded_commit_is_outdated() {
+    let file = run("build", &ON_PUSH);
+    let mut project = Project::add(&[(".tekton/build.yaml", &file)]).await.process();
+    let [base, discarded] = ["a", "b"].map(|text| project.repository.commit(&[("file", text)]));
+    project.repository.git(&["branch", "kept"]);
+    project.repository.git(&["reset", "--quiet", "--hard", &base]);
+    let [amended, _] = ["c", "d"].map(|text| project.repository.commit(&[("file", text)]));
+    for (commit, is_outdated) in [(amended, false), (discarded, true)] {
+        let runs =
+            started(&project.deliver(&commit, push("refs/heads/main", &base, &commit)).await);
+        let run = project.node.get(&format!("/v1/runs/{}", runs["build"])).await.json();
+        assert_eq!(run["origin"]["outdated"] == true, is_outdated, "{run:#}");
+    }
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_event_of_a_pull_request_is_outdated() {
+    let check = run("check", &ON_REQUEST);
+    let mut project = Project::add(&[(".tekton/check.yaml", &check)]).await.process();
+    project.repository.git(&["checkout", "--quiet", "-B", "topic"]);
+    let [old, head] = ["a", "b"].map(|text| project.repository.commit(&[("file", text)]));
+    for (commit, is_outdated) in [(head, false), (old, true)] {
+        let runs = started(&project.deliver(&commit, request(&commit, 7, "update", false)).await);
+        let run = project.node.get(&format!("/v1/runs/{}", runs["check"])).await.json();
+        assert_eq!(run["origin"]["outdated"] == true, is_outdated, "{run:#}");
+    }
     project.workers.shutdown().await;
     project.node.stop().await;
 }

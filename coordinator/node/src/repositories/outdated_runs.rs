@@ -1,0 +1,105 @@
+//! Recognises new runs that say nothing about the current state of their branch, tag or pull request.
+//!
+//! Deliveries and manual starts can arrive late and overtake each other. Their times therefore do
+//! not show which commit is newer. Only Git's history does.
+
+use tenon_engine::Time;
+use tenon_forge::EventKind;
+use tenon_proto::control::v1::Run;
+use tenon_query::is_unrepresentative;
+use tenon_replica::wall_clock::now;
+use tokio::sync::Mutex;
+
+use super::StepError;
+use super::existing_runs::RelatedRuns;
+use super::submit::{RunTrigger, run_name_label};
+use super::superseded_runs::{find_head_ref, head_refs};
+use crate::Handle;
+
+/// The result of the search for newer commits, which all runs of an event share.
+#[derive(Default)]
+pub struct NewerCommitCache(Mutex<Option<(Time, NewerCommits)>>);
+
+#[derive(Default)]
+struct NewerCommits {
+    /// Whether the event's commit is no longer the head.
+    has_moved: bool,
+    /// The runs for the newer commits.
+    runs: Vec<Run>,
+}
+
+impl Handle {
+    /// Returns whether a new run of `pipeline` is outdated, which is the case if:
+    ///
+    /// - The same pipeline has a run for a newer commit.
+    /// - The run joins a concurrency group while a run for a newer commit is active.
+    /// - A user has repeated the push of an older commit.
+    pub(super) async fn is_outdated(
+        &self,
+        trigger: &RunTrigger<'_>,
+        pipeline: &str,
+        joins_group: bool,
+    ) -> Result<bool, StepError> {
+        let mut cache = trigger.newer_commits.0.lock().await;
+        let time = now();
+        let newer = match cache.take() {
+            Some((since, newer)) if self.find_other_runs(trigger, since).await?.is_empty() => newer,
+            _ => self.find_newer_commits(trigger).await?,
+        };
+        let (_, newer) = cache.insert((time, newer));
+        let is_repeated = trigger.event.kind == EventKind::Push && trigger.delivery.again > 0;
+        let pipeline = run_name_label(pipeline);
+        let is_affected = |run: &Run| {
+            run.origin.as_ref().is_some_and(|origin| run_name_label(&origin.pipeline) == pipeline)
+                || (joins_group && run.ended_at.is_none())
+        };
+        Ok((is_repeated && newer.has_moved) || newer.runs.iter().any(is_affected))
+    }
+
+    async fn find_newer_commits(
+        &self,
+        trigger: &RunTrigger<'_>,
+    ) -> Result<NewerCommits, StepError> {
+        let RunTrigger { event, checkout, .. } = *trigger;
+        let Some((head, name)) = find_head(trigger).await? else {
+            return Ok(NewerCommits { has_moved: true, runs: Vec::new() });
+        };
+        if head == checkout.commit {
+            return Ok(NewerCommits::default());
+        }
+        let mut runs = self.find_other_runs(trigger, Time(0)).await?;
+        if !runs.is_empty() {
+            // A forge may update the ref of a pull request after it has sent the webhook.
+            let is_current = event.kind == EventKind::Push || name.starts_with("refs/heads/");
+            let commits = checkout.find_later_commits(&name, is_current).await?;
+            runs.retain(|run| commits.contains(&run.commit));
+        }
+        Ok(NewerCommits { has_moved: true, runs })
+    }
+
+    /// Returns the representative runs since a time that belong to the same branch, tag or pull
+    /// request, but to another commit. The latest run comes first.
+    async fn find_other_runs(
+        &self,
+        trigger: &RunTrigger<'_>,
+        since: Time,
+    ) -> Result<Vec<Run>, StepError> {
+        let related = RelatedRuns::for_event(trigger.repository, trigger.event, None);
+        let mut runs = self.find_related_runs(related, since).await?;
+        runs.retain(|run| run.commit != trigger.checkout.commit && !is_unrepresentative(run));
+        Ok(runs)
+    }
+}
+
+/// Returns the latest commit of an event's branch, tag or pull request, and the name of its ref.
+async fn find_head(trigger: &RunTrigger<'_>) -> Result<Option<(String, String)>, StepError> {
+    let RunTrigger { event, checkout, .. } = *trigger;
+    if event.kind == EventKind::Push {
+        let name = event.full_ref();
+        return Ok(checkout.find_commit_of(&name).await?.map(|commit| (commit, name)));
+    }
+    let names = head_refs(event);
+    let patterns: Vec<&str> = names.iter().map(String::as_str).collect();
+    let listed = checkout.list_remote_refs(&patterns).await?;
+    Ok(find_head_ref(&names, &listed).map(|(commit, name)| (commit.to_owned(), name.to_owned())))
+}
