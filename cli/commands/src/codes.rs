@@ -10,6 +10,7 @@ pub const DENIED_CERTIFICATE_EXPIRED: &str = "denied/certificate-expired"; // Th
 pub const DENIED_LOGIN: &str = "denied/login"; // The sign-in was rejected, or was not confirmed in time.
 pub const PROJECT_LINK: &str = "project/link"; // The path is a symbolic link, which Tenon does not follow.
 pub const PROJECT_OUTSIDE: &str = "project/outside"; // The path leads out of the project.
+pub const PROJECT_STATE: &str = "project/state"; // A Git repository tracks files in the state directory.
 pub const SHELL_LOST: &str = "shell/lost"; // The shell ended unexpectedly.
 pub const SHELL_TERMINAL: &str = "shell/terminal"; // The terminal cannot be used.
 pub const WATCH_FAILED: &str = "watch/failed"; // Files cannot be watched for changes.

@@ -74,11 +74,13 @@ pub fn completion_script(shell: &str) -> Result<String, Failure> {
 
 /// Additional functions for the completion script of bash.
 ///
-/// They complete file names after `=`, where bash begins a new word, and wherever there are no
-/// other candidates. Flags are only offered after a dash, or if there is nothing else.
+/// They complete file names after `=`, where bash begins a new word, inside quotes, and wherever
+/// there are no other candidates. Flags are only offered after a dash, or if there is nothing else.
+/// Candidates are quoted, because a cloned repository chooses the names.
 const BASH_SCRIPT: &str = r#"
 _tenon() {
-    if [[ "${COMP_WORDS[COMP_CWORD]}" == "=" || "${COMP_WORDS[COMP_CWORD-1]}" == "=" ]]; then
+    local typed="${COMP_WORDS[COMP_CWORD]}"
+    if [[ "$typed" == "=" || "$typed" == *[\"\']* || "${COMP_WORDS[COMP_CWORD-1]}" == "=" ]]; then
         compopt +o nospace 2> /dev/null
         return
     fi
@@ -88,6 +90,12 @@ _tenon() {
         [[ "$word" == -* ]] || names+=("$word")
     done
     if [[ -z "$2" && ${#names[@]} -gt 0 ]]; then COMPREPLY=("${names[@]}"); fi
+    names=()
+    for word in "${COMPREPLY[@]}"; do
+        if [[ "$word" == "~/"?* ]]; then printf -v word '~/%q' "${word:2}"; else printf -v word %q "$word"; fi
+        names+=("$word")
+    done
+    COMPREPLY=("${names[@]}")
 }
 if [[ "${BASH_VERSINFO[0]}" -eq 4 && "${BASH_VERSINFO[1]}" -ge 4 || "${BASH_VERSINFO[0]}" -gt 4 ]]; then
     complete -o nospace -o bashdefault -o default -o nosort -F _tenon tenon
@@ -142,7 +150,10 @@ fn parse_command_line() -> Option<ArgMatches> {
         std::env::args_os().skip_while(|word| word != "--").skip(1).collect();
     let files = config::read_config_files().unwrap_or_default();
     let command = config::apply_config(Cli::command(), &files).unwrap_or_else(|_| Cli::command());
-    command.ignore_errors(true).try_get_matches_from(words).ok()
+    input::feature_flags::without_reading_files(command)
+        .ignore_errors(true)
+        .try_get_matches_from(words)
+        .ok()
 }
 
 /// Returns names from the pipeline files, such as those of tasks. Reads the files that the command

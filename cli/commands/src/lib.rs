@@ -116,7 +116,11 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
     let command = args::group_commands(Cli::command());
     config::require_trust(&command, &files)?;
     let command = config::apply_config(command, &files)?;
-    let matches = match command.clone().try_get_matches() {
+    let unread = input::feature_flags::without_reading_files(command.clone()).try_get_matches();
+    if let Ok(matches) = &unread {
+        config::check_linked_paths(&command, matches, &files)?;
+    }
+    let matches = match unread.and_then(|_| command.clone().try_get_matches()) {
         Ok(matches) => matches,
         Err(error) => match config::find_invalid_variable(&command, &error) {
             Some(variable) => {
@@ -126,7 +130,6 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
             None => return usage_errors::handle_parse_error(command, error),
         },
     };
-    config::check_linked_paths(&command, &matches, &files)?;
     let cli =
         Cli::from_arg_matches(&matches).map_err(|error| usage_errors::parse_failure(&error))?;
     let state_dir = cli.state_dir.unwrap_or_else(tenon_history::default_state_dir);
@@ -134,6 +137,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
     let state_dir = std::path::absolute(&state_dir).map_err(|error| {
         Failure::new(Exit::Usage, format!("--state-dir {}: {error}", state_dir.display()))
     })?;
+    protect::reject_committed_state(&state_dir)?;
     // `--server ""` ignores the server from a variable or a config file.
     let server = cli.server.filter(|server| !server.trim().is_empty());
     let server = server.as_deref();

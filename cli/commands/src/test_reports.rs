@@ -112,10 +112,10 @@ fn format_source(test: &TestView) -> String {
 }
 
 fn format_test(test: &TestView) -> String {
-    let mut text = format!("{}  {}\n", test.name, test.state);
+    let mut text = format!("{}  {}\n", escape_controls(&test.name), test.state);
     let mut line = |name: &str, value: &str| {
         if !value.is_empty() {
-            text.push_str(&format!("  {name:<9}{value}\n"));
+            text.push_str(&format!("  {name:<9}{}\n", escape_controls(value)));
         }
     };
     line("source", &format_source(test));

@@ -355,6 +355,8 @@ fn a_shell_offers_names() {
     assert_eq!(of_file("--task"), ["build", "deploy", "tell"]);
     assert_eq!(of_file("-p"), ["revision=", "to="]);
     assert_eq!(of_file("-w"), ["cache=", "source="]);
+    project.file("x;id.yaml", "");
+    assert_eq!(offered(&["tenon", "run", "-f", "x"]), [r"x\;id.yaml"]);
     project.tenon(&["run", "--task", "c"]).expect(0);
     let runs = offered(&["tenon", "logs", ""]);
     assert!(runs.len() == 2 && runs[0] == "latest" && runs[1].starts_with("c-run-"), "{runs:?}");

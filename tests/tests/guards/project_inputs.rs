@@ -1,5 +1,7 @@
 //! Links and file names in a project cannot pass other files of the machine to a step.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
@@ -325,4 +327,52 @@ fn a_pipeline_file_in_a_workspace_can_link_into_the_project_without_trust() {
     let checkout = Checkout::new(&[("ci/pipeline.yaml", TASK), ("tenon.toml", config)]);
     checkout.link("src/pipeline.yaml", "../ci/pipeline.yaml");
     assert_prints(&checkout, &["run", "--secret", "dev:k=@src/marker"], PUBLIC);
+}
+
+#[test]
+fn a_name_that_is_not_utf8_does_not_lead_a_rerun_to_another_secret() {
+    let checkout = Checkout::new(&[(".tekton/task.yaml", TASK)]);
+    let name = OsStr::from_bytes(b"clone/.tekton/\xff.yaml");
+    std::fs::write(checkout.0.dir().join(name), secret("public")).unwrap();
+    checkout.0.file("outside/dev.yaml", &secret("private"));
+    checkout.link(".tekton/\u{fffd}.yaml", "../../outside/dev.yaml");
+    assert_prints(&checkout, &["run"], PUBLIC);
+    let error = checkout.tenon(&["runs", "rerun", "latest"]).expect(2).stderr;
+    assert!(error.contains("[project/link]"), "{error}");
+}
+
+#[test]
+fn a_stored_image_map_and_a_file_with_settings_are_checked_before_they_are_read() {
+    let files =
+        [(".tekton/task.yaml", TASK), (".tekton/dev.yaml", &secret("public")), ("map", "a b")];
+    let checkout = Checkout::new(&files);
+    assert_prints(&checkout, &["run", "--image-map", "map"], PUBLIC);
+    checkout.link("map", "../outside/marker");
+    assert_refuses_link(&checkout, &["runs", "rerun", "latest"]);
+    assert_refuses_link(&checkout, &["validate", "--feature-flag", "map"]);
+}
+
+#[test]
+fn a_clone_cannot_supply_the_state_directory() {
+    let checkout = Checkout::new(&[(".state/.gitkeep", "")]);
+    let git = |args: &[&str]| {
+        let output =
+            Command::new("git").args(args).current_dir(checkout.0.dir().join("clone")).output();
+        assert!(output.unwrap().status.success());
+    };
+    let list = ["--state-dir", ".state", "runs", "list"];
+    git(&["init"]);
+    git(&["add", "."]);
+    checkout.tenon(&list).expect(0);
+    checkout.link(".state/claims", "../../outside");
+    git(&["add", "."]);
+    let error = checkout.tenon(&list).expect(2).stderr;
+    assert!(error.contains("[project/state]"), "{error}");
+}
+
+#[test]
+fn a_suggested_command_quotes_the_names_of_a_clone() {
+    let pipeline = "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata: {name: ci}\n";
+    let error = Checkout::new(&[("x$(id)/ci.yaml", pipeline)]).tenon(&["run"]).stderr;
+    assert!(error.contains("tenon run -f 'x$(id)/'"), "{error}");
 }

@@ -25,6 +25,7 @@ use super::{
 use crate::args::TrustProjectArgs;
 use crate::exit::{Exit, Failure};
 use crate::input::confirmation::confirm;
+use crate::input::feature_flags::without_reading_files;
 use crate::input::project_config::path_in_value;
 use crate::input::{ProjectDirectory, ResolvedPath};
 use crate::{codes, terminal};
@@ -266,7 +267,10 @@ pub fn require_trust(command: &Command, files: &[ConfigFile]) -> Result<(), Fail
         return Ok(());
     };
     // This only fails if the user requests a help text.
-    let Ok(line) = command.clone().ignore_errors(true).try_get_matches() else { return Ok(()) };
+    let Ok(line) = without_reading_files(command.clone()).ignore_errors(true).try_get_matches()
+    else {
+        return Ok(());
+    };
     let used: Vec<&RestrictedKey> = trust.keys.iter().filter(|key| key.affects(&line)).collect();
     let Some(first) = used.first() else { return Ok(()) };
     if terminal::can_ask() {

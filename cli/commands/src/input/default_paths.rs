@@ -8,6 +8,7 @@ use super::project_config::directories_up_to_root;
 use super::source_files::contains_text;
 use super::{ProjectDirectory, is_special_file};
 use crate::exit::{Exit, Failure};
+use crate::run::next_commands::quote;
 
 /// The default locations of pipeline files, in search order. They are used whenever they exist,
 /// without checking their contents.
@@ -75,7 +76,7 @@ fn missing_files_failure() -> Failure {
     match here.ancestors().skip(1).find(has_pipeline) {
         Some(above) => failure.hint(format!(
             "there is a pipeline in a parent directory: cd {}; or create one here with `tenon init`",
-            above.display()
+            quote(&above.to_string_lossy())
         )),
         None => failure
             .hint("create a pipeline with `tenon init`, or select a file or directory with -f PATH"),
@@ -94,5 +95,5 @@ fn suggest_directories(found: &[PathBuf]) -> String {
     let names: Vec<String> = found.iter().take(MAX_NAMES).map(show).collect();
     let more = found.len().saturating_sub(MAX_NAMES);
     let more = if more > 0 { format!(" and {more} more directories") } else { String::new() };
-    format!("there are pipelines in {}{more}: tenon run -f {}", names.join(", "), names[0])
+    format!("there are pipelines in {}{more}: tenon run -f {}", names.join(", "), quote(&names[0]))
 }

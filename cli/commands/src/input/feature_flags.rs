@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use clap::{Arg, Command, value_parser};
 use tenon_intake::{RequestOrigin, flags};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
@@ -47,6 +48,16 @@ pub fn parse_settings(text: &str) -> Result<Settings, String> {
         true => Err("the file contains no ConfigMap with settings".to_owned()),
         false => Ok(Settings(settings)),
     }
+}
+
+/// Changes a command so that parsing it does not read the files of `--feature-flag`. Their paths must
+/// be checked for links first.
+pub fn without_reading_files(command: Command) -> Command {
+    let keep_text = |option: Arg| match option.get_long() {
+        Some("feature-flag") => option.value_parser(value_parser!(String)),
+        _ => option,
+    };
+    command.mut_args(keep_text).mut_subcommands(without_reading_files)
 }
 
 fn policies_setting(policies: &[VerificationPolicy]) -> Option<(String, String)> {

@@ -12,6 +12,10 @@ use crate::exit::{Exit, Failure};
 
 /// Returns the path to store for a file that was just read.
 pub fn path_to_store(path: &Path) -> PathBuf {
+    if path.to_string_lossy().contains(char::REPLACEMENT_CHARACTER) {
+        // This can be the display name of a file whose name is not UTF-8. Its links were not checked.
+        return std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    }
     let real = ResolvedPath::pinned(path).real;
     // A pipe from the shell has no real path.
     if real.starts_with("/proc") { std::path::absolute(path).unwrap_or(real) } else { real }

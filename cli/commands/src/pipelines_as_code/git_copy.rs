@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use tenon_confined::ConfinedDir;
 
+use super::git_objects;
 use super::git_process::{git_command, read_text};
 use crate::input::GitDirectories;
 
@@ -64,7 +65,9 @@ impl GitCopy {
         }
         check_table_list(common)?;
         check_table_list(&git_dir)?;
-        Ok(GitCopy { directory, git_dir, objects: original.common.join("objects") })
+        let objects = original.common.join("objects");
+        git_objects::check(&objects)?;
+        Ok(GitCopy { directory, git_dir, objects })
     }
 
     /// Returns the output of a Git command in the copy, or `None` if it fails.

@@ -9,6 +9,7 @@ mod assumed_payload;
 mod checkout;
 mod ci_environment;
 mod git_copy;
+mod git_objects;
 mod git_process;
 mod local_library;
 mod project_git;

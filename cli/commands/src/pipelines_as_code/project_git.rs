@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use super::git_copy::GitCopy;
 use super::git_process::{git_command, read_output, read_text};
 use crate::input::GitDirectories;
+use crate::run::next_commands::quote;
 
 /// The Git repository of a project.
 pub struct ProjectGit {
@@ -58,7 +59,8 @@ impl ProjectGit {
         let is_refused = read_text(git_command(&self.root, &args)).is_some()
             && read_path(&self.root, "--git-dir").is_none();
         is_refused.then(|| format!(
-            "git does not read {root}, because it belongs to another user; to allow it: git config --global --add safe.directory {root}"
+            "git does not read {root}, because it belongs to another user; to allow it: git config --global --add safe.directory {}",
+            quote(&root.to_string())
         ))
     }
 }

@@ -17,6 +17,7 @@ use super::restore_plan::{KeptEntry, Plan};
 use super::scan::{bound_directory_options, exclude_state_directory};
 use super::store::io_failure;
 use crate::exit::{Exit, Failure};
+use crate::run::next_commands::quote;
 
 /// The name of the staging directory into which old file versions are restored before being moved
 /// to their final names.
@@ -186,6 +187,6 @@ fn ownership_hint(path: &Path) -> String {
     format!(
         "the files may belong to the user of a step: change their owner with `sudo chown -R $(id -u):$(id -g) {}`, or use --to DIR to \
          restore into another directory",
-        path.display()
+        quote(&path.to_string_lossy())
     )
 }

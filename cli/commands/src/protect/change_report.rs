@@ -15,6 +15,7 @@ use super::save::SavedState;
 use super::scan::{ScanScope, estimate_end};
 use super::store::ProtectionStore;
 use crate::exit::{Exit, Failure};
+use crate::run::next_commands::quote;
 use crate::run::next_commands::state_dir_flag;
 use crate::run::watch::is_watched;
 use crate::signals::Signals;
@@ -32,9 +33,10 @@ impl SavedState {
         }
         for (name, copy) in &self.copies {
             terminal::note(&format!(
-                "the steps changed a copy of workspace {name}, which is in {}; `tenon runs files {} {name} --to DIR` copies its files",
+                "the steps changed a copy of workspace {name}, which is in {}; `tenon runs files {} {} --to DIR` copies its files",
                 copy.display(),
-                self.run
+                self.run,
+                quote(name)
             ));
         }
         if self.saved.is_empty() {

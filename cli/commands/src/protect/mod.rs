@@ -22,6 +22,7 @@ mod save;
 mod save_filter;
 mod save_progress;
 mod scan;
+mod state_directory;
 mod store;
 mod undo;
 mod workspace_files;
@@ -35,6 +36,7 @@ pub use ownership::{clean_up_and_reclaim, reclaim_ownership};
 pub use record::Record;
 pub use restore::{requires_local_run, restore};
 pub use save::{SavedState, save_before};
+pub use state_directory::reject_committed_state;
 pub use store::{ProtectionStore, disk_usage};
 pub use workspace_files::{copies_directory, read_files};
 pub use workspaces::{

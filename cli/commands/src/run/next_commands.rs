@@ -59,7 +59,7 @@ pub fn upload_flags(workspaces: &[String]) -> String {
 }
 
 /// Quotes an argument for a shell if it contains special characters.
-fn quote(argument: &str) -> String {
+pub fn quote(argument: &str) -> String {
     match argument.chars().all(|c| c.is_alphanumeric() || "/._-=:,@+".contains(c)) {
         true => argument.to_owned(),
         false => format!("'{}'", argument.replace('\'', r"'\''")),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tenon_intake::directory;
 
+use crate::run::next_commands::quote;
 use crate::{input, terminal};
 
 /// After a failed run, prints a hint if a workspace's Git repository was inaccessible to the steps.
@@ -19,8 +20,9 @@ pub fn explain_missing_repository(workspaces: &[String], backend: &str) {
         if let Some(history) = find_external_repository(Path::new(source)) {
             terminal::note(&format!(
                 "Git cannot find the repository of workspace {name}: it is stored in {}, which steps cannot access; \
-                 `git clone {source} NEW` creates a directory with its own repository",
-                history.display()
+                 `git clone {} NEW` creates a directory with its own repository",
+                history.display(),
+                quote(source)
             ));
         }
     }

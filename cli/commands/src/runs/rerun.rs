@@ -64,7 +64,7 @@ impl StoredRequest {
             original: StoredRunInput::new(prepared, file),
             backend: args.backend,
             kube: args.kube.clone(),
-            image_map: args.image_map.as_deref().and_then(|it| std::path::absolute(it).ok()),
+            image_map: args.image_map.as_deref().map(path_to_store),
             policy,
             allowed_targets: args
                 .policy
@@ -76,10 +76,15 @@ impl StoredRequest {
         }
     }
 
-    /// Fails if a new link leads a path of `--allow-host-path` out of the project.
+    /// Fails if a new link leads a path of `--allow-host-path` or `--image-map` out of the project.
     fn check_allowed_paths(&self) -> Result<(), Failure> {
         let bound = intake::local_directories(&self.original.submission.run);
         let bound: Vec<PathBuf> = bound.into_iter().map(PathBuf::from).collect();
+        if let Some(path) = &self.image_map
+            && let Some(target) = ResolvedPath::pinned(path).target_outside_project(&bound)
+        {
+            return Err(link_failure(path, &target, "image-map"));
+        }
         let mut allowed: Vec<PathBuf> =
             self.policy.allow_host_path.iter().map(PathBuf::from).collect();
         // The stored policy also has one entry for each workspace directory. These are skipped,
