@@ -2,6 +2,7 @@
 //! files of the same repository, files of other repositories on its server, or public.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenon_engine::resolved::Reference;
@@ -10,12 +11,13 @@ use tenon_intake::as_code::{FetchedSource, FileProvider, ResolverRequest};
 use tenon_tekton::load::Source;
 use tenon_tekton::v1::{Param, ParamValue};
 use tokio::runtime::Handle as Runtime;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::StepError;
 use super::checkout::{Checkout, MAX_FILE_BYTES, Revision};
 use super::secrets::find_secret_access;
 use super::submit::RunTrigger;
+use super::{StepError, git_budget};
 use crate::Handle;
 use crate::references::FetchScope;
 
@@ -29,6 +31,12 @@ const MAX_FILES: usize = 256;
 /// The minimum number of bytes that each request for a file is charged, even if the file is
 /// missing.
 const REQUEST_BYTES: usize = 16 << 10;
+/// The maximum number of commits of other repositories that an event keeps on the disk.
+const MAX_CHECKOUTS: usize = 4;
+
+/// The commits of other repositories that the runs of an event share, by URL and revision.
+#[derive(Default)]
+pub struct OtherCheckouts(Mutex<BTreeMap<(String, String), Checkout>>);
 
 /// Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to.
 pub struct AnnotationFiles<'a> {
@@ -95,6 +103,7 @@ impl<'a> AnnotationFiles<'a> {
 
     /// Counts a file before it is read. Fails if the run has exceeded one of its limits.
     fn count_file(&self) -> Result<(), (String, Option<String>)> {
+        git_budget::remaining_seconds().map_err(|exceeded| (exceeded.to_string(), None))?;
         self.count.set(self.count.get() + 1);
         if self.count.get() > MAX_FILES {
             return Err((format!("the annotations exceed the limit of {MAX_FILES} files"), None));
@@ -132,9 +141,20 @@ impl<'a> AnnotationFiles<'a> {
             return Ok(None);
         }
         let there = Repository { url: url.clone(), ..repository.clone() };
-        let revision = Revision::named(revision);
         let text = async {
-            Checkout::fetch(self.handle, &there, &revision, None).await?.read_file(path).await
+            let mut checkouts = self.trigger.other_checkouts.0.lock().await;
+            let key = (url.clone(), revision.clone());
+            let checkout = match checkouts.remove(&key) {
+                Some(checkout) => checkout,
+                None => {
+                    Checkout::fetch(self.handle, &there, &Revision::named(revision), None).await?
+                }
+            };
+            let text = checkout.read_file(path).await;
+            if checkouts.len() < MAX_CHECKOUTS {
+                checkouts.insert(key, checkout);
+            }
+            text
         };
         match text.await {
             Err(StepError::Temporary(why)) if self.may_retry() => Err(why),

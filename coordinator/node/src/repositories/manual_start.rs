@@ -104,6 +104,7 @@ impl RepositoryRevision {
             request: Some(request),
             refuses_comment_text: false,
             newer_commits: Default::default(),
+            other_checkouts: Default::default(),
         }
     }
 

@@ -358,6 +358,7 @@ impl RepositoryWorker {
             request: None,
             refuses_comment_text,
             newer_commits: Default::default(),
+            other_checkouts: Default::default(),
         };
         for run in &runs {
             match self.start_run(&trigger, run, outcome).await {

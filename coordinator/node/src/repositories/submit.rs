@@ -26,7 +26,7 @@ use tenon_tekton::object::Object;
 use tenon_tekton::references;
 
 use super::StepError;
-use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT};
+use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT, OtherCheckouts};
 use super::checkout::Checkout;
 use super::comment_text::{
     COMMENT_PLACEHOLDER, NEEDS_WRITE_PERMISSION, event_params, has_params_of_comment,
@@ -69,6 +69,7 @@ pub struct RunTrigger<'a> {
     /// Whether the event is a comment whose params and text must not reach the run.
     pub refuses_comment_text: bool,
     pub newer_commits: NewerCommitCache,
+    pub other_checkouts: OtherCheckouts,
 }
 
 /// The YAML files of one run, after their template variables were replaced.
@@ -219,6 +220,12 @@ impl Handle {
         };
         let sources: Vec<Source> = selected_run.sources().iter().map(fill).collect();
         let LoadResult { bundle, yaml_size, .. } = load(&sources, &flags);
+        if bundle.documents.iter().filter(|document| is_run(document)).count() > 1 {
+            // Such runs would escape the limits for the runs of a commit.
+            *parsed_bytes = filled_bytes.get().max(yaml_size / YAML_SIZE_PER_BYTE);
+            let why = "placeholders must not create further runs; write apiVersion and kind as plain text";
+            return Ok(Err(vec![failed_result(&selected_run.name, why)]));
+        }
         let library = AnnotationFiles::new(self, trigger, fetch_timeout);
         let finder = AnnotationResolver { flags: &flags, library: &library, fill: &fill };
         let own_bytes = filled_bytes.get();

@@ -43,6 +43,7 @@ impl Handle {
             request: None,
             refuses_comment_text: false,
             newer_commits: Default::default(),
+            other_checkouts: Default::default(),
         };
         let deadline = Instant::now() + TRIAL_TIMEOUT;
         let runs = block_in_place(|| select_all_runs(files));

@@ -602,3 +602,16 @@ async fn only_a_writer_can_pass_code_in_the_title_of_a_pull_request_between_own_
     }
     project.node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn placeholders_cannot_create_further_runs() {
+    let hidden = r#"{apiVersion: "{{ cel: 'tekton.dev/v1' }}", kind: "{{ cel: 'PipelineRun' }}",
+        metadata: {name: hidden}, spec: {pipelineRef: {name: large}}}"#;
+    let files = [(".tekton/build.yaml", &*run("build", &ON_PUSH)), (".tekton/hidden.yaml", hidden)];
+    let mut project = Project::add(&files).await.process();
+    let commit = project.repository.commit(&[]);
+    let delivery = project.deliver("push", push("refs/heads/main", "", &commit)).await;
+    assert!(format!("{delivery:?}").contains("must not create further runs"), "{delivery:?}");
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}

@@ -59,6 +59,9 @@ const GENERATED_ANNOTATIONS: [&str; 27] = [
     "url-org",
 ];
 
+/// The maximum number of items of a list in an annotation.
+const MAX_LIST_ITEMS: usize = 100_000;
+
 /// An error in an annotation of Pipelines-as-Code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AnnotationError {
@@ -119,6 +122,10 @@ pub(super) fn parse_list(
     let item = |text: &str| text.trim().replace("&#44;", ",");
     let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let items: Vec<String> = match inner {
+        Some(inner) if inner.split(',').nth(MAX_LIST_ITEMS).is_some() => {
+            let message = format!("the list exceeds the limit of {MAX_LIST_ITEMS} items");
+            return Err(AnnotationError::new(name, message, "use fewer items"));
+        }
         Some(inner) => inner.split(',').map(item).collect(),
         None if !text.contains(|c: char| c.is_whitespace() || c == '[' || c == ']') => {
             vec![item(text)]

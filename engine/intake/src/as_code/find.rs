@@ -1,6 +1,7 @@
 //! Finds the Tasks and Pipelines to which the annotations of Pipelines-as-Code refer, and adds them
 //! to the user's files.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::flags::FeatureFlags;
@@ -143,21 +144,21 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
 
     /// Returns the Pipeline that a run uses. If an annotation refers to the Pipeline, its location
     /// is returned too.
-    fn find_pipeline(
+    fn find_pipeline<'b>(
         &self,
-        bundle: &Bundle,
+        bundle: &'b Bundle,
         run: &Document,
         found: &[FoundObject],
-    ) -> Option<(Option<String>, Document)> {
+    ) -> Option<(Option<String>, Cow<'b, Document>)> {
         let Object::PipelineRun(object) = &run.object else { return None };
         let name = &object.spec.pipeline_ref.as_ref()?.name;
         match found.iter().find(|it| it.kind == "Pipeline" && it.name == *name) {
             Some(it) => {
                 let loaded = load(std::slice::from_ref(&it.source), self.flags);
                 let document = loaded.bundle.find("Pipeline", name)?.clone();
-                Some((Some(it.source.name.clone()), document))
+                Some((Some(it.source.name.clone()), Cow::Owned(document)))
             }
-            None => Some((None, bundle.find("Pipeline", name)?.clone())),
+            None => Some((None, Cow::Borrowed(bundle.find("Pipeline", name)?))),
         }
     }
 

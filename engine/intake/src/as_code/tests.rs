@@ -413,3 +413,10 @@ fn a_variable_that_exceeds_the_cost_limit_counts_towards_the_total() {
     answer(&annotations(&[("on-cel-expression", "size(files.all) > 0")]), &event).unwrap_err();
     assert!(event.budget.spent() > tenon_cel::MAX_COST);
 }
+
+#[test]
+fn a_list_has_a_limited_number_of_items() {
+    let labels = format!("[a{}]", ",".repeat(100_000));
+    let error = answer(&annotations(&[("on-label", &labels)]), &push("main")).unwrap_err();
+    assert!(error.message.contains("limit of 100000 items"), "{error:?}");
+}
