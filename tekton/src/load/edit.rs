@@ -33,7 +33,7 @@ pub fn fill_placeholders(
             let written = node.span.start as usize..node.span.end as usize;
             if !parsed.blocks.contains(&node.span.start) {
                 let filled = serde_json::Value::from(filled);
-                changes.replace(text, written, &filled.to_string());
+                changes.replace(written, &filled.to_string());
                 return;
             }
             // The text of a block scalar needs no quotes, but each line needs the indentation of
@@ -70,13 +70,13 @@ pub fn remove_objects(source: &Source, places: &[Span]) -> Source {
     for place in places {
         let around = |span: &&Span| (span.start..=span.end).contains(&place.start);
         if let Some(span) = objects.iter().find(around) {
-            changes.replace(text, span.start as usize..span.end as usize, "null");
+            changes.replace(span.start as usize..span.end as usize, "null");
         } else {
             let document = secret::document_around(text, place.start as usize);
             let start = document.as_ptr().addr() - text.as_ptr().addr();
             // The line `---` stays.
             let border = if document.starts_with("---") { 3 } else { 0 };
-            changes.replace(text, start + border..start + document.len(), "");
+            changes.replace(start + border..start + document.len(), "");
         }
     }
     changes.apply(source)
@@ -88,7 +88,7 @@ pub fn replace_cluster_tasks(source: &Source) -> Source {
     let mut changes = TextChanges::default();
     if source.text.contains(CLUSTER_TASK) {
         for (_, root) in yaml::parse(&source.text).documents {
-            replace_kind(&root, &source.text, &mut changes);
+            replace_kind(&root, &mut changes);
         }
     }
     changes.apply(source)
@@ -96,16 +96,16 @@ pub fn replace_cluster_tasks(source: &Source) -> Source {
 
 const CLUSTER_TASK: &str = "ClusterTask";
 
-fn replace_kind(node: &Node, text: &str, changes: &mut TextChanges) {
+fn replace_kind(node: &Node, changes: &mut TextChanges) {
     match &node.value {
-        Value::Seq(items) => items.iter().for_each(|item| replace_kind(item, text, changes)),
+        Value::Seq(items) => items.iter().for_each(|item| replace_kind(item, changes)),
         Value::Map(entries) => {
             for entry in entries {
                 if &*entry.key == "kind" && entry.value.as_str() == Some(CLUSTER_TASK) {
                     let span = entry.value.span;
-                    changes.replace(text, span.start as usize..span.end as usize, "Task");
+                    changes.replace(span.start as usize..span.end as usize, "Task");
                 }
-                replace_kind(&entry.value, text, changes);
+                replace_kind(&entry.value, changes);
             }
         }
         _ => {}
@@ -120,10 +120,8 @@ struct TextChanges(BTreeMap<usize, (usize, String)>);
 impl TextChanges {
     /// Queues a replacement for a range of the file. The number of line breaks is preserved, so
     /// later line numbers do not change.
-    fn replace(&mut self, text: &str, part: Range<usize>, new: &str) {
-        let old = text.get(part.clone()).unwrap_or_default().trim_end();
-        let breaks = "\n".repeat(old.matches('\n').count());
-        self.0.insert(part.start, (part.start + old.len(), format!("{new}{breaks}")));
+    fn replace(&mut self, part: Range<usize>, new: &str) {
+        self.0.insert(part.start, (part.end, new.to_owned()));
     }
 
     fn apply(self, source: &Source) -> Source {
@@ -136,7 +134,10 @@ impl TextChanges {
             }
             changed.push_str(&source.text[at..start]);
             changed.push_str(&new);
-            at = end;
+            // Merge keys can make many parts overlap, so only those that remain are examined.
+            let old = source.text.get(start..end).unwrap_or_default().trim_end();
+            changed.extend(old.matches('\n'));
+            at = start + old.len();
         }
         changed.push_str(&source.text[at..]);
         Source { name: source.name.clone(), text: changed.into() }
@@ -176,6 +177,13 @@ mod tests {
             assert_eq!((&tree["a"], &tree["b"]), (&hostile.into(), &1.into()), "{}", filled.text);
             assert_eq!(lines, written.lines().count(), "{}", filled.text);
         }
+    }
+
+    #[test]
+    fn an_alias_counts_the_written_length_of_its_text() {
+        let text = format!("a: &x \"{}\"\nb: [{}]", "\\\n ".repeat(10_000), "*x,".repeat(200));
+        let error = super::super::parse_tree(&text).unwrap_err();
+        assert!(error.contains("aliases"), "{error}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::kinds;
 use super::node::{Entry, Node, Span, Value};
 use crate::codes;
 
-/// Maximum length in bytes of a key, or of the value of a field `name`.
+/// Maximum length in bytes of a key, or of the value of a field `name` or `generateName`.
 pub const MAX_NAME_BYTES: usize = 1 << 10;
 /// The fields whose keys the user chooses. A key `name` in them is not a name.
 const DATA_FIELDS: [&str; 7] =
@@ -24,7 +24,7 @@ fn find_long_name(node: &Node, is_data: bool) -> Option<(&'static str, Span)> {
     let check_entry = |Entry { key, key_span, value }: &Entry| {
         // Like Go's JSON decoder, the loader ignores the case of field names.
         let is_field = |field: &str| key.eq_ignore_ascii_case(field);
-        let is_name = !is_data && is_field("name");
+        let is_name = !is_data && (is_field("name") || is_field("generateName"));
         if key.len() > MAX_NAME_BYTES {
             Some(("key", *key_span))
         } else if is_name && value.as_str().is_some_and(|name| name.len() > MAX_NAME_BYTES) {
@@ -54,9 +54,11 @@ mod tests {
 
     #[test]
     fn long_names_and_keys_are_refused_but_long_values_are_not() {
-        for (spec, what) in
-            [("{params: [{name: LONG}]}", "name"), ("{params: [{default: {? LONG : a}}]}", "key")]
-        {
+        for (spec, what) in [
+            ("{params: [{name: LONG}]}", "name"),
+            ("{}\nmetadata: {generateName: LONG}", "name"),
+            ("{params: [{default: {? LONG : a}}]}", "key"),
+        ] {
             assert_eq!(messages(spec, MAX_NAME_BYTES), [""; 0]);
             let expected = format!("this {what} exceeds the limit of 1024 bytes");
             assert_eq!(messages(spec, MAX_NAME_BYTES + 1), [expected]);

@@ -461,7 +461,10 @@ fn measure(node: &Node) -> TreeSize {
     match &node.value {
         Value::Seq(items) => items.iter().for_each(|item| add(item, 0)),
         Value::Map(entries) => entries.iter().for_each(|entry| add(&entry.value, entry.key.len())),
-        Value::String(text) => size.bytes = text.len(),
+        // Searches for placeholders read the written form, which can be much longer.
+        Value::String(text) => {
+            size.bytes = text.len().max(node.span.end.saturating_sub(node.span.start) as usize);
+        }
         _ => {}
     }
     size

@@ -18,6 +18,7 @@ use tenon_tekton::load::{
 };
 
 use super::StepError;
+use super::outcome::shorten;
 use super::path_filters::PathFilters;
 
 /// The maximum number of PipelineRuns in the files of one commit.
@@ -216,7 +217,7 @@ pub fn select_runs(
                     Ok(true) => selection.skipped.push(name.to_owned()),
                     Ok(false) => {}
                     Err(error) => {
-                        why += &format!("; it gets no status \"skipped\": {}", error.message)
+                        why += &format!("; it gets no status \"skipped\": {}", error.message);
                     }
                 }
                 selection.findings.push(waits(why));
@@ -263,7 +264,12 @@ fn annotation<'a>(annotations: &'a BTreeMap<String, String>, name: &str) -> Opti
 
 /// Creates a failed trigger result from a diagnostic that the user needs to fix.
 pub fn create_failed_result(name: &str, found: &Diagnostic) -> TriggerResult {
-    TriggerResult { name: name.to_owned(), why: format_diagnostic(found), failed: true, run: None }
+    TriggerResult {
+        name: shorten(name),
+        why: shorten(&format_diagnostic(found)),
+        failed: true,
+        run: None,
+    }
 }
 
 /// Returns the file, the line, the message and the hint of a diagnostic in one line.
