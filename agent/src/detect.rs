@@ -151,7 +151,7 @@ fn fall_back<T>(
     })
 }
 
-/// Returns whether the owner allows tasks something that needs root's rights on the machine.
+/// Returns whether the policy already lets tasks become root on the machine.
 fn grants_root(options: &BackendOptions) -> bool {
     [HostPermission::Privileged, HostPermission::ContainerSocket]
         .iter()

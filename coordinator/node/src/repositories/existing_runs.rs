@@ -184,7 +184,7 @@ impl RepositoryWorker {
 }
 
 impl Handle {
-    /// Returns the runs since a time that match a filter, beginning with the latest. They lack all
+    /// Returns the matching runs that were created at or after `since`, newest first. They lack all
     /// fields that can be large, such as their labels.
     pub(super) async fn find_related_runs(
         &self,
