@@ -27,11 +27,12 @@ pub fn reject_committed_state(state_dir: &Path) -> Result<(), Failure> {
         .find(|entry| rules.is_tracked(&entry.path()));
     let Some(entry) = tracked else { return Ok(()) };
     let message = format!(
-        "{} is in the state directory, but Git tracks it, so a commit could control this machine",
+        "{} is in the state directory, but Git tracks it or its index cannot be read, so a commit \
+         could control this machine",
         escape_controls(&entry.path().to_string_lossy())
     );
     Err(Failure::new(Exit::Usage, message).code(codes::PROJECT_STATE).hint(
-        "select another directory with --state-dir; if you added these files yourself, remove them \
-         from Git with `git rm -r --cached`",
+        "select a directory outside the project with --state-dir; if you added these files yourself, \
+         remove them from Git with `git rm -r --cached`",
     ))
 }

@@ -146,7 +146,7 @@ mod tests {
             let root = dir.path().join(name);
             fs::create_dir_all(root.join(".git")).unwrap();
             fs::write(root.join(".gitignore"), "log").unwrap();
-            fs::File::create(root.join(".git/index")).unwrap().set_len(100 << 20).unwrap();
+            fs::File::create(root.join(".git/config")).unwrap().set_len(100 << 20).unwrap();
             rules.is_ignored(&root.join("log"), false)
         });
         assert_eq!(ignored, [true, true, false]);

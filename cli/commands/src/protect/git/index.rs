@@ -11,16 +11,18 @@ const METADATA_BYTES: usize = 40;
 /// The flag bit of a Git index entry that indicates two additional bytes of flags.
 const EXTENDED_FLAG: u16 = 0x4000;
 
-/// Returns the paths of all files that Git tracks, sorted by bytes. `index` is the content of
-/// `.git/index`. If it is invalid or exceeds the budget, returns an empty list.
-pub fn tracked_paths(index: &[u8], budget: &mut Budget) -> Vec<Vec<u8>> {
-    // Object IDs are SHA-1 or SHA-256 hashes. With the wrong length, the index has no valid paths.
-    parse_index(index, 20, budget).or_else(|| parse_index(index, 32, budget)).unwrap_or_default()
+/// The content of an index file.
+pub struct Index {
+    /// The paths of the tracked files, sorted by bytes.
+    pub paths: Vec<Vec<u8>>,
+    /// For a split index, the name of the file with the other paths.
+    pub shared_file: Option<String>,
 }
 
-fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option<Vec<Vec<u8>>> {
+/// Parses an index whose object IDs have `id_bytes`. Returns `None` if it is invalid or exceeds the
+/// budget.
+pub fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option<Index> {
     let (start, mut rest) = index.split_at_checked(12)?;
-    let number = |bytes: &[u8]| Some(u32::from_be_bytes(bytes.try_into().ok()?));
     let (version, count) = (number(&start[4..8])?, number(&start[8..])?);
     if &start[..4] != b"DIRC" || !(2..=4).contains(&version) {
         return None;
@@ -55,11 +57,28 @@ fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option<Vec
         match paths.last() {
             Some(last) if *last == path => continue,
             Some(last) if *last > path => return None,
-            _ if path.is_empty() => return None,
+            // In a split index, this replaces an entry of the shared file.
+            _ if path.is_empty() => {}
             _ => paths.push(path),
         }
     }
-    Some(paths)
+    let mut shared_file = None;
+    // The extensions follow, and then a checksum.
+    while rest.len() != id_bytes {
+        let (header, after) = rest.split_at_checked(8)?;
+        let (content, after) = after.split_at_checked(number(&header[4..])? as usize)?;
+        if header.starts_with(b"link") {
+            let id = content.get(..id_bytes)?;
+            let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
+            shared_file = id.iter().any(|byte| *byte != 0).then(|| format!("sharedindex.{digits}"));
+        }
+        rest = after;
+    }
+    Some(Index { paths, shared_file })
+}
+
+fn number(bytes: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(bytes.try_into().ok()?))
 }
 
 /// Reads a number of variable length, as Git encodes it in its pack files. Returns the number, and
@@ -89,14 +108,15 @@ mod tests {
             index.extend(b"a".repeat(if number == 0 { 1 << 20 } else { 1 }));
             index.push(0);
         }
+        index.extend([0; 20]);
         index
     }
 
     #[test]
     fn small_indexes_cannot_expand_to_any_size() {
         let (index, mut budget) = (index_with_long_paths(100), Budget::default());
-        let counts = [(); 3].map(|()| tracked_paths(&index, &mut budget).len());
-        assert_eq!(counts, [100, 100, 0]);
+        let counts = [(); 3].map(|()| Some(parse_index(&index, 20, &mut budget)?.paths.len()));
+        assert_eq!(counts, [Some(100), Some(100), None]);
         assert!(budget.is_exceeded());
     }
 }

@@ -9,7 +9,7 @@ use tenon_blobs::Ignore;
 use tenon_confined::ConfinedDir;
 
 use super::budget::Budget;
-use super::index::tracked_paths;
+use super::index::parse_index;
 use crate::input::{GitDirectories, MAX_GIT_POINTER_BYTES, ResolvedPath};
 
 /// A Git repository with a working tree, including its lists of tracked and ignored files.
@@ -31,25 +31,22 @@ impl Repository {
     /// `.git` in this directory.
     pub fn open(root: &Path, budget: &mut Budget) -> Option<Repository> {
         let directories = find_directories(root)?;
-        let GitDirectories { root: tree, own, common } = &directories;
+        let GitDirectories { root: tree, common, .. } = &directories;
         let places = [tree, common].map(PathBuf::as_path);
         let config = read_file(&common.join("config"), &places, budget).unwrap_or_default();
         let config = String::from_utf8_lossy(&config);
-        if !directories.is_owned(|| parse_core_setting(&config, "worktree")) {
+        if !directories.is_owned(|| parse_setting(&config, "core", "worktree")) {
             return Some(Repository { tracked: None, ..Repository::empty(root) });
         }
         // Only the user's own configuration can name a file elsewhere.
-        let named = parse_core_setting(&config, "excludesfile").map(|path| tree.join(path));
+        let named = parse_setting(&config, "core", "excludesfile").map(|path| tree.join(path));
         let named = named.and_then(|path| read_file(&path, &[tree], budget).ok());
         let exclude = read_file(&common.join("info/exclude"), &places, budget).ok();
         Some(Repository {
             root: root.to_owned(),
             uses_user_excludes: named.is_none(),
             excludes: exclude.iter().chain(&named).map(|text| budget.compile(text)).collect(),
-            tracked: match read_file(&own.join("index"), &[tree, own], budget) {
-                Ok(index) => Some(tracked_paths(&index, budget)),
-                Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Vec::new),
-            },
+            tracked: read_tracked_paths(&directories, &config, budget),
         })
     }
 
@@ -77,6 +74,28 @@ impl Repository {
         has(path, &|tracked| tracked == path)
             || has(&inside, &|tracked| tracked.starts_with(&inside))
     }
+}
+
+/// Returns the sorted paths of the tracked files, or `None` if they are unknown. With a split index,
+/// they can include files that were recently removed from Git.
+fn read_tracked_paths(
+    directories: &GitDirectories,
+    config: &str,
+    budget: &mut Budget,
+) -> Option<Vec<Vec<u8>>> {
+    let GitDirectories { root, own, .. } = directories;
+    let format = parse_setting(config, "extensions", "objectformat");
+    let id_bytes = if format.as_deref() == Some("sha256") { 32 } else { 20 };
+    let mut index = match read_file(&own.join("index"), &[root, own], budget) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(Vec::new()),
+        bytes => parse_index(&bytes.ok()?, id_bytes, budget)?,
+    };
+    if let Some(name) = &index.shared_file {
+        let shared = read_file(&own.join(name), &[root, own], budget).ok()?;
+        index.paths.extend(parse_index(&shared, id_bytes, budget)?.paths);
+        index.paths.sort();
+    }
+    Some(index.paths)
 }
 
 /// Follows `.git` in a directory to the directories of its repository.
@@ -110,7 +129,7 @@ pub fn read_user_excludes(budget: &mut Budget) -> Ignore {
     ];
     let mut read = |path: PathBuf| read_file(&path, &[Path::new("/")], budget).ok();
     let named = files.into_iter().flatten().filter_map(&mut read).find_map(|text| {
-        let value = parse_core_setting(&String::from_utf8_lossy(&text), "excludesfile")?;
+        let value = parse_setting(&String::from_utf8_lossy(&text), "core", "excludesfile")?;
         Some(match value.strip_prefix("~/") {
             Some(inner) => home.as_ref()?.join(inner),
             None => PathBuf::from(value),
@@ -120,16 +139,16 @@ pub fn read_user_excludes(budget: &mut Budget) -> Ignore {
     budget.compile(&text.unwrap_or_default())
 }
 
-/// Returns a value from the section `core` of a Git configuration file.
-fn parse_core_setting(config: &str, name: &str) -> Option<String> {
-    let mut is_core = false;
+/// Returns a value from a section of a Git configuration file.
+fn parse_setting(config: &str, section: &str, name: &str) -> Option<String> {
+    let mut is_in_section = false;
     let mut value = None;
     for line in config.lines().map(str::trim) {
-        if let Some(section) = line.strip_prefix('[') {
-            is_core =
-                section.split(']').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("core"));
+        if let Some(header) = line.strip_prefix('[') {
+            is_in_section =
+                header.split(']').next().is_some_and(|it| it.trim().eq_ignore_ascii_case(section));
         } else if let Some((key, text)) = line.split_once('=')
-            && is_core
+            && is_in_section
             && key.trim().eq_ignore_ascii_case(name)
         {
             value = Some(text.trim().trim_matches('"').to_owned());
@@ -187,6 +206,36 @@ mod tests {
         git(&project, "submodule add ../other module");
         assert_eq!(open(&dir.path().join("linked")).tracked.unwrap(), [b"project"]);
         assert_eq!(open(&project.join("module")).tracked.unwrap(), [b"other"]);
+    }
+
+    #[test]
+    fn all_formats_of_the_index_list_the_same_files() {
+        for (hash, version) in [("sha1", 2), ("sha1", 4), ("sha256", 2), ("sha256", 4)] {
+            let dir = tempfile::tempdir().unwrap();
+            let root = dir.path();
+            let add = |name: &str, text: &str| {
+                fs::write(root.join(name), text).unwrap();
+                git(root, &format!("-c index.version={version} add {name}"));
+            };
+            git(root, &format!("init --object-format={hash}"));
+            git(root, "config splitIndex.maxPercentChange 100");
+            add("b", "first");
+            add("c", "first");
+            assert_eq!(open(root).tracked.unwrap(), [b"b", b"c"], "{hash} {version}");
+
+            git(root, "update-index --split-index");
+            add("a", "new");
+            add("c", "changed");
+            assert_eq!(open(root).tracked.unwrap(), [b"a", b"b", b"c"], "{hash} {version}");
+        }
+    }
+
+    #[test]
+    fn with_a_damaged_index_all_files_count_as_tracked() {
+        let dir = create_repositories();
+        let project = dir.path().join("project");
+        fs::write(project.join(".git/index"), "damaged").unwrap();
+        assert!(open(&project).tracks(Path::new("any")));
     }
 
     #[test]
