@@ -22,6 +22,9 @@ pub const OOM_SCORE_ADJUSTMENT: i16 = 1000;
 /// upgraded agent still uses for its running attempts, report the cause only with this text.
 pub const SOURCE_CHANGED: &str = "the path was removed or leads outside of its volume";
 
+/// A part of the error for a mount point or working directory that its volume does not permit.
+pub const PATH_MISSING: &str = "does not exist and cannot be created";
+
 /// A part of the launcher's error message if a task with [`ShiftedHost`] has chosen a mount point or
 /// a working directory that it may not access.
 pub const PATH_DENIED: &str = "steps have no privileges on this machine; choose another path, or \

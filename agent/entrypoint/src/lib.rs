@@ -29,8 +29,8 @@ mod wire;
 
 pub use image_launch::{ControlGroup, ImageLaunch, SHIFTED_IDS, Sandbox, TapInterface, TaskUsers};
 pub use launch::{
-    KILL_SIGNAL, Launch, Mount, OOM_SCORE_ADJUSTMENT, PATH_DENIED, SOURCE_CHANGED, ShiftedHost,
-    Source,
+    KILL_SIGNAL, Launch, Mount, OOM_SCORE_ADJUSTMENT, PATH_DENIED, PATH_MISSING, SOURCE_CHANGED,
+    ShiftedHost, Source,
 };
 pub use spec::{
     Certificates, CredentialFile, Mode, OnError, SpanEndpoint, Spec, WaitFile, When, WhenOperator,

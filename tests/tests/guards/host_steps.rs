@@ -115,6 +115,17 @@ fn steps_that_are_allowed_to_be_root_do_not_find_the_agents_files_beside_a_mount
 }
 
 #[test]
+fn a_missing_directory_in_a_read_only_volume_is_refused() {
+    for options in [&[][..], &["--allow-privileged"]] {
+        let mounts = json!([{"name": "scratch", "mountPath": "/scratch", "readOnly": true}]);
+        let step = json!({"volumeMounts": mounts, "workingDir": "/scratch/new", "script": "true"});
+        let output = Machine::start(options).run(json!({"steps": [step]})).expect(5);
+        let text = output.stdout + &output.stderr;
+        assert!(text.contains("the volume /scratch is read-only"), "{text}");
+    }
+}
+
+#[test]
 fn a_step_leaves_no_setuid_program() {
     let machine = Machine::start(&[]);
     let mounts = json!([{"name": "scratch", "mountPath": "/scratch"}]);

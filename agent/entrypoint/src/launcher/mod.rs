@@ -197,6 +197,7 @@ fn isolate(
             host.enter()?;
         } else {
             mounts::make(launch)?;
+            mounts::check_can_create(&launch.cwd, &launch.mounts)?;
             mounts::enter(&launch.cwd)?;
         }
         mounts::seal(&launch.sealed)?;

@@ -12,7 +12,7 @@ use std::os::unix::fs::{MetadataExt as _, chown, symlink};
 use std::path::Path;
 
 use tenon_confined::{ConfinedDir, Entry, descriptor_path};
-use tenon_entrypoint::{Launch, SOURCE_CHANGED, Source};
+use tenon_entrypoint::{Launch, Mount, PATH_MISSING, SOURCE_CHANGED, Source};
 
 use super::namespaces::describe_solution;
 
@@ -38,6 +38,7 @@ pub fn make(launch: &Launch) -> Result<(), String> {
     // files of the host must be gone before the first mount point is created.
     remove_old_root()?;
     for (index, one) in launch.mounts.iter().enumerate() {
+        check_can_create(&one.target, &launch.mounts[..index])?;
         let mounted = match one.source {
             Source::Tmpfs { mode, size } => mount_tmpfs(&one.target, mode, size),
             Source::Bind { .. } | Source::Confined { .. } => bind(&staged(index), &one.target),
@@ -47,6 +48,28 @@ pub fn make(launch: &Launch) -> Result<(), String> {
     unmount(SOURCES)
         .and_then(|()| fs::remove_dir(SOURCES))
         .map_err(describe_failure("create the new root"))
+}
+
+/// Fails if `path` is missing, and cannot be created in its volume. A directory of a read-only volume
+/// is not replaced, because it would no longer show the changes of the volume.
+pub fn check_can_create(path: &str, mounted: &[Mount]) -> Result<(), String> {
+    let path = Path::new(path);
+    let volume = mounted.iter().rfind(|mount| path.starts_with(&mount.target));
+    let Some(volume) = volume.filter(|_| !path.exists()) else { return Ok(()) };
+    let problem = match volume.source {
+        Source::Bind { read_only: true, .. } | Source::Confined { read_only: true, .. } => {
+            "is read-only"
+        }
+        _ if path.ancestors().any(|part| part.is_symlink() && !part.exists()) => {
+            "has a broken link"
+        }
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "{} {PATH_MISSING}: the volume {} {problem}; choose another path",
+        path.display(),
+        volume.target
+    ))
 }
 
 /// Prevents that new mounts become visible outside of the container.

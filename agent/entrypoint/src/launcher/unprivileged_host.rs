@@ -47,9 +47,11 @@ impl<'a> UnprivilegedHost<'a> {
         mounts::remove_old_root()?;
         task_users::enter(&self.users)?;
         identity::become_root()?;
-        for (one, source) in self.launch.mounts.iter().zip(sources) {
+        for (index, (one, source)) in self.launch.mounts.iter().zip(sources).enumerate() {
+            mounts::check_can_create(&one.target, &self.launch.mounts[..index])?;
             attach(one, source).map_err(|e| cannot_mount(one, explain_denial(e)))?;
         }
+        mounts::check_can_create(&self.launch.cwd, &self.launch.mounts)?;
         mounts::enter(&self.launch.cwd).map_err(|why| format!("{why}; {PATH_DENIED}"))
     }
 

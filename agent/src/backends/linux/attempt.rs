@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _, iter, poll_fn};
 use serde::{Deserialize, Serialize};
 use tenon_confined::ConfinedDir;
-use tenon_entrypoint::{Launch, PATH_DENIED, SOURCE_CHANGED, ShiftedHost};
+use tenon_entrypoint::{Launch, PATH_DENIED, PATH_MISSING, SOURCE_CHANGED, ShiftedHost};
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
@@ -90,8 +90,9 @@ impl ContainerFiles {
     ) -> Result<ContainerEvent, Failure> {
         let spec = ConfinedDir::containing(&self.spec).and_then(|(dir, name)| dir.metadata(name));
         let never_ran = spec.is_ok_and(|spec| spec.is_file() && spec.len() > 0);
-        let is_caused_by_task =
-            [SOURCE_CHANGED, PATH_DENIED].iter().any(|text| exited.error.contains(text));
+        let is_caused_by_task = [SOURCE_CHANGED, PATH_DENIED, PATH_MISSING]
+            .iter()
+            .any(|text| exited.error.contains(text));
         match exited.code {
             None if never_ran && is_recovered => Ok(ContainerEvent::NotStarted(index)),
             None if !seen => Ok(ContainerEvent::Vanished(index)),
