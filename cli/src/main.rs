@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 use tenon_commands::CoordinatorCommands;
-use tenon_node::repositories::generator::{GENERATOR_COMMAND, run_generator};
+use tenon_node::parser::{PARSER_COMMAND, run_parser};
 
 /// The memory allocator of the program. A coordinator allocates and frees many small objects on
 /// several threads. mimalloc is faster at this than the allocator of the C library, and returns
@@ -24,8 +24,8 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
     // This command is hidden, because only coordinators use it.
-    if std::env::args_os().nth(1).is_some_and(|first| first == GENERATOR_COMMAND) {
-        return run_generator();
+    if std::env::args_os().nth(1).is_some_and(|first| first == PARSER_COMMAND) {
+        return run_parser();
     }
     tenon_commands::main(Some(&CoordinatorCommands {
         run: coordinator::coordinator,

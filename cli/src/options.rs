@@ -59,6 +59,8 @@ pub fn node_options(
     };
     Ok(NodeOptions {
         public_url: args.public_url.clone(),
+        // This path leads to the running version even after an upgrade has replaced the file.
+        parser_program: Some("/proc/self/exe".into()),
         tick,
         leases,
         election_ticks: ticks..2 * ticks,

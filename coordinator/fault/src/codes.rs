@@ -271,6 +271,7 @@ pub const UNAVAILABLE_LEADER: &str = "unavailable/leader"; // The leader does no
 pub const UNAVAILABLE_NEW_NODE: &str = "unavailable/new-node"; // The new node cannot be reached.
 pub const UNAVAILABLE_NO_QUORUM: &str = "unavailable/no-quorum"; // Too few coordinators are running and connected.
 pub const UNAVAILABLE_NOT_READY: &str = "unavailable/not-ready"; // The coordinator is not ready for requests.
+pub const UNAVAILABLE_PARSER: &str = "unavailable/parser"; // A process that parses files cannot start or was killed.
 pub const UNAVAILABLE_PEER: &str = "unavailable/peer"; // Chunks cannot be requested from another coordinator.
 pub const UNAVAILABLE_REFERENCES: &str = "unavailable/references"; // A remote reference is temporarily unavailable.
 pub const UNAVAILABLE_REMOVED: &str = "unavailable/removed"; // The coordinator was removed from the cluster.

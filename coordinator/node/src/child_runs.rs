@@ -11,7 +11,7 @@ use tenon_engine::origin::RunPool;
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_executor::{Task, Trouble};
 use tenon_fault::{Fault, codes};
-use tenon_intake::{PreparedRun, RequestOrigin};
+use tenon_intake::PreparedRun;
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
@@ -22,6 +22,7 @@ use super::Handle;
 use super::origins::trusted_origin;
 use crate::blocking;
 use crate::namespace_slots::NamespaceSlots;
+use crate::parser::{NoQuestion, PrepareNestedRun};
 
 /// The timeout for finding or cancelling a run that a task has started.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -155,14 +156,13 @@ impl ChildRunControl for NodeRuns {
             if !origin.has_repository() && !origin.from_fork && origin.pipeline.is_empty() {
                 record.summary.pipeline_name().clone_into(&mut origin.pipeline);
             }
-            let disk = handle.shared.disk.clone();
-            let family = (&submission, &materials);
-            let prepared =
-                children::prepare(family, &run, RequestOrigin::Api, now(), &mut || disk.entropy());
-            Ok(prepared.map(|(draft, mut prepared)| {
-                draft.leave_to_cluster(&mut prepared);
-                (prepared, origin)
-            }))
+            let parent = PreparedRun { submission, materials };
+            let job = PrepareNestedRun { parent, run, now: now() };
+            match handle.shared.parsers.run(&job, &mut NoQuestion::answer) {
+                Ok(prepared) => Ok(prepared.map(|prepared| (prepared, origin))),
+                Err(fault) if fault.code() == codes::UNAVAILABLE_PARSER => Err(fault),
+                Err(fault) => Ok(Err(fault.to_string())),
+            }
         };
         // The deadline is before the end of the call, so that the run does not start after the call
         // has failed.

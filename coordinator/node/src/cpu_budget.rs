@@ -1,4 +1,4 @@
-//! Limits the CPU time of all Git commands of one delivery or request.
+//! Limits the CPU time of all Git commands and parsers of one delivery or request.
 //!
 //! A small commit can make Git work for minutes, while the repository's other deliveries wait. The
 //! budget belongs to the current task, so it covers every command, including those for the files of
@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use super::StepError;
+use crate::repositories::StepError;
 
 /// The budget for code that a trusted user has pushed or approved.
 pub const TRUSTED: Duration = Duration::from_secs(60);
@@ -16,18 +16,24 @@ pub const UNAPPROVED: Duration = Duration::from_secs(10);
 /// The additional budget for each further branch or tag of a delivery.
 pub const PER_REF: Duration = Duration::from_millis(500);
 
-struct GitBudget {
+struct CpuBudget {
     limit: Cell<Duration>,
     used: Cell<Duration>,
 }
 
 tokio::task_local! {
-    static BUDGET: GitBudget;
+    static BUDGET: CpuBudget;
 }
 
-/// Runs `work`, whose Git commands may take `limit` together.
+/// Runs `work`, whose Git commands and parsers may take `limit` together.
 pub fn scope<F: Future>(limit: Duration, work: F) -> impl Future<Output = F::Output> {
-    BUDGET.scope(GitBudget { limit: Cell::new(limit), used: Cell::default() }, Box::pin(work))
+    BUDGET.scope(CpuBudget { limit: Cell::new(limit), used: Cell::default() }, Box::pin(work))
+}
+
+/// Runs `work` on a thread that belongs to no scope, and returns the time that it has charged.
+pub fn measure<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let budget = CpuBudget { limit: Cell::new(TRUSTED), used: Cell::default() };
+    BUDGET.sync_scope(budget, || (work(), BUDGET.with(|budget| budget.used.get())))
 }
 
 /// Raises the limit of the current scope to at least `limit`.
@@ -35,7 +41,7 @@ pub fn raise(limit: Duration) {
     let _ = BUDGET.try_with(|budget| budget.limit.update(|old| old.max(limit)));
 }
 
-/// Counts the CPU time of a command.
+/// Counts the CPU time of a command or job.
 pub fn charge(time: Duration) {
     let _ = BUDGET.try_with(|budget| budget.used.update(|used| used + time));
 }
@@ -50,8 +56,8 @@ pub fn remaining_seconds() -> Result<u64, StepError> {
     let used = BUDGET.try_with(|budget| budget.used.get()).unwrap_or_default();
     let remaining = limit().checked_sub(used).ok_or_else(|| {
         StepError::Permanent(format!(
-            "all git commands together exceed the limit of {} CPU seconds; push fewer branches at \
-             once, or refer to fewer files",
+            "fetching and parsing the files exceeds the limit of {} CPU seconds; push fewer branches \
+             at once, or refer to fewer files",
             limit().as_secs()
         ))
     })?;

@@ -44,6 +44,7 @@ use tokio_stream::Stream;
 
 use crate::audit::Audit;
 use crate::namespace_slots::NamespaceSlots;
+use crate::parser::ParserPool;
 use crate::{
     NodeOptions, blobs, command_support, disk, full_disks, pools, quotas, references, retention,
     transport,
@@ -101,6 +102,7 @@ pub(crate) struct Shared {
     pub(crate) first_check: blobs::FirstCheck,
     pub(crate) storage_cache: quotas::StorageCache,
     pub(crate) object_room: crate::object_sizes::ClusterRoom,
+    pub(crate) parsers: ParserPool,
     /// Limits the commits that are read for requests and schedules at the same time.
     pub(crate) fetch_slots: NamespaceSlots,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
@@ -184,6 +186,7 @@ impl Node {
             first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),
             object_room: Default::default(),
+            parsers: ParserPool::new(options.parser_program.clone()),
             fetch_slots: NamespaceSlots::default(),
             delivery_slots: NamespaceSlots::default(),
             reference_slots: NamespaceSlots::default(),

@@ -68,6 +68,9 @@ pub struct NodeOptions {
     /// The approximate size in bytes of each file of the event log. Smaller files free disk space
     /// earlier, because only complete files are deleted.
     pub history_segment_bytes: u64,
+    /// The program that has the command [`crate::parser::PARSER_COMMAND`]. Without one, as in test
+    /// programs, parsers are threads and have no limits.
+    pub parser_program: Option<PathBuf>,
 }
 
 impl NodeOptions {
@@ -97,6 +100,7 @@ impl NodeOptions {
             disk_reserve: Some(0),
             log_segment_bytes: LogOptions::default().segment_bytes,
             history_segment_bytes: event_log::SEGMENT_BYTES,
+            parser_program: None,
         }
     }
 }

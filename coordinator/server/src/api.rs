@@ -131,9 +131,8 @@ impl Api {
                 (self.node.clone(), context.caller.clone(), request.clone());
             move || {
                 let mut shelf = StoredObjectReader::new(&node, caller.namespaces());
-                let prepared = prepare_run(&request, largest, &mut shelf);
-                let read = shelf.check();
-                Ok((shelf.was_used, read.and(prepared)))
+                let prepared = prepare_run(&node, &request, largest, &mut shelf);
+                Ok((shelf.was_used, prepared))
             }
         };
         let (was_used, prepared) = self.before_deadline(context, blocking(work())).await?;

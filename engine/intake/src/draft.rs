@@ -54,7 +54,6 @@ struct StoredObject {
     namespace: String,
     kind: String,
     name: String,
-    #[serde(with = "source")]
     object: Source,
 }
 
@@ -219,35 +218,5 @@ impl StoredObjects for RecordingShelf<'_> {
         let mut names: BTreeSet<String> = seen.map(|it| it.name.clone()).collect();
         names.extend(self.shelf.names(namespace, kind));
         names.into_iter().collect()
-    }
-}
-
-/// Serializes a document as a pair of its name and its text.
-mod source {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use tenon_tekton::load::Source;
-
-    pub fn serialize<S: Serializer>(source: &Source, to: S) -> Result<S::Ok, S::Error> {
-        (&source.name, &*source.text).serialize(to)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Source, D::Error> {
-        let (name, text) = <(String, String)>::deserialize(from)?;
-        Ok(Source { name, text: text.into() })
-    }
-}
-
-/// Serializes a list of documents as pairs of name and text.
-pub(super) mod sources {
-    use serde::{Deserialize, Deserializer, Serializer};
-    use tenon_tekton::load::Source;
-
-    pub fn serialize<S: Serializer>(sources: &[Source], to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(sources.iter().map(|it| (&it.name, &*it.text)))
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Source>, D::Error> {
-        let all = Vec::<(String, String)>::deserialize(from)?;
-        Ok(all.into_iter().map(|(name, text)| Source { name, text: text.into() }).collect())
     }
 }

@@ -65,7 +65,6 @@ pub use workspaces::{
 #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunRequest {
     /// The YAML documents that contain the runs, Pipelines, Tasks and other objects.
-    #[serde(with = "draft::sources")]
     pub sources: Vec<Source>,
     /// The name of the Pipeline to run. If `task` is also set, only this task of the Pipeline runs.
     pub pipeline: Option<String>,
@@ -140,7 +139,7 @@ pub enum RequestNotice {
 }
 
 /// A run that is ready to be submitted to the engine.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PreparedRun {
     pub submission: Submission,
     /// The Secrets and ConfigMaps of the run. They are never part of the submission.

@@ -41,6 +41,7 @@ use std::sync::Arc;
 use foreign_objects::IgnoredObjects;
 use placeholders::is_in_tekton_directory;
 use problems::Problems;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use yaml_budget::YamlBudget;
 
 pub use bundle::Bundle;
@@ -77,6 +78,20 @@ impl PartialEq for Source {
     /// Does not read the text of a copy, because sources are compared for each diagnostic.
     fn eq(&self, other: &Source) -> bool {
         self.name == other.name && (Arc::ptr_eq(&self.text, &other.text) || self.text == other.text)
+    }
+}
+
+impl Serialize for Source {
+    /// Writes a pair of the name and the text. Stored drafts have this format.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (&self.name, &*self.text).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Source {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Source, D::Error> {
+        let (name, text) = <(String, String)>::deserialize(deserializer)?;
+        Ok(Source { name, text: text.into() })
     }
 }
 

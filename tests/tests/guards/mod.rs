@@ -4,6 +4,7 @@ mod budgets;
 mod cached_files;
 mod host_steps;
 mod isolation;
+mod parsers;
 mod project_inputs;
 mod projects;
 mod step_files;

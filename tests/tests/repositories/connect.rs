@@ -1,7 +1,6 @@
 //! Tests `tenon repos add` against servers that follow the API documentation of GitHub, GitLab and
 //! both Bitbuckets, and the explanations when nothing starts.
 
-use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
@@ -366,19 +365,6 @@ fn files_above_the_size_limit_get_no_suggested_pipeline() {
     let report = forge.add(&fleet, "admin", &[]);
     assert_contains(&report, &["has no directory .tekton"]);
     assert!(!report.contains("kind: Pipeline"), "{report}");
-}
-
-#[test]
-fn the_generator_limits_its_time_and_memory_before_it_reads_any_input() {
-    let mut command = Command::new(tenon_tests::binary());
-    command.arg("pipeline-generator").env("MIMALLOC_ARENA_RESERVE", "32MiB");
-    let mut generator = command.stdin(Stdio::piped()).spawn().unwrap();
-    wait_until("the limits of the generator", || {
-        let limits = std::fs::read_to_string(format!("/proc/{}/limits", generator.id())).unwrap();
-        let limits = limits.split_whitespace().collect::<Vec<_>>().join(" ");
-        limits.contains("cpu time 2 2 ") && limits.contains("data size 201326592 201326592 ")
-    });
-    assert!(!generator.wait().unwrap().success(), "the input is missing");
 }
 
 #[test]

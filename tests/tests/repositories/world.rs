@@ -29,6 +29,9 @@ type Known = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 /// The redirects of the forge: the new prefix for each old prefix of a path.
 type Moved = Arc<Mutex<BTreeMap<String, String>>>;
 
+/// The actions that run before the forge answers the next request for a path.
+type Actions = Arc<Mutex<BTreeMap<String, Box<dyn FnOnce() + Send>>>>;
+
 /// A cluster and a forge.
 pub struct World {
     pub fleet: Fleet,
@@ -36,6 +39,7 @@ pub struct World {
     pub client: Client,
     known: Known,
     moved: Moved,
+    actions: Actions,
     deliveries: AtomicU32,
 }
 
@@ -83,7 +87,14 @@ impl World {
         let tenon = Tenon::host();
         let (known, moved, root) = (Known::default(), Moved::default(), tenon.dir().join("served"));
         let shown = (Arc::clone(&known), Arc::clone(&moved));
-        let forge = Server::start(move |question| answer(&shown.0, &shown.1, &root, question));
+        let actions = Actions::default();
+        let pending = Arc::clone(&actions);
+        let forge = Server::start(move |question| {
+            if let Some(action) = pending.lock().unwrap().remove(&question.path) {
+                action();
+            }
+            answer(&shown.0, &shown.1, &root, question)
+        });
         let hub = format!("hub.artifact-hub-urls={}", forge.url);
         let args = ["--allow-reference-host", forge.address(), "--resolver-setting", &hub];
         let args = [&args[..], &["--allow-sink-host", forge.address()]].concat();
@@ -91,12 +102,17 @@ impl World {
         fleet.tenon.file("secret", SECRET);
         fleet.tenon.file("token", TOKEN);
         let client = Client::new(&fleet.coordinators[0].url);
-        World { fleet, forge, client, known, moved, deliveries: AtomicU32::default() }
+        World { fleet, forge, client, known, moved, actions, deliveries: AtomicU32::default() }
     }
 
     /// Sets the response of the forge or the hub for a path.
     pub fn knows(&self, path: &str, answer: impl Into<Vec<u8>>) {
         self.known.lock().unwrap().insert(path.to_owned(), answer.into());
+    }
+
+    /// Runs an action before the forge answers the next request for a path.
+    pub fn before_request(&self, path: &str, action: impl FnOnce() + Send + 'static) {
+        self.actions.lock().unwrap().insert(path.to_owned(), Box::new(action));
     }
 
     /// Redirects all paths with the prefix `from` to the prefix `to`.

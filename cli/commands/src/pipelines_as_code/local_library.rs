@@ -59,7 +59,7 @@ impl FileProvider for LocalLibrary<'_> {
         let names: Vec<String> = questions.iter().map(|it| it.name.clone()).collect();
         let reference = |it: ResolverRequest| {
             let params = it.params.into_iter().map(|(name, text)| (name, text.into()));
-            Reference::new(it.resolver, params.collect::<BTreeMap<String, Value>>())
+            Reference::new(&it.resolver, params.collect::<BTreeMap<String, Value>>())
         };
         let asked = questions.into_iter().map(reference).collect();
         let answers = references::fetch_texts(self.resolvers, self.state_dir, asked)?;

@@ -21,7 +21,7 @@ use super::Handle;
 use super::membership::to_wall_clock;
 use super::origins::trusted_origin;
 use super::repositories::secrets::check_no_placeholders;
-use crate::{StoredObjectReader, blocking};
+use crate::{StoredObjectReader, blocking, cpu_budget};
 
 /// The timeout for fetching all remote references of a run.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(240);
@@ -161,22 +161,19 @@ impl Handle {
         Ok(Attempt::Complete(Box::new(run)))
     }
 
-    /// Prepares the runs of a draft request. Runs on a blocking thread, because it reads stored
-    /// objects.
+    /// Prepares the runs of a draft request with the stored objects of a namespace.
     pub(crate) async fn prepare(
         &self,
-        mut draft: RequestDraft,
+        draft: RequestDraft,
         namespace: String,
     ) -> Result<(RequestDraft, Vec<PreparedRun>)> {
         let handle = self.clone();
         let prepare = move || {
-            let mut shelf = StoredObjectReader::new(&handle, [namespace].into());
-            let disk = handle.shared.disk.clone();
-            let runs = draft.prepare(Some(&mut shelf), &mut || disk.entropy(), &mut |_| {});
-            shelf.check()?;
-            Ok((draft, runs?))
+            handle.prepare_draft(draft, &mut StoredObjectReader::new(&handle, [namespace].into()))
         };
-        blocking(prepare).await
+        let (prepared, cpu_time) = blocking(|| Ok(cpu_budget::measure(prepare))).await?;
+        cpu_budget::charge(cpu_time);
+        prepared.map(|prepared| (prepared.draft, prepared.runs))
     }
 
     /// Stores the complete run, or makes it fail with the error. A temporary error is returned

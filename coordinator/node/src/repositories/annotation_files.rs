@@ -5,21 +5,24 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tenon_engine::resolved::Reference;
 use tenon_forge::{Repository, is_same_server};
 use tenon_intake::as_code::{FetchedSource, FileProvider, ResolverRequest};
+use tenon_replica::replica::ObjectKey;
 use tenon_tekton::load::Source;
 use tenon_tekton::v1::{Param, ParamValue};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::StepError;
 use super::checkout::{Checkout, MAX_FILE_BYTES, Revision};
+use super::expansion::ExpansionQuestion;
 use super::secrets::find_secret_access;
 use super::submit::RunTrigger;
-use super::{StepError, git_budget};
-use crate::Handle;
 use crate::references::FetchScope;
+use crate::{Handle, cpu_budget};
 
 /// The timeout for fetching all Tasks and Pipelines of a run.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -96,6 +99,18 @@ impl<'a> AnnotationFiles<'a> {
         AnnotationFiles { handle, trigger, timeout, count: Cell::new(0), bytes: Cell::new(0) }
     }
 
+    /// Answers a question of the parser that expands the run.
+    pub fn answer(&self, question: ExpansionQuestion) -> Value {
+        match question {
+            ExpansionQuestion::File(path) => json!(self.file(&path)),
+            ExpansionQuestion::Remote(requests) => json!(self.remote(requests)),
+            ExpansionQuestion::IsStored { kind, name } => {
+                let key = ObjectKey::new(&kind, &self.trigger.repository.namespace, &name);
+                json!(matches!(self.handle.stored_object(&key), Ok(Some(_))))
+            }
+        }
+    }
+
     /// Returns the number of bytes that are charged for all files requested so far.
     pub fn read_bytes(&self) -> usize {
         self.bytes.get().max(self.count.get().min(MAX_FILES) * REQUEST_BYTES)
@@ -103,7 +118,7 @@ impl<'a> AnnotationFiles<'a> {
 
     /// Counts a file before it is read. Fails if the run has exceeded one of its limits.
     fn count_file(&self) -> Result<(), (String, Option<String>)> {
-        git_budget::remaining_seconds().map_err(|exceeded| (exceeded.to_string(), None))?;
+        cpu_budget::remaining_seconds().map_err(|exceeded| (exceeded.to_string(), None))?;
         self.count.set(self.count.get() + 1);
         if self.count.get() > MAX_FILES {
             return Err((format!("the annotations exceed the limit of {MAX_FILES} files"), None));
@@ -179,7 +194,7 @@ impl<'a> AnnotationFiles<'a> {
                 value: ParamValue::String(text.clone()),
             };
             let params = it.params.iter().map(param).collect();
-            Reference { kind: "Task", resolver: it.resolver.to_owned(), params, task: None }
+            Reference { kind: "Task", resolver: it.resolver.clone(), params, task: None }
         };
         let wanted: Vec<Reference> = questions.iter().map(reference).collect();
         let keys: Vec<String> = wanted.iter().map(Reference::key).collect();

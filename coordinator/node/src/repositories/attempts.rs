@@ -13,7 +13,8 @@ use tenon_replica::wall_clock::now;
 use super::failures::{StepError, record_failure};
 use super::main_statuses::name_with_source;
 use super::outcome::MAX_ERROR_STATUSES;
-use super::{LEADER_CHECK_INTERVAL, RepositoryWorker, git_budget};
+use super::{LEADER_CHECK_INTERVAL, RepositoryWorker};
+use crate::cpu_budget;
 use crate::object_keys::delivery_key;
 
 /// The number of unfinished attempts after which a delivery is given up.
@@ -54,7 +55,7 @@ impl RepositoryWorker {
     async fn run_attempt(&self, repository: &Repository, key: &ObjectKey) -> Result<()> {
         let Some((mut delivery, version)) = self.read_waiting(key).await? else { return Ok(()) };
         let start = self.start_runs(repository, &mut delivery);
-        if let Err(error) = git_budget::scope(git_budget::UNAPPROVED, start).await {
+        if let Err(error) = cpu_budget::scope(cpu_budget::UNAPPROVED, start).await {
             record_failure(&mut delivery, &error, now().0);
             tracing::warn!(repository = repository.name, delivery = delivery.id, %error, "a webhook delivery has not started its runs");
         }

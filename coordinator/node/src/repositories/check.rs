@@ -4,22 +4,22 @@
 use std::collections::BTreeMap;
 
 use tenon_fault::Result;
-use tenon_forge::{Event, Repository, compare_refs, parse_ref_name};
-use tenon_intake::as_code::{TriggerEvent, TriggerKind};
+use tenon_forge::{Event, EventKind, Repository, compare_refs, parse_ref_name};
 use tenon_proto::control::v1::RepositoryCheck;
-use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::codes::TOO_LARGE_EXPANSION;
 use tenon_tekton::load::Source;
 use tenon_webclient::{Url, is_loopback};
-use tokio::task::block_in_place;
 
 use super::StepError;
+use super::annotation_event::AnnotationEvent;
 use super::checkout::{Checkout, Revision};
+use super::commit_parser::CommitParser;
 use super::forge_checks::{UNKNOWN_TOKEN, check_forge, is_token_rejected};
 use super::forge_requests::with_token;
 use super::git_commands::run_with_credentials;
 use super::outcome::shorten;
-use super::secrets::SecretReference;
-use super::selection::{NO_TRIGGERS, select_runs};
+use super::secret_references::SecretReference;
+use super::selection::{NO_TRIGGERS, RunFilter, SelectRuns};
 use super::suggested_pipeline::suggest_pipeline;
 use crate::Handle;
 
@@ -87,13 +87,24 @@ impl Inspection {
     }
 
     /// Checks that the pipeline files are valid, and that an event starts one of their runs.
-    fn check_files(&mut self, repository: &Repository, files: &[Source], branch: &str) {
-        let event = TriggerEvent {
-            params: repository.params.clone(),
-            ..TriggerEvent::new(TriggerKind::Push, branch)
+    fn check_files(
+        &mut self,
+        handle: &Handle,
+        repository: &Repository,
+        files: &[Source],
+        branch: &str,
+    ) {
+        let push = Event {
+            kind: EventKind::Push,
+            event_type: "push".to_owned(),
+            target_branch: branch.to_owned(),
+            source_branch: branch.to_owned(),
+            ..Event::default()
         };
-        let selection = match select_runs(files, &FeatureFlags::default(), &event, None) {
-            Ok(selection) => selection,
+        let event = AnnotationEvent::new(repository, &push);
+        let load = SelectRuns { sources: files.to_vec(), event, filter: RunFilter::Matching };
+        let selection = match CommitParser::open(handle, load) {
+            Ok((_, selection)) => selection,
             Err(error) => return self.checks.push(check("files", false, error.to_string())),
         };
         self.has_run_for_pushes = !selection.runs.is_empty();
@@ -150,12 +161,12 @@ impl Handle {
                     Ok(files) if files.is_empty() => {
                         inspection.checks.push(check("files", false, NO_PIPELINE_FILES));
                         if options.suggests_pipeline {
-                            inspection.suggested_pipeline = suggest_pipeline(&checkout).await;
+                            inspection.suggested_pipeline = suggest_pipeline(self, &checkout).await;
                         }
                     }
                     Ok(files) => {
                         let branch = branch.as_deref().unwrap_or("main");
-                        block_in_place(|| inspection.check_files(repository, files, branch));
+                        inspection.check_files(self, repository, files, branch);
                         let is_loaded = inspection
                             .checks
                             .iter()
@@ -224,7 +235,12 @@ impl Handle {
         repository: &Repository,
         files: &[Source],
     ) -> Result<Vec<RepositoryCheck>> {
-        let missing = self.find_missing_secrets(repository, files).await?;
+        let missing = match self.find_missing_secrets(repository, files).await {
+            Err(fault) if fault.code() == TOO_LARGE_EXPANSION => {
+                return Ok(vec![unchecked("secrets", fault.0.message)]);
+            }
+            missing => missing?,
+        };
         if missing.is_empty() && !files.is_empty() {
             return Ok(vec![check("secrets", true, "the files refer to no missing Secret")]);
         }

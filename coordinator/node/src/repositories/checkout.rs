@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tempfile::TempDir;
 use tenon_engine::Time;
 use tenon_forge::{Event, EventKind, Repository, parse_ref_name, to_full_ref};
-use tenon_intake::as_code::ChangedFiles;
 use tenon_resolve::git::GitConfig;
 use tenon_tekton::load::Source;
 
@@ -369,8 +368,8 @@ impl Checkout {
 
     /// Returns the files that the event has changed. For a pull request, these are the changes
     /// since the merge base. For a push, they are the changes since the previous commit of the
-    /// branch.
-    pub async fn find_changed_files(&self, event: &Event) -> Result<ChangedFiles, StepError> {
+    /// branch. The result has the format of `git diff --name-status -z`.
+    pub async fn find_changed_files(&self, event: &Event) -> Result<String, StepError> {
         let base = match event.kind {
             EventKind::Push => match self.fetch_previous_commit(&event.before).await? {
                 None if !event.full_ref().starts_with("refs/tags/") => {
@@ -398,7 +397,7 @@ impl Checkout {
         // Only files with identical content count as renamed. To compare similar files, Git would
         // have to fetch all of them.
         let diff = ["diff-tree", "-r", "--name-status", "-z", "-M100%", base.trim(), &self.commit];
-        Ok(ChangedFiles::of_diff(&self.run_required(&diff).await?))
+        self.run_required(&diff).await
     }
 
     /// Returns those of the latest 50 commits of a ref that descend from this commit.

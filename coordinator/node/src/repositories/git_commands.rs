@@ -6,7 +6,8 @@ use std::time::Duration;
 use tenon_forge::{Forge, Repository, remove_credentials};
 use tenon_resolve::git::{GitConfig, ProcessLimits, ProgramOutput};
 
-use super::{StepError, git_budget};
+use super::StepError;
+use crate::cpu_budget;
 
 /// The timeout of a Git command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
@@ -112,7 +113,7 @@ pub async fn run_git(
     let mut git = git.clone();
     // Listing refs reads no commits, and is needed to report that the budget is used up.
     if args.first() != Some(&"ls-remote") {
-        git.limits.cpu_seconds = Some(git_budget::remaining_seconds()?);
+        git.limits.cpu_seconds = Some(cpu_budget::remaining_seconds()?);
     }
     if !args.contains(&"fetch") {
         git.limits.memory = Some(MAX_COMMAND_MEMORY);
@@ -127,7 +128,7 @@ pub async fn run_git(
         ))
     })?;
     let output = output.map_err(|error| StepError::Temporary(error.to_string()))?;
-    git_budget::charge(output.cpu_time);
+    cpu_budget::charge(output.cpu_time);
     Ok(output)
 }
 
@@ -168,7 +169,7 @@ pub fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
     } else if output.exceeds_cpu_limit {
         return Some(format!(
             "git exceeds its limit of {MAX_COMMAND_CPU_SECONDS} CPU seconds for a local command, or {} in total",
-            git_budget::limit().as_secs()
+            cpu_budget::limit().as_secs()
         ));
     } else if output.stderr.lines().any(is_out_of_memory) {
         let (command, fetch) = (MAX_COMMAND_MEMORY >> 20, MAX_FETCH_MEMORY >> 20);
@@ -237,12 +238,14 @@ mod tests {
         let endless =
             ["-c", "alias.spin=!exec 2>/dev/null; (while :; do :; done); false", "spin", "fetch"];
         let commands = async {
-            for (args, limit) in [(&endless[..], "in total"), (&["version"], "together")] {
+            for (args, limit) in
+                [(&endless[..], "in total"), (&["version"], "fetching and parsing")]
+            {
                 let output = run_required(&git, &dir, args).await;
                 assert!(matches!(output, Err(StepError::Permanent(why)) if why.contains(limit)));
             }
         };
-        git_budget::scope(Duration::from_millis(100), commands).await;
+        cpu_budget::scope(Duration::from_millis(100), commands).await;
     }
 
     #[tokio::test]

@@ -9,26 +9,26 @@ use std::time::{Duration, Instant};
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Repository, compare_refs};
-use tenon_intake::as_code::{TriggerEvent, TriggerKind};
 use tenon_intake::{SecretLimits, did_you_mean};
 use tenon_proto::control::v1::RepositoryPipeline;
 use tenon_replica::command::IdempotencyKey;
-use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Severity, Source, load};
+use tenon_tekton::load::Source;
 use tokio::task::block_in_place;
 
-use super::annotation_event::to_complete_annotation_event;
+use super::StepError;
+use super::annotation_event::AnnotationEvent;
 use super::annotation_files::FETCH_TIMEOUT;
 use super::checkout::{Checkout, Revision};
+use super::commit_parser::CommitParser;
 use super::forge_requests::with_token;
-use super::outcome::shorten;
-use super::pipeline_params::{create_sample_params, describe_pipelines};
+use super::outcome::{DeliveryOutcome, shorten};
+use super::pipeline_params::{ListPipelines, create_sample_params, suggest_pipelines};
 use super::run_metadata::commit_details;
-use super::selection::{SelectedRun, format_diagnostic, select_runs};
+use super::selection::{RunFilter, SelectRuns, SelectedRun};
 use super::submit::{RunFiles, RunTrigger};
-use super::{StepError, git_budget};
 use crate::namespace_slots::NamespaceSlot;
-use crate::{Handle, StartedRun};
+use crate::parser::NoQuestion;
+use crate::{Handle, StartedRun, cpu_budget};
 
 /// The maximum length of the name of a branch or tag, in bytes.
 const MAX_REF_BYTES: usize = 255;
@@ -69,6 +69,7 @@ impl StartRequest {
 
 /// The latest commit of a branch or tag, with its pipeline files.
 pub struct RepositoryRevision {
+    handle: Handle,
     /// The settings of the repository, with its current access token.
     repository: Repository,
     checkout: Checkout,
@@ -91,14 +92,14 @@ impl RepositoryRevision {
     fn to_trigger<'a>(
         &'a self,
         delivery: &'a Delivery,
-        annotation_event: &'a TriggerEvent,
+        parser: &'a CommitParser,
         request: &'a StartRequest,
     ) -> RunTrigger<'a> {
         RunTrigger {
             repository: &self.repository,
             delivery,
             event: &self.push,
-            annotation_event,
+            parser,
             checkout: &self.checkout,
             main_branch: self.main_branch.as_deref(),
             request: Some(request),
@@ -130,26 +131,16 @@ impl RepositoryRevision {
     /// Returns all PipelineRuns of the commit, or only those with the name `only`. Fails if there are
     /// none.
     pub fn list_pipelines(&self, only: Option<&str>) -> Result<Vec<RepositoryPipeline>> {
-        let loaded = block_in_place(|| load(&self.sources, &FeatureFlags::default()));
-        let pipelines = block_in_place(|| describe_pipelines(&loaded.bundle, only));
-        if !pipelines.is_empty() {
-            return Ok(pipelines);
-        }
-        let message = format!(
-            "{} has no PipelineRun{} in .tekton",
-            self.push.target_branch,
-            only.map(|name| format!(" {name:?}")).unwrap_or_default()
-        );
-        let error = loaded.diagnostics.iter().find(|found| found.severity == Severity::Error);
-        let others = describe_pipelines(&loaded.bundle, None);
-        let hint = match error {
-            Some(error) => format!("a file is invalid: {}", format_diagnostic(error)),
-            None if others.is_empty() => "`tenon init` creates one".to_owned(),
-            None => suggest_pipelines(&others),
-        };
-        Err(Fault::new(codes::INVALID_REPOSITORY_FILES, message)
-            .hint(shorten(&hint))
-            .field("pipeline"))
+        let job = ListPipelines { sources: self.sources.clone(), only: only.map(str::to_owned) };
+        let parsers = &self.handle.shared.parsers;
+        block_in_place(|| parsers.run(&job, &mut NoQuestion::answer))?.map_err(|hint| {
+            let message = format!(
+                "{} has no PipelineRun{} in .tekton",
+                self.push.target_branch,
+                only.map(|name| format!(" {name:?}")).unwrap_or_default()
+            );
+            Fault::new(codes::INVALID_REPOSITORY_FILES, message).hint(hint).field("pipeline")
+        })
     }
 
     /// Checks the pipeline and the params of a request, and returns the name of the pipeline.
@@ -168,11 +159,6 @@ impl RepositoryRevision {
         check_params(pipeline, &request.params)?;
         Ok(pipeline.name.clone())
     }
-}
-
-fn suggest_pipelines(pipelines: &[RepositoryPipeline]) -> String {
-    let names: Vec<&str> = pipelines.iter().map(|pipeline| &*pipeline.name).collect();
-    shorten(&format!("choose one of {}", names.join(", ")))
 }
 
 /// Fails if a param is unknown or has a value outside its `enum`, or if a required param is missing.
@@ -268,6 +254,7 @@ impl Handle {
             || main_refs.contains(&git_ref)
             || block_in_place(|| SecretLimits::may_name_ref(limits, &git_ref));
         Ok(RepositoryRevision {
+            handle: self.clone(),
             repository,
             checkout,
             push,
@@ -284,9 +271,9 @@ impl Handle {
         revision: &RepositoryRevision,
         request: &StartRequest,
     ) -> Result<StartedRun> {
-        let (selected, event, files) = self.expand_revision(revision, request).await?;
+        let (selected, parser, files) = self.expand_revision(revision, request).await?;
         let delivery = Delivery::default();
-        let trigger = revision.to_trigger(&delivery, &event, request);
+        let trigger = revision.to_trigger(&delivery, &parser, request);
         self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
     }
 
@@ -297,9 +284,9 @@ impl Handle {
         request: &StartRequest,
     ) -> Result<()> {
         if request.has_params_of_submitter() {
-            let (selected, event, files) = self.expand_revision(revision, request).await?;
+            let (selected, parser, files) = self.expand_revision(revision, request).await?;
             let delivery = Delivery::default();
-            let trigger = revision.to_trigger(&delivery, &event, request);
+            let trigger = revision.to_trigger(&delivery, &parser, request);
             self.prepare_files(&trigger, &selected, &files).await?;
         }
         Ok(())
@@ -332,34 +319,32 @@ impl Handle {
         }
     }
 
-    /// Returns the requested PipelineRun, the event for its template variables, and its expanded files.
+    /// Returns the requested PipelineRun, the parser of the commit, and the expanded files.
     async fn expand_revision(
         &self,
         revision: &RepositoryRevision,
         request: &StartRequest,
-    ) -> Result<(SelectedRun, TriggerEvent, RunFiles)> {
+    ) -> Result<(SelectedRun, CommitParser, RunFiles)> {
         let name = revision.check_request(request)?;
         let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
         let invalid = |why: String| Fault::new(codes::INVALID_REPOSITORY_FILES, shorten(&why));
-        let push = TriggerEvent::new(TriggerKind::Push, &event.target_branch);
-        let selection =
-            block_in_place(|| select_runs(sources, &FeatureFlags::default(), &push, Some(&name)));
-        let selected = selection.map_err(&unreadable)?.runs.pop();
+        let delivery = &Delivery::default();
+        let event = AnnotationEvent::complete(repository, delivery, event, sources, checkout).await;
+        let event = event.map_err(&unreadable)?;
+        let filter = RunFilter::Named(name.clone());
+        let load = SelectRuns { sources: sources.clone(), event, filter };
+        let (parser, mut selection) = CommitParser::open(self, load).map_err(&unreadable)?;
+        let selected = selection.runs.pop();
         let selected =
             selected.ok_or_else(|| invalid(format!("the files define {name} several times")))?;
-        let delivery = &Delivery::default();
-        let annotation_event =
-            to_complete_annotation_event(repository, delivery, event, sources, checkout).await;
-        let annotation_event = annotation_event.map_err(&unreadable)?;
-        let trigger = revision.to_trigger(delivery, &annotation_event, request);
-        let expand = async {
-            block_in_place(|| self.expand_files(&trigger, &selected, FETCH_TIMEOUT, &mut 0))
-        };
-        let files = git_budget::scope(git_budget::TRUSTED, expand).await.map_err(&unreadable)?;
+        let trigger = revision.to_trigger(delivery, &parser, request);
+        let outcome = &mut DeliveryOutcome::default();
+        let expand = async { self.expand_files(&trigger, &selected, FETCH_TIMEOUT, outcome) };
+        let files = cpu_budget::scope(cpu_budget::TRUSTED, expand).await.map_err(&unreadable)?;
         let files = files.map_err(|errors| {
             invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
         })?;
-        Ok((selected, annotation_event, files))
+        Ok((selected, parser, files))
     }
 }

@@ -18,15 +18,15 @@ mod check;
 mod check_reruns;
 mod checkout;
 mod comment_text;
+mod commit_parser;
 mod commit_statuses;
 mod connections;
 mod deliveries;
 mod existing_runs;
+mod expansion;
 mod failures;
 mod forge_checks;
 mod forge_requests;
-pub mod generator;
-mod git_budget;
 mod git_commands;
 pub mod keys;
 pub mod limited_secrets;
@@ -43,6 +43,7 @@ mod review_statuses;
 mod reviews;
 mod run_metadata;
 mod run_repository;
+mod secret_references;
 pub(crate) mod secrets;
 mod selection;
 mod start_runs;
@@ -55,6 +56,15 @@ mod tests;
 mod trial_start;
 mod verified_origin;
 mod webhook_setup;
+
+/// The work on a repository's files that parsers do.
+pub(crate) mod jobs {
+    pub use super::expansion::ExpandRun;
+    pub use super::pipeline_params::ListPipelines;
+    pub use super::secret_references::FindMissingSecrets;
+    pub use super::selection::{LoadedCommit, MatchRuns, SelectRuns};
+    pub use super::suggested_pipeline::SuggestPipeline;
+}
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -77,7 +87,8 @@ pub use self::activity::describe_starter;
 use self::backlog::Backlog;
 use self::branches::ComparisonSchedule;
 pub use self::check::{Inspection, InspectionOptions, repository_command};
-use self::failures::{FORGE_BACKOFF, StepError};
+use self::failures::FORGE_BACKOFF;
+pub(crate) use self::failures::StepError;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
 pub use self::registration::ARRIVED_BEFORE_MOVE;
 use self::reruns::{KnownRuns, Rerun};

@@ -3,7 +3,6 @@
 use std::fmt::Display;
 
 use tenon_forge::{CommitState, Event, StatusReport, TriggerResult};
-use tenon_intake::as_code::CostBudget;
 
 use super::StepError;
 use super::checkout::BranchHead;
@@ -19,7 +18,7 @@ const MAX_OPERATIONS: usize = 300_000_000;
 /// The maximum number of commit statuses about errors that one delivery sends.
 pub const MAX_ERROR_STATUSES: usize = 50;
 /// The maximum number of stored reasons why runs have not started.
-const MAX_REASONS: usize = 300;
+pub const MAX_REASONS: usize = 300;
 /// The maximum number of characters of a stored name or message that comes from a repository.
 const MAX_TEXT_CHARS: usize = 1_000;
 
@@ -38,10 +37,10 @@ pub struct DeliveryOutcome {
     /// The error message of a submission that has timed out. That run may be oversized, so the
     /// remaining runs wait until the delivery is processed again.
     pub timeout_error: Option<String>,
+    /// The operations that annotations and placeholders have taken so far.
+    pub operations: usize,
     runs: usize,
     file_bytes: usize,
-    /// The operations of each event so far.
-    costs: Vec<CostBudget>,
 }
 
 impl DeliveryOutcome {
@@ -76,16 +75,15 @@ impl DeliveryOutcome {
         Ok(())
     }
 
-    /// Adds the budget of the next event. Fails if the earlier events have taken too many operations.
-    pub fn add_event_budget(&mut self, budget: &CostBudget) -> Result<(), StepError> {
-        if self.costs.iter().map(CostBudget::spent).sum::<usize>() > MAX_OPERATIONS {
+    /// Fails if the earlier events have taken too many operations.
+    pub fn check_operations(&self) -> Result<(), StepError> {
+        if self.operations > MAX_OPERATIONS {
             return Err(StepError::Permanent(format!(
                 "the annotations and placeholders of all pushed commits exceed the limit of {} \
                  million operations for one delivery; push fewer branches at once",
                 MAX_OPERATIONS / 1_000_000
             )));
         }
-        self.costs.push(budget.clone());
         Ok(())
     }
 
@@ -167,8 +165,9 @@ mod tests {
     fn the_events_of_a_delivery_share_a_limit_for_operations() {
         let mut outcome = DeliveryOutcome::default();
         let evaluate = |_: &usize| {
-            let budget = CostBudget::default();
-            outcome.add_event_budget(&budget).is_ok() && budget.meter().charge(90_000_000).is_ok()
+            let is_allowed = outcome.check_operations().is_ok();
+            outcome.operations += 90_000_000;
+            is_allowed
         };
         assert_eq!((0..1_000).take_while(evaluate).count(), 4);
     }

@@ -1,19 +1,60 @@
-//! Lists the PipelineRuns in a repository's files with their params. Does no I/O.
+//! Lists the PipelineRuns in a repository's files with their params. Runs in a parser.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use tenon_intake::as_code::{is_run, run_name};
 use tenon_proto::control::v1::{PipelineParam, RepositoryPipeline};
 use tenon_tekton::Object;
-use tenon_tekton::load::{Bundle, Document};
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::{Bundle, Document, Severity, Source, load};
 use tenon_tekton::v1::{Param, ParamSpec, ParamValue};
+
+use super::outcome::shorten;
+use super::selection::format_diagnostic;
+use crate::parser::{Job, NoQuestion, Worker};
 
 /// The size of a list of PipelineRuns, in bytes, above which the further ones have no params. Many
 /// runs can refer to one large Pipeline.
 const MAX_LIST_BYTES: usize = 1 << 20;
 
+/// The job that lists all runs of the files, or only those with the name `only`.
+#[derive(Serialize, Deserialize)]
+pub struct ListPipelines {
+    pub sources: Vec<Source>,
+    pub only: Option<String>,
+}
+
+impl Job for ListPipelines {
+    const NAME: &str = "list";
+    type Question = NoQuestion;
+    /// If there are no such runs, the error is a hint for the user.
+    type Output = Result<Vec<RepositoryPipeline>, String>;
+
+    fn execute(self, _: &Worker) -> Self::Output {
+        let loaded = load(&self.sources, &FeatureFlags::default());
+        let pipelines = describe_pipelines(&loaded.bundle, self.only.as_deref());
+        if !pipelines.is_empty() {
+            return Ok(pipelines);
+        }
+        let error = loaded.diagnostics.iter().find(|found| found.severity == Severity::Error);
+        let others = describe_pipelines(&loaded.bundle, None);
+        Err(match error {
+            Some(error) => shorten(&format!("a file is invalid: {}", format_diagnostic(error))),
+            None if others.is_empty() => "`tenon init` creates one".to_owned(),
+            None => suggest_pipelines(&others),
+        })
+    }
+}
+
+/// Returns a hint with the names of the pipelines.
+pub fn suggest_pipelines(pipelines: &[RepositoryPipeline]) -> String {
+    let names: Vec<&str> = pipelines.iter().map(|pipeline| &*pipeline.name).collect();
+    shorten(&format!("choose one of {}", names.join(", ")))
+}
+
 /// Describes all runs of the files, or only those with the name `only`.
-pub fn describe_pipelines(bundle: &Bundle, only: Option<&str>) -> Vec<RepositoryPipeline> {
+fn describe_pipelines(bundle: &Bundle, only: Option<&str>) -> Vec<RepositoryPipeline> {
     let runs = bundle.documents.iter().filter(|document| is_run(document));
     let runs = runs.filter(|run| only.is_none_or(|name| name == run_name(run)));
     let mut bytes = 0;

@@ -1,5 +1,4 @@
-//! Decides which Secrets the runs of a repository get, and finds Secrets that a repository's files
-//! need but that are not stored.
+//! Decides which Secrets the runs of a repository get.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +8,16 @@ use tenon_engine::{RunId, Submission};
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository};
 pub use tenon_intake::GIT_SECRET_NAME;
-use tenon_intake::{
-    CHECKOUT_ANNOTATION, LimitedSecret, PreparedRun, RunMaterials, SecretAccess,
-    find_native_secrets,
-};
-use tenon_tekton::Object;
-use tenon_tekton::flags::FeatureFlags;
+use tenon_intake::{CHECKOUT_ANNOTATION, LimitedSecret, PreparedRun, RunMaterials, SecretAccess};
 use tenon_tekton::k8s::Secret;
-use tenon_tekton::load::{Node, Source, Value, load};
+use tenon_tekton::load::Source;
+use tokio::task::block_in_place;
 
 use super::keys::{REPOSITORY_SECRET, repository_scope};
 use super::limited_secrets::read_limits;
 use super::registration::repository_has_left;
+use super::secret_references::{FindMissingSecrets, SecretReference};
+use crate::parser::NoQuestion;
 use crate::{Handle, stored};
 
 /// The annotation that marks a run's copy of a Secret as the Secret of a repository. The annotation
@@ -38,16 +35,6 @@ pub struct RunSecrets {
     /// The repository's limited Secrets. `of_repository` contains their stand-ins.
     pub limited: BTreeMap<String, LimitedSecret>,
     pub of_namespace: SecretAccess,
-}
-
-/// A place in a repository's files that requires a Secret.
-#[derive(Debug, PartialEq, Eq)]
-pub struct SecretReference {
-    pub name: String,
-    /// The required key, or `None` if the reference is to the whole Secret.
-    pub key: Option<String>,
-    /// The file and the line of the reference.
-    pub location: String,
 }
 
 impl Handle {
@@ -115,7 +102,8 @@ impl Handle {
         for (kind, scope) in scopes {
             secrets.extend(stored::all::<Secret>(self.clone(), kind, Some(scope)).await?);
         }
-        Ok(tokio::task::block_in_place(|| find_unresolved_references(files, &secrets)))
+        let job = FindMissingSecrets::new(files, &secrets);
+        block_in_place(|| self.shared.parsers.run(&job, &mut NoQuestion::answer))
     }
 }
 
@@ -138,6 +126,7 @@ pub fn describe_withheld_secrets(repository: &Repository, event: &Event) -> Opti
 
 /// Returns remarks about the credentials that a fork's files refer to, but do not get.
 pub fn find_withheld_credentials(
+    handle: &Handle,
     repository: &Repository,
     event: &Event,
     files: &[Source],
@@ -148,7 +137,10 @@ pub fn find_withheld_credentials(
     }
     let command = format!("tenon repos add {} --name {}", repository.url, repository.name);
     let access = find_secret_access(repository, event);
-    let references = find_unresolved_references(files, &[]);
+    let job = FindMissingSecrets::new(files, &[]);
+    let references = block_in_place(|| handle.shared.parsers.run(&job, &mut NoQuestion::answer));
+    // The runs can start without the remark.
+    let references = references.unwrap_or_default();
     if let Some(withheld) = references.iter().find(|reference| !access.allows(&reference.name)) {
         remarks.push(format!(
             "{} needs the Secret {}. Forks never get the Secrets of a repository. To allow one of the \
@@ -221,107 +213,4 @@ pub(super) fn has_protected_secret(materials: &RunMaterials) -> bool {
     };
     materials.secrets.values().any(is_of_repository)
         || materials.secrets.get(GIT_SECRET_NAME).is_some_and(has_token)
-}
-
-/// Returns the first reference to each missing Secret or key. If several `stored` Secrets have the
-/// same name, the last one counts. A Secret in the files takes precedence over them.
-fn find_unresolved_references(files: &[Source], stored: &[Secret]) -> Vec<SecretReference> {
-    let bundle = load(files, &FeatureFlags::default()).bundle;
-    let mut secrets: BTreeMap<&str, &Secret> =
-        stored.iter().map(|secret| (&*secret.metadata.name, secret)).collect();
-    let mut references = Vec::new();
-    for document in &bundle.documents {
-        match &document.object {
-            Object::Secret(secret) => drop(secrets.insert(&secret.metadata.name, secret)),
-            _ => collect_references(&document.root, &document.source.name, &mut references),
-        }
-        for (name, span) in find_native_secrets(document) {
-            let location = format!("{}:{}", document.source.name, span.line);
-            let reference = SecretReference { name, key: None, location };
-            references.extend(is_literal(&reference.name).then_some(reference));
-        }
-    }
-    references.retain(|reference| match (secrets.get(&*reference.name), &reference.key) {
-        (None, _) => true,
-        (Some(_), None) => false,
-        (Some(it), Some(key)) => !it.data.contains_key(key) && !it.string_data.contains_key(key),
-    });
-    references.sort_by(|one, other| (&one.name, &one.key).cmp(&(&other.name, &other.key)));
-    references.dedup_by(|one, other| (&one.name, &one.key) == (&other.name, &other.key));
-    references
-}
-
-/// Collects the references to Secrets in a part of a document. Omits optional references, and names
-/// that contain variables.
-fn collect_references(node: &Node, file: &str, references: &mut Vec<SecretReference>) {
-    for item in node.as_seq().unwrap_or_default() {
-        collect_references(item, file, references);
-    }
-    for entry in node.as_map().unwrap_or_default() {
-        let value = &entry.value;
-        match &*entry.key {
-            // These fields can contain arbitrary data of the user.
-            "params" | "metadata" => {}
-            "secretKeyRef" | "secretRef" | "secret" => {
-                references.extend(parse_reference(value, file));
-            }
-            _ => collect_references(value, file, references),
-        }
-    }
-}
-
-/// Returns whether a name is known without the values of variables and placeholders.
-fn is_literal(name: &str) -> bool {
-    !name.is_empty() && !name.contains("$(") && !name.contains("{{")
-}
-
-fn parse_reference(node: &Node, file: &str) -> Option<SecretReference> {
-    let literal = |node: &Node| node.as_str().filter(|text| is_literal(text)).map(str::to_owned);
-    if matches!(node.get("optional"), Some(Node { value: Value::Bool(true), .. })) {
-        return None;
-    }
-    let name = node.get("secretName").or_else(|| node.get("name"))?;
-    let location = format!("{file}:{}", name.span.line);
-    Some(SecretReference { name: literal(name)?, key: node.get("key").and_then(literal), location })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const RUN: &str = "apiVersion: tekton.dev/v1
-kind: TaskRun
-metadata: {name: release}
-spec:
-  workspaces:
-  - {name: auth, secret: {secretName: '{{ git_auth_secret }}'}}
-  - {name: keys, secret: {secretName: signing}}
-  taskSpec:
-    workspaces: [{name: auth}, {name: keys}]
-    steps:
-    - name: publish
-      image: busybox
-      env:
-      - {name: A, valueFrom: {secretKeyRef: {name: deploy, key: token}}}
-      - {name: B, valueFrom: {secretKeyRef: {name: deploy, key: user}}}
-      - {name: C, valueFrom: {secretKeyRef: {name: deploy, key: user}}}
-      - {name: D, valueFrom: {secretKeyRef: {name: extra, key: x, optional: true}}}
-      - {name: E, valueFrom: {secretKeyRef: {name: $(params.secret), key: x}}}
-";
-
-    fn secret(key: &str) -> Secret {
-        serde_json::from_value(json!({"metadata": {"name": "deploy"}, "data": {key: ""}})).unwrap()
-    }
-
-    #[test]
-    fn a_secret_of_the_repository_hides_all_keys_of_the_namespace_secret() {
-        let files = [Source { name: "run.yaml".to_owned(), text: RUN.into() }];
-        let missing = find_unresolved_references(&files, &[secret("user"), secret("token")]);
-        let missing: Vec<_> =
-            missing.iter().map(|it| (&*it.name, it.key.as_deref(), &*it.location)).collect();
-        assert_eq!(
-            missing,
-            [("deploy", Some("user"), "run.yaml:15"), ("signing", None, "run.yaml:7")]
-        );
-    }
 }

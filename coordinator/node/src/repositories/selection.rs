@@ -1,11 +1,13 @@
 //! Selects the PipelineRuns in a repository's files that an event starts, and gives the reason for
-//! each of the others. Does no I/O.
+//! each of the others. Runs in a parser.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use tenon_fault::codes;
-use tenon_forge::TriggerResult;
+use tenon_forge::{Event, TriggerResult};
 use tenon_intake::as_code::{
     self, RunPositions, TriggerDecision, TriggerEvent, annotations, answer, is_run, run_name,
     waits_for,
@@ -17,9 +19,10 @@ use tenon_tekton::load::{
     load,
 };
 
-use super::StepError;
+use super::annotation_event::AnnotationEvent;
 use super::outcome::shorten;
 use super::path_filters::PathFilters;
+use crate::parser::{Job, NoQuestion, Worker};
 
 /// The maximum number of PipelineRuns in the files of one commit.
 const MAX_DEFINED_RUNS: usize = 1_000;
@@ -31,41 +34,104 @@ const MAX_EXPRESSION_CHARS: usize = 200;
 pub const NO_TRIGGERS: &str = "no PipelineRun in .tekton waits for an event; add one with the \
     annotations pipelinesascode.tekton.dev/on-event and on-target-branch, as `tenon init` does";
 
-/// The YAML files of a commit. Their documents are not kept, because each run loads its own.
-struct PipelineFiles {
-    sources: Vec<Source>,
-    positions: RunPositions,
-    shared: OnceLock<Vec<Source>>,
+/// The job that loads the files of a commit, and selects their runs.
+#[derive(Serialize, Deserialize)]
+pub struct SelectRuns {
+    pub sources: Vec<Source>,
+    pub event: AnnotationEvent,
+    pub filter: RunFilter,
 }
 
-impl PipelineFiles {
-    fn new(sources: &[Source], loaded: &LoadResult) -> Arc<PipelineFiles> {
-        let positions = RunPositions::new(loaded);
-        Arc::new(PipelineFiles { sources: sources.to_vec(), positions, shared: OnceLock::new() })
-    }
+/// The PipelineRuns to select.
+#[derive(Serialize, Deserialize)]
+pub enum RunFilter {
+    /// Those whose triggers match the event.
+    Matching,
+    /// The one with this name, regardless of its triggers.
+    Named(String),
+    All,
+}
 
-    /// Returns the files without any PipelineRuns. Removing them parses the files, so it is done once.
-    fn shared_sources(&self) -> &[Source] {
-        self.shared.get_or_init(|| self.positions.keep_only(&self.sources, None))
-    }
+/// The job that finds the selected runs which another event starts too.
+#[derive(Serialize, Deserialize)]
+pub struct MatchRuns(pub AnnotationEvent);
+
+/// The positions of the runs that [`MatchRuns`] has found, and the work for this.
+#[derive(Serialize, Deserialize)]
+pub struct Matches {
+    pub positions: BTreeSet<usize>,
+    pub operations: usize,
+}
+
+/// The state that [`SelectRuns`] leaves in its parser.
+pub struct LoadedCommit {
+    pub files: PipelineFiles,
+    pub event: Event,
+    pub trigger_event: TriggerEvent,
+}
+
+/// The YAML files of a commit. Their documents are not kept, because each run loads its own.
+pub struct PipelineFiles {
+    sources: Vec<Source>,
+    positions: RunPositions,
+    shared: OnceCell<Vec<Source>>,
+    /// The selected runs by their positions.
+    runs: BTreeMap<usize, RunDefinition>,
+}
+
+struct RunDefinition {
+    /// The file that contains the run.
+    source: Arc<Source>,
+    annotations: BTreeMap<String, String>,
 }
 
 /// A PipelineRun that an event starts.
+#[derive(Serialize, Deserialize)]
 pub struct SelectedRun {
     /// The name of the PipelineRun in the files.
     pub name: String,
-    files: Arc<PipelineFiles>,
-    /// The file that contains the PipelineRun.
-    source: Arc<Source>,
     /// The position of the PipelineRun among the documents of the files.
-    position: usize,
-    /// Whether this run cancels older runs of the same PipelineRun for the same branch or pull
-    /// request.
-    pub cancels: bool,
+    pub position: usize,
+    /// The value of the annotation `cancel-in-progress`.
+    pub cancels: Option<bool>,
     /// The number of ended runs of this PipelineRun to keep. `None` for all.
     pub keep: Option<u32>,
-    /// The annotations of the PipelineRun.
-    pub annotations: BTreeMap<String, String>,
+    /// Whether annotations add Tasks or a Pipeline from other files.
+    pub adds_files: bool,
+    /// Whether the annotations mention pull requests.
+    pub may_match_pull_request: bool,
+    /// The estimated work to start this run, in bytes of files.
+    pub parsed_bytes: usize,
+}
+
+impl Job for SelectRuns {
+    const NAME: &str = "select";
+    type Question = NoQuestion;
+    type Output = Result<Selection, String>;
+
+    fn execute(self, worker: &Worker) -> Result<Selection, String> {
+        let trigger_event = self.event.decode();
+        let (selection, files) = select_runs(&self.sources, &trigger_event, &self.filter)?;
+        let commit = LoadedCommit { files, event: self.event.event, trigger_event };
+        worker.commit.set(commit).map_err(|_| "the parser has already loaded a commit")?;
+        Ok(selection)
+    }
+}
+
+impl Job for MatchRuns {
+    const NAME: &str = "match";
+    type Question = NoQuestion;
+    type Output = Option<Matches>;
+
+    fn execute(self, worker: &Worker) -> Option<Matches> {
+        let event = self.0.decode();
+        let starts =
+            |run: &RunDefinition| answer(&run.annotations, &event) == Ok(TriggerDecision::Starts);
+        let runs = worker.commit.get()?.files.runs.iter();
+        let positions =
+            runs.filter_map(|(position, run)| starts(run).then_some(*position)).collect();
+        Some(Matches { positions, operations: event.budget.spent() })
+    }
 }
 
 /// Returns whether parsing the files can need much memory, because of their size or their aliases.
@@ -83,54 +149,63 @@ pub fn may_be_large(sources: &[Source]) -> bool {
         || sources.iter().any(may_have_alias)
 }
 
-impl SelectedRun {
-    fn new(files: &Arc<PipelineFiles>, position: usize, run: &Document) -> SelectedRun {
-        let annotations = annotations(run);
-        let keep = annotation(annotations, "max-keep-runs");
-        SelectedRun {
-            name: run_name(run).to_owned(),
-            files: Arc::clone(files),
-            source: Arc::clone(&run.source),
-            position,
-            cancels: annotation(annotations, "cancel-in-progress") == Some("true"),
-            keep: keep.and_then(|count| count.trim().parse().ok()),
-            annotations: annotations.clone(),
+impl PipelineFiles {
+    fn new(sources: &[Source], loaded: &LoadResult) -> PipelineFiles {
+        PipelineFiles {
+            sources: sources.to_vec(),
+            positions: RunPositions::new(loaded),
+            shared: OnceCell::new(),
+            runs: BTreeMap::new(),
         }
     }
 
-    /// Returns whether annotations add Tasks or a Pipeline from other files.
-    pub fn adds_files(&self) -> bool {
-        let mut names =
-            self.annotations.keys().filter_map(|key| key.strip_prefix(PIPELINES_AS_CODE_PREFIX));
-        names.any(|name| name.starts_with("task") || name.starts_with("pipeline"))
+    /// Returns the files without any PipelineRuns. Removing them parses the files, so it is done once.
+    fn shared_sources(&self) -> &[Source] {
+        self.shared.get_or_init(|| self.positions.keep_only(&self.sources, None))
     }
 
-    /// Estimates the work to start this run, in bytes of files. The other runs in its own file count
-    /// for less, because they are parsed once and not three times.
-    pub fn parsed_bytes(&self) -> usize {
-        let shared: usize =
-            self.files.shared_sources().iter().map(|source| source.text.len()).sum();
-        shared + self.source.text.len() / 3
+    fn select(&mut self, position: usize, run: &Document) -> SelectedRun {
+        let annotations = annotations(run);
+        let source = Arc::clone(&run.source);
+        self.runs.insert(position, RunDefinition { source, annotations: annotations.clone() });
+        let as_code = || {
+            let all = annotations.iter();
+            all.filter_map(|(key, value)| {
+                Some((key.strip_prefix(PIPELINES_AS_CODE_PREFIX)?, value))
+            })
+        };
+        let shared: usize = self.shared_sources().iter().map(|source| source.text.len()).sum();
+        SelectedRun {
+            name: run_name(run).to_owned(),
+            position,
+            cancels: annotation(annotations, "cancel-in-progress").and_then(|it| it.parse().ok()),
+            keep: annotation(annotations, "max-keep-runs").and_then(|it| it.trim().parse().ok()),
+            adds_files: as_code()
+                .any(|(name, _)| name.starts_with("task") || name.starts_with("pipeline")),
+            may_match_pull_request: as_code().any(|(_, value)| value.contains("pull_request")),
+            // The other runs in the same file are parsed once and not three times.
+            parsed_bytes: shared + run.source.text.len() / 3,
+        }
     }
 
-    /// Returns a copy of the repository's YAML files, with all other PipelineRuns removed.
-    pub fn sources(&self) -> Vec<Source> {
-        let PipelineFiles { sources, positions, .. } = &*self.files;
+    /// Returns the files of a selected run, with all other PipelineRuns removed.
+    pub fn sources_of(&self, position: usize) -> Option<Vec<Source>> {
+        let run = self.runs.get(&position)?;
         let mut selected = Vec::new();
-        for (source, shared) in sources.iter().zip(self.files.shared_sources()) {
-            if *source == *self.source {
+        for (source, shared) in self.sources.iter().zip(self.shared_sources()) {
+            if *source == *run.source {
                 let own_file = std::slice::from_ref(source);
-                selected.extend(positions.keep_only(own_file, Some(self.position)));
+                selected.extend(self.positions.keep_only(own_file, Some(position)));
             } else {
                 selected.push(shared.clone());
             }
         }
-        selected
+        Some(selected)
     }
 }
 
 /// The PipelineRuns that an event starts, and the reasons why the others do not start.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Selection {
     /// The PipelineRuns to start.
     pub runs: Vec<SelectedRun>,
@@ -142,31 +217,31 @@ pub struct Selection {
     pub lacks_triggers: bool,
     /// The size in bytes of the parsed values, with the copies of aliases.
     pub yaml_size: usize,
+    /// The work for evaluating the annotations.
+    pub operations: usize,
 }
 
-/// Selects the PipelineRuns that match an event. With a name, selects the PipelineRun with this
-/// name, even if it does not match.
+/// Selects the PipelineRuns that pass the filter. Fails if the files exceed a limit.
 pub fn select_runs(
     sources: &[Source],
-    flags: &FeatureFlags,
     event: &TriggerEvent,
-    named: Option<&str>,
-) -> Result<Selection, StepError> {
-    let loaded = load(sources, flags);
+    filter: &RunFilter,
+) -> Result<(Selection, PipelineFiles), String> {
+    let loaded = load(sources, &FeatureFlags::default());
     if loaded.yaml_size >= MAX_YAML_SIZE {
-        return Err(StepError::Permanent(format!(
+        return Err(format!(
             "the values in .tekton, with the copies of YAML anchors and aliases, exceed the limit \
              of {} MiB",
             MAX_YAML_SIZE >> 20
-        )));
+        ));
     }
     let count = loaded.bundle.documents.iter().filter(|document| is_run(document)).count();
     if count > MAX_DEFINED_RUNS {
-        return Err(StepError::Permanent(format!(
+        return Err(format!(
             "the files in .tekton define {count} runs, but the limit is {MAX_DEFINED_RUNS}"
-        )));
+        ));
     }
-    let files = PipelineFiles::new(sources, &loaded);
+    let mut files = PipelineFiles::new(sources, &loaded);
     let mut selection = Selection { yaml_size: loaded.yaml_size, ..Selection::default() };
     let mut twice = Vec::new();
     let documents = &loaded.bundle.documents;
@@ -195,16 +270,19 @@ pub fn select_runs(
             continue;
         }
         let annotations = annotations(run);
-        let waits =
-            |why: String| TriggerResult { name: name.to_owned(), why, ..TriggerResult::default() };
-        let answer = match named {
-            Some(named) if named.trim_end_matches('-') == name => Ok(TriggerDecision::Starts),
-            Some(_) => continue,
-            None => answer(annotations, event),
+        let waits = |why: String| TriggerResult {
+            name: name.to_owned(),
+            why: shorten(&why),
+            ..TriggerResult::default()
+        };
+        let answer = match filter {
+            RunFilter::Matching => answer(annotations, event),
+            RunFilter::Named(named) if named.trim_end_matches('-') != name => continue,
+            RunFilter::Named(_) | RunFilter::All => Ok(TriggerDecision::Starts),
         };
         match answer {
             Ok(TriggerDecision::Starts) => {
-                selection.runs.push(SelectedRun::new(&files, position, run));
+                selection.runs.push(files.select(position, run));
             }
             Ok(TriggerDecision::Lacks(key)) => {
                 selection.findings.push(waits(format!(
@@ -229,15 +307,8 @@ pub fn select_runs(
         }
     }
     selection.findings.extend(find_unknown_annotations(documents));
-    Ok(selection)
-}
-
-/// Selects all PipelineRuns of the files, regardless of their triggers.
-pub fn select_all_runs(sources: &[Source]) -> Vec<SelectedRun> {
-    let loaded = load(sources, &FeatureFlags::default());
-    let files = PipelineFiles::new(sources, &loaded);
-    let runs = loaded.bundle.documents.iter().enumerate().filter(|(_, run)| is_run(run));
-    runs.map(|(position, run)| SelectedRun::new(&files, position, run)).collect()
+    selection.operations = event.budget.spent();
+    Ok((selection, files))
 }
 
 /// Describes an event and the CEL expression that is false for it. Returns `None` if no expression
@@ -263,7 +334,7 @@ fn annotation<'a>(annotations: &'a BTreeMap<String, String>, name: &str) -> Opti
 }
 
 /// Creates a failed trigger result from a diagnostic that the user needs to fix.
-pub fn create_failed_result(name: &str, found: &Diagnostic) -> TriggerResult {
+fn create_failed_result(name: &str, found: &Diagnostic) -> TriggerResult {
     TriggerResult {
         name: shorten(name),
         why: shorten(&format_diagnostic(found)),
@@ -294,8 +365,8 @@ mod tests {
         let text = format!("x: [&a {}, {}]", "x".repeat(10_000), "*a,".repeat(300));
         let files = vec![Source { name: "a.yaml".to_owned(), text: text.into() }; 20];
         let event = TriggerEvent::new(as_code::TriggerKind::Push, "main");
-        let error = select_runs(&files, &FeatureFlags::default(), &event, None).err().unwrap();
-        assert!(error.to_string().contains("limit of 32 MiB"), "{error}");
+        let error = select_runs(&files, &event, &RunFilter::Matching).err().unwrap();
+        assert!(error.contains("limit of 32 MiB"), "{error}");
     }
 
     #[test]

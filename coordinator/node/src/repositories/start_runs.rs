@@ -9,15 +9,13 @@ use tenon_forge::{
     Admission, CommentCommand, Delivery, Event, EventKind, Forge, Repository, Review, Stage,
     StatusReport, TriggerResult, UserTrust, find_first_delivery, is_same_server,
 };
-use tenon_intake::as_code::{TriggerDecision, answer};
-use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::MAX_YAML_SIZE;
-use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
-use super::annotation_event::{to_annotation_event, to_complete_annotation_event};
+use super::annotation_event::AnnotationEvent;
 use super::check_reruns::restore_source;
 use super::checkout::{Checkout, Revision};
 use super::comment_text::has_free_text;
+use super::commit_parser::CommitParser;
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{can_write, complete_comment_event, fetch_pull_request};
 use super::main_statuses::mark_statuses_of_main_branch;
@@ -26,13 +24,17 @@ use super::path_filters::create_skipped_statuses;
 use super::registration::ARRIVED_BEFORE_MOVE;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
-use super::selection::{NO_TRIGGERS, SelectedRun, Selection, may_be_large, select_runs};
+use super::selection::{
+    MatchRuns, NO_TRIGGERS, RunFilter, SelectRuns, SelectedRun, Selection, may_be_large,
+};
 use super::start_statuses::{
     announce_later_start, create_failed_status, report_error, reports_errors, require_approval,
 };
 use super::submit::{DELIVERY_LABEL, RunTrigger, repository_urls, run_name_label, to_label_value};
 use super::verified_origin::is_main_branch;
-use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError, git_budget};
+use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
+use crate::cpu_budget;
+use crate::parser::NoQuestion;
 
 /// The message for an event that starts no runs because of its commit message.
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
@@ -56,7 +58,7 @@ impl RepositoryWorker {
         let mut events = delivery.events.clone();
         for (position, event) in (0..).zip(&mut events) {
             if event.is_own_code() {
-                git_budget::raise(git_budget::TRUSTED + git_budget::PER_REF * position);
+                cpu_budget::raise(cpu_budget::TRUSTED + cpu_budget::PER_REF * position);
             }
             match self.process_event(repository, delivery, event, &mut outcome).await {
                 // The runs of the other branches and tags must still get their statuses.
@@ -164,7 +166,7 @@ impl RepositoryWorker {
         }
         match admission {
             Admission::Start(review) => {
-                git_budget::raise(git_budget::TRUSTED);
+                cpu_budget::raise(cpu_budget::TRUSTED);
                 // Only the runs record this approval. If the delivery stored it, a repetition of
                 // the delivery would ignore that the approval of a contributor was withdrawn.
                 let event = &Event { review, ..event.clone() };
@@ -277,8 +279,8 @@ impl RepositoryWorker {
         }
         outcome.count_file_bytes(sources.iter().map(|source| source.text.len()).sum())?;
         let annotation_event =
-            to_complete_annotation_event(repository, delivery, event, &sources, checkout).await?;
-        outcome.add_event_budget(&annotation_event.budget)?;
+            AnnotationEvent::complete(repository, delivery, event, &sources, checkout).await?;
+        outcome.check_operations()?;
         // Only large files need a slot, so that ordinary deliveries never wait for a slow server of
         // another repository. The files are not kept in memory during the wait.
         let (slots, mut slot) = (&self.handle.shared.delivery_slots, None);
@@ -291,15 +293,17 @@ impl RepositoryWorker {
             Some(CommentCommand::Test(name) | CommentCommand::Retest(name)) => name.clone(),
             _ => Some(event.only.clone()).filter(|name| !name.is_empty()),
         };
-        let selection = tokio::task::block_in_place(|| {
-            select_runs(&sources, &FeatureFlags::default(), &annotation_event, named.as_deref())
-        });
+        let filter = named.clone().map_or(RunFilter::Matching, RunFilter::Named);
+        let load = SelectRuns { sources: sources.clone(), event: annotation_event, filter };
+        let opened = CommitParser::open(&self.handle, load);
         if slot.is_some() {
             // Aliases can make the values much larger than their files.
-            outcome
-                .count_file_bytes(selection.as_ref().map_or(MAX_YAML_SIZE, |it| it.yaml_size))?;
+            let size = opened.as_ref().map_or(MAX_YAML_SIZE, |(_, selection)| selection.yaml_size);
+            outcome.count_file_bytes(size)?;
         }
-        let Selection { mut runs, findings, skipped, lacks_triggers, .. } = selection?;
+        let (parser, selection) = opened?;
+        let Selection { mut runs, findings, skipped, lacks_triggers, operations, .. } = selection;
+        outcome.operations += operations;
         if let (Some(name), true) = (&named, runs.is_empty()) {
             outcome.add_message(event, format!("the files contain no PipelineRun {name}"));
         } else if lacks_triggers && runs.is_empty() {
@@ -317,13 +321,22 @@ impl RepositoryWorker {
             return Ok(());
         }
         let main_branch = find_main_branch(checkout, event).await?;
+        let trigger = RunTrigger {
+            repository: if event.is_own_code() { repository } else { &repository.for_fork() },
+            delivery,
+            event,
+            parser: &parser,
+            checkout,
+            main_branch: main_branch.as_deref(),
+            request: None,
+            refuses_comment_text,
+            newer_commits: Default::default(),
+            other_checkouts: Default::default(),
+        };
         // The run of a pull request cannot replace that of the main branch.
         let is_main = is_main_branch(&event.full_ref(), main_branch.as_deref());
         if event.kind == EventKind::Push && !event.anew && !is_main {
-            self.leave_runs_to_pull_request(
-                repository, delivery, event, checkout, &mut runs, outcome,
-            )
-            .await;
+            self.leave_runs_to_pull_request(&trigger, &mut runs, outcome).await?;
         }
         if matches!(command, Some(CommentCommand::Retest(None) | CommentCommand::OkToTest(_))) {
             let succeeded = self
@@ -335,30 +348,15 @@ impl RepositoryWorker {
             runs.retain(|run| !succeeded.contains(&run_name_label(&run.name)));
         }
         outcome.count_runs(runs.len())?;
-        tokio::task::block_in_place(|| {
-            runs.iter().try_for_each(|run| outcome.count_parsed_bytes(run.parsed_bytes()))
-        })?;
-        let find_remarks = || find_withheld_credentials(repository, event, &sources);
-        for remark in tokio::task::block_in_place(find_remarks) {
+        runs.iter().try_for_each(|run| outcome.count_parsed_bytes(run.parsed_bytes))?;
+        for remark in find_withheld_credentials(&self.handle, repository, event, &sources) {
             outcome.add_message(event, remark);
         }
         let _slot = match slot {
-            None if runs.iter().any(SelectedRun::adds_files) => {
+            None if runs.iter().any(|run| run.adds_files) => {
                 Some(slots.acquire(&repository.namespace).await?)
             }
             slot => slot,
-        };
-        let trigger = RunTrigger {
-            repository: if event.is_own_code() { repository } else { &repository.for_fork() },
-            delivery,
-            event,
-            annotation_event: &annotation_event,
-            checkout,
-            main_branch: main_branch.as_deref(),
-            request: None,
-            refuses_comment_text,
-            newer_commits: Default::default(),
-            other_checkouts: Default::default(),
         };
         for run in &runs {
             match self.start_run(&trigger, run, outcome).await {
@@ -457,45 +455,28 @@ impl RepositoryWorker {
     /// request event will start those runs instead.
     async fn leave_runs_to_pull_request(
         &self,
-        repository: &Repository,
-        delivery: &Delivery,
-        event: &Event,
-        checkout: &Checkout,
+        trigger: &RunTrigger<'_>,
         runs: &mut Vec<SelectedRun>,
         outcome: &mut DeliveryOutcome,
-    ) {
-        let is_for_both = |run: &SelectedRun| {
-            run.annotations.iter().any(|(key, value)| {
-                key.starts_with(PIPELINES_AS_CODE_PREFIX) && value.contains("pull_request")
-            })
-        };
-        if !runs.iter().any(is_for_both) {
-            return;
+    ) -> Result<(), StepError> {
+        let RunTrigger { repository, delivery, event, checkout, parser, .. } = *trigger;
+        if !runs.iter().any(|run| run.may_match_pull_request) {
+            return Ok(());
         }
         let request = fetch_pull_request(&self.client, repository, delivery.forge, event).await;
-        let Some(request) = request else { return };
+        let Some(request) = request else { return Ok(()) };
         // Any reader can open a pull request between two branches, but it starts no runs.
         let author = self.check_users(repository, delivery, &request, checkout).await;
-        if !matches!(author, Ok(UserTrust::Trusted)) {
-            return;
+        if !matches!(author, Ok(UserTrust::Trusted)) || outcome.check_operations().is_err() {
+            return Ok(());
         }
-        let annotation_event = to_annotation_event(repository, &request, None);
-        if outcome.add_event_budget(&annotation_event.budget).is_err() {
-            return;
+        let job = MatchRuns(AnnotationEvent::new(repository, &request));
+        let matches = parser.run(&job, &mut NoQuestion::answer)?;
+        outcome.operations += matches.operations;
+        for run in runs.extract_if(.., |run| matches.positions.contains(&run.position)) {
+            let why = format!("it is started by {}", request.what());
+            outcome.findings.push(TriggerResult { name: run.name, why, ..Default::default() });
         }
-        runs.retain(|run| {
-            let is_its =
-                tokio::task::block_in_place(|| answer(&run.annotations, &annotation_event))
-                    == Ok(TriggerDecision::Starts);
-            if is_its {
-                let why = format!("it is started by {}", request.what());
-                outcome.findings.push(TriggerResult {
-                    name: run.name.clone(),
-                    why,
-                    ..TriggerResult::default()
-                });
-            }
-            !is_its
-        });
+        Ok(())
     }
 }

@@ -1,6 +1,5 @@
 //! Submits a selected PipelineRun from a repository's files.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use tenon_engine::{RunObject, VerifiedOrigin};
@@ -9,21 +8,16 @@ use tenon_forge::{
     Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name, to_web_url,
 };
 use tenon_history::CommitDetails;
-use tenon_intake::as_code::{
-    self, AnnotationResolver, PlaceholderFiller, PlaceholderValues, access_to_git, is_run,
-};
+use tenon_intake::as_code::{PlaceholderValues, access_to_git};
 use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunRequest};
 use tenon_proto::control::v1::Detail;
 use tenon_replica::command::IdempotencyKey;
-use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 use tenon_tekton::codes::VALIDATE_FEATURE_FLAG;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
-use tenon_tekton::load::{Bundle, Diagnostic, LoadResult, PIPELINES_AS_CODE_PREFIX, Source, load};
+use tenon_tekton::load::{PIPELINES_AS_CODE_PREFIX, Source};
 use tenon_tekton::names::{child_name, generated_name, is_valid_prefix};
-use tenon_tekton::object::Object;
-use tenon_tekton::references;
 
 use super::StepError;
 use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT, OtherCheckouts};
@@ -31,24 +25,22 @@ use super::checkout::Checkout;
 use super::comment_text::{
     COMMENT_PLACEHOLDER, NEEDS_WRITE_PERMISSION, event_params, has_params_of_comment,
 };
+use super::commit_parser::CommitParser;
+use super::expansion::{ExpandRun, ExpandedFiles, ExpansionError};
 use super::manual_start::{StartRequest, to_fault};
 use super::outcome::DeliveryOutcome;
 use super::outdated_runs::NewerCommitCache;
-use super::pull_request_text::{AUTHOR_NEEDS_WRITE_PERMISSION, has_unsafe_text};
+use super::pull_request_text::AUTHOR_NEEDS_WRITE_PERMISSION;
 use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
-use super::selection::{SelectedRun, create_failed_result};
+use super::selection::SelectedRun;
 use super::verified_origin::verified_origin;
-use crate::{Handle, StartedRun};
+use crate::{Handle, StartedRun, cpu_budget};
 
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
 /// repository. It must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a repository";
-
-/// The ratio between the parsed size of a YAML file and the length of its text. Files without
-/// aliases usually have a lower ratio.
-const YAML_SIZE_PER_BYTE: usize = 4;
 
 /// The label with the ID of the delivery that started the run.
 pub const DELIVERY_LABEL: &str = "tenon.dev/delivery";
@@ -59,8 +51,7 @@ pub struct RunTrigger<'a> {
     pub repository: &'a Repository,
     pub delivery: &'a Delivery,
     pub event: &'a Event,
-    /// The event in the form that is matched against the annotations of a PipelineRun.
-    pub annotation_event: &'a as_code::TriggerEvent,
+    pub parser: &'a CommitParser,
     pub checkout: &'a Checkout,
     /// The main branch of the repository. `None` if it is unknown, or if the event is not a push.
     pub main_branch: Option<&'a str>,
@@ -95,13 +86,7 @@ impl Handle {
         if let Some(timeout) = &outcome.timeout_error {
             return Err(StepError::Temporary(timeout.clone()));
         }
-        let mut bytes = 0;
-        let written = tokio::task::block_in_place(|| {
-            self.expand_files(trigger, selected_run, FETCH_TIMEOUT, &mut bytes)
-        });
-        // Annotations, placeholders and aliases add to the files that were counted before.
-        outcome.count_parsed_bytes(bytes.saturating_sub(selected_run.parsed_bytes()))?;
-        let files = match written? {
+        let files = match self.expand_files(trigger, selected_run, FETCH_TIMEOUT, outcome)? {
             Ok(files) => files,
             Err(findings) => return Ok(Err(findings)),
         };
@@ -197,106 +182,48 @@ impl Handle {
 
     /// Replaces the template variables in the files, and adds the Tasks and Pipelines that
     /// annotations refer to. The inner error lists the errors in the repository's files.
-    /// Sets `parsed_bytes` to the work that this takes, in bytes of files, even if it fails.
+    /// Adds the work that this takes to `outcome`, even if it fails.
     pub(super) fn expand_files(
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
         fetch_timeout: Duration,
-        parsed_bytes: &mut usize,
+        outcome: &mut DeliveryOutcome,
     ) -> Result<Result<RunFiles, Vec<TriggerResult>>, StepError> {
-        let flags = FeatureFlags::default();
-        let RunTrigger { repository, .. } = *trigger;
-        let filler = PlaceholderFiller::new(
-            template_values(trigger),
-            trigger.annotation_event.clone(),
-            Vec::new(),
-        );
-        let filled_bytes = Cell::new(0_usize);
-        let fill = |source: &Source| {
-            let filled = filler.fill(source);
-            filled_bytes.set(filled_bytes.get() + filled.text.len());
-            filled
-        };
-        let sources: Vec<Source> = selected_run.sources().iter().map(fill).collect();
-        let LoadResult { bundle, yaml_size, .. } = load(&sources, &flags);
-        if bundle.documents.iter().filter(|document| is_run(document)).count() > 1 {
-            // Such runs would escape the limits for the runs of a commit.
-            *parsed_bytes = filled_bytes.get().max(yaml_size / YAML_SIZE_PER_BYTE);
-            let why = "placeholders must not create further runs; write apiVersion and kind as plain text";
-            return Ok(Err(vec![failed_result(&selected_run.name, why)]));
-        }
+        let RunTrigger { repository, event, parser, .. } = *trigger;
+        let failed = |why: String| failed_result(&selected_run.name, why);
+        cpu_budget::remaining_seconds()?;
         let library = AnnotationFiles::new(self, trigger, fetch_timeout);
-        let finder = AnnotationResolver { flags: &flags, library: &library, fill: &fill };
-        let own_bytes = filled_bytes.get();
-        let found = finder.find(&bundle);
-        let yaml_size = yaml_size + found.as_ref().map_or(0, |found| found.yaml_size);
-        let text_bytes = filled_bytes.get().max(own_bytes + library.read_bytes());
-        *parsed_bytes = text_bytes.max(yaml_size / YAML_SIZE_PER_BYTE);
+        let job = ExpandRun { position: selected_run.position, values: template_values(trigger) };
+        let expansion = match parser.run(&job, &mut |question| library.answer(question)) {
+            Err(StepError::Permanent(why)) => {
+                outcome.oversized_runs += 1;
+                return Ok(Err(vec![failed(why)]));
+            }
+            expansion => expansion?,
+        };
+        outcome.operations += expansion.operations;
+        // Annotations, placeholders and aliases add to the files that were counted before.
+        let bytes = expansion.parsed_bytes.max(expansion.own_bytes + library.read_bytes());
+        outcome.count_parsed_bytes(bytes.saturating_sub(selected_run.parsed_bytes))?;
         let has_params_of_comment =
-            has_params_of_comment(repository, trigger.event, &filler.used.borrow());
+            has_params_of_comment(repository, event, &expansion.placeholders);
         if has_params_of_comment && trigger.refuses_comment_text {
-            return Ok(Err(vec![failed_result(&selected_run.name, NEEDS_WRITE_PERMISSION)]));
+            return Ok(Err(vec![failed(NEEDS_WRITE_PERMISSION.to_owned())]));
         }
-        let found = found.map_err(StepError::Temporary)?;
-        let mut wrong: Vec<TriggerResult> = found
-            .missing
-            .iter()
-            .map(|missing| create_failed_result(&selected_run.name, missing))
-            .collect();
-        let all_sources = found.over(&sources, &bundle);
-        let unchanged_bundle =
-            all_sources.as_ref().is_ok_and(|all| *all == sources).then_some(bundle);
-        wrong.extend(
-            filler
-                .faults
-                .take()
-                .iter()
-                .map(|misfit| create_failed_result(&selected_run.name, misfit)),
-        );
-        let mut sources = match all_sources {
-            Ok(sources) if wrong.is_empty() => sources,
-            Ok(_) => return Ok(Err(wrong)),
-            Err(different) => {
-                return Ok(Err(vec![failed_result(&selected_run.name, different.message)]));
+        let ExpandedFiles { mut sources, uses_git_clone, has_unsafe_text } = match expansion.files {
+            Ok(files) => files,
+            Err(ExpansionError::Unavailable(why)) => return Err(StepError::Temporary(why)),
+            Err(ExpansionError::Invalid(reasons)) => {
+                return Ok(Err(reasons.into_iter().map(failed).collect()));
             }
         };
-        let bundle = unchanged_bundle.unwrap_or_else(|| load(&sources, &flags).bundle);
-        let lacking = self.find_missing_references(&bundle, &repository.namespace);
-        if !lacking.is_empty() {
-            return Ok(Err(lacking
-                .iter()
-                .map(|found| create_failed_result(&selected_run.name, found))
-                .collect()));
-        }
-        let clones = bundle.documents.iter().any(tenon_intake::uses_git_clone);
-        if clones || filler.used.borrow().contains("git_auth_secret") {
+        if uses_git_clone || expansion.placeholders.contains("git_auth_secret") {
             let login = repository.git_credentials();
             let login = login.as_ref().map(|(user, password)| (&**user, &**password));
             sources.push(access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login));
         }
-        let has_unsafe_text = has_unsafe_text(trigger.event, &filler.computed.borrow());
         Ok(Ok(RunFiles { sources, has_params_of_comment, has_unsafe_text }))
-    }
-
-    /// Returns an error for each object that the run refers to, but that exists neither in the
-    /// files nor in the namespace.
-    fn find_missing_references(&self, bundle: &Bundle, namespace: &str) -> Vec<Diagnostic> {
-        let runs = bundle.documents.iter().filter(|it| is_run(it));
-        let runs: Vec<Object> = runs.map(|it| it.object.clone()).collect();
-        let text = |run: &Object| match run {
-            Object::PipelineRun(run) => serde_json::to_string(run).ok(),
-            Object::TaskRun(run) => serde_json::to_string(run).ok(),
-            _ => None,
-        };
-        let texts: Vec<String> = runs.iter().filter_map(text).collect();
-        let all =
-            references::select_relevant(bundle, references::check(bundle), &runs, &texts).warnings;
-        let is_lacking = |found: &Diagnostic| {
-            let Some((kind, name)) = &found.missing else { return false };
-            !matches!(self.stored_object(&ObjectKey::new(kind, namespace, name)), Ok(Some(_)))
-        };
-        all.into_iter().filter(is_lacking).collect()
     }
 
     /// Prepares the only run of a request. Its remote references are resolved later, after the run
@@ -391,10 +318,10 @@ pub fn explain_rejection(name: &str, fault: &Fault) -> Vec<TriggerResult> {
     }
 }
 
-/// Returns the values of the template variables in a repository's files.
+/// Returns the values of the template variables that the event alone does not provide.
 fn template_values(trigger: &RunTrigger<'_>) -> PlaceholderValues {
-    let RunTrigger { repository, event, annotation_event, checkout, .. } = *trigger;
-    let mut values = annotation_event.values();
+    let RunTrigger { repository, event, checkout, .. } = *trigger;
+    let mut values = PlaceholderValues::new();
     let (target, source) = repository_urls(repository, trigger.delivery.forge, event);
     let (repo_owner, repo_name) = split_owner_and_name(&target).unwrap_or_default();
     for (name, value) in [

@@ -1,17 +1,20 @@
 //! Generates the pipeline that `tenon init` would write for a commit. The generator only reads
 //! files, and executes nothing.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-use tenon_init::{GITHUB_DIRECTORY, is_generated_directory};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::ChildStdin;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tenon_init::{GITHUB_DIRECTORY, Origin, Project, is_generated_directory};
+use tokio::runtime::Handle as Runtime;
 use tokio::sync::Semaphore;
-use tokio::time::{Duration, timeout};
+use tokio::task::block_in_place;
+use tokio::time::{Duration, Instant, timeout_at};
 
 use super::checkout::{Checkout, MAX_FILE_BYTES};
-use super::generator::{GeneratorMessage, spawn_generator};
+use crate::Handle;
+use crate::parser::{Job, Worker};
 
 /// How many levels of subdirectories are searched for project files.
 const MAX_DEPTH: usize = 4;
@@ -21,51 +24,63 @@ const MAX_PATHS: usize = 5_000;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of a suggested pipeline, in bytes.
 const MAX_PIPELINE_BYTES: usize = 256 << 10;
-/// The maximum size of all messages of a generator, in bytes.
-const MAX_OUTPUT_BYTES: u64 = 2 << 20;
 
 /// Limits the number of generators that run at the same time.
 static GENERATOR_PERMITS: Semaphore = Semaphore::const_new(2);
 
-/// Returns the pipeline as YAML. `None` if a file cannot be fetched or a limit is exceeded, because
-/// the result could then differ from that of `tenon init`.
-pub async fn suggest_pipeline(checkout: &Checkout) -> Option<String> {
-    let pipeline = timeout(TIMEOUT, generate(checkout)).await.ok()??;
-    (pipeline.len() <= MAX_PIPELINE_BYTES).then_some(pipeline)
-}
+/// The job that generates a pipeline for a project with these paths.
+#[derive(Serialize, Deserialize)]
+pub struct SuggestPipeline(Vec<String>);
 
-async fn generate(checkout: &Checkout) -> Option<String> {
-    let _permit = GENERATOR_PERMITS.acquire().await.ok()?;
-    let all_paths: BTreeSet<String> = checkout.list_files().await.ok()?.into_iter().collect();
-    let mut paths: Vec<&String> = all_paths.iter().filter(|path| is_listed(path)).collect();
-    paths.sort_by_cached_key(|path| path.matches('/').count());
-    paths.truncate(MAX_PATHS);
-    let mut generator = spawn_generator().ok()?;
-    let mut input = generator.stdin.take()?;
-    let mut output = BufReader::new(generator.stdout.take()?.take(MAX_OUTPUT_BYTES)).lines();
-    send(&mut input, &paths).await?;
-    let mut remaining_bytes = MAX_FILE_BYTES;
-    loop {
-        let line = output.next_line().await.ok()??;
-        let path = match serde_json::from_str::<GeneratorMessage>(&line).ok()? {
-            GeneratorMessage::Read(path) => path,
-            GeneratorMessage::Pipeline(pipeline) => return Some(pipeline),
+impl Job for SuggestPipeline {
+    const NAME: &str = "suggest";
+    const CPU_SECONDS: u64 = 2;
+    const MEMORY_MIB: u64 = 192;
+    /// The path of a file. The answer is its text, or `null` if it does not exist.
+    type Question = String;
+    type Output = Option<String>;
+
+    fn execute(self, worker: &Worker) -> Option<String> {
+        let texts = RefCell::new(BTreeMap::<String, Option<String>>::new());
+        let read = |path: &str| -> Result<String, String> {
+            let mut texts = texts.borrow_mut();
+            let text = texts.entry(path.to_owned()).or_insert_with(|| worker.ask(&path)?);
+            text.clone().ok_or_else(|| "the file does not exist".to_owned())
         };
-        let text = if all_paths.contains(&path) {
-            Some(checkout.read_file(&path).await.ok()??)
-        } else {
-            None
-        };
-        remaining_bytes = remaining_bytes.checked_sub(text.as_ref().map_or(0, String::len))?;
-        send(&mut input, &text).await?;
+        // The coordinator fetches each file separately, so this preview searches no source files.
+        let plan = tenon_init::plan(&Project::new(self.0, &read), Origin::Automatic).ok()?;
+        (plan.pipeline.len() <= MAX_PIPELINE_BYTES).then_some(plan.pipeline)
     }
 }
 
-/// Sends a value to the generator. Returns `None` if the generator has ended.
-async fn send(input: &mut ChildStdin, value: &(impl Serialize + Sync)) -> Option<()> {
-    let mut line = serde_json::to_vec(value).ok()?;
-    line.push(b'\n');
-    input.write_all(&line).await.ok()
+/// Returns the pipeline as YAML. `None` if a file cannot be fetched or a limit is exceeded, because
+/// the result could then differ from that of `tenon init`.
+pub async fn suggest_pipeline(handle: &Handle, checkout: &Checkout) -> Option<String> {
+    let deadline = Instant::now() + TIMEOUT;
+    let _permit = timeout_at(deadline, GENERATOR_PERMITS.acquire()).await.ok()?.ok()?;
+    let all_paths = timeout_at(deadline, checkout.list_files()).await.ok()?.ok()?;
+    let all_paths: BTreeSet<String> = all_paths.into_iter().collect();
+    let mut paths: Vec<&String> = all_paths.iter().filter(|path| is_listed(path)).collect();
+    paths.sort_by_cached_key(|path| path.matches('/').count());
+    let job = SuggestPipeline(paths.into_iter().take(MAX_PATHS).cloned().collect());
+    let mut remaining_bytes = MAX_FILE_BYTES;
+    let mut read = |path: &str| -> Option<String> {
+        let text = Runtime::current().block_on(timeout_at(deadline, checkout.read_file(path)));
+        let text = text.ok()?.ok()??;
+        remaining_bytes = remaining_bytes.checked_sub(text.len())?;
+        Some(text)
+    };
+    let mut lacks_file = false;
+    let mut answer = |path: String| -> Value {
+        if lacks_file || !all_paths.contains(&path) {
+            return Value::Null;
+        }
+        let text = read(&path);
+        lacks_file = text.is_none();
+        json!(text)
+    };
+    let pipeline = block_in_place(|| handle.shared.parsers.start()?.run(&job, &mut answer));
+    pipeline.ok()?.filter(|_| !lacks_file)
 }
 
 /// Returns whether `tenon init` would find a file when it searches a project.

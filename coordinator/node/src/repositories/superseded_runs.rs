@@ -5,7 +5,6 @@
 
 use tenon_forge::{Delivery, Event, EventKind};
 use tenon_proto::control::v1::Run;
-use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::existing_runs::RelatedRuns;
 use super::selection::SelectedRun;
@@ -40,7 +39,7 @@ impl RepositoryWorker {
         let mut others = self.find_active_runs(&related, false).await?;
         // Run IDs are sorted by time. By default, a repeated run for the same commit replaces none.
         others.retain(|run| {
-            run.id < started.id && (selected.cancels || run.commit != started.commit)
+            run.id < started.id && (selected.cancels == Some(true) || run.commit != started.commit)
         });
         if others.is_empty() {
             return Ok(());
@@ -73,9 +72,7 @@ impl RepositoryWorker {
 /// Returns whether a new run replaces older runs. This is the default for pull requests, and the
 /// annotation `cancel-in-progress` overrides it.
 fn cancels_older_runs(selected: &SelectedRun, event: &Event) -> bool {
-    let annotation = format!("{PIPELINES_AS_CODE_PREFIX}cancel-in-progress");
-    let is_turned_off = selected.annotations.get(&annotation).is_some_and(|it| it == "false");
-    selected.cancels || event.number.is_some() && !is_turned_off
+    selected.cancels.unwrap_or(event.number.is_some())
 }
 
 /// Returns the Git refs that can contain the latest commit for an event, the most reliable first.

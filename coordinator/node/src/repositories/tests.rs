@@ -2,13 +2,12 @@
 
 use tenon_forge::{CommitState, Delivery, Event, Stage, StatusReport};
 use tenon_intake::as_code::{self, TriggerKind};
-use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 
 use super::StepError;
 use super::branches::parse_ls_remote;
 use super::failures::record_failure;
-use super::selection::select_runs;
+use super::selection::{RunFilter, select_runs};
 use super::submit::{run_name_label, to_label_value};
 
 fn run(name: &str, annotations: &str) -> String {
@@ -47,7 +46,7 @@ fn an_error_in_one_file_does_not_affect_the_others() {
         ),
     ];
     let event = as_code::TriggerEvent::new(TriggerKind::Push, "main");
-    let selection = select_runs(&sources, &FeatureFlags::default(), &event, None).unwrap();
+    let selection = select_runs(&sources, &event, &RunFilter::Matching).unwrap().0;
     let started: Vec<&str> = selection.runs.iter().map(|run| &*run.name).collect();
     assert_eq!(started, ["good"]);
     let mut failed: Vec<&str> =
@@ -60,7 +59,7 @@ fn an_error_in_one_file_does_not_affect_the_others() {
     assert!(of("words").contains("write a list in brackets"), "{}", of("words"));
     assert!(of(".tekton/quiet.yaml").contains("did you mean on-path-change?"));
     // With its name, a PipelineRun starts even if it does not match the event.
-    let named = select_runs(&sources, &FeatureFlags::default(), &event, Some("quiet")).unwrap();
+    let named = select_runs(&sources, &event, &RunFilter::Named("quiet".into())).unwrap().0;
     assert_eq!(named.runs.len(), 1);
 }
 
@@ -74,7 +73,7 @@ fn a_branch_that_is_named_like_a_tag_starts_no_run_for_tags() {
     for (name, count, tag) in [("refs/tags/v1", 2, "v1"), ("refs/heads/refs/tags/v1", 0, "")] {
         let branch = tenon_forge::parse_ref_name(name).unwrap();
         let event = as_code::TriggerEvent::new(TriggerKind::Push, &branch);
-        let selection = select_runs(&sources, &FeatureFlags::default(), &event, None).unwrap();
+        let selection = select_runs(&sources, &event, &RunFilter::Matching).unwrap().0;
         assert_eq!(selection.runs.len(), count, "{name}");
         assert_eq!([&event.values()["git_tag"], &event.values()["target_branch"]], [tag, name]);
     }
@@ -142,7 +141,7 @@ fn a_false_expression_is_shown_with_the_event_and_the_branch() {
         event == 'push' && target_branch in ['main']\n      || event == 'pull_request'\n";
     let sources = [source(".tekton/ci.yaml", run("ci", annotation))];
     let event = as_code::TriggerEvent::new(TriggerKind::Push, "topic");
-    let selection = select_runs(&sources, &FeatureFlags::default(), &event, None).unwrap();
+    let selection = select_runs(&sources, &event, &RunFilter::Matching).unwrap().0;
     assert_eq!(
         selection.findings[0].why,
         "its on-cel-expression is not true for event \"push\" and target_branch \"topic\": \

@@ -7,16 +7,15 @@ use tenon_fault::Fault;
 use tenon_forge::{Delivery, Event, Repository};
 use tenon_proto::control::v1::{Detail, RepositoryCheck};
 use tenon_tekton::load::Source;
-use tokio::task::block_in_place;
 
-use super::annotation_event::to_annotation_event;
+use super::annotation_event::AnnotationEvent;
 use super::check::{check, unchecked};
 use super::checkout::Checkout;
-use super::git_budget;
-use super::outcome::shorten;
-use super::selection::{SelectedRun, select_all_runs};
+use super::commit_parser::CommitParser;
+use super::outcome::{DeliveryOutcome, shorten};
+use super::selection::{RunFilter, SelectRuns, SelectedRun, Selection};
 use super::submit::{RunTrigger, explain_rejection, is_rejection};
-use crate::Handle;
+use crate::{Handle, cpu_budget};
 
 /// The time after which no further run is prepared.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -33,11 +32,18 @@ impl Handle {
         push: &Event,
         files: &[Source],
     ) -> Vec<RepositoryCheck> {
+        let deadline = Instant::now() + TRIAL_TIMEOUT;
+        let event = AnnotationEvent::new(repository, push);
+        let load = SelectRuns { sources: files.to_vec(), event, filter: RunFilter::All };
+        let (parser, Selection { runs, .. }) = match CommitParser::open(self, load) {
+            Ok(opened) => opened,
+            Err(error) => return vec![check("files", false, error.to_string())],
+        };
         let trigger = RunTrigger {
             repository,
             delivery: &Delivery::default(),
             event: push,
-            annotation_event: &to_annotation_event(repository, push, None),
+            parser: &parser,
             checkout,
             main_branch: Some(&push.target_branch),
             request: None,
@@ -45,8 +51,6 @@ impl Handle {
             newer_commits: Default::default(),
             other_checkouts: Default::default(),
         };
-        let deadline = Instant::now() + TRIAL_TIMEOUT;
-        let runs = block_in_place(|| select_all_runs(files));
         let mut problems = Vec::new();
         for (position, run) in runs.iter().enumerate() {
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -56,7 +60,7 @@ impl Handle {
                 break;
             }
             let trial = self.try_run(&trigger, run, files, remaining);
-            problems.extend(git_budget::scope(TRIAL_TIMEOUT, trial).await);
+            problems.extend(cpu_budget::scope(TRIAL_TIMEOUT, trial).await);
         }
         problems
     }
@@ -76,7 +80,7 @@ impl Handle {
             unchecked("files", shorten(&format!("{name} may be unable to start: {why}")))
         };
         let expanded =
-            match block_in_place(|| self.expand_files(trigger, run, fetch_timeout, &mut 0)) {
+            match self.expand_files(trigger, run, fetch_timeout, &mut DeliveryOutcome::default()) {
                 Ok(Ok(expanded)) => expanded,
                 Ok(Err(errors)) => return errors.first().map(|error| failed(&error.why)),
                 Err(error) => return Some(unknown(&error.to_string())),

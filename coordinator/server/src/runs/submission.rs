@@ -4,10 +4,9 @@ use sha2::{Digest, Sha256};
 use tenon_engine::task_cache::recipe::{OFF, REFRESH};
 use tenon_engine::{Time, cluster_run};
 use tenon_fault::{Fault, Result, codes};
-use tenon_intake::{
-    self as intake, PreparedRun, RequestDraft, RequestNotice, RequestOrigin, flags,
-};
-use tenon_node::StoredObjectReader;
+use tenon_intake::{self as intake, PreparedRun, RequestDraft, RequestOrigin, flags};
+use tenon_node::parser::PreparedDraft;
+use tenon_node::{Handle, StoredObjectReader};
 use tenon_proto::control::v1::{Detail, SubmitRequest};
 use tenon_query::fields;
 use tenon_replica::command::IdempotencyKey;
@@ -40,6 +39,7 @@ pub fn create_idempotency_key(
 /// Converts a request to the run that it describes. Also returns warnings for the user. Fails if
 /// the request describes several runs.
 pub fn prepare_run(
+    node: &Handle,
     request: &SubmitRequest,
     largest: usize,
     shelf: &mut StoredObjectReader<'_>,
@@ -106,20 +106,10 @@ pub fn prepare_run(
         flags,
         front: RequestOrigin::Api,
     };
-    #[expect(clippy::cast_possible_truncation, reason = "64 of the 80 random bits are sufficient")]
-    let mut random = || ulid::Ulid::new().random() as u64;
-    let mut warnings = Vec::new();
-    let mut remark = |remark: RequestNotice| {
-        if let RequestNotice::Warning(warning) = remark
-            && warnings.len() < tenon_fault::MAX_DETAILS
-        {
-            warnings.push(tenon_fault::detail(&warning));
-        }
-    };
     let mut draft = RequestDraft::new(request, Time(now()));
     draft.answers = answers;
-    let prepared = draft.prepare(Some(shelf), &mut random, &mut remark)?.pop();
-    let mut prepared = prepared.ok_or(intake::Error::NothingToRun)?;
+    let PreparedDraft { draft, mut runs, warnings } = node.prepare_draft(draft, shelf)?;
+    let mut prepared = runs.pop().ok_or(intake::Error::NothingToRun)?;
     draft.leave_to_cluster(&mut prepared);
     Ok((prepared, warnings))
 }

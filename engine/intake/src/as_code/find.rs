@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{
     Bundle, Diagnostic, Document, MAX_YAML_SIZE, Severity, Source, load, remove_objects,
@@ -19,12 +20,12 @@ use crate::codes;
 pub type FetchedSource = Result<Source, (String, Option<String>)>;
 
 /// A request to a Tekton resolver, which fetches a Task or Pipeline from a remote source.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ResolverRequest {
     /// The text with which the annotation refers to the Task or Pipeline.
     pub name: String,
     /// The name of the Tekton resolver, such as `http`.
-    pub resolver: &'static str,
+    pub resolver: String,
     /// The params of the resolver, such as the URL of the object.
     pub params: BTreeMap<String, String>,
 }
@@ -183,7 +184,7 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
                     let (name, params) = (reference.named.text.clone(), params.clone());
                     questions.push((
                         reference.place.clone(),
-                        ResolverRequest { name, resolver, params },
+                        ResolverRequest { name, resolver: (*resolver).to_owned(), params },
                     ));
                 }
             }

@@ -31,7 +31,6 @@ pub use named::{AnnotationReference, ObjectLocation, named, place};
 pub use owners::owners;
 pub(super) use pattern::AnnotationPattern;
 pub use payload::{WebhookPayload, compute};
-pub use tenon_cel::CostBudget;
 pub use values::{PlaceholderValues, UnsafeValue, check_value};
 
 #[cfg(test)]

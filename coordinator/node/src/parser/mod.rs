@@ -1,0 +1,51 @@
+//! Parsers: child processes that parse, validate and expand the files of users.
+//!
+//! Budgets refuse the expensive input that is known. If one is missing, the kernel stops the parser,
+//! and only that request or run fails.
+//!
+//! The coordinator sends one [`Job`] at a time. A parser does no other I/O, and asks the coordinator
+//! for files and stored objects. Both are the same program, so the messages need no version.
+
+mod channel;
+mod prepare;
+mod process;
+mod worker;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::prepare::PrepareNestedRun;
+pub use self::prepare::PreparedDraft;
+pub(crate) use self::process::{Parser, ParserPool};
+pub(crate) use self::worker::Worker;
+pub use self::worker::run_parser;
+
+/// The hidden command of the program that must call [`run_parser`].
+pub const PARSER_COMMAND: &str = "parser";
+
+/// Work that a parser does for the coordinator. Each job must be listed in `worker::serve`.
+pub(crate) trait Job: Serialize + DeserializeOwned {
+    /// The unique name of this kind of job.
+    const NAME: &str;
+    /// The maximum CPU time.
+    const CPU_SECONDS: u64 = 20;
+    /// The maximum memory. The stack for CEL expressions reserves 256 MiB of it.
+    const MEMORY_MIB: u64 = 640;
+
+    /// The requests that the job sends with [`Worker::ask`].
+    type Question: Serialize + DeserializeOwned;
+    type Output: Serialize + DeserializeOwned;
+
+    /// Does the work inside of the parser.
+    fn execute(self, worker: &Worker) -> Self::Output;
+}
+
+/// The question of a job that asks none.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum NoQuestion {}
+
+impl NoQuestion {
+    pub fn answer(self) -> serde_json::Value {
+        match self {}
+    }
+}
