@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command, CommandFactory};
+use clap::{Arg, ArgMatches, Command, CommandFactory, ValueHint};
 use clap_complete::CompleteEnv;
 use clap_complete::engine::{
     ArgValueCandidates, ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter,
@@ -118,9 +118,29 @@ fn add_candidates(command: Command) -> Command {
         }
         (_, Some("param")) if reads_files => complete_pair(arg, defined_params),
         (_, Some("workspace")) if reads_files => complete_pair(arg, defined_workspaces),
-        _ => arg,
+        _ => complete_path(arg),
     });
     command.mut_subcommands(add_candidates)
+}
+
+/// Completes the value of an argument, if it is a path.
+fn complete_path(arg: Arg) -> Arg {
+    let paths = match arg.get_value_hint() {
+        ValueHint::AnyPath => PathCompleter::any(),
+        ValueHint::FilePath => PathCompleter::file(),
+        ValueHint::DirPath => PathCompleter::dir(),
+        _ => return arg,
+    };
+    arg.add(ArgValueCompleter::new(move |word: &OsStr| find_paths(&paths, word)))
+}
+
+/// Returns the paths that begin with `word`. They only lead to the home directory if `word` does.
+fn find_paths(paths: &PathCompleter, word: &OsStr) -> Vec<CompletionCandidate> {
+    let to_literal = |path: CompletionCandidate| {
+        let prefix = input::literal_prefix(path.get_value().as_ref());
+        if word.is_empty() { path.add_prefix(prefix) } else { path }
+    };
+    paths.complete(word).into_iter().map(to_literal).collect()
 }
 
 type NameFinder = fn(&LoadedDocuments) -> Vec<String>;
@@ -131,7 +151,7 @@ fn complete_pair(arg: Arg, known: NameFinder) -> Arg {
         let text = word.to_string_lossy();
         match text.split_once('=') {
             Some((name, path)) => {
-                let paths = PathCompleter::any().complete(OsStr::new(path)).into_iter();
+                let paths = find_paths(&PathCompleter::any(), OsStr::new(path)).into_iter();
                 paths.map(|path| path.add_prefix(format!("{name}="))).collect()
             }
             None => {

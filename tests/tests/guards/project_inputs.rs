@@ -376,3 +376,17 @@ fn a_suggested_command_quotes_the_names_of_a_clone() {
     let error = Checkout::new(&[("x$(id)/ci.yaml", pipeline)]).tenon(&["run"]).stderr;
     assert!(error.contains("tenon run -f 'x$(id)/'"), "{error}");
 }
+
+#[test]
+fn a_suggested_path_does_not_lead_from_a_clone_to_the_home_directory() {
+    let pipeline = "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata: {name: ci}\n";
+    let checkout = Checkout::new(&[("~/ci.yaml", pipeline)]);
+    let error = checkout.tenon(&["run"]).stderr;
+    assert!(error.contains("tenon run -f './~/'"), "{error}");
+
+    let mut complete = Command::new(tenon_tests::binary());
+    complete.env("_TENON_COMPLETE", "fish").current_dir(checkout.0.dir().join("clone"));
+    let offered = complete.args(["--", "tenon", "run", "-f", ""]).output().unwrap().stdout;
+    let offered = String::from_utf8(offered).unwrap();
+    assert!(offered.lines().any(|path| path == "./~/"), "{offered}");
+}

@@ -90,7 +90,7 @@ fn suggest_directories(found: &[PathBuf]) -> String {
     const MAX_NAMES: usize = 5;
     let show = |dir: &PathBuf| match dir.as_os_str().is_empty() {
         true => "./".to_owned(),
-        false => format!("{}/", dir.display()),
+        false => format!("{}{}/", super::literal_prefix(dir), dir.display()),
     };
     let names: Vec<String> = found.iter().take(MAX_NAMES).map(show).collect();
     let more = found.len().saturating_sub(MAX_NAMES);

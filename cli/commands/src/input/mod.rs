@@ -27,7 +27,7 @@ pub use git_directories::{GitDirectories, MAX_GIT_POINTER_BYTES};
 pub use project_directory::{ProjectDirectory, find_root, is_special_file, stays_below};
 pub use resolved_path::{ResolvedPath, open_selected};
 pub use source_files::{bound_directories, read_sources, read_sources_of_run};
-pub use text_file::{decode_text, expand_home, read_limited, read_text};
+pub use text_file::{decode_text, expand_home, literal_prefix, read_limited, read_text};
 
 /// Reads and validates the pipeline files that the user has selected. The result also contains
 /// their errors.

@@ -22,6 +22,12 @@ pub fn expand_home(path: &str) -> String {
     }
 }
 
+/// Returns the prefix that a found path needs as an argument, so that it is neither an option nor a
+/// path in the home directory.
+pub fn literal_prefix(path: &Path) -> &'static str {
+    if path.to_string_lossy().starts_with(['~', '-']) { "./" } else { "" }
+}
+
 /// Reads a text file, or stdin if the path is `-`. The text can be in UTF-8, UTF-16 or UTF-32. A
 /// byte order mark is removed.
 pub fn read_text(path: &Path) -> io::Result<String> {
