@@ -63,7 +63,8 @@ pub struct SharedClaim {
     /// set, manual runs get a private copy of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_by: Option<String>,
-    /// The decision of each repository whose main branch has used the claim.
+    /// The decision of each main-branch pipeline that has used the claim, by `REPOSITORY PIPELINE`.
+    /// The keys from runs before generation 15 name only the repository.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     decisions: BTreeMap<String, ReservationDecision>,
     /// The runs that currently need the PersistentVolumeClaim. Each run is mapped to the indexes of
@@ -72,7 +73,10 @@ pub struct SharedClaim {
     holders: BTreeMap<RunId, BTreeSet<usize>>,
 }
 
-/// Whether the main branch of one repository lets manual runs write to a claim.
+/// The maximum number of pipelines whose decisions a claim remembers.
+const MAX_DECISIONS: usize = 1_000;
+
+/// Whether one pipeline of a main branch lets manual runs write to a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ReservationDecision {
@@ -304,7 +308,7 @@ impl SharedClaims {
             self.change(&key, |claim| {
                 claim.holders.entry(id).or_default();
                 if let Some(main) = origin.filter(|origin| origin.is_main_branch) {
-                    claim.reserve(main, id, run.materials.policy.shares_claims);
+                    claim.reserve(main, run);
                 }
             });
             self.held.entry(id).or_default().insert(key);
@@ -313,25 +317,38 @@ impl SharedClaims {
 }
 
 impl SharedClaim {
-    /// Records that the main branch of a repository uses the claim. If `is_shared` is set, the
-    /// repository gives up its own reservation instead. A run cannot undo the decision of a newer one.
-    fn reserve(&mut self, main: &VerifiedOrigin, run: RunId, is_shared: bool) {
+    /// Records that a pipeline of a main branch uses the claim. If the run shares its claims, the
+    /// pipeline gives up its own reservation instead. A run cannot undo the decision of a newer one.
+    fn reserve(&mut self, main: &VerifiedOrigin, run: &Run) {
+        let is_shared = run.materials.policy.shares_claims;
         // An older release may have stored a reservation without a decision.
-        if let Some(repository) = self.reserved_by.clone() {
+        if let Some(repository) = self.reserved_by.clone().filter(|_| self.decisions.is_empty()) {
             self.decisions.entry(repository).or_default();
         }
+        let key = match run.header.has_generation_15_limits() {
+            true => format!("{} {}", main.repository, main.pipeline),
+            false => main.repository.clone(),
+        };
+        if self.decisions.len() >= MAX_DECISIONS {
+            self.decisions.retain(|_, decision| !decision.is_shared);
+            if self.decisions.len() >= MAX_DECISIONS && !self.decisions.contains_key(&key) {
+                return;
+            }
+        }
         // A nested run belongs to the commit of its outermost run, so compare that run's age.
-        let run = Some(main.root.unwrap_or(run));
+        let run = Some(main.root.unwrap_or(run.id()));
         if main.is_representative() {
-            let decision = self.decisions.entry(main.repository.clone()).or_default();
+            // The first pipeline takes over a decision that was made for the whole repository.
+            let inherited = self.decisions.remove(&main.repository).unwrap_or_default();
+            let decision = self.decisions.entry(key).or_insert(inherited);
             if decision.run <= run {
                 *decision = ReservationDecision { run, is_shared };
             }
         } else if !is_shared {
-            self.decisions.entry(main.repository.clone()).or_default();
+            self.decisions.entry(key).or_default();
         }
         let reserving = self.decisions.iter().find(|(_, decision)| !decision.is_shared);
-        self.reserved_by = reserving.map(|(repository, _)| repository.clone());
+        self.reserved_by = reserving.and_then(|(key, _)| key.split(' ').next()).map(str::to_owned);
     }
 
     /// Updates the location of the claim's files after a task with write access has ended. See

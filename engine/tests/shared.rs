@@ -375,6 +375,29 @@ fn a_repository_only_gives_up_its_own_reservation() {
 }
 
 #[test]
+fn a_claim_is_only_shared_if_all_pipelines_of_the_main_branch_share_it() {
+    let main = |run, pipeline: &str, scope: &str| {
+        let pipeline = pipeline.to_owned();
+        let origin = tenon_engine::VerifiedOrigin { pipeline, ..origins::main_branch() };
+        let mut submission = origins::with(origin, build(run));
+        submission.context.get_or_insert_default().has_warm_caches = true;
+        let annotations = &mut submission.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/claim-scope".into(), scope.into());
+        submission
+    };
+    let mut test = ClaimTest::default();
+    test.make();
+    // An older coordinator has accepted this run, so it decides for the whole repository.
+    test.execute(origins::with(origins::main_branch(), build(1)), "main");
+    test.execute(main(2, "deploy", "repositories"), "main");
+    for (run, pipeline, last_writer) in [(3, "seed", "main"), (5, "deploy", "manual")] {
+        test.execute(main(run, pipeline, "namespace"), "main");
+        test.execute(origins::with(origins::manual(), build(run + 1)), "manual");
+        assert_eq!(test.claim().place.unwrap().snapshot(), Some(last_writer));
+    }
+}
+
+#[test]
 fn an_older_commit_does_not_change_whether_the_main_branch_shares_a_claim() {
     let main = |run, is_outdated, scope: &str| {
         let origin = tenon_engine::VerifiedOrigin { is_outdated, ..origins::main_branch() };
