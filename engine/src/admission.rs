@@ -48,13 +48,6 @@ impl Applicant {
     }
 }
 
-impl Submission {
-    /// Returns whether the run will join a concurrency group.
-    pub fn joins_group(&self) -> bool {
-        Run::future_group_settings(self).is_some()
-    }
-}
-
 impl Engine {
     /// Decides whether a new run can start now. If the run replaces other runs of its concurrency
     /// group, this function cancels them.
@@ -133,10 +126,11 @@ impl Engine {
         runs
     }
 
-    /// Returns whether only outdated runs keep a current run out of its group.
+    /// Returns whether only runs for older commits keep a current run out of its group.
     fn has_only_outdated_rivals(&self, applicant: &Applicant, group: &Group) -> bool {
-        let is_current =
-            |origin: Option<&VerifiedOrigin>| origin.is_none_or(|origin| !origin.is_outdated);
+        let is_current = |origin: Option<&VerifiedOrigin>| {
+            origin.is_none_or(|origin| !origin.is_for_older_commit())
+        };
         let all = group.running.iter().chain(group.waiting.iter().map(|(_, run)| run));
         let current = all.filter(|run| is_current(self.origin_of(**run))).count();
         applicant.keeps_order

@@ -351,7 +351,7 @@ fn an_outdated_run_does_not_get_a_current_one_rejected() {
 }
 
 #[test]
-fn a_rerun_in_a_group_is_outdated_while_another_pipeline_runs_for_a_later_commit() {
+fn a_rerun_counts_but_does_not_cancel_another_pipeline_of_a_later_commit() {
     let mut story = GroupTest::new();
     let rerun = serde_json::from_value(json!({"of": id(2)})).unwrap();
     story.submit_as(3, &[DEPLOY], Submission { rerun, ..run_of_main("", false) });
@@ -359,9 +359,9 @@ fn a_rerun_in_a_group_is_outdated_while_another_pipeline_runs_for_a_later_commit
     rerun.rerun = serde_json::from_value(json!({"of": id(1)})).unwrap();
     let origin = rerun.origin.as_mut().unwrap();
     (origin.pipeline, origin.commit) = ("migrate".into(), "older".into());
-    for (key, is_outdated) in [("", false), ("other", false), ("deploy", true)] {
-        rerun.run.metadata_mut().annotations.insert("tenon.dev/concurrency-key".into(), key.into());
-        story.engine.mark_overtaken_rerun(&mut rerun);
-        assert_eq!(rerun.origin.as_ref().unwrap().is_outdated, is_outdated);
-    }
+    story.engine.mark_overtaken_rerun(&mut rerun);
+    assert!(rerun.origin.as_ref().unwrap().is_representative());
+    story.submit_as(4, &[DEPLOY, ("concurrency-policy", "cancel-running")], rerun);
+    assert_eq!(story.running(), [3]);
+    assert!(story.engine.outcome(id(3)).is_none());
 }

@@ -98,6 +98,10 @@ impl Handle {
         check_secret_size(&prepared)?;
         let member = self.require_member()?;
         let is_numbered = self.can_number_runs(&member).await?;
+        if origin.is_overtaken && !self.can_use_warm_caches(&member).await? {
+            // Coordinators before generation 15 know only outdated runs.
+            (origin.is_outdated, origin.is_overtaken) = (true, false);
+        }
         if !is_numbered {
             // An older coordinator would store the origin without these fields.
             origin.commit_url.clear();

@@ -70,10 +70,14 @@ pub struct VerifiedOrigin {
     /// tag. Params can reach scripts, and their author may have no right to push there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_params_of_submitter: bool,
-    /// Whether a rerun or a late push started this run for a commit that was no longer the head of its
-    /// branch or tag. Its result says nothing about the current state of the branch.
+    /// Whether the run's pipeline had already started for a newer commit, or a user has repeated an
+    /// older push. Its result says nothing about the current state of the branch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
+    /// Whether any pipeline was running for a newer commit when this run started. Its result counts,
+    /// but it must not cancel current runs, or get them rejected.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_overtaken: bool,
     /// The login name of the user who triggered the Git event. Empty if it is unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub actor: String,

@@ -29,9 +29,14 @@ impl VerifiedOrigin {
             && self.pull_request == other.pull_request
     }
 
+    /// Returns whether this run gives way to current runs in a concurrency group.
+    pub(crate) fn is_for_older_commit(&self) -> bool {
+        self.is_outdated || self.is_overtaken
+    }
+
     /// Returns whether this run may cancel `other` to take its place in a concurrency group.
     pub(crate) fn may_replace(&self, other: &VerifiedOrigin) -> bool {
-        if self.is_outdated && !other.is_outdated {
+        if self.is_for_older_commit() && !other.is_outdated {
             return false;
         }
         if self.is_proposal() || self.has_params_of_submitter {

@@ -403,7 +403,7 @@ impl Checkout {
     /// Returns those of the latest 50 commits of a ref that descend from this commit.
     ///
     /// There are none after a force push, or if this commit is much older. If the ref `is_current`,
-    /// all 50 then count as later.
+    /// those that are not its ancestors then count as later, or all 50 after a rollback.
     pub async fn find_later_commits(
         &self,
         name: &str,
@@ -413,7 +413,12 @@ impl Checkout {
         let range = format!("{}..FETCH_HEAD", self.commit);
         let mut commits = self.run_required(&["rev-list", "--ancestry-path", &range]).await?;
         if commits.is_empty() && is_current {
-            commits = self.run_required(&["rev-list", "FETCH_HEAD"]).await?;
+            let head = self.run_required(&["rev-parse", "FETCH_HEAD"]).await?;
+            self.try_run(&fetch("--depth=50", self.source.0, &[&self.commit])).await?;
+            commits = self.run_required(&["rev-list", head.trim(), "--not", &self.commit]).await?;
+            if commits.is_empty() {
+                commits = self.run_required(&["rev-list", head.trim()]).await?;
+            }
         }
         Ok(commits.lines().map(str::to_owned).collect())
     }

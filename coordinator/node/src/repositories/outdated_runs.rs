@@ -3,7 +3,7 @@
 //! Deliveries and manual starts can arrive late and overtake each other. Their times therefore do
 //! not show which commit is newer. Only Git's history does.
 
-use tenon_engine::Time;
+use tenon_engine::{Time, VerifiedOrigin};
 use tenon_forge::EventKind;
 use tenon_proto::control::v1::Run;
 use tenon_query::is_unrepresentative;
@@ -24,22 +24,19 @@ pub struct NewerCommitCache(Mutex<Option<(Time, NewerCommits)>>);
 struct NewerCommits {
     /// Whether the event's commit is no longer the head.
     has_moved: bool,
+    /// Whether the branch or tag is gone, so that the newer commits are unknown.
+    is_deleted: bool,
     /// The runs for the newer commits.
     runs: Vec<Run>,
 }
 
 impl Handle {
-    /// Returns whether a new run of `pipeline` is outdated, which is the case if:
-    ///
-    /// - The same pipeline has a run for a newer commit.
-    /// - The run joins a concurrency group while a run for a newer commit is active.
-    /// - A user has repeated the push of an older commit.
-    pub(super) async fn is_outdated(
+    /// Records in the origin of a new run whether the run is outdated or overtaken.
+    pub(super) async fn mark_late_run(
         &self,
         trigger: &RunTrigger<'_>,
-        pipeline: &str,
-        joins_group: bool,
-    ) -> Result<bool, StepError> {
+        origin: &mut VerifiedOrigin,
+    ) -> Result<(), StepError> {
         let mut cache = trigger.newer_commits.0.lock().await;
         let time = now();
         let newer = match cache.take() {
@@ -48,12 +45,15 @@ impl Handle {
         };
         let (_, newer) = cache.insert((time, newer));
         let is_repeated = trigger.event.kind == EventKind::Push && trigger.delivery.again > 0;
-        let pipeline = run_name_label(pipeline);
-        let is_affected = |run: &Run| {
+        let pipeline = run_name_label(&origin.pipeline);
+        let is_same_pipeline = |run: &Run| {
             run.origin.as_ref().is_some_and(|origin| run_name_label(&origin.pipeline) == pipeline)
-                || (joins_group && run.ended_at.is_none())
         };
-        Ok((is_repeated && newer.has_moved) || newer.runs.iter().any(is_affected))
+        origin.is_outdated =
+            (is_repeated && newer.has_moved) || newer.runs.iter().any(is_same_pipeline);
+        origin.is_overtaken =
+            newer.is_deleted || newer.runs.iter().any(|run| run.ended_at.is_none());
+        Ok(())
     }
 
     async fn find_newer_commits(
@@ -62,7 +62,8 @@ impl Handle {
     ) -> Result<NewerCommits, StepError> {
         let RunTrigger { event, checkout, .. } = *trigger;
         let Some((head, name)) = find_head(trigger).await? else {
-            return Ok(NewerCommits { has_moved: true, runs: Vec::new() });
+            let is_deleted = event.kind == EventKind::Push;
+            return Ok(NewerCommits { has_moved: true, is_deleted, runs: Vec::new() });
         };
         if head == checkout.commit {
             return Ok(NewerCommits::default());
@@ -74,7 +75,7 @@ impl Handle {
             let commits = checkout.find_later_commits(&name, is_current).await?;
             runs.retain(|run| commits.contains(&run.commit));
         }
-        Ok(NewerCommits { has_moved: true, runs })
+        Ok(NewerCommits { has_moved: true, is_deleted: false, runs })
     }
 
     /// Returns the representative runs since a time that belong to the same branch, tag or pull

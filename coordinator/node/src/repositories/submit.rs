@@ -134,9 +134,8 @@ impl Handle {
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         check_no_placeholders(&prepared.submission)?;
         prepared.submission.context = Some(Box::new(run_context(trigger)));
-        let is_outdated =
-            self.is_outdated(trigger, &selected_run.name, prepared.submission.joins_group()).await;
-        origin.is_outdated = is_outdated.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;
+        let marked = self.mark_late_run(trigger, &mut origin).await;
+        marked.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;
         let key = delivery.idempotency_key(repository, event, &selected_run.name);
         let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
         let key = trigger.request.map_or(Some(key), |request| request.key.clone());

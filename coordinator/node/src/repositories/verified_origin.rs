@@ -47,6 +47,7 @@ pub fn verified_origin(
         has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter)
             || (is_push && has_params_of_comment),
         is_outdated: false,
+        is_overtaken: false,
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
         commit_url: repository.commit_url(delivery.forge, &checkout.commit).unwrap_or_default(),

@@ -363,6 +363,9 @@ async fn a_push_that_a_manual_start_has_overtaken_is_outdated() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_push_is_outdated_only_for_the_pipelines_that_the_head_has_started() {
     let (build, lint) = (run("build", &ON_PUSH), run("lint", &ON_PUSH));
+    let lint =
+        lint.replace("annotations:\n", "annotations:\n    tenon.dev/concurrency-key: lint\n");
+    assert!(lint.contains("concurrency-key"));
     let files = [(".tekton/build.yaml", &*build), (".tekton/lint.yaml", &*lint)];
     let mut project = Project::add(&files).await.process();
     let [before, old, _] = ["a", "b", "c"].map(|text| project.repository.commit(&[("file", text)]));
@@ -390,6 +393,23 @@ async fn the_late_push_of_a_discarded_commit_is_outdated() {
         let run = project.node.get(&format!("/v1/runs/{}", runs["build"])).await.json();
         assert_eq!(run["origin"]["outdated"] == true, is_outdated, "{run:#}");
     }
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_run_of_its_parent_does_not_make_an_amended_commit_outdated() {
+    let file = run("build", &ON_PUSH);
+    let mut project = Project::add(&[(".tekton/build.yaml", &file)]).await.process();
+    let parent = project.repository.commit(&[("file", "a")]);
+    project.node.post("/v1/repositories/app/runs", json!({"pipeline": "build"})).await;
+    let commit = project.repository.commit(&[("file", "b")]);
+    project.repository.git(&["branch", "kept"]);
+    project.repository.git(&["reset", "--quiet", "--hard", &parent]);
+    project.repository.commit(&[("file", "amended")]);
+    let runs = started(&project.deliver("late", push("refs/heads/main", &parent, &commit)).await);
+    let run = project.node.get(&format!("/v1/runs/{}", runs["build"])).await.json();
+    assert_ne!(run["origin"]["outdated"], true, "{run:#}");
     project.workers.shutdown().await;
     project.node.stop().await;
 }
