@@ -449,6 +449,12 @@ fn an_event_without_a_branch_runs_or_says_what_is_missing() {
     // Only the branch main contains the commit.
     assert_eq!(run(&tenon, &["push"]).expect(0).log(), ["tested"]);
 
+    // If the repository is refused, the error gives that reason.
+    tenon.file("ci/.git/objects/info/alternates", "../../../up/.git/objects\n");
+    let error = run(&tenon, &["push"]).expect(2).stderr;
+    assert!(error.contains("GIT_ALTERNATE_OBJECT_DIRECTORIES"), "{error}");
+    std::fs::remove_file(ci.join(".git/objects/info/alternates")).unwrap();
+
     // A second branch contains the commit too.
     git(&ci, &["branch", "other"]);
     let said = run(&tenon, &["push"]).expect(2);

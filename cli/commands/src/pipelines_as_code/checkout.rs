@@ -40,12 +40,14 @@ pub struct Checkout {
 
 /// The properties of a simulated push or pull request that could not be determined. They are
 /// reported to the user, because they can affect which runs start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnknownProperties {
     /// Whether the target branch of the push or pull request is unknown.
     pub branch: bool,
     /// Whether the list of changed files is unknown.
     pub files: bool,
+    /// The reason why the repository cannot be read, if there is one.
+    pub problem: Option<String>,
 }
 
 impl Checkout {
@@ -141,6 +143,7 @@ impl Checkout {
             branch: target.is_none(),
             files: self.changed_files(kind, compared).is_none()
                 || self.base_of_changes(kind, compared).is_none() && is_shallow(),
+            problem: self.repository.find_problem(),
         }
     }
 

@@ -180,7 +180,7 @@ fn find_by_event<'d>(
     let undecided = if waiting.is_empty() {
         None
     } else {
-        undecided_runs::find_undecided_runs(&waiting, event, unknown())
+        undecided_runs::find_undecided_runs(&waiting, event, &unknown())
     };
     if !meant.is_empty() {
         if let Some(undecided) = undecided {

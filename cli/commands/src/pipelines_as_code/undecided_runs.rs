@@ -35,7 +35,7 @@ const FILES: EventProperty = EventProperty {
 pub fn find_undecided_runs(
     waiting: &[&Document],
     event: &TriggerEvent,
-    unknown: UnknownProperties,
+    unknown: &UnknownProperties,
 ) -> Option<Failure> {
     let aspects = [(unknown.branch, BRANCH), (unknown.files, FILES)];
     let aspects: Vec<EventProperty> =
@@ -45,8 +45,12 @@ pub fn find_undecided_runs(
     aspects.iter().find_map(|aspect| {
         let names = undecided.iter().filter(|run| aspect.is_used_by(run)).map(|run| run_name(run));
         let names: Vec<&str> = names.collect();
-        let message = format!("{}: {}", aspect.message, names.join(", "));
-        (!names.is_empty()).then(|| Failure::new(Exit::Usage, message).hint(aspect.hint))
+        let (message, hint) = match &unknown.problem {
+            Some(problem) => ("it is unknown whether these runs start", problem.as_str()),
+            None => (aspect.message, aspect.hint),
+        };
+        let message = format!("{message}: {}", names.join(", "));
+        (!names.is_empty()).then(|| Failure::new(Exit::Usage, message).hint(hint))
     })
 }
 
