@@ -15,10 +15,16 @@ pub const TRUSTED: Duration = Duration::from_secs(60);
 pub const UNAPPROVED: Duration = Duration::from_secs(10);
 /// The additional budget for each further branch or tag of a delivery.
 pub const PER_REF: Duration = Duration::from_millis(500);
+/// The time for each byte of a run's files that does not count. Their size has its own limit, which
+/// must be the same on slow and fast machines.
+const FREE_TIME_PER_BYTE: Duration = Duration::from_micros(5);
 
+#[derive(Default)]
 struct CpuBudget {
     limit: Cell<Duration>,
     used: Cell<Duration>,
+    /// The time that parsers can still take without being charged.
+    parsing_credit: Cell<Duration>,
 }
 
 tokio::task_local! {
@@ -27,13 +33,12 @@ tokio::task_local! {
 
 /// Runs `work`, whose Git commands and parsers may take `limit` together.
 pub fn scope<F: Future>(limit: Duration, work: F) -> impl Future<Output = F::Output> {
-    BUDGET.scope(CpuBudget { limit: Cell::new(limit), used: Cell::default() }, Box::pin(work))
+    BUDGET.scope(CpuBudget { limit: Cell::new(limit), ..Default::default() }, Box::pin(work))
 }
 
 /// Runs `work` on a thread that belongs to no scope, and returns the time that it has charged.
 pub fn measure<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let budget = CpuBudget { limit: Cell::new(TRUSTED), used: Cell::default() };
-    BUDGET.sync_scope(budget, || (work(), BUDGET.with(|budget| budget.used.get())))
+    BUDGET.sync_scope(CpuBudget::default(), || (work(), BUDGET.with(|budget| budget.used.get())))
 }
 
 /// Raises the limit of the current scope to at least `limit`.
@@ -41,9 +46,24 @@ pub fn raise(limit: Duration) {
     let _ = BUDGET.try_with(|budget| budget.limit.update(|old| old.max(limit)));
 }
 
-/// Counts the CPU time of a command or job.
+/// Counts the CPU time of a command.
 pub fn charge(time: Duration) {
     let _ = BUDGET.try_with(|budget| budget.used.update(|used| used + time));
+}
+
+/// Lets parsers process this many bytes without being charged.
+pub fn allow_parsing(bytes: usize) {
+    let time = FREE_TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+    let _ = BUDGET.try_with(|budget| budget.parsing_credit.update(|credit| credit + time));
+}
+
+/// Counts the CPU time of a parser, as far as it exceeds the credit.
+pub fn charge_parsing(time: Duration) {
+    let _ = BUDGET.try_with(|budget| {
+        let credit = budget.parsing_credit.get();
+        budget.parsing_credit.set(credit.saturating_sub(time));
+        charge(time.saturating_sub(credit));
+    });
 }
 
 /// Returns the limit of the current scope. Outside of a scope, it applies to each command.
@@ -62,4 +82,22 @@ pub fn remaining_seconds() -> Result<u64, StepError> {
         ))
     })?;
     Ok(remaining.as_secs().max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn large_files_get_more_time_for_parsing_but_not_for_git() {
+        let work = async {
+            allow_parsing(20_000_000);
+            charge(Duration::from_secs(10));
+            charge_parsing(Duration::from_secs(90));
+            assert_eq!(remaining_seconds(), Ok(50));
+            charge_parsing(Duration::from_secs(61));
+            assert!(remaining_seconds().is_err());
+        };
+        scope(TRUSTED, work).await;
+    }
 }

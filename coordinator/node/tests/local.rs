@@ -135,6 +135,7 @@ async fn submit(local: &LocalCoordinator, materials: RunMaterials) -> RunHandle 
 
 fn submission() -> Submission {
     let source = Source { name: "test".to_owned(), text: TASK_RUN.into() };
+    #[expect(clippy::disallowed_methods, reason = "the test controls the input")]
     let loaded = load(&[source], &FeatureFlags::default());
     let Object::TaskRun(run) = loaded.bundle.documents[0].object.clone() else {
         panic!("not a TaskRun")

@@ -111,14 +111,30 @@ fn a_parser_is_reused_until_it_dies() {
 }
 
 #[test]
-fn a_run_that_exceeds_the_cpu_limit_does_not_stop_the_other_runs_of_its_commit() {
-    let delivery = push_with_signal(Signal::XCPU);
-    assert_eq!(names(&delivery), ["second"], "{delivery}");
-    assert!(delivery["runs"][0].to_string().contains("limit of 20 CPU seconds"), "{delivery}");
+fn a_run_that_the_kernel_stops_does_not_affect_the_other_runs_of_its_commit() {
+    for (signal, reason) in [(Signal::XCPU, "20 CPU seconds"), (Signal::KILL, "lack of memory")] {
+        let delivery = push_with_signal(signal);
+        assert_eq!(names(&delivery), ["second"], "{delivery}");
+        assert!(delivery["runs"][0].to_string().contains(reason), "{delivery}");
+    }
 }
 
 #[test]
-fn a_run_starts_later_if_its_parser_is_killed() {
-    let delivery = push_with_signal(Signal::KILL);
+fn a_run_starts_later_if_its_parser_is_terminated() {
+    let delivery = push_with_signal(Signal::TERM);
     assert_eq!(names(&delivery), ["first", "second"], "{delivery}");
+}
+
+#[test]
+fn an_owners_file_above_the_limits_lists_nobody() {
+    let world = World::start();
+    let nested = format!("{}1{},", "{a: ".repeat(50), "}".repeat(50));
+    let owners = format!("approvers: [hubot]\nother: [{}]", nested.repeat(9_000));
+    let repository = world.repository("app", &[], &[("OWNERS", &owners)]);
+    repository.commit("topic-1", &[("file", "new")], "Change it");
+    repository.request(1, "main", &[]);
+    let delivery = repository.said(1, "NONE", "/retest", "created");
+    assert!(delivery.to_string().contains("write permission"), "{delivery}");
+    let log = world.fleet.said_by(&world.fleet.coordinators[0].name);
+    assert!(log.contains("OWNERS is ignored: parsing the files exceeds the limit"), "{log}");
 }

@@ -66,6 +66,7 @@ impl Job for PrepareDraft {
     type Question = ObjectQuestion;
     type Output = Result<PreparedDraft, Box<Error>>;
 
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
     fn execute(self, mut worker: &Worker) -> Self::Output {
         let PrepareDraft(mut draft) = self;
         let mut warnings = Vec::new();
@@ -87,6 +88,7 @@ impl Job for PrepareNestedRun {
     type Question = NoQuestion;
     type Output = Result<PreparedRun, String>;
 
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
     fn execute(self, _: &Worker) -> Self::Output {
         let parent = (&self.parent.submission, &self.parent.materials);
         let (draft, mut prepared) =

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -96,11 +96,12 @@ impl Parser {
         job: &J,
         answer: &mut dyn FnMut(J::Question) -> Value,
     ) -> Result<J::Output> {
+        let start = Instant::now();
         self.exchange(job, answer).map_err(|error| {
             let status = self.stop();
             tracing::warn!(job = J::NAME, ?status, %error, "a parser process has failed");
-            // The real time is unknown.
-            cpu_budget::charge(Duration::from_secs(J::CPU_SECONDS));
+            // The exact CPU time is unknown.
+            cpu_budget::charge(start.elapsed().min(Duration::from_secs(J::CPU_SECONDS)));
             explain_failure::<J>(&error, status)
         })
     }
@@ -116,7 +117,7 @@ impl Parser {
             match self.channel.receive::<Message<J::Question>>()? {
                 Message::Ask(question) => self.channel.send(&answer(question))?,
                 Message::Done(usage) => {
-                    cpu_budget::charge(usage.cpu_time);
+                    cpu_budget::charge_parsing(usage.cpu_time);
                     self.memory_bytes = usage.memory_bytes;
                     return self.channel.receive();
                 }
@@ -163,6 +164,7 @@ fn explain_failure<J: Job>(error: &io::Error, status: Option<ExitStatus>) -> Fau
     let signal = status.and_then(|status| Signal::from_named_raw(status.signal()?));
     match (error.kind(), signal) {
         (ErrorKind::FileTooLarge, _) => exceeds(format!("{MAX_OUTPUT_MIB} MiB for the result")),
+        (ErrorKind::WouldBlock, _) => exceeds(format!("{} seconds", SILENCE_TIMEOUT.as_secs())),
         (_, Some(Signal::XCPU)) => exceeds(format!("{} CPU seconds", J::CPU_SECONDS)),
         (_, Some(Signal::ABORT | Signal::SEGV)) => {
             exceeds(format!("{} MiB of memory", J::MEMORY_MIB))
@@ -171,10 +173,16 @@ fn explain_failure<J: Job>(error: &io::Error, status: Option<ExitStatus>) -> Fau
             Fault::internal("the parser cannot process the files")
                 .hint("run `tenon validate` on them, and report this bug")
         }
+        // Automatic retries could exhaust the machine's memory again and again.
+        (_, Some(Signal::KILL)) => Fault::new(
+            TOO_LARGE_EXPANSION,
+            "the parser process was killed, probably for lack of memory",
+        )
+        .hint("make the files smaller, or give the coordinator more memory"),
+        // For example, systemd sends SIGTERM to all processes of a service.
         (_, Some(signal)) => {
-            let message = format!("the parser process was killed by signal {}", signal.as_raw());
-            Fault::new(codes::UNAVAILABLE_PARSER, message)
-                .hint("try again, and check that the coordinator has enough memory")
+            let message = format!("the parser process was stopped by signal {}", signal.as_raw());
+            Fault::new(codes::UNAVAILABLE_PARSER, message).hint("try again")
         }
     }
 }

@@ -18,7 +18,7 @@ use super::Job;
 use super::channel::{Channel, Message, Usage};
 use super::prepare::{PrepareDraft, PrepareNestedRun};
 use crate::repositories::jobs::{
-    ExpandRun, FindMissingSecrets, ListPipelines, LoadedCommit, MatchRuns, SelectRuns,
+    ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, LoadedCommit, MatchRuns, SelectRuns,
     SuggestPipeline,
 };
 
@@ -58,6 +58,7 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
         match name.as_str() {
             ExpandRun::NAME => worker.execute::<ExpandRun>(),
             FindMissingSecrets::NAME => worker.execute::<FindMissingSecrets>(),
+            IsOwner::NAME => worker.execute::<IsOwner>(),
             ListPipelines::NAME => worker.execute::<ListPipelines>(),
             MatchRuns::NAME => worker.execute::<MatchRuns>(),
             PrepareDraft::NAME => worker.execute::<PrepareDraft>(),

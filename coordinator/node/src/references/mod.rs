@@ -172,7 +172,7 @@ impl Handle {
             handle.prepare_draft(draft, &mut StoredObjectReader::new(&handle, [namespace].into()))
         };
         let (prepared, cpu_time) = blocking(|| Ok(cpu_budget::measure(prepare))).await?;
-        cpu_budget::charge(cpu_time);
+        cpu_budget::charge_parsing(cpu_time);
         prepared.map(|prepared| (prepared.draft, prepared.runs))
     }
 

@@ -123,6 +123,7 @@ impl Expander<'_> {
     }
 
     /// Returns all files of the run, and their documents.
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
     fn add_referenced_files(
         &self,
         own_sources: &[Source],

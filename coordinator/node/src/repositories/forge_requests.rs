@@ -10,11 +10,12 @@ use tenon_forge::{
     find_open_pull_request, has_skipped_state, interpret_response, parse_access_token,
     parse_permission, parse_writing_teams,
 };
-use tenon_intake::as_code::owners;
 use tenon_webclient::{Client, HttpResponse, Request, Url};
 
 use super::StepError;
 use super::checkout::Checkout;
+use super::owners_file::is_in_owners_file;
+use crate::Handle;
 
 /// The maximum number of redirects for one request.
 const MAX_REDIRECTS: usize = 5;
@@ -126,6 +127,7 @@ pub async fn complete_comment_event(
 /// Checks whether a user who is responsible for an event has write permission, or is listed in the
 /// repository's `OWNERS` file. Returns the reason if neither is the case.
 pub async fn find_missing_permission(
+    handle: &Handle,
     client: &Client,
     repository: &Repository,
     forge: Option<Forge>,
@@ -146,9 +148,9 @@ pub async fn find_missing_permission(
         Permission::NoMember | Permission::Unknown if is_pushed_by_member => true,
         // On Bitbucket Cloud, anybody can take the nickname of another user.
         _ if [repository.forge, forge].contains(&Some(Forge::Bitbucket)) => {
-            is_in_owners_file(checkout, user.id).await?
+            is_in_owners_file(handle, checkout, user.id).await?
         }
-        _ => is_in_owners_file(checkout, user.name).await?,
+        _ => is_in_owners_file(handle, checkout, user.name).await?,
     };
     let name = match user.name {
         "" if event.pusher.is_empty() => &event.sender,
@@ -223,16 +225,6 @@ pub async fn fetch_writing_teams(
 pub async fn accepts_skipped_state(client: &Client, api: &RepositoryApi<'_>) -> bool {
     let Some(call) = build_version_call(api) else { return true };
     send(client, call).await.is_ok_and(|response| has_skipped_state(&response.text()))
-}
-
-/// Returns whether the `OWNERS` file on the default branch lists a user.
-async fn is_in_owners_file(checkout: &Checkout, user: &str) -> Result<bool, StepError> {
-    if user.is_empty() {
-        return Ok(false);
-    }
-    let files = checkout.read_files_of_default_branch(&["OWNERS", "OWNERS_ALIASES"]).await?;
-    let text = |at: usize| files.get(at).and_then(Option::as_deref).unwrap_or_default();
-    Ok(owners(text(0), text(1)).contains(&user.to_lowercase()))
 }
 
 /// Returns the open pull request whose latest commit was pushed by this event. `None` if there is

@@ -106,6 +106,7 @@ impl Handle {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test controls the input")]
 mod tests {
     use tenon_tekton::flags::FeatureFlags;
     use tenon_tekton::load::{Source, load};

@@ -34,6 +34,7 @@ mod main_statuses;
 mod manual_start;
 mod outcome;
 mod outdated_runs;
+mod owners_file;
 mod path_filters;
 mod pipeline_params;
 mod pull_request_text;
@@ -60,6 +61,7 @@ mod webhook_setup;
 /// The work on a repository's files that parsers do.
 pub(crate) mod jobs {
     pub use super::expansion::ExpandRun;
+    pub use super::owners_file::IsOwner;
     pub use super::pipeline_params::ListPipelines;
     pub use super::secret_references::FindMissingSecrets;
     pub use super::selection::{LoadedCommit, MatchRuns, SelectRuns};

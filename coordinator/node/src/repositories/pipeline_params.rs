@@ -31,6 +31,7 @@ impl Job for ListPipelines {
     /// If there are no such runs, the error is a hint for the user.
     type Output = Result<Vec<RepositoryPipeline>, String>;
 
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
     fn execute(self, _: &Worker) -> Self::Output {
         let loaded = load(&self.sources, &FeatureFlags::default());
         let pipelines = describe_pipelines(&loaded.bundle, self.only.as_deref());

@@ -119,8 +119,9 @@ impl RepositoryWorker {
     ) -> Result<UserTrust, StepError> {
         let mut trust = UserTrust::Trusted;
         for user in event.users_to_check() {
-            let (client, forge) = (&self.client, delivery.forge);
-            let missing = find_missing_permission(client, repository, forge, event, user, checkout);
+            let (handle, client, forge) = (&self.handle, &self.client, delivery.forge);
+            let missing =
+                find_missing_permission(handle, client, repository, forge, event, user, checkout);
             let Some(reason) = missing.await? else { continue };
             let contributor = match user.stable_id().filter(|_| event.kind == EventKind::Request) {
                 Some(id) => {

@@ -55,6 +55,7 @@ fn name_and_keys(secret: &Secret) -> (String, BTreeSet<String>) {
     (secret.metadata.name.clone(), keys.cloned().collect())
 }
 
+#[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
 fn find_unresolved_references(job: FindMissingSecrets) -> Vec<SecretReference> {
     let bundle = load(&job.files, &FeatureFlags::default()).bundle;
     let mut secrets = job.keys;

@@ -222,6 +222,7 @@ pub struct Selection {
 }
 
 /// Selects the PipelineRuns that pass the filter. Fails if the files exceed a limit.
+#[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
 pub fn select_runs(
     sources: &[Source],
     event: &TriggerEvent,

@@ -277,7 +277,8 @@ impl RepositoryWorker {
             outcome.add_message(event, NO_PIPELINE_FILES);
             return Ok(());
         }
-        outcome.count_file_bytes(sources.iter().map(|source| source.text.len()).sum())?;
+        let file_bytes = sources.iter().map(|source| source.text.len()).sum();
+        outcome.count_file_bytes(file_bytes)?;
         let annotation_event =
             AnnotationEvent::complete(repository, delivery, event, &sources, checkout).await?;
         outcome.check_operations()?;
@@ -295,6 +296,7 @@ impl RepositoryWorker {
         };
         let filter = named.clone().map_or(RunFilter::Matching, RunFilter::Named);
         let load = SelectRuns { sources: sources.clone(), event: annotation_event, filter };
+        cpu_budget::allow_parsing(file_bytes);
         let opened = CommitParser::open(&self.handle, load);
         if slot.is_some() {
             // Aliases can make the values much larger than their files.

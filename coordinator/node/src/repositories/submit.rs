@@ -18,6 +18,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::load::{PIPELINES_AS_CODE_PREFIX, Source};
 use tenon_tekton::names::{child_name, generated_name, is_valid_prefix};
+use tokio::task::block_in_place;
 
 use super::StepError;
 use super::annotation_files::{AnnotationFiles, FETCH_TIMEOUT, OtherCheckouts};
@@ -36,7 +37,7 @@ use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
 use super::selection::SelectedRun;
 use super::verified_origin::verified_origin;
-use crate::{Handle, StartedRun, cpu_budget};
+use crate::{Handle, StartedRun, blocking, cpu_budget};
 
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
 /// repository. It must never change, because reusing a key with a different request is an error.
@@ -166,7 +167,8 @@ impl Handle {
         if let Some(request) = trigger.request
             && ((has_secrets && prepared.submission.to_resolve)
                 || prepared.materials.secrets.values().any(is_of_repository)
-                || (repository.token.is_some() && prepared.can_select_secret(GIT_SECRET_NAME)))
+                || (repository.token.is_some()
+                    && block_in_place(|| prepared.can_select_secret(GIT_SECRET_NAME))))
         {
             request.check_may_reach_credentials()?;
         }
@@ -205,6 +207,7 @@ impl Handle {
         // Annotations, placeholders and aliases add to the files that were counted before.
         let bytes = expansion.parsed_bytes.max(expansion.own_bytes + library.read_bytes());
         outcome.count_parsed_bytes(bytes.saturating_sub(selected_run.parsed_bytes))?;
+        cpu_budget::allow_parsing(expansion.parsed_bytes.max(selected_run.parsed_bytes));
         let has_params_of_comment =
             has_params_of_comment(repository, event, &expansion.placeholders);
         if has_params_of_comment && trigger.refuses_comment_text {
@@ -242,9 +245,12 @@ impl Handle {
         }
         let (draft, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
         let mut run = runs.pop().ok_or(tenon_intake::Error::NothingToRun)?;
-        draft.leave_to_cluster(&mut run);
         run.materials.limited = secrets.limited;
-        Ok(run)
+        blocking(move || {
+            draft.leave_to_cluster(&mut run);
+            Ok(run)
+        })
+        .await
     }
 
     /// Sets the name, labels and annotations of a run.
