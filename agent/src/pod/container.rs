@@ -23,6 +23,7 @@ use super::plan::{
     Bind, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodRefusal, Probes,
     PullPolicy, Resources,
 };
+use super::volumes::VolumeLocation;
 use super::{
     Materials, PodDir, READY_FILE, RECORD_DIR, SPEC_DIR, VisibleFiles, breakpoints, certificates,
     path_error, quantity, scripts,
@@ -308,7 +309,7 @@ impl Mounts {
         mounts: &[VolumeMount],
         env: &Env,
     ) -> Result<Mounts, BuildError> {
-        let mut binds: Vec<Bind> = Vec::new();
+        let mut binds: Vec<(Bind, &VolumeLocation)> = Vec::new();
         for mount in mounts {
             let volume = context.volumes.get(&mount.name).ok_or_else(|| PodRefusal {
                 reason: "PodCreationFailed",
@@ -332,14 +333,21 @@ impl Mounts {
                     message: format!("volume \"{}\" cannot be mounted at /", mount.name),
                 }));
             }
-            binds.retain(|bind| bind.target != target);
+            binds.retain(|(bind, _)| bind.target != target);
             let bind = volume.bind(&target, Path::new(&sub_path), mount.read_only);
             let shown = if sub_path.is_empty() { &mount.mount_path } else { &sub_path };
-            binds.push(bind.map_err(|error| path_error(shown, error))?);
+            binds.push((bind.map_err(|error| path_error(shown, error))?, volume));
         }
-        let mut mounts = Mounts { binds };
-        mounts.sort();
-        Ok(mounts)
+        binds.sort_by(|(one, _), (other, _)| one.target.cmp(&other.target));
+        for (position, (inner, inner_volume)) in binds.iter().enumerate() {
+            let contains = |outer: &Bind| Path::new(&inner.target).starts_with(&outer.target);
+            if let Some((outer, volume)) = binds[..position].iter().rfind(|(it, _)| contains(it)) {
+                charge_path(context.file_budget, &inner.target)?;
+                let created = volume.create_mount_point(outer, inner, inner_volume);
+                created.map_err(|error| path_error(&inner.target, error))?;
+            }
+        }
+        Ok(Mounts { binds: binds.into_iter().map(|(bind, _)| bind).collect() })
     }
 
     fn add_default(&mut self, target: &str, source: PathBuf, read_only: bool) {
@@ -347,10 +355,6 @@ impl Mounts {
             return;
         }
         self.binds.push(Bind::new(source, target, read_only));
-        self.sort();
-    }
-
-    fn sort(&mut self) {
         self.binds.sort_by(|a, b| a.target.cmp(&b.target));
     }
 

@@ -101,6 +101,29 @@ impl VolumeLocation {
         bind.confinement.take_if(|_| self.is_generated);
         Ok(bind)
     }
+
+    /// Creates the mount point for `inner` in `outer`, which is a mount of this volume. The kubelet
+    /// does this for generated volumes too, because they are read-only in the container.
+    pub fn create_mount_point(
+        &self,
+        outer: &Bind,
+        inner: &Bind,
+        inner_volume: &VolumeLocation,
+    ) -> io::Result<()> {
+        if !self.is_generated {
+            return Ok(());
+        }
+        let path =
+            Path::new(&inner.target).strip_prefix(&outer.target).map_err(io::Error::other)?;
+        let directory = ConfinedDir::open(&outer.source)?;
+        if directory.metadata(path).is_ok() {
+            return Ok(());
+        }
+        let is_file = inner_volume.is_generated && ConfinedDir::open(&inner.source).is_err();
+        let parent = path.parent().filter(|_| is_file).unwrap_or(path);
+        directory.find_or_create_shared(Path::new(".").join(parent))?;
+        if is_file { directory.create_new(path, 0o444).map(drop) } else { Ok(()) }
+    }
 }
 
 /// Returns the local directories that the user has bound to a Pod's volumes, if the policy allows

@@ -142,3 +142,26 @@ fn a_shell_without_privileges_can_open_its_own_output() {
     let shell = ["shell", "latest", "--", "sh", "-c", "echo opened >/dev/stdout"];
     assert_eq!(machine.cluster.ask(&shell).expect(0).stdout, "opened\n");
 }
+
+#[test]
+fn volumes_can_be_mounted_inside_of_a_config_map() {
+    let run = "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {key: value}}
+---
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: nested}
+spec:
+  taskSpec:
+    volumes: [{name: settings, configMap: {name: settings}}, {name: scratch, emptyDir: {}}]
+    steps:
+    - image: busybox
+      script: cd /conf; cp copy sub/dir/file; cmp key sub/dir/file; ! touch new
+      volumeMounts:
+      - {name: settings, mountPath: /conf}
+      - {name: settings, mountPath: /conf/copy, subPath: key}
+      - {name: scratch, mountPath: /conf/sub/dir}
+";
+    for tenon in [tenon_tests::Tenon::host(), tenon_tests::Tenon::docker()] {
+        tenon.run(run, &[]).expect(0);
+    }
+}
