@@ -353,7 +353,21 @@ pub(crate) fn is_plain_string(text: &str) -> bool {
 /// Parses all YAML documents of a text into untyped trees. Returns `None` if the text has a syntax
 /// error.
 pub fn parse_values(text: &str) -> Option<Vec<Node>> {
-    let parsed = yaml::parse(text);
+    all_roots(yaml::parse(text))
+}
+
+/// Like [`parse_values`], with work in proportion to the text. If aliases would add too much, each
+/// value only occurs where it is written.
+pub(crate) fn parse_written_values(text: &str) -> Option<Vec<Node>> {
+    let parse = |skips_aliases: bool| {
+        let mut budget = YamlBudget::for_embedded(text);
+        budget.skips_aliases = skips_aliases;
+        all_roots(yaml::parse_within(text, &mut budget))
+    };
+    parse(false).or_else(|| parse(true))
+}
+
+fn all_roots(parsed: yaml::ParsedYaml) -> Option<Vec<Node>> {
     let is_good = parsed.findings.iter().all(|(_, finding)| finding.warning);
     is_good.then(|| parsed.documents.into_iter().map(|(_, root)| root).collect())
 }

@@ -337,6 +337,8 @@ impl<'a> Builder<'a> {
         if anchor == 0 {
             return Ok(());
         }
+        let empty = Node { value: Value::Map(Vec::new()), span: node.span };
+        let node = if self.budget.skips_aliases { &empty } else { node };
         let size = measure(node);
         self.nodes += size.nodes;
         self.anchored_bytes += size.bytes;

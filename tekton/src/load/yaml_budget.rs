@@ -21,18 +21,25 @@ pub struct YamlBudget {
     is_embedded: bool,
     /// The maximum number of values in each text.
     pub max_values: usize,
+    /// Whether each alias stands for an empty map instead of a copy.
+    pub skips_aliases: bool,
 }
 
 impl YamlBudget {
     /// Creates the budget for a set of files.
     pub fn for_files() -> YamlBudget {
-        YamlBudget { bytes_left: MAX_YAML_SIZE, is_embedded: false, max_values: MAX_NODES }
+        YamlBudget {
+            bytes_left: MAX_YAML_SIZE,
+            is_embedded: false,
+            max_values: MAX_NODES,
+            skips_aliases: false,
+        }
     }
 
     /// Creates the budget for YAML in an annotation or a param, in proportion to its length.
     pub fn for_embedded(text: &str) -> YamlBudget {
         let bytes_left = MIN_EMBEDDED_BYTES + text.len() * EMBEDDED_FACTOR;
-        YamlBudget { bytes_left, is_embedded: true, max_values: MAX_NODES }
+        YamlBudget { bytes_left, is_embedded: true, ..YamlBudget::for_files() }
     }
 
     pub fn bytes_left(&self) -> usize {

@@ -5,13 +5,14 @@
 //! such as keys, brackets and `apiVersion: v1`, is not masked.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use percent_encoding::percent_decode_str;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
 use super::match_scope::{MIN_LENGTH, MatchScope};
-use crate::load::{Node, Value, parse_values};
+use crate::load::{Node, Value, parse_written_values};
 use crate::secrets::decode_base64;
 
 /// Maximum number of bytes of a key that are read. The key of a list is read again for each item.
@@ -37,13 +38,38 @@ pub fn secret_texts(value: &[u8], add: &mut dyn FnMut(&[u8], MatchScope)) {
         add(trimmed, scope);
     }
     if let Ok(text) = std::str::from_utf8(trimmed) {
-        SecretCollector { add, depth: 0 }.search_text("", text);
+        SecretCollector { add, depth: 0, searched: BTreeSet::new() }.search_text("", text);
     }
 }
 
 struct SecretCollector<'a> {
     add: &'a mut dyn FnMut(&[u8], MatchScope),
     depth: usize,
+    /// The values that were already searched, with their depth. Repetitions in nested files would
+    /// otherwise multiply.
+    searched: BTreeSet<(usize, KeyKind, String)>,
+}
+
+/// What a key says about its value.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum KeyKind {
+    Format,
+    Credential,
+    Other,
+}
+
+impl KeyKind {
+    fn of(key: &str) -> KeyKind {
+        let key = key[..key.floor_char_boundary(MAX_KEY_LENGTH)].to_ascii_lowercase();
+        let space = key.split(':').next().unwrap_or_default();
+        if FORMAT_KEYS.contains(&space) || space == "xsi" {
+            KeyKind::Format
+        } else if CREDENTIAL_KEY_PARTS.iter().any(|part| key.contains(part)) {
+            KeyKind::Credential
+        } else {
+            KeyKind::Other
+        }
+    }
 }
 
 impl SecretCollector<'_> {
@@ -70,24 +96,21 @@ impl SecretCollector<'_> {
     /// Adds a value from a configuration file to the strings to mask, unless it is unlikely to be
     /// secret.
     fn add_value(&mut self, key: &str, text: &str) {
-        let key = &key[..key.floor_char_boundary(MAX_KEY_LENGTH)];
-        let (key, text) = (key.to_ascii_lowercase(), text.trim());
-        let space = key.split(':').next().unwrap_or_default();
-        if FORMAT_KEYS.contains(&space) || space == "xsi" {
+        let (kind, text) = (KeyKind::of(key), text.trim());
+        if kind == KeyKind::Format
+            || text.len() < MIN_LENGTH
+            || !self.searched.insert((self.depth, kind, text.to_owned()))
+        {
             return;
         }
         if !text.contains('\n') {
             match MatchScope::for_text(text.as_bytes()) {
-                Some(MatchScope::WholeWord)
-                    if !CREDENTIAL_KEY_PARTS.iter().any(|part| key.contains(part)) =>
-                {
-                    return;
-                }
+                Some(MatchScope::WholeWord) if kind != KeyKind::Credential => return,
                 Some(scope) => (self.add)(text.as_bytes(), scope),
                 None => return,
             }
         }
-        self.search_text(&key, text);
+        self.search_text(key, text);
     }
 
     /// Finds passwords inside the value of a setting: in a URL, after a user name and a colon, or
@@ -172,31 +195,47 @@ impl SecretCollector<'_> {
         if !text.contains('\n') {
             return false;
         }
-        let roots = parse_values(text).unwrap_or_default();
+        let roots = parse_written_values(text).unwrap_or_default();
         let has_values = |root: &Node| root.as_map().is_some() || root.as_seq().is_some();
         if !roots.iter().any(has_values) {
             return false;
         }
-        roots.iter().for_each(|root| self.add_yaml_node(text, "", root));
+        let mut visited = BTreeSet::new();
+        roots.iter().for_each(|root| self.add_yaml_node(text, "", root, &mut visited));
         true
     }
 
-    fn add_yaml_node(&mut self, text: &str, key: &str, node: &Node) {
+    /// `visited` contains the positions of the scalars so far, which their aliases share.
+    fn add_yaml_node(
+        &mut self,
+        text: &str,
+        key: &str,
+        node: &Node,
+        visited: &mut BTreeSet<(u32, u32, KeyKind)>,
+    ) {
         // The original text of numbers and escaped strings is secret too.
-        let written = text.get(node.span.start as usize..node.span.end as usize);
-        let written = written.unwrap_or_default().trim_matches(['"', '\'']);
+        let written = || {
+            let written = text.get(node.span.start as usize..node.span.end as usize);
+            written.unwrap_or_default().trim_matches(['"', '\''])
+        };
         match &node.value {
-            Value::Seq(items) => items.iter().for_each(|item| self.add_yaml_node(text, key, item)),
-            Value::Map(entries) => {
-                entries.iter().for_each(|entry| self.add_yaml_node(text, &entry.key, &entry.value));
+            Value::Seq(items) => {
+                items.iter().for_each(|item| self.add_yaml_node(text, key, item, visited));
             }
+            Value::Map(entries) => {
+                entries
+                    .iter()
+                    .for_each(|entry| self.add_yaml_node(text, &entry.key, &entry.value, visited));
+            }
+            _ if !visited.insert((node.span.start, node.span.end, KeyKind::of(key))) => {}
             Value::String(value) => {
+                let written = written();
                 self.add_value(key, value);
                 if **value != *written && !written.contains('\n') {
                     self.add_value(key, written);
                 }
             }
-            Value::Int(_) | Value::Uint(_) | Value::Float(_) => self.add_value(key, written),
+            Value::Int(_) | Value::Uint(_) | Value::Float(_) => self.add_value(key, written()),
             Value::Null | Value::Bool(_) => {}
         }
     }

@@ -77,9 +77,10 @@ pub enum Form {
 }
 
 /// Returns the number of texts that a [`Masker`] searches for this value, without their encodings.
+/// A text counts once more for each KiB.
 pub fn count_texts(value: &[u8]) -> usize {
     let mut count = 0;
-    contents::secret_texts(value, &mut |_, _| count += 1);
+    contents::secret_texts(value, &mut |text, _| count += 1 + (text.len() >> 10));
     count
 }
 

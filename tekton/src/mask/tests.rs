@@ -287,3 +287,22 @@ proptest::proptest! {
         let _ = mask(&yaml, &text);
     }
 }
+
+#[test]
+fn aliases_in_nested_files_do_not_multiply_the_search() {
+    for aliases in [5, 300] {
+        let mut value = "marker-value-1234".to_owned();
+        for _ in 0..4 {
+            let indented = value.trim_end().replace('\n', "\n ");
+            value = format!("a: &a |\n {indented}\nb: [{}]\n", "*a,".repeat(aliases));
+        }
+        assert!(count_texts(value.as_bytes()) < 20);
+        assert_eq!(Masker::new([value.as_bytes()]).mask("is marker-value-1234"), "is ***");
+    }
+}
+
+#[test]
+fn a_short_password_is_masked_if_it_is_an_alias() {
+    let masker = Masker::new([b"name: &a xk9q7\npassword: *a\n".as_slice()]);
+    assert_eq!(masker.mask("is xk9q7"), "is ***");
+}
