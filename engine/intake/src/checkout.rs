@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_engine::{RunObject, Submission};
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Diagnostic, Document, Severity, Source, Span, parse_tree};
+use tenon_tekton::load::{Diagnostic, Document, Severity, Source, Span, parse_embedded_tree};
 use tenon_tekton::object::Object;
 use tenon_tekton::v1::{PipelineRun, PipelineSpec, PipelineTask};
 
@@ -54,7 +54,7 @@ impl Checkout {
                 "the value must have at most {MAX_ANNOTATION_BYTES} bytes, and no YAML aliases"
             )));
         }
-        let entries = match parse_tree(text).map_err(|why| invalid_annotation(&why))? {
+        let entries = match parse_embedded_tree(text).map_err(|why| invalid_annotation(&why))? {
             Value::Object(entries) => entries.into_iter().collect(),
             name => vec![("workspace".to_owned(), name)],
         };

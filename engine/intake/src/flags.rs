@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tenon_tekton::flags::{FeatureFlags, ResultsFrom};
-use tenon_tekton::load::{nearest, parse_tree};
+use tenon_tekton::load::{nearest, parse_embedded_tree};
 use tenon_tekton::settings::{Defaults, IGNORED_SETTINGS};
 
 use super::RequestOrigin;
@@ -67,7 +67,7 @@ pub fn parse<'a>(
             }
             Value::String(_) => Value::from(text),
             // As in Tekton's ConfigMap, the value of an object is a text with YAML.
-            Value::Null | Value::Object(_) => parse_tree(text).map_err(|error| {
+            Value::Null | Value::Object(_) => parse_embedded_tree(text).map_err(|error| {
                 flag_error(format!("the value of {name} is not valid YAML: {error}"))
             })?,
             _ => serde_json::from_str(text).map_err(|_| {

@@ -374,3 +374,13 @@ async fn the_json_in_the_strings_of_a_resolved_reference_is_limited() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kubernetes_object_with_too_many_maps_is_refused_before_its_validation() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let spec = json!({"steps": vec![json!({"name": "a"}); 60_000]});
+    let task = json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "large"}, "spec": spec});
+    let refused = node.post("/apis/tekton.dev/v1/namespaces/default/tasks", task).await.json();
+    assert!(refused.to_string().contains("limit of 32 MiB in memory"), "{refused}");
+    node.stop().await;
+}

@@ -33,6 +33,8 @@ use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs, setti
 const MAX_ATTEMPTS: usize = 8;
 /// The number of copies of an object that a change holds at the same time.
 const COPIES_PER_CHANGE: usize = 5;
+/// The maximum estimated memory of a new object. Its validation needs several copies.
+const MAX_OBJECT_BYTES: usize = 32 << 20;
 
 /// Handles a Kubernetes API request that creates, changes or deletes an object.
 pub async fn handle_write(
@@ -89,7 +91,7 @@ async fn create(
         body.pointer("/metadata/name").and_then(Value::as_str).is_none_or(str::is_empty);
     // Each attempt to write needs its own copy of the object. The object is kept as text, which can
     // be a hundred times smaller than its parsed form.
-    let text = compute(move || Ok(body.to_string())).await?;
+    let text = blocking(move || check_size(&body).map(|()| body.to_string())).await?;
     let flags = settings::feature_flags(call).await?;
     let mut tries = 0;
     loop {
@@ -121,6 +123,15 @@ async fn create(
             &warnings,
         ));
     }
+}
+
+fn check_size(object: &Value) -> std::result::Result<(), Fault> {
+    if estimate_size(object) <= MAX_OBJECT_BYTES {
+        return Ok(());
+    }
+    let message =
+        format!("the object exceeds the limit of {} MiB in memory", MAX_OBJECT_BYTES >> 20);
+    Err(Fault::new(codes::TOO_LARGE_OBJECT, message).hint("use fewer fields and list items"))
 }
 
 /// Parses the request body as a Kubernetes object. Returns `None` if the body is empty.
@@ -304,6 +315,10 @@ async fn change(
             new
         }
     };
+    // A run can already be larger, because of its status.
+    if known.size <= MAX_OBJECT_BYTES {
+        check_size(&new)?;
+    }
     let flags = settings::feature_flags(call).await?;
     let ValidatedObject { object: mut new, mut warnings } = {
         let (at, before, flags) = (at.clone(), Arc::clone(&before), flags.clone());
