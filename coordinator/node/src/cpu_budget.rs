@@ -15,8 +15,8 @@ pub const TRUSTED: Duration = Duration::from_secs(60);
 pub const UNAPPROVED: Duration = Duration::from_secs(10);
 /// The additional budget for each further branch or tag of a delivery.
 pub const PER_REF: Duration = Duration::from_millis(500);
-/// The time for each byte of a run's files that does not count. Their size has its own limit, which
-/// must be the same on slow and fast machines.
+/// The parsing time per byte of pipeline files that is not charged to the budget. It lets slow
+/// machines accept files that are within the size limits.
 const FREE_TIME_PER_BYTE: Duration = Duration::from_micros(5);
 
 #[derive(Default)]

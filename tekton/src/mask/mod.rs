@@ -77,7 +77,7 @@ pub enum Form {
 }
 
 /// Returns the number of texts that a [`Masker`] searches for this value, without their encodings.
-/// A text counts once more for each KiB.
+/// Long texts need more memory, so each full KiB of a text adds one to the number.
 pub fn count_texts(value: &[u8]) -> usize {
     let mut count = 0;
     contents::secret_texts(value, &mut |text, _| count += 1 + (text.len() >> 10));

@@ -41,7 +41,8 @@ impl Channel {
         self.socket.get_mut().write_all(&line)
     }
 
-    /// Fails with `FileTooLarge` if the line is too long, and with `InvalidData` if it is no `T`.
+    /// Reads the next value. Fails with `FileTooLarge` if its line is too long, and with
+    /// `InvalidData` if the line cannot be decoded.
     pub fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         // The decoder's message is dropped, because it can quote a Secret.
         serde_json::from_slice(&self.read_line()?).map_err(|_| ErrorKind::InvalidData.into())

@@ -12,11 +12,11 @@ use tenon_tekton::load::Source;
 use super::{Job, NoQuestion, Worker};
 use crate::{Handle, StoredObjectReader};
 
-/// Creates the runs of a draft.
+/// The job that validates the documents of a request, and converts them to runs.
 #[derive(Serialize, Deserialize)]
 pub(super) struct PrepareDraft(RequestDraft);
 
-/// The runs of a draft.
+/// The runs and warnings that result from the documents of a request.
 #[derive(Serialize, Deserialize)]
 pub struct PreparedDraft {
     /// The draft, with the stored objects and the random numbers that its runs have used.

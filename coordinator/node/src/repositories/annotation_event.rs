@@ -11,7 +11,8 @@ use super::StepError;
 use super::checkout::Checkout;
 use super::comment_text::event_params;
 
-/// A Git event with the data that annotations and placeholders can use. Only a parser decodes them.
+/// A Git event with the data that annotations and placeholders can use.
+/// The payload and the changed files remain text until they reach a parser process.
 #[derive(Serialize, Deserialize)]
 pub struct AnnotationEvent {
     pub event: Event,

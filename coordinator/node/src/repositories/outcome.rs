@@ -37,7 +37,7 @@ pub struct DeliveryOutcome {
     /// The error message of a submission that has timed out. That run may be oversized, so the
     /// remaining runs wait until the delivery is processed again.
     pub timeout_error: Option<String>,
-    /// The operations that annotations and placeholders have taken so far.
+    /// The number of operations spent so far on evaluating annotations and placeholders.
     pub operations: usize,
     runs: usize,
     file_bytes: usize,
