@@ -1,5 +1,7 @@
 //! The table of all kinds that the server provides.
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 use crate::table::columns::{self, TableColumn};
 
 /// Where the objects of a resource kind come from: the engine, clients, or on-demand computation.
@@ -43,6 +45,19 @@ pub struct ResourceKind {
     /// Whether Tenon stores objects of this kind but otherwise ignores them. They are accepted so
     /// that clients can apply whole directories of Tekton manifests, which often contain them.
     pub is_ignored: bool,
+}
+
+impl Serialize for ResourceKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        [self.group, self.version, self.plural].serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for &'static ResourceKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let [group, version, plural] = <[String; 3]>::deserialize(deserializer)?;
+        find(&group, &version, &plural).ok_or_else(|| de::Error::custom("unknown kind"))
+    }
 }
 
 /// A path below the path of an object, for example `status` or `log`.

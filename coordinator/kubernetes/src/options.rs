@@ -2,6 +2,7 @@
 //! Kubernetes.
 
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_labels::LabelSelector;
 
@@ -117,7 +118,7 @@ impl ListOptions {
 }
 
 /// How the server handles unknown fields in an object.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FieldValidation {
     /// The request fails.
     Strict,
@@ -129,7 +130,7 @@ pub enum FieldValidation {
 }
 
 /// The options of a create, update or patch request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteOptions {
     /// Whether the server only validates the object and does not store it.
     pub dry_run: bool,

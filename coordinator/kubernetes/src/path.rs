@@ -1,6 +1,7 @@
 //! Parses the URL path of a request.
 
 use percent_encoding::percent_decode_str;
+use serde::{Deserialize, Serialize};
 
 use crate::kinds::{self, ResourceKind, Subresource};
 
@@ -24,7 +25,7 @@ pub enum ApiResource {
 }
 
 /// The parsed URL path of a Kubernetes object or collection.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ObjectPath {
     pub kind: &'static ResourceKind,
     /// The namespace. Empty for all namespaces, and for kinds without namespaces.
@@ -32,6 +33,7 @@ pub struct ObjectPath {
     /// The name of the object. Empty for all objects.
     pub name: String,
     /// The subresource of the object, for example `status`.
+    #[serde(skip)]
     pub subresource: Option<&'static Subresource>,
 }
 

@@ -1,6 +1,7 @@
 //! The Kubernetes type `Status`: the response body for errors, and for requests that return no
 //! object.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::kinds::ResourceKind;
@@ -10,12 +11,12 @@ pub(crate) const MAX_CAUSES: usize = 100;
 
 /// A Kubernetes `Status` response, returned when a request fails or has no object to return. Error
 /// messages match Kubernetes' wording, because clients parse them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The HTTP status code.
     pub code: u16,
     /// A machine-readable reason, for example `NotFound`. Empty if the request succeeded.
-    pub reason: &'static str,
+    pub reason: String,
     /// A message for users. May be empty.
     pub message: String,
     /// The object that the status refers to, and the invalid fields.
@@ -23,15 +24,15 @@ pub struct Status {
 }
 
 /// Details of a [`Status`]. Empty fields are omitted in the response.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusDetails {
     /// The name of the object.
     pub name: String,
     /// The API group of the object.
-    pub group: &'static str,
+    pub group: String,
     /// The plural resource name. For validation errors, this is the kind instead, such as
     /// `PipelineRun`.
-    pub kind: &'static str,
+    pub kind: String,
     /// The UID of the object.
     pub uid: String,
     /// The invalid fields of the object.
@@ -42,10 +43,10 @@ pub struct StatusDetails {
 }
 
 /// An invalid field of an object.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusCause {
     /// The machine-readable reason, for example `FieldValueRequired` or `FieldValueInvalid`.
-    pub reason: &'static str,
+    pub reason: String,
     /// The error message without the name of the field.
     pub message: String,
     /// The path of the field, for example `metadata.name`.
@@ -60,31 +61,31 @@ impl StatusCause {
         } else {
             format!("Required value: {detail}")
         };
-        StatusCause { reason: "FieldValueRequired", message, field: field.to_owned() }
+        StatusCause { reason: "FieldValueRequired".into(), message, field: field.to_owned() }
     }
 
     /// An error for a field with an invalid value.
     pub fn invalid(field: &str, value: &Value, detail: &str) -> Self {
         let message = format!("Invalid value: {value}: {detail}");
-        StatusCause { reason: "FieldValueInvalid", message, field: field.to_owned() }
+        StatusCause { reason: "FieldValueInvalid".into(), message, field: field.to_owned() }
     }
 
     /// An error for a field that must not be set or changed.
     pub fn forbidden(field: &str, detail: &str) -> Self {
         let message = format!("Forbidden: {detail}");
-        StatusCause { reason: "FieldValueForbidden", message, field: field.to_owned() }
+        StatusCause { reason: "FieldValueForbidden".into(), message, field: field.to_owned() }
     }
 }
 
 impl Status {
     fn failure(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
-        Status { code, reason, message: message.into(), details: Box::default() }
+        Status { code, reason: reason.into(), message: message.into(), details: Box::default() }
     }
 
     fn with_object(mut self, kind: &ResourceKind, name: &str) -> Self {
         self.details.name = name.to_owned();
-        self.details.group = kind.group;
-        self.details.kind = kind.plural;
+        self.details.group = kind.group.into();
+        self.details.kind = kind.plural.into();
         self
     }
 
@@ -203,7 +204,7 @@ impl Status {
         let group = if kind.group.is_empty() { "" } else { "." };
         let subject = format!("{}{group}{} {name:?}", kind.kind, kind.group);
         let mut status = Status::unprocessable(&subject, causes).with_object(kind, name);
-        status.details.kind = kind.kind;
+        status.details.kind = kind.kind.into();
         status
     }
 
@@ -211,7 +212,7 @@ impl Status {
     /// options.
     pub fn invalid_options(kind: &'static str, causes: Vec<StatusCause>) -> Self {
         let mut status = Status::unprocessable(&format!("{kind} \"\""), causes);
-        status.details.kind = kind;
+        status.details.kind = kind.into();
         status
     }
 
@@ -275,7 +276,7 @@ impl Status {
             json["message"] = self.message.as_str().into();
         }
         if !self.reason.is_empty() {
-            json["reason"] = self.reason.into();
+            json["reason"] = self.reason.as_str().into();
         }
         let details = self.details.to_json();
         if !details.is_empty() {
@@ -300,8 +301,8 @@ impl StatusDetails {
         let mut json = Map::new();
         let texts = [
             ("name", self.name.as_str()),
-            ("group", self.group),
-            ("kind", self.kind),
+            ("group", &self.group),
+            ("kind", &self.kind),
             ("uid", &self.uid),
         ];
         for (key, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {

@@ -5,7 +5,7 @@ use serde_json::Value;
 /// The estimated memory, in bytes, of a parsed value without its text.
 pub const VALUE_BYTES: usize = 128;
 /// The estimated memory, in bytes, of the first node of a map.
-pub const MAP_BYTES: usize = 640;
+const MAP_BYTES: usize = 640;
 
 /// Returns the estimated memory, in bytes, of a text or a part of it. Separators inside of strings
 /// count too, so the parts can be estimated independently.
@@ -27,4 +27,17 @@ pub(crate) fn estimate_structure(value: &Value) -> usize {
         _ => 0,
     };
     VALUE_BYTES + inner
+}
+
+/// Estimates the memory usage of a JSON value in bytes.
+pub fn estimate_size(value: &Value) -> usize {
+    32 + match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(estimate_size).sum(),
+        Value::Object(fields) => {
+            let entries = fields.iter().map(|(key, it)| 48 + key.len() + estimate_size(it));
+            MAP_BYTES + entries.sum::<usize>()
+        }
+        _ => 0,
+    }
 }

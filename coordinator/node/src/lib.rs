@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod admission;
 mod agents;
 mod api_types;
 mod approvals;
@@ -58,6 +59,7 @@ mod run_objects;
 pub mod run_records;
 mod runs;
 mod schedules;
+mod secret_size;
 mod session;
 pub mod settings;
 mod shells;

@@ -1,17 +1,21 @@
 //! The VerificationPolicies that are stored in the cluster. They apply to all runs in their
 //! namespace, however the runs were created.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_fault::Result;
-use tenon_intake::{RequestOrigin, flags};
 use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
-use tenon_tekton::trusted::{self, VerificationPolicy};
+use tenon_tekton::settings::Defaults;
+use tenon_tekton::trusted;
 
-use crate::{Handle, settings};
+use crate::Handle;
+use crate::parser::{Job, Worker};
+use crate::settings::{self, NO_MATCH_SETTING, POLICIES_SETTING};
 
 /// The kind under which the cluster stores policies that decide which signed Tasks and Pipelines
 /// are trusted.
@@ -36,7 +40,8 @@ fn relevant_fields(object: &Value) -> Value {
 }
 
 /// Validates a VerificationPolicy. Returns the reason if it is invalid.
-pub fn check(object: &Value) -> Result<(), String> {
+#[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
+pub(crate) fn check(object: &Value) -> Result<(), String> {
     let sources = [to_source(&relevant_fields(object))];
     trusted::policies(&sources).map(drop)
 }
@@ -49,15 +54,8 @@ pub fn add_cluster_policies(
     namespace: &str,
     flags: &mut FeatureFlags,
 ) -> Result<()> {
-    // Settings are validated before they are stored, but another version of Tenon may have stored
-    // settings that this one does not know.
-    let set = settings::stored_settings(node)?;
-    let set =
-        [settings::POLICIES_SETTING, settings::NO_MATCH_SETTING].map(|name| (name, set.get(name)));
-    let set = set.into_iter().filter_map(|(name, value)| Some((name, value?.as_str())));
-    let set = flags::parse(RequestOrigin::Api, set).unwrap_or_default().defaults;
-    let mut ours = set.verification_policies.unwrap_or_default();
-    ours.extend(stored_policies(node, namespace)?);
+    let set = read_policies(node, namespace)?;
+    let ours = set.verification_policies.unwrap_or_default();
 
     let defaults = &mut flags.defaults;
     let mut all = defaults.verification_policies.take().unwrap_or_default();
@@ -74,29 +72,70 @@ pub fn add_cluster_policies(
     Ok(())
 }
 
-/// Returns the VerificationPolicies that are stored in a namespace, with their public keys.
-fn stored_policies(node: &Handle, namespace: &str) -> Result<Vec<VerificationPolicy>> {
-    let mut stored = Vec::new();
+/// Returns the cluster's settings for verification, with the policies of a namespace added.
+fn read_policies(node: &Handle, namespace: &str) -> Result<Defaults> {
+    let mut settings = settings::stored_settings(node)?;
+    settings.retain(|name, _| [POLICIES_SETTING, NO_MATCH_SETTING].contains(&&**name));
+    let mut policies = Vec::new();
     node.visit_stored_objects(POLICY_KIND, Some(namespace), &mut |object| {
-        stored.push(relevant_fields(&object.content));
+        policies.push(to_source(&relevant_fields(&object.content)));
         ControlFlow::Continue(())
     })?;
-    let mut all = Vec::new();
-    for policy in &stored {
-        let mut sources = vec![to_source(policy)];
-        for authority in policy["spec"]["authorities"].as_array().into_iter().flatten() {
-            let name = authority["key"]["secretRef"]["name"].as_str().unwrap_or_default();
-            let key = ObjectKey::new("Secret", namespace, name);
-            let secret = if key.is_sound() { node.stored_object(&key)? } else { None };
-            sources.extend(secret.map(|secret| to_source(&secret.content)));
-        }
-        // An invalid policy, which an older release may have stored, has no effect.
-        for mut policy in trusted::policies(&sources).unwrap_or_default() {
-            let keys = policy.spec.authorities.iter_mut().filter_map(|it| it.key.as_mut());
-            keys.filter(|key| !key.data.trim_start().starts_with(PUBLIC_KEY_HEADER))
-                .for_each(|key| key.data.clear());
-            all.push(policy);
-        }
+    if settings.is_empty() && policies.is_empty() {
+        return Ok(Defaults::default());
     }
-    Ok(all)
+    let mut failure = None;
+    let mut read_secret = |name: String| {
+        let key = ObjectKey::new("Secret", namespace, &name);
+        let secret = if key.is_sound() { node.stored_object(&key) } else { Ok(None) };
+        let secret = secret.map_err(|fault| failure = Some(fault)).unwrap_or_default();
+        json!(secret.map(|secret| to_source(&secret.content)))
+    };
+    let defaults = node.shared.parsers.run(&ReadPolicies { settings, policies }, &mut read_secret);
+    failure.map_or(defaults, Err)
+}
+
+/// The job that decodes stored policies, and inserts the public keys from their Secrets.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadPolicies {
+    settings: BTreeMap<String, String>,
+    policies: Vec<Source>,
+}
+
+impl Job for ReadPolicies {
+    const NAME: &str = "read-policies";
+    const INPUT: &str = "the VerificationPolicies";
+    const CPU_SECONDS: u64 = 2;
+    const MEMORY_MIB: u64 = 192;
+    const OUTPUT_MIB: u64 = 4;
+    /// The name of a Secret.
+    type Question = String;
+    type Output = Defaults;
+
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
+    fn execute(self, worker: &Worker) -> Defaults {
+        // Another version of Tenon may have stored settings that this one does not know.
+        let mut defaults = settings::to_flags(&self.settings).unwrap_or_default().defaults;
+        for policy in self.policies {
+            let names = secret_names(&policy);
+            let secrets = names.iter().filter_map(|name| worker.ask::<Option<Source>>(name)?);
+            let sources: Vec<Source> = [policy].into_iter().chain(secrets).collect();
+            // An invalid policy, which an older release may have stored, has no effect.
+            for mut policy in trusted::policies(&sources).unwrap_or_default() {
+                let keys = policy.spec.authorities.iter_mut().filter_map(|it| it.key.as_mut());
+                keys.filter(|key| !key.data.trim_start().starts_with(PUBLIC_KEY_HEADER))
+                    .for_each(|key| key.data.clear());
+                defaults.verification_policies.get_or_insert_default().push(policy);
+            }
+        }
+        defaults
+    }
+}
+
+/// Returns the names of the Secrets that contain the keys of a policy.
+fn secret_names(policy: &Source) -> BTreeSet<String> {
+    let policy: Value = serde_json::from_str(&policy.text).unwrap_or_default();
+    let authorities = policy["spec"]["authorities"].as_array().into_iter().flatten();
+    let names = authorities.filter_map(|authority| authority["key"]["secretRef"]["name"].as_str());
+    names.map(str::to_owned).collect()
 }

@@ -24,10 +24,6 @@ use super::origins::{check_backend, check_namespace, copy_claims, trusted_origin
 use super::repositories::{activity, limited_secrets, secrets};
 use crate::{api_types, blocking};
 
-/// Maximum number of lines and entries in all Secrets of a run. Each of them is masked in many
-/// encodings, which takes time on the thread that applies all commands.
-const MAX_SECRET_PARTS: usize = 20_000;
-
 /// The options for rerunning a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RerunOptions {
@@ -95,7 +91,7 @@ impl Handle {
         let values = prepared.materials.values_to_mask();
         self.apply_secret_limits(&mut prepared, &origin).await?;
         secrets::check_placeholders_are_valid(&prepared, &values)?;
-        check_secret_size(&prepared)?;
+        self.check_secret_size(&prepared.materials).await?;
         let member = self.require_member()?;
         let is_numbered = self.can_number_runs(&member).await?;
         if origin.is_overtaken && !self.can_use_warm_caches(&member).await? {
@@ -121,7 +117,9 @@ impl Handle {
         let namespace = history::namespace_of(&prepared.submission);
         self.check_storage_quota(namespace, is_pull_request, key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;
-        let mut submit = Submit::new(now(), prepared, key, self.options().key.as_ref())?;
+        let handle = self.clone();
+        let seal = move || Ok(Submit::new(now(), prepared, key, handle.options().key.as_ref())?);
+        let mut submit = blocking(seal).await?;
         submit.only = only;
         let command = if is_numbered {
             Command::from(SubmitNumbered { time: submit.time, submit })
@@ -303,19 +301,6 @@ impl Handle {
         self.correct_deadlines(run, &mut response.tasks)?;
         Ok(Some(response))
     }
-}
-
-/// Fails if masking the Secrets of a run would need too much time and memory.
-pub(crate) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
-    let count = prepared.materials.count_parts_to_mask(MAX_SECRET_PARTS);
-    if count <= MAX_SECRET_PARTS {
-        return Ok(());
-    }
-    let message = format!(
-        "the Secrets of the run have {count} lines and entries; the limit is {MAX_SECRET_PARTS}"
-    );
-    Err(Fault::new(codes::TOO_LARGE_SECRETS, message)
-        .hint("move data that is not confidential to a ConfigMap"))
 }
 
 /// Fails if any part of a run has the annotation `tenon.dev/cache-mode: off`. A rerun with

@@ -2,11 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tenon_fault::Result;
+use tenon_fault::{Fault, Result};
+use tenon_intake::{RequestOrigin, flags};
+use tenon_proto::control::v1::Error;
 use tenon_replica::replica::ObjectKey;
+use tenon_tekton::flags::FeatureFlags;
 
 use crate::Handle;
+use crate::parser::{Job, NoQuestion, Worker};
 
 /// The namespace in which Tekton is normally installed, and which contains its settings.
 pub const TEKTON_NAMESPACE: &str = "tekton-pipelines";
@@ -36,8 +41,45 @@ pub fn stored_settings(node: &Handle) -> Result<BTreeMap<String, String>> {
 
 /// Returns the settings in one of Tekton's ConfigMaps. Skips keys such as `_example`, which only
 /// contain documentation.
-pub fn parse_settings(map: &Value) -> BTreeMap<String, String> {
+pub(crate) fn parse_settings(map: &Value) -> BTreeMap<String, String> {
     let data = map["data"].as_object().into_iter().flatten();
     let data = data.filter(|(name, _)| !name.starts_with('_'));
     data.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect()
+}
+
+/// Applies settings to Tekton's defaults. Only a parser may call this, because values can be YAML.
+#[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
+pub(crate) fn to_flags(
+    settings: &BTreeMap<String, String>,
+) -> Result<FeatureFlags, tenon_intake::Error> {
+    flags::parse(RequestOrigin::Api, settings.iter().map(|(name, value)| (&**name, &**value)))
+}
+
+/// The job that calls [`to_flags`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ParseFlags(BTreeMap<String, String>);
+
+impl Job for ParseFlags {
+    const NAME: &str = "parse-flags";
+    const INPUT: &str = "the feature flags";
+    const CPU_SECONDS: u64 = 2;
+    const MEMORY_MIB: u64 = 192;
+    const OUTPUT_MIB: u64 = 4;
+    type Question = NoQuestion;
+    type Output = Result<FeatureFlags, Box<Error>>;
+
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
+    fn execute(self, _: &Worker) -> Self::Output {
+        to_flags(&self.0).map_err(|error| Fault::from(error).0)
+    }
+}
+
+impl Handle {
+    /// Applies a request's settings to Tekton's defaults in a parser. Blocks the thread.
+    pub fn parse_flags(&self, settings: BTreeMap<String, String>) -> Result<FeatureFlags> {
+        if settings.is_empty() {
+            return Ok(FeatureFlags::default());
+        }
+        self.shared.parsers.run(&ParseFlags(settings), &mut NoQuestion::answer)?.map_err(Fault)
+    }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{children_of, wait_until};
 
+use crate::kubernetes_client::Client;
 use crate::repositories::world::{World, names};
 
 fn process_file(process: Pid, name: &str) -> String {
@@ -86,17 +87,33 @@ fn a_parser_has_limits_and_ends_with_its_coordinator() {
 }
 
 #[test]
-fn a_submission_that_exhausts_the_memory_of_its_parser_is_refused() {
+fn a_request_that_exhausts_the_memory_of_its_parser_is_refused() {
     let fleet = Fleet::start(1);
-    // The budgets refuse all known input before it reaches the real limit.
-    let limit = Some(1 << 20);
-    prlimit(Some(start_parser(&fleet)), Resource::Data, Rlimit { current: limit, maximum: limit })
-        .unwrap();
-    let client = crate::kubernetes_client::Client::new(&fleet.coordinators[0].url);
-    let body = json!({"manifest": task_run(600_000)}).to_string();
-    let refused = client.ask("POST", "/v1/runs", "Content-Type: application/json\r\n", &body);
-    let error = refused.json().to_string();
-    assert!(error.contains("too-large/expansion") && error.contains("MiB of memory"), "{error}");
+    let client = Client::new(&fleet.coordinators[0].url);
+    let account = "/api/v1/namespaces/default/serviceaccounts/default";
+    let runs = "/apis/tekton.dev/v1/namespaces/default/taskruns";
+    // These maps need 110 MB, which is more than an idle parser has reserved.
+    let maps = json!({"items": vec![json!({"a": {"b": 1}}); 85_000]}).to_string();
+    let submission = json!({"manifest": task_run(600_000)}).to_string();
+    let flags = json!({"manifest": task_run(1), "featureFlags": {"default-pod-template": maps}});
+    for (method, path, format, body, input) in [
+        ("POST", "/v1/runs", "json", &submission, "the files"),
+        ("POST", "/v1/runs", "json", &flags.to_string(), "the feature flags"),
+        ("POST", runs, "json", &maps, "the object"),
+        ("PATCH", account, "merge-patch+json", &maps, "the object"),
+        ("DELETE", account, "json", &maps, "the request body"),
+    ] {
+        // The budgets refuse all known input before it reaches the real limit.
+        let limit = Rlimit { current: Some(1 << 20), maximum: Some(1 << 20) };
+        prlimit(Some(start_parser(&fleet)), Resource::Data, limit).unwrap();
+        let header = format!("Content-Type: application/{format}\r\n");
+        let refused = client.ask(method, path, &header, body);
+        assert_eq!(refused.status, 413, "{refused:?}");
+        assert!(refused.body.contains(&format!("parsing {input} exceeds")), "{refused:?}");
+        // On a slow machine, the flags reach their short time limit first.
+        let limits = ["MiB of memory", "of 2 CPU seconds"];
+        assert!(limits.iter().any(|limit| refused.body.contains(limit)), "{refused:?}");
+    }
     fleet.run(&task_run(1), &[]).expect(0);
 }
 

@@ -127,3 +127,28 @@ fn stored_policies_hold_too(fleet: &Fleet, server: &Server) {
     let removed = client.ask("DELETE", &format!("{policies}/ours"), "", "");
     assert_eq!(removed.status, 200, "{removed:?}");
 }
+
+#[test]
+fn a_policy_that_repeats_a_large_key_only_refuses_the_runs_that_need_it() {
+    let server = Server::start(tasks);
+    let fleet = Fleet::start_on(tenon(), 1, &[]);
+    let client = Client::new(&fleet.coordinators[0].url);
+    let secret =
+        json!({"metadata": {"name": "key"}, "stringData": {"key.pub": "x".repeat(500_000)}});
+    let authorities = vec![json!({"name": "we", "key": {"secretRef": {"name": "key"}}}); 1_000];
+    let spec = json!({"resources": [{"pattern": ".*"}], "authorities": authorities});
+    let policy = json!({"metadata": {"name": "ours"}, "spec": spec});
+    for (path, object) in [
+        ("/api/v1/namespaces/default/secrets", secret),
+        ("/apis/tekton.dev/v1alpha1/namespaces/default/verificationpolicies", policy),
+    ] {
+        let created =
+            client.ask("POST", path, "Content-Type: application/json\r\n", &object.to_string());
+        assert_eq!(created.status, 201, "{created:?}");
+    }
+
+    let concise = ["--feature-flag", "enable-concise-resolver-syntax=true"];
+    let refused = fleet.run(&run_of(&server, "signed"), &concise);
+    assert!(refused.stderr.contains("the VerificationPolicies exceeds"), "{}", refused.stderr);
+    fleet.run(&run_of(&server, "signed"), &[&concise[..], &["-n", "other"]].concat()).expect(0);
+}

@@ -3,6 +3,7 @@
 mod operations;
 mod strategic;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::body;
@@ -10,7 +11,7 @@ use crate::kinds::ResourceKind;
 use crate::status::Status;
 
 /// The format of a patch, which the content type of the request selects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PatchFormat {
     /// JSON Patch: a list of operations (RFC 6902).
     Json,

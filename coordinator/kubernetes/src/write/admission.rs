@@ -74,9 +74,43 @@ pub fn admit(
     Err(decoding_error(kind, "too many unknown fields"))
 }
 
+/// Returns whether the `spec` of two versions of a run differs in more than its `status`.
+pub fn changes_run_spec(before: &Value, after: &Value, flags: &FeatureFlags) -> bool {
+    let comparable = |spec: &Value| {
+        let mut spec = remove_empty_fields(spec);
+        spec.as_object_mut().map(|spec| spec.remove("status"));
+        spec
+    };
+    // A client can send its own file, which lacks the default values.
+    let completed = |run: &Value| comparable(&spec_with_defaults(run, flags));
+    comparable(&before["spec"]) != comparable(&after["spec"])
+        && completed(before) != completed(after)
+}
+
+/// Strips empty fields from an object for comparison, because Go clients also send fields that were
+/// never set.
+fn remove_empty_fields(value: &Value) -> Value {
+    let is_empty = |value: &Value| match value {
+        Value::Null => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
+        _ => false,
+    };
+    match value {
+        Value::Object(fields) => {
+            let fields =
+                fields.iter().map(|(name, value)| (name.clone(), remove_empty_fields(value)));
+            fields.filter(|(_, value)| !is_empty(value)).collect()
+        }
+        Value::Array(items) => items.iter().map(remove_empty_fields).collect(),
+        value => value.clone(),
+    }
+}
+
 /// Returns a run's `spec`, converted to the storage version and with defaults applied. If the run
 /// cannot be decoded, its `spec` is returned unchanged.
-pub fn spec_with_defaults(run: &Value, flags: &FeatureFlags) -> Value {
+fn spec_with_defaults(run: &Value, flags: &FeatureFlags) -> Value {
     let mut object = run.clone();
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");

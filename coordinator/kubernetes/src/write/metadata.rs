@@ -49,7 +49,7 @@ pub fn check(kind: &ResourceKind, object: &Value) -> Result<(), Status> {
     if length.sum::<usize>() > MAX_ANNOTATIONS_SIZE {
         let message = format!("Too long: may not be more than {MAX_ANNOTATIONS_SIZE} bytes");
         let field = "metadata.annotations".to_owned();
-        causes.push(StatusCause { reason: "FieldValueTooLong", message, field });
+        causes.push(StatusCause { reason: "FieldValueTooLong".into(), message, field });
     }
     if let "Secret" | "ConfigMap" = kind.kind {
         check_keys(object, &mut causes);
@@ -69,7 +69,7 @@ pub fn check_count(kind: &ResourceKind, object: &Value, field: &str) -> Result<(
     }
     let message = format!("Too many: {count}: must have at most {MAX_ITEMS} items");
     let field = format!("metadata.{field}");
-    let cause = StatusCause { reason: "FieldValueTooMany", message, field };
+    let cause = StatusCause { reason: "FieldValueTooMany".into(), message, field };
     Err(Status::invalid(kind, text(object, "/metadata/name"), vec![cause]))
 }
 

@@ -18,7 +18,7 @@ use crate::options::{DeleteOptions, WriteOptions};
 use crate::path::ObjectPath;
 use crate::status::{Status, StatusCause};
 
-pub use admission::spec_with_defaults;
+pub use admission::changes_run_spec;
 
 /// The time and the random bytes for the generated fields of a new object.
 #[derive(Clone, Debug)]

@@ -257,7 +257,7 @@ fn default_values_do_not_count_as_a_change_of_a_run() {
     let stored = created(&runs, written.clone()).unwrap().object;
     assert_ne!(stored["spec"], written["spec"]);
     let flags = FeatureFlags::default();
-    assert_eq!(spec_with_defaults(&written, &flags), spec_with_defaults(&stored, &flags));
+    assert!(!changes_run_spec(&stored, &written, &flags));
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub struct Usage {
 pub struct Channel {
     socket: BufReader<UnixStream>,
     /// The maximum length of a received line.
-    max_bytes: u64,
+    pub max_bytes: u64,
 }
 
 impl Channel {

@@ -27,10 +27,14 @@ pub const PARSER_COMMAND: &str = "parser";
 pub(crate) trait Job: Serialize + DeserializeOwned {
     /// The unique name of this kind of job.
     const NAME: &str;
+    /// What the job parses, for error messages.
+    const INPUT: &str = "the files";
     /// The maximum CPU time.
     const CPU_SECONDS: u64 = 20;
     /// The maximum memory. The stack for CEL expressions reserves 256 MiB of it.
     const MEMORY_MIB: u64 = 640;
+    /// The maximum size of the output, which the coordinator must decode.
+    const OUTPUT_MIB: u64 = 64;
 
     /// The requests that the job sends with [`Worker::ask`].
     type Question: Serialize + DeserializeOwned;

@@ -20,8 +20,6 @@ use super::channel::{Channel, Message};
 use super::{Job, PARSER_COMMAND, worker};
 use crate::cpu_budget;
 
-/// The maximum size of a job's output.
-const MAX_OUTPUT_MIB: u64 = 64;
 /// The time after which a silent parser is killed, even if it has used no CPU time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of parsers that wait for a job.
@@ -86,7 +84,7 @@ impl Parser {
                 None
             }
         };
-        Ok(Parser { channel: Channel::new(socket, MAX_OUTPUT_MIB << 20), process, memory_bytes: 0 })
+        Ok(Parser { channel: Channel::new(socket, 0), process, memory_bytes: 0 })
     }
 
     /// Runs a job, and charges its time to the current CPU budget. After an error, the parser
@@ -111,6 +109,7 @@ impl Parser {
         job: &J,
         answer: &mut dyn FnMut(J::Question) -> Value,
     ) -> io::Result<J::Output> {
+        self.channel.max_bytes = J::OUTPUT_MIB << 20;
         self.channel.send(&J::NAME)?;
         self.channel.send(job)?;
         loop {
@@ -157,28 +156,29 @@ fn spawn(program: &Path, socket: UnixStream) -> io::Result<Child> {
 }
 
 fn explain_failure<J: Job>(error: &io::Error, status: Option<ExitStatus>) -> Fault {
+    let input = J::INPUT;
     let exceeds = |limit: String| {
-        Fault::new(TOO_LARGE_EXPANSION, format!("parsing the files exceeds the limit of {limit}"))
-            .hint("make the files smaller or simpler")
+        Fault::new(TOO_LARGE_EXPANSION, format!("parsing {input} exceeds the limit of {limit}"))
+            .hint(format!("make {input} smaller or simpler"))
     };
     let signal = status.and_then(|status| Signal::from_named_raw(status.signal()?));
     match (error.kind(), signal) {
-        (ErrorKind::FileTooLarge, _) => exceeds(format!("{MAX_OUTPUT_MIB} MiB for the result")),
+        (ErrorKind::FileTooLarge, _) => exceeds(format!("{} MiB for the result", J::OUTPUT_MIB)),
         (ErrorKind::WouldBlock, _) => exceeds(format!("{} seconds", SILENCE_TIMEOUT.as_secs())),
         (_, Some(Signal::XCPU)) => exceeds(format!("{} CPU seconds", J::CPU_SECONDS)),
         (_, Some(Signal::ABORT | Signal::SEGV)) => {
             exceeds(format!("{} MiB of memory", J::MEMORY_MIB))
         }
         (ErrorKind::InvalidData, _) | (_, None) => {
-            Fault::internal("the parser cannot process the files")
-                .hint("run `tenon validate` on them, and report this bug")
+            Fault::internal(format!("the parser cannot process {input}"))
+                .hint("run `tenon validate` on your files, and report this bug")
         }
         // Automatic retries could exhaust the machine's memory again and again.
         (_, Some(Signal::KILL)) => Fault::new(
             TOO_LARGE_EXPANSION,
             "the parser process was killed, probably for lack of memory",
         )
-        .hint("make the files smaller, or give the coordinator more memory"),
+        .hint(format!("make {input} smaller, or give the coordinator more memory")),
         // For example, systemd sends SIGTERM to all processes of a service.
         (_, Some(signal)) => {
             let message = format!("the parser process was stopped by signal {}", signal.as_raw());

@@ -17,10 +17,14 @@ use serde::de::DeserializeOwned;
 use super::Job;
 use super::channel::{Channel, Message, Usage};
 use super::prepare::{PrepareDraft, PrepareNestedRun};
+use crate::admission::{AdmitObject, ParseBody};
+use crate::policies::ReadPolicies;
 use crate::repositories::jobs::{
     ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, LoadedCommit, MatchRuns, SelectRuns,
     SuggestPipeline,
 };
+use crate::secret_size::MeasureSecrets;
+use crate::settings::ParseFlags;
 
 /// The state of a parser.
 pub struct Worker {
@@ -56,13 +60,18 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
     };
     while let Ok(name) = worker.channel.get_mut().receive::<String>() {
         match name.as_str() {
+            AdmitObject::NAME => worker.execute::<AdmitObject>(),
             ExpandRun::NAME => worker.execute::<ExpandRun>(),
             FindMissingSecrets::NAME => worker.execute::<FindMissingSecrets>(),
             IsOwner::NAME => worker.execute::<IsOwner>(),
             ListPipelines::NAME => worker.execute::<ListPipelines>(),
             MatchRuns::NAME => worker.execute::<MatchRuns>(),
+            MeasureSecrets::NAME => worker.execute::<MeasureSecrets>(),
+            ParseBody::NAME => worker.execute::<ParseBody>(),
+            ParseFlags::NAME => worker.execute::<ParseFlags>(),
             PrepareDraft::NAME => worker.execute::<PrepareDraft>(),
             PrepareNestedRun::NAME => worker.execute::<PrepareNestedRun>(),
+            ReadPolicies::NAME => worker.execute::<ReadPolicies>(),
             SelectRuns::NAME => worker.execute::<SelectRuns>(),
             SuggestPipeline::NAME => worker.execute::<SuggestPipeline>(),
             _ => Err(io::ErrorKind::Unsupported.into()),

@@ -157,7 +157,7 @@ impl Handle {
         let run = runs.into_iter().find(|it| it.submission.run_id == id);
         let run =
             run.ok_or_else(|| Fault::internal("the stored documents belong to another run"))?;
-        super::runs::check_secret_size(&run)?;
+        self.check_secret_size(&run.materials).await?;
         Ok(Attempt::Complete(Box::new(run)))
     }
 

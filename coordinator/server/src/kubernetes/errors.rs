@@ -98,7 +98,7 @@ impl KubernetesError {
                     415 => "UnsupportedMediaType",
                     _ => "BadRequest",
                 };
-                Status { code, reason, message: text, details: Box::default() }
+                Status { code, reason: reason.into(), message: text, details: Box::default() }
             }
         }
     }
@@ -108,7 +108,7 @@ impl KubernetesError {
 pub fn too_large(text: &str) -> Status {
     let message = format!("Request entity too large: {text}");
     let reason = "RequestEntityTooLarge";
-    Status { code: 413, reason, message, details: Box::default() }
+    Status { code: 413, reason: reason.into(), message, details: Box::default() }
 }
 
 /// Returns the name of the client in the format of Kubernetes user names.

@@ -20,14 +20,18 @@ const RULES_REVIEW: &str = "SelfSubjectRulesReview";
 const SELF_REVIEW: &str = "SelfSubjectReview";
 
 /// Handles the Kubernetes self-review requests, in which a client asks for its own identity or
-/// permissions. Returns `None` if `kind` is not a self-review kind. Otherwise, takes `review`.
-pub fn answer_review(caller: &Caller, kind: &ResourceKind, review: &mut Value) -> Option<Value> {
+/// permissions.
+pub fn answer_review(caller: &Caller, kind: &ResourceKind, review: Value) -> Value {
     match kind.kind {
-        ACCESS_REVIEW => Some(access_review(caller, review.take())),
-        RULES_REVIEW => Some(rules_review(caller, review.take())),
-        SELF_REVIEW => Some(self_review(caller, review.take())),
-        _ => None,
+        ACCESS_REVIEW => access_review(caller, review),
+        RULES_REVIEW => rules_review(caller, review),
+        _ => self_review(caller, review),
     }
+}
+
+/// Returns whether [`answer_review`] answers the requests for a kind.
+pub fn is_review(kind: &ResourceKind) -> bool {
+    [ACCESS_REVIEW, RULES_REVIEW, SELF_REVIEW].contains(&kind.kind)
 }
 
 /// Maps a Kubernetes verb, such as `list`, and a resource kind to the API method whose permission

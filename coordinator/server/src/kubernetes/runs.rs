@@ -6,17 +6,17 @@ use axum::http::StatusCode;
 use serde_json::Value;
 use tenon_engine::Time;
 use tenon_fault::{Fault, codes};
+use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
-use tenon_kubernetes::{Status, write};
+use tenon_node::json_size::estimate_size;
 use tenon_node::{FULL_NAMESPACES, blocking};
 use tenon_proto::control::v1::{CancelRunRequest, ReleaseRunRequest, Run, SubmitRequest};
 use tenon_query::fields;
 use tenon_replica::command::{CancelTask, ChangeMetadata, MetadataChange};
 use tenon_replica::replica::ObjectKey;
-use tenon_tekton::flags::FeatureFlags;
 use tokio::sync::MutexGuard;
 
-use super::cache::object::{SMALL_METADATA_BYTES, estimate_size};
+use super::cache::object::SMALL_METADATA_BYTES;
 use super::errors::{KubernetesError, Result};
 use super::{KubernetesCall, settings};
 use crate::access::now;
@@ -120,7 +120,8 @@ fn is_own_object(run: &Run, at: &ObjectPath) -> bool {
 pub struct RunUpdate<'a> {
     pub before: &'a Value,
     pub new: &'a Value,
-    pub flags: &'a FeatureFlags,
+    /// Whether the client has changed more of `spec` than its `status`.
+    pub changes_spec: bool,
 }
 
 /// Applies a client's change to the Kubernetes object of a run. Clients can change the metadata,
@@ -270,13 +271,7 @@ impl RunUpdate<'_> {
     /// Returns an error if the client has changed any part of the specification except
     /// `spec.status`.
     fn check(&self, at: &ObjectPath) -> Result<()> {
-        let spec = |object: &Value| {
-            // A client sends its own file, which can lack the default values.
-            let mut spec = write::spec_with_defaults(object, self.flags);
-            spec.as_object_mut().map(|spec| spec.remove("status"));
-            remove_empty_fields(&spec)
-        };
-        if spec(self.before) == spec(self.new) {
+        if !self.changes_spec {
             return Ok(());
         }
         let message =
@@ -312,27 +307,6 @@ impl RunUpdate<'_> {
             finalizers: (new != finalizers(self.before)).then_some(new),
             deleted: None,
         }
-    }
-}
-
-/// Strips empty fields from an object for comparison, because Go clients also send fields that were
-/// never set.
-fn remove_empty_fields(value: &Value) -> Value {
-    let is_empty = |value: &Value| match value {
-        Value::Null => true,
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.is_empty(),
-        _ => false,
-    };
-    match value {
-        Value::Object(fields) => {
-            let fields =
-                fields.iter().map(|(name, value)| (name.clone(), remove_empty_fields(value)));
-            fields.filter(|(_, value)| !is_empty(value)).collect()
-        }
-        Value::Array(items) => items.iter().map(remove_empty_fields).collect(),
-        value => value.clone(),
     }
 }
 

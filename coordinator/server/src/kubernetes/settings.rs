@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 use tenon_engine::RunId;
-use tenon_intake::{RequestOrigin, flags};
-use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
+use tenon_node::blocking;
 use tenon_node::settings::{
-    DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, parse_settings, stored_settings,
+    DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, stored_settings,
 };
-use tenon_node::{blocking, policies};
 use tenon_tekton::flags::{FeatureFlags, ResultsFrom};
 use tenon_tekton::settings::Defaults;
 
@@ -64,41 +62,6 @@ pub fn default_config_maps(namespace: &str) -> Vec<Value> {
 pub(super) async fn changed_settings(call: &KubernetesCall) -> Result<BTreeMap<String, String>> {
     let node = call.state.api.node.clone();
     Ok(blocking(move || stored_settings(&node)).await?)
-}
-
-/// Returns Tekton's feature flags, with the values that users have changed.
-pub(super) async fn feature_flags(call: &KubernetesCall) -> Result<FeatureFlags> {
-    let changed = changed_settings(call).await?;
-    let changes = changed.iter().map(|(name, value)| (&**name, &**value));
-    // Settings are validated before they are stored, but another version of Tenon may have stored
-    // settings that this one does not know.
-    Ok(flags::parse(RequestOrigin::Api, changes).unwrap_or_default())
-}
-
-/// Validates Tekton's settings ConfigMaps and VerificationPolicies as Tekton's admission webhook
-/// does. All other objects are accepted.
-pub fn check(at: &ObjectPath, new: &Value) -> Result<(), Status> {
-    if at.kind.kind == policies::POLICY_KIND {
-        return policies::check(new).map_err(|why| {
-            Status::bad_request(format!(
-                "admission webhook \"validation.webhook.pipeline.tekton.dev\" denied the request: \
-                 validation failed: {why}"
-            ))
-        });
-    }
-    let is_one =
-        at.kind.kind == "ConfigMap" && [DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP].contains(&&*at.name);
-    if !is_one || at.namespace != TEKTON_NAMESPACE {
-        return Ok(());
-    }
-    let changes = parse_settings(new);
-    let changes = changes.iter().map(|(name, value)| (&**name, &**value));
-    flags::parse(RequestOrigin::Api, changes).map(drop).map_err(|why| {
-        Status::bad_request(format!(
-            "admission webhook \"config.webhook.pipeline.tekton.dev\" denied the request: \
-             validation failed: {why}"
-        ))
-    })
 }
 
 #[cfg(test)]

@@ -15,26 +15,22 @@ use tenon_kubernetes::options::{DeleteOptions, WriteOptions};
 use tenon_kubernetes::patch::PatchFormat;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::table::IncludedObject;
-use tenon_kubernetes::write::{self, NewObjectValues, ValidatedObject};
-use tenon_kubernetes::{ResourceVersion, Status, secrets};
+use tenon_kubernetes::{ResourceVersion, Status, secrets, write};
+use tenon_node::admission::{AdmittedObject, RequestBody, WriteRequest};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{Claim, CreateClaimRequest, RemoveClaimRequest};
 use tenon_replica::replica::{ObjectKey, StoredObject};
 
-use super::cache::object::estimate_size;
 use super::cache::{CachedObject, SourceObjects, convert_stored, to_complete_object};
 use super::errors::{KubernetesError, Result};
-use super::read::to_api_version;
-use super::responses::{add_warnings, current_time, json, object_response};
-use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs, settings};
+use super::responses::{add_warnings, json, object_response};
+use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs};
 
 /// Maximum number of attempts for a write that hits a conflict: a generated name that is taken, or
 /// a concurrent update during a patch.
 const MAX_ATTEMPTS: usize = 8;
 /// The number of copies of an object that a change holds at the same time.
 const COPIES_PER_CHANGE: usize = 5;
-/// The maximum estimated memory of a new object. Its validation needs several copies.
-const MAX_OBJECT_BYTES: usize = 32 << 20;
 
 /// Handles a Kubernetes API request that creates, changes or deletes an object.
 pub async fn handle_write(
@@ -43,7 +39,7 @@ pub async fn handle_write(
     verb: &str,
     body: &[u8],
 ) -> Result<Response> {
-    let caller = &call.context.caller;
+    let body = RequestBody::new(call.header(header::CONTENT_TYPE), body);
     if verb == "delete" {
         let options = parse_object(call, body).await?;
         let options = DeleteOptions::read(&call.parameters, options.as_ref())?;
@@ -51,23 +47,24 @@ pub async fn handle_write(
     }
     let options = WriteOptions::read(&call.parameters)?;
     let format = accept::objects(call.header(header::ACCEPT), IncludedObject::default())?;
-    if verb == "create" {
-        let mut body = parse_object(call, body)
-            .await?
-            .ok_or_else(|| Status::bad_request("the body is empty"))?;
-        if let Some(answer) = permissions::answer_review(caller, at.kind, &mut body) {
-            return Ok(json(StatusCode::CREATED, answer.to_string()));
-        }
-        return create(call, at, body, options, format).await;
+    if verb == "create" && permissions::is_review(at.kind) {
+        let review = parse_object(call, body).await?;
+        let review = review.ok_or_else(|| Status::bad_request("the body is empty"))?;
+        let answer = permissions::answer_review(&call.context.caller, at.kind, review);
+        return Ok(json(StatusCode::CREATED, answer.to_string()));
     }
     let patch = match verb {
         "patch" => Some(PatchFormat::read(call.header(header::CONTENT_TYPE), at.kind)?),
         _ => None,
     };
+    let request = WriteRequest { at, body, patch, options };
+    if verb == "create" {
+        return create(call, &request, format).await;
+    }
     let mut tries = 0;
     loop {
         tries += 1;
-        let done = change(call, &at, patch, body, options, format).await;
+        let done = change(call, &request, format).await;
         // A patch without a `resourceVersion` can be applied to any version of the object. If
         // somebody else has changed the object at the same time, the patch is applied again.
         match &done {
@@ -82,36 +79,23 @@ pub async fn handle_write(
 
 async fn create(
     call: &KubernetesCall,
-    mut at: ObjectPath,
-    body: Value,
-    options: WriteOptions,
+    request: &WriteRequest,
     format: ResponseFormat,
 ) -> Result<Response> {
-    let is_generated =
-        body.pointer("/metadata/name").and_then(Value::as_str).is_none_or(str::is_empty);
-    // Each attempt to write needs its own copy of the object. The object is kept as text, which can
-    // be a hundred times smaller than its parsed form.
-    let text = blocking(move || check_size(&body).map(|()| body.to_string())).await?;
-    let flags = settings::feature_flags(call).await?;
+    let (mut at, options) = (request.at.clone(), request.options);
     let mut tries = 0;
     loop {
         tries += 1;
-        let fresh = NewObjectValues { now: current_time(), random: random() };
-        let (path, text, flags) = (at.clone(), text.clone(), flags.clone());
-        let validate = move || {
-            let body = tenon_kubernetes::body::json(text.as_bytes())?;
-            write::create(&path, body, options, &flags, &fresh)
-        };
-        let ValidatedObject { object: mut new, mut warnings } = compute(validate).await?;
+        let AdmittedObject { json, mut warnings, has_generated_name, .. } =
+            admit(call, request, None).await?;
+        let mut new = decode(json).await?;
         at.name =
             new.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
-        settings::check(&at, &new)?;
         quotas::activate(&at, &mut new, &mut warnings)?;
         let made = create_object(call, &at, new, options, &mut warnings).await;
         let is_taken = matches!(&made, Err(KubernetesError::Fault(fault))
             if [codes::CONFLICT_RUN_EXISTS, codes::CONFLICT_OBJECT_EXISTS].contains(&fault.code()));
-        if is_taken && is_generated && tries < MAX_ATTEMPTS {
-            at.name.clear();
+        if is_taken && has_generated_name && tries < MAX_ATTEMPTS {
             continue;
         }
         call.context.caller.add_audit_detail(format!("name {}", at.name));
@@ -125,33 +109,24 @@ async fn create(
     }
 }
 
-fn check_size(object: &Value) -> std::result::Result<(), Fault> {
-    if estimate_size(object) <= MAX_OBJECT_BYTES {
-        return Ok(());
-    }
-    let message =
-        format!("the object exceeds the limit of {} MiB in memory", MAX_OBJECT_BYTES >> 20);
-    Err(Fault::new(codes::TOO_LARGE_OBJECT, message).hint("use fewer fields and list items"))
+/// Parses the request body. Returns `None` if it is empty.
+async fn parse_object(call: &KubernetesCall, body: RequestBody) -> Result<Option<Value>> {
+    let node = call.state.api.node.clone();
+    Ok(blocking(move || node.parse_body(body)).await??)
 }
 
-/// Parses the request body as a Kubernetes object. Returns `None` if the body is empty.
-async fn parse_object(call: &KubernetesCall, body: &[u8]) -> Result<Option<Value>> {
-    let (content_type, body) = (call.header(header::CONTENT_TYPE).to_owned(), body.to_vec());
-    compute(move || tenon_kubernetes::body::read(&content_type, &body)).await
+/// Applies a request to the stored object, if there is one, and validates the result.
+async fn admit(
+    call: &KubernetesCall,
+    request: &WriteRequest,
+    stored: Option<Arc<Value>>,
+) -> Result<AdmittedObject> {
+    let (node, request) = (call.state.api.node.clone(), request.clone());
+    Ok(blocking(move || node.admit_object(request, stored.as_deref())).await??)
 }
 
-/// Runs work whose duration depends on the client's input on another thread, so that it cannot
-/// delay other requests.
-async fn compute<T: Send + 'static>(
-    work: impl FnOnce() -> std::result::Result<T, Status> + Send + 'static,
-) -> Result<T> {
-    Ok(blocking(move || Ok(work())).await??)
-}
-
-fn random() -> [u8; 16] {
-    let [one, other] = [(); 2].map(|()| ulid::Ulid::new().random());
-    // Each ULID contains 80 random bits.
-    (one << 64 | other & u128::from(u64::MAX)).to_le_bytes()
+async fn decode(json: String) -> Result<Value> {
+    Ok(blocking(move || Ok(tenon_kubernetes::body::json(json.as_bytes()))).await??)
 }
 
 /// Creates a Kubernetes object, and returns it as clients will see it.
@@ -246,27 +221,19 @@ fn key(at: &ObjectPath) -> ObjectKey {
 /// Handles `PUT` and `PATCH` requests, which change an existing object.
 async fn change(
     call: &KubernetesCall,
-    at: &ObjectPath,
-    patch: Option<PatchFormat>,
-    body: &[u8],
-    options: WriteOptions,
+    request: &WriteRequest,
     format: ResponseFormat,
 ) -> Result<Response> {
+    let (at, patch, options) = (&request.at, request.patch, request.options);
     call.refresh().await?;
     let known = match call.get(at).await {
-        Ok(shown) => Some(shown),
+        Ok(shown) => shown,
         Err(KubernetesError::Status(status))
             if status.code == 404 && patch == Some(PatchFormat::Apply) =>
         {
-            None
+            return create(call, request, format).await;
         }
         Err(refused) => return Err(refused),
-    };
-    let Some(known) = known else {
-        let (kind, name, body) = (at.kind, at.name.clone(), body.to_vec());
-        let new = compute(move || PatchFormat::Apply.apply(kind, &name, None, &body)).await?;
-        let all = ObjectPath { name: String::new(), ..at.clone() };
-        return create(call, all, new, options, format).await;
     };
     call.reserve_for_stored_data(COPIES_PER_CHANGE * known.size)?;
     // Patches of a Secret must be applied to the real values, and not to the hidden ones that
@@ -293,44 +260,16 @@ async fn change(
     let mut before = stored.as_ref().map_or_else(|| known.value.clone(), to_complete_object);
     before["metadata"]["resourceVersion"] = known.value["metadata"]["resourceVersion"].clone();
     let before = Arc::new(before);
-    let new = match patch {
-        Some(patch) => {
-            let (kind, name, body) = (at.kind, at.name.clone(), body.to_vec());
-            let before = Arc::clone(&before);
-            let apply = move || {
-                let new = patch.apply(kind, &name, Some(&to_api_version(kind, &before)), &body)?;
-                Ok((estimate_size(&new), new))
-            };
-            let (size, new) = compute(apply).await?;
-            call.reserve_for_stored_data(COPIES_PER_CHANGE * size)?;
-            new
-        }
-        None => {
-            let mut new = parse_object(call, body)
-                .await?
-                .ok_or_else(|| Status::bad_request("the body is empty"))?;
-            if at.kind.kind == "Secret" {
-                secrets::restore_values(&mut new, &before);
-            }
-            new
-        }
-    };
-    // A run can already be larger, because of its status.
-    if known.size <= MAX_OBJECT_BYTES {
-        check_size(&new)?;
-    }
-    let flags = settings::feature_flags(call).await?;
-    let ValidatedObject { object: mut new, mut warnings } = {
-        let (at, before, flags) = (at.clone(), Arc::clone(&before), flags.clone());
-        compute(move || write::update(&at, &before, new, options, &flags)).await?
-    };
-    settings::check(at, &new)?;
+    let AdmittedObject { json, size, mut warnings, changes_run_spec, .. } =
+        admit(call, request, Some(Arc::clone(&before))).await?;
+    call.reserve_for_stored_data(COPIES_PER_CHANGE * size)?;
+    let mut new = decode(json).await?;
     quotas::activate(at, &mut new, &mut warnings)?;
     let answer = |value: &Value| {
         Ok(add_warnings(object_response(StatusCode::OK, at.kind, value, format), &warnings))
     };
     if at.kind.home == ObjectOrigin::Run {
-        let change = runs::RunUpdate { before: &before, new: &new, flags: &flags };
+        let change = runs::RunUpdate { before: &before, new: &new, changes_spec: changes_run_spec };
         let updated = runs::update(call, at, &change, options.dry_run).await?;
         drop((before, new));
         return answer(&updated);

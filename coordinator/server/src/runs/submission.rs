@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 use tenon_engine::task_cache::recipe::{OFF, REFRESH};
 use tenon_engine::{Time, cluster_run};
 use tenon_fault::{Fault, Result, codes};
-use tenon_intake::{self as intake, PreparedRun, RequestDraft, RequestOrigin, flags};
+use tenon_intake::{self as intake, PreparedRun, RequestDraft, RequestOrigin};
 use tenon_node::parser::PreparedDraft;
 use tenon_node::{Handle, StoredObjectReader};
 use tenon_proto::control::v1::{Detail, SubmitRequest};
@@ -51,8 +51,7 @@ pub fn prepare_run(
         let message = format!("the manifest has {bytes} bytes; the limit is {largest} bytes");
         return Err(Fault::new(codes::TOO_LARGE_MANIFEST, message).field("manifest"));
     }
-    let changes = request.feature_flags.iter().map(|(name, value)| (&**name, &**value));
-    let flags = flags::parse(RequestOrigin::Api, changes)?;
+    let flags = node.parse_flags(request.feature_flags.clone())?;
     let mut sources = Vec::new();
     if !request.manifest.is_empty() {
         sources

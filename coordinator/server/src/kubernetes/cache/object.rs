@@ -7,7 +7,7 @@ use serde_json::Value;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::WatchEventType;
 use tenon_kubernetes::{ResourceKind, ResourceVersion};
-use tenon_node::json_size::MAP_BYTES;
+use tenon_node::json_size::estimate_size;
 use tenon_replica::replica::ObjectKey;
 
 /// The maximum total size of an object's cached event texts, as a multiple of the object's size.
@@ -84,19 +84,6 @@ const VERSION: &str = "resourceVersion";
 fn set_version(value: &mut Value, version: ResourceVersion) {
     if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.insert(VERSION.to_owned(), version.to_string().into());
-    }
-}
-
-/// Estimates the memory usage of a JSON value in bytes.
-pub fn estimate_size(value: &Value) -> usize {
-    32 + match value {
-        Value::String(text) => text.len(),
-        Value::Array(items) => items.iter().map(estimate_size).sum(),
-        Value::Object(fields) => {
-            let entries = fields.iter().map(|(key, it)| 48 + key.len() + estimate_size(it));
-            MAP_BYTES + entries.sum::<usize>()
-        }
-        _ => 0,
     }
 }
 

@@ -14,9 +14,10 @@ use std::sync::{Arc, OnceLock};
 use serde_json::Value;
 use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
+use tenon_node::json_size::estimate_size;
 use tenon_replica::replica::ObjectKey;
 
-use super::object::{CachedObject, SMALL_METADATA_BYTES, estimate_size, key_of, uid_of};
+use super::object::{CachedObject, SMALL_METADATA_BYTES, key_of, uid_of};
 
 /// Maximum number of recent changes kept in the watch cache. An interrupted watch can only be
 /// resumed while all the changes that it missed are still cached.
