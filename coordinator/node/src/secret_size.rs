@@ -21,8 +21,8 @@ pub(crate) struct MeasureSecrets(RunMaterials);
 impl Job for MeasureSecrets {
     const NAME: &str = "measure-secrets";
     const INPUT: &str = "the Secrets of the run";
-    const CPU_SECONDS: u64 = 5;
-    const MEMORY_MIB: u64 = 256;
+    const CPU_SECONDS: u64 = 2;
+    const MEMORY_MIB: u64 = 192;
     type Question = NoQuestion;
     type Output = usize;
 

@@ -15,11 +15,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use tenon_engine::custom::ExecutorResponse;
+use tenon_engine::custom::{ExecutorResponse, Phase};
 use tenon_engine::report::{Outcome, StepEnd};
 use tenon_engine::{Event, Report};
+use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED, MAX_OPERATIONS};
 use tenon_tekton::mask::{Form, Masker};
 use tenon_tekton::v1::ParamValue;
+
+use crate::report_size::fail_step;
 
 /// Text that users see instead of a Secret.
 const MASK: &str = "***";
@@ -79,44 +82,57 @@ impl SecretValues {
     /// `when` expression. These values are left in results, because a placeholder would break the
     /// comparison. They are already visible in the run's definition.
     pub(crate) fn hide(&self, report: &mut Report, is_compared: impl Fn(&str) -> bool) {
-        let is_compared = limit_comparisons(is_compared);
+        let (is_compared, budget) = (limit_comparisons(is_compared), &Budget::new());
         match report {
             Report::StepEnded { end, .. } => {
                 let StepEnd { task_results, step_results, message, artifacts, .. } = end;
                 let artifacts = artifacts.iter_mut().flat_map(|it| [&mut it.step, &mut it.task]);
                 let results = task_results.values_mut().chain(step_results.values_mut());
                 for text in results.chain(artifacts) {
-                    self.hide_text(text, &is_compared);
+                    self.hide_text(text, &is_compared, budget);
                 }
-                self.hide_text(message, &|_| false);
+                self.hide_text(message, &|_| false, budget);
+                if budget.is_exceeded() {
+                    fail_step(end, search_limit_message());
+                }
             }
             Report::Prepared { prepared, .. } => {
                 let images = prepared.pulls.iter_mut().map(|pull| &mut pull.image);
-                images.for_each(|image| self.hide_text(image, &|_| false));
+                images.for_each(|image| self.hide_text(image, &|_| false, budget));
             }
             Report::Tested { tests, .. } => {
-                tests.warnings.iter_mut().for_each(|warning| self.hide_text(warning, &|_| false));
+                tests
+                    .warnings
+                    .iter_mut()
+                    .for_each(|warning| self.hide_text(warning, &|_| false, budget));
                 for failure in &mut tests.failures {
-                    self.hide_text(&mut failure.name, &|_| false);
-                    self.hide_text(&mut failure.message, &|_| false);
+                    self.hide_text(&mut failure.name, &|_| false, budget);
+                    self.hide_text(&mut failure.message, &|_| false, budget);
                 }
             }
             Report::DirectoryCachesSaved { caches, .. } => {
                 let problems = caches.iter_mut().filter_map(|saved| saved.problem.as_mut());
-                problems.for_each(|problem| self.mask(problem));
+                problems.for_each(|problem| self.mask(problem, budget));
             }
             Report::Ended { outcome, workspaces, directory_caches, inputs, .. } => {
                 for used in directory_caches {
-                    self.mask(&mut used.path);
-                    used.source.iter_mut().chain(&mut used.message).for_each(|it| self.mask(it));
+                    self.mask(&mut used.path, budget);
+                    used.source
+                        .iter_mut()
+                        .chain(&mut used.message)
+                        .for_each(|it| self.mask(it, budget));
                 }
                 if let Some(inputs) = inputs {
-                    inputs.miss.iter_mut().chain(&mut inputs.problem).for_each(|it| self.mask(it));
+                    inputs
+                        .miss
+                        .iter_mut()
+                        .chain(&mut inputs.problem)
+                        .for_each(|it| self.mask(it, budget));
                 }
                 let messages = workspaces.iter_mut().filter_map(|used| used.message.as_mut());
-                messages.for_each(|message| self.hide_text(message, &|_| false));
+                messages.for_each(|message| self.hide_text(message, &|_| false, budget));
                 if let Outcome::Refused { message, .. } | Outcome::Infra { message, .. } = outcome {
-                    self.hide_text(message, &|_| false);
+                    self.hide_text(message, &|_| false, budget);
                 }
             }
             _ => {}
@@ -129,24 +145,30 @@ impl SecretValues {
         answer: &mut ExecutorResponse,
         is_compared: impl Fn(&str) -> bool,
     ) {
-        let is_compared = limit_comparisons(is_compared);
-        answer.results.values_mut().for_each(|text| self.hide_text(text, &is_compared));
-        self.hide_text(&mut answer.reason, &|_| false);
-        self.hide_text(&mut answer.message, &|_| false);
+        let (is_compared, budget) = (limit_comparisons(is_compared), &Budget::new());
+        answer.results.values_mut().for_each(|text| self.hide_text(text, &is_compared, budget));
+        self.hide_text(&mut answer.reason, &|_| false, budget);
+        self.hide_text(&mut answer.message, &|_| false, budget);
+        if budget.is_exceeded() && answer.phase == Phase::Succeeded {
+            answer.results.clear();
+            answer.phase = Phase::Failed;
+            (answer.reason, answer.message) = (LIMIT_EXCEEDED.to_owned(), search_limit_message());
+        }
     }
 
     /// Replaces the secret values in a text with `***`.
-    pub(crate) fn mask(&self, text: &mut String) {
-        self.hide_text(text, &|_| false);
+    pub(crate) fn mask(&self, text: &mut String, budget: &Budget) {
+        self.hide_text(text, &|_| false, budget);
         mask_text(text);
     }
 
-    fn hide_text(&self, text: &mut String, stays: &dyn Fn(&str) -> bool) {
+    /// Inserts placeholders. If the search exceeds the budget, the whole text becomes `***`.
+    fn hide_text(&self, text: &mut String, stays: &dyn Fn(&str) -> bool, budget: &Budget) {
         remove_forged_placeholders(text);
         let mut hidden = String::new();
         let mut done = 0;
         let mut from = 0;
-        while let Some((found, form)) = self.masker.find(None, text.as_bytes(), from) {
+        while let Ok(Some((found, form))) = self.masker.find_within(text.as_bytes(), from, budget) {
             from = found.end;
             // If a match starts or ends within a character, the text does not really contain the
             // value.
@@ -172,7 +194,9 @@ impl SecretValues {
                 done = found.end;
             }
         }
-        if done > 0 {
+        if budget.is_exceeded() && !text.is_empty() {
+            MASK.clone_into(text);
+        } else if done > 0 {
             hidden.push_str(&text[done..]);
             *text = hidden;
         }
@@ -267,6 +291,13 @@ fn remove_forged_placeholders(text: &mut String) {
             *text = text.replace(escaped, r"\ufffd");
         }
     }
+}
+
+fn search_limit_message() -> String {
+    format!(
+        "searching the results for Secrets exceeds the limit of {MAX_OPERATIONS} operations: pass \
+         large values in a workspace, and move data that is not confidential to a ConfigMap"
+    )
 }
 
 fn placeholder(key: &str) -> String {
@@ -365,7 +396,7 @@ mod tests {
 
     fn hide(secrets: &SecretValues, text: &str) -> String {
         let mut text = text.to_owned();
-        secrets.hide_text(&mut text, &|value| value == "compared");
+        secrets.hide_text(&mut text, &|value| value == "compared", &Budget::new());
         text
     }
 
@@ -427,6 +458,42 @@ mod tests {
         let mut report: Report = serde_json::from_value(ended).unwrap();
         SecretValues::new(vec!["hunter2".to_owned()]).hide(&mut report, |_| false);
         assert_eq!(json!(report).to_string().matches("a/***").count(), 5);
+    }
+
+    /// Returns pairs of Secrets and a result that almost matches them at every position.
+    fn slow_searches() -> [(SecretValues, BTreeMap<String, String>); 2] {
+        let lines = (0..20).map(|line| format!("{}x{line}", "!".repeat(1_000))).collect();
+        let long = vec![format!("{}b", "a".repeat(32_000))];
+        [(lines, "!".repeat(3_500)), (long, "a".repeat(1_000_000))]
+            .map(|(values, text)| (SecretValues::new(values), [("out".to_owned(), text)].into()))
+    }
+
+    #[test]
+    fn a_step_fails_if_searching_its_results_takes_too_long() {
+        for (secrets, task_results) in slow_searches() {
+            let end = StepEnd { task_results, ..StepEnd::default() };
+            let mut report = Report::StepEnded { time: tenon_engine::Time(0), end };
+            secrets.hide(&mut report, |_| false);
+            let Report::StepEnded { end, .. } = report else { unreachable!() };
+            assert_eq!((end.exit_code, end.task_results.len()), (1, 0));
+            assert!(end.message.contains("limit of 500000000 operations"), "{}", end.message);
+        }
+    }
+
+    #[test]
+    fn a_custom_task_fails_if_searching_its_results_takes_too_long() {
+        let [(secrets, results), _] = slow_searches();
+        let mut answer =
+            ExecutorResponse { phase: Phase::Succeeded, results, ..Default::default() };
+        secrets.hide_secrets_in_answer(&mut answer, |_| false);
+        assert_eq!((answer.phase, answer.results.len()), (Phase::Failed, 0));
+    }
+
+    #[test]
+    fn a_text_that_cannot_be_searched_is_hidden_completely() {
+        let [(secrets, results), _] = slow_searches();
+        assert_eq!(hide(&secrets, &results["out"]), "***");
+        assert_eq!(hide(&secrets, "!!!!!!!! short"), "!!!!!!!! short");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! one that does not fit into the Raft log would block all later reports of its agent.
 
 use tenon_engine::Report;
-use tenon_engine::report::{Ending, Outcome};
+use tenon_engine::report::{Ending, Outcome, StepEnd};
 use tenon_journal::output::format_size;
 
 /// The maximum length of a message or the name of an image, in bytes.
@@ -36,14 +36,11 @@ pub(crate) fn limit_report(report: &mut Report, max_proposal_bytes: usize) {
     let limit = format_size(max_bytes as u64);
     match report {
         Report::StepEnded { end, .. } => {
-            end.task_results.clear();
-            end.step_results.clear();
-            end.artifacts = None;
-            (end.ending, end.exit_code) = (Ending::Error, 1);
-            end.message = format!(
+            let message = format!(
                 "the results and artifacts of the step exceed the limit of {limit}: pass large \
                  values in a workspace"
             );
+            fail_step(end, message);
         }
         Report::Prepared { prepared, .. } => prepared.pulls.clear(),
         Report::Ended { time, .. } => {
@@ -58,10 +55,18 @@ pub(crate) fn limit_report(report: &mut Report, max_proposal_bytes: usize) {
     }
 }
 
+/// Makes a step fail, and drops its results and artifacts.
+pub(crate) fn fail_step(end: &mut StepEnd, message: String) {
+    end.task_results.clear();
+    end.step_results.clear();
+    end.artifacts = None;
+    (end.ending, end.exit_code, end.message) = (Ending::Error, 1, message);
+}
+
 #[cfg(test)]
 mod tests {
     use tenon_engine::Time;
-    use tenon_engine::report::{StepEnd, WorkspaceUse};
+    use tenon_engine::report::WorkspaceUse;
 
     use super::*;
 

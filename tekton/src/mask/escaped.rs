@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Charge;
 use super::match_scope::MatchScope;
 use super::spelling::{is_always_plain, spellings};
 
@@ -31,6 +32,10 @@ const MAX_TOTAL_PREFIXES: usize = 100_000;
 /// Maximum number of candidate end positions tracked during a partial match. There can be several
 /// because a character has multiple escaped forms.
 const MAX_ENDS: usize = 16;
+/// The operations that comparing one part of a text costs, besides its spellings.
+const PART_OPERATIONS: usize = 256;
+/// The operations that comparing one spelling costs, besides its bytes.
+const SPELLING_OPERATIONS: usize = 32;
 
 /// A search index that finds secrets in output even when their characters are escaped.
 #[derive(Default)]
@@ -64,6 +69,7 @@ struct Comparison {
     ends: Vec<Vec<usize>>,
     /// True if the output matches so far, but ends before the secret text does.
     is_open: bool,
+    operations: usize,
 }
 
 impl EscapedTexts {
@@ -162,10 +168,15 @@ impl EscapedTexts {
         before: Option<u8>,
         bytes: &[u8],
         start: usize,
+        charge: Charge<'_>,
     ) -> Option<(usize, usize)> {
-        let found = self.texts_starting_with(&bytes[start..]).filter_map(|number| {
+        let compared = self
+            .texts_starting_with(&bytes[start..])
+            .map(|number| (number, self.compare(&self.texts[number], &bytes[start..])))
+            .take_while(|(_, comparison)| charge(comparison.operations));
+        let found = compared.filter_map(|(number, mut comparison)| {
             let text = &self.texts[number];
-            let ends = self.compare(text, &bytes[start..]).ends.pop()?;
+            let ends = comparison.ends.pop()?;
             let ends = ends.into_iter().map(|end| start + end);
             let end =
                 ends.filter(|&end| text.scope.allows_match(before, bytes, start, end)).max()?;
@@ -199,12 +210,14 @@ impl EscapedTexts {
     }
 
     fn compare(&self, text: &SecretText, bytes: &[u8]) -> Comparison {
-        let mut comparison = Comparison { ends: vec![vec![0]], is_open: false };
+        let mut comparison = Comparison { ends: vec![vec![0]], is_open: false, operations: 0 };
         for part in &text.parts {
+            comparison.operations += PART_OPERATIONS;
             let mut ends = Vec::new();
             for &at in comparison.ends.last().into_iter().flatten() {
                 let rest = &bytes[at..];
                 for spelling in self.spell(part).map(str::as_bytes) {
+                    comparison.operations += SPELLING_OPERATIONS + spelling.len();
                     if rest.starts_with(spelling) {
                         let end = at + spelling.len();
                         if ends.len() < MAX_ENDS && !ends.contains(&end) {

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use aho_corasick::{AhoCorasick, Input, MatchKind};
 
+use crate::budget::{Budget, Exceeded};
 use crate::k8s::Secret;
 use crate::secrets;
 use escaped::EscapedTexts;
@@ -41,6 +42,13 @@ const MAX_SEARCH_LENGTH: usize = 32 << 10;
 const MAX_WRAPPED_BYTES: usize = 8 << 10;
 /// The length in bytes that each such value counts at least, because it has about 200 forms.
 const MIN_WRAPPED_BYTES: usize = 64;
+/// The operations that a lookup in the sorted texts costs.
+const LOOKUP_OPERATIONS: usize = 1024;
+/// The operations that each matching byte of a complete form costs.
+const BYTE_OPERATIONS: usize = 8;
+
+/// Counts the operations of a search, and returns whether it may continue.
+type Charge<'a> = &'a dyn Fn(usize) -> bool;
 
 /// Replaces secret values in output with `***`. Cloning is cheap. The type does not implement
 /// `Debug`, so that the values cannot be logged by accident.
@@ -184,12 +192,39 @@ impl Masker {
         bytes: &[u8],
         from: usize,
     ) -> Option<(Range<usize>, Form)> {
+        self.search(before, bytes, from, &|_| true)
+    }
+
+    /// Like [`Masker::find`] for a complete text, but charges the comparisons to a budget. If the text
+    /// almost matches many values at many positions, their number is the product of both.
+    pub fn find_within(
+        &self,
+        bytes: &[u8],
+        from: usize,
+        budget: &Budget,
+    ) -> Result<Option<(Range<usize>, Form)>, Exceeded> {
+        let found =
+            self.search(None, bytes, from, &|count| budget.charge_operations(count).is_ok());
+        budget.check().map(|()| found)
+    }
+
+    /// Searches until `charge` fails. After that, the result can be wrong.
+    fn search(
+        &self,
+        before: Option<u8>,
+        bytes: &[u8],
+        from: usize,
+        charge: Charge<'_>,
+    ) -> Option<(Range<usize>, Form)> {
         let forms = self.forms.as_ref()?;
         let mut from = from;
         loop {
             let start = forms.prefixes.find(Input::new(bytes).range(from..))?.start();
-            let whole = forms.longest_at(before, bytes, start);
-            let escaped = forms.escaped.longest_at(before, bytes, start);
+            if !charge(LOOKUP_OPERATIONS) {
+                return None;
+            }
+            let whole = forms.longest_at(before, bytes, start, charge);
+            let escaped = forms.escaped.longest_at(before, bytes, start, charge);
             let whole = whole.map(|(end, number)| (end, Form::Whole(number)));
             let escaped = escaped.map(|(end, number)| (end, Form::Escaped(number)));
             // If both matches are equally long, the complete form is preferred, because
@@ -265,14 +300,29 @@ impl Forms {
 
     /// Finds the longest encoding of a whole secret that begins at `start`. Returns its end
     /// position and its index.
-    fn longest_at(&self, before: Option<u8>, bytes: &[u8], start: usize) -> Option<(usize, usize)> {
+    fn longest_at(
+        &self,
+        before: Option<u8>,
+        bytes: &[u8],
+        start: usize,
+        charge: Charge<'_>,
+    ) -> Option<(usize, usize)> {
         let rest = &bytes[start..];
         // The forms are sorted, so every form that is a prefix of `rest` comes before this
         // position. The longest one is the closest.
         let mut upto = self.all.partition_point(|(text, _)| **text <= *rest);
+        let common =
+            |text: &[u8]| text.iter().zip(rest).take_while(|(one, other)| one == other).count();
+        // The binary search has read the most bytes of the forms on both sides of this position.
+        if !charge(self.all.get(upto).map_or(0, |(text, _)| common(text)) * BYTE_OPERATIONS) {
+            return None;
+        }
         while let Some(number) = upto.checked_sub(1) {
             let (text, scope) = &self.all[number];
-            let same = text.iter().zip(rest).take_while(|(one, other)| one == other).count();
+            let same = common(text);
+            if !charge(LOOKUP_OPERATIONS + same * BYTE_OPERATIONS) {
+                return None;
+            }
             let end = start + same;
             if same < text.len() {
                 upto = self.all[..number].partition_point(|(text, _)| **text <= rest[..same]);

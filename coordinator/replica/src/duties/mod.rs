@@ -261,7 +261,8 @@ impl LeaderDuties {
     /// Replaces the run's Secrets in log lines of a custom task with `***`.
     pub(crate) fn mask_lines(&self, run: RunId, lines: &mut [String]) {
         if let Some(loaded) = self.loaded.get(&run) {
-            lines.iter_mut().for_each(|line| loaded.secrets.mask(line));
+            let budget = tenon_tekton::budget::Budget::new();
+            lines.iter_mut().for_each(|line| loaded.secrets.mask(line, &budget));
         }
     }
 

@@ -82,7 +82,8 @@ impl Submit {
             None => return Err(RequestError::NoKey),
         };
         let secrets = LazyCell::new(|| SecretValues::irreversible(materials.values_to_mask()));
-        submission.collect_labels_and_params(|text| secrets.mask(text));
+        let budget = tenon_tekton::budget::Budget::new();
+        submission.collect_labels_and_params(|text| secrets.mask(text, &budget));
         // The leader keeps the materials twice: encrypted and decrypted.
         let size = 2 * sealed.len() + materials.masker_size();
         submission.materials_size = (submission.origin.is_some() && size > 0).then_some(size);
