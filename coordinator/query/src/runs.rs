@@ -163,9 +163,9 @@ pub fn read_filter(text: &str) -> Result<Filter> {
 /// Fails if the results of a filter must be discarded, because it has exceeded its cost limit.
 pub fn check_filter_cost(filter: &Filter) -> Result<()> {
     filter.check_cost().map_err(|limit| {
-        let message = format!("the regular expressions of this filter are too slow: {limit}");
+        let message = format!("this filter is too slow: {limit}");
         Fault::new(codes::INVALID_FILTER_COST, message)
-            .hint("use simpler regular expressions, or add a condition that selects fewer runs")
+            .hint("use simpler regular expressions and smaller fields, or add a condition that selects fewer runs")
             .field("filter")
     })
 }

@@ -90,8 +90,7 @@ impl Filter {
         Ok(Filter { expression: Some(expression), search_meter })
     }
 
-    /// Fails if the regular expressions have exceeded their cost limit. The filter may then have
-    /// given wrong results.
+    /// Fails if the filter has exceeded a cost limit. It may then have given wrong results.
     pub fn check_cost(&self) -> Result<(), Limit> {
         self.search_meter.check()
     }
@@ -104,7 +103,12 @@ impl Filter {
     /// Whether the filter matches a record.
     pub fn admits(&self, document: &FilteredRecord<'_>) -> bool {
         let Some(expression) = &self.expression else { return true };
-        evaluate(expression, document).truth() == FilterResult::Yes
+        let result = evaluate(expression, document).truth();
+        if result == FilterResult::Unknown {
+            // All fields are known, so the evaluation has exceeded its limit. `check_cost` reports it.
+            let _ = self.search_meter.charge(usize::MAX);
+        }
+        result == FilterResult::Yes
     }
 
     pub(crate) fn expression(&self) -> Option<&Expression<FieldPath>> {

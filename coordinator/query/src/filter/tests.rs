@@ -134,19 +134,36 @@ fn expensive_filters_are_refused() {
 fn slow_searches_in_all_records_share_one_limit() {
     // A word boundary next to a character that is not ASCII needs the slow search.
     let filter = Filter::new(r"name.matches('\\bx{2000}')").unwrap();
-    let (name, nothing) = ("ü".repeat(1_000), json!({}));
-    let record = FilteredRecord {
-        parent: "default",
-        result: "u1",
-        name: &name,
-        kind: "tekton.dev/v1.PipelineRun",
-        data: &nothing,
-        annotations: &nothing,
-        summary: &nothing,
-        created: Time(0),
-        updated: Time(0),
-    };
+    let name = "ü".repeat(1_000);
+    let record = plain_record(&name, &Json::Null);
     assert!(!filter.admits(&record) && filter.check_cost().is_ok());
     assert!((0..20).all(|_| !filter.admits(&record)));
     assert_eq!(filter.check_cost(), Err(Limit::Cost));
+}
+
+#[test]
+fn a_filter_cannot_copy_or_compare_a_large_record_many_times() {
+    let data = json!({"items": vec!["x".repeat(1_000_000); 5]});
+    for part in ["string(data)", "data.contains('y')", "data.items[0] + ''", "data == data"] {
+        for (count, expected) in [(1, Ok(())), (32, Err(Limit::Cost))] {
+            let filter =
+                Filter::new(&format!("name in [{}]", vec![part; count].join(","))).unwrap();
+            assert!(!filter.admits(&plain_record("build", &data)));
+            assert_eq!(filter.check_cost(), expected, "{part}");
+        }
+    }
+}
+
+fn plain_record<'a>(name: &'a str, data: &'a Json) -> FilteredRecord<'a> {
+    FilteredRecord {
+        parent: "default",
+        result: "u1",
+        name,
+        kind: "tekton.dev/v1.PipelineRun",
+        data,
+        annotations: &Json::Null,
+        summary: &Json::Null,
+        created: Time(0),
+        updated: Time(0),
+    }
 }
