@@ -13,6 +13,9 @@ use crate::status::Status;
 const MAX_COPIED_BYTES: usize = 64 << 10;
 /// The size in bytes that each label or annotation needs in addition to its text.
 const ENTRY_BYTES: usize = 64;
+/// The maximum length of a valid name. Each Pod has a copy of the name of its ServiceAccount, so
+/// longer names are cut.
+const MAX_NAME_BYTES: usize = 253;
 
 /// Creates the Pods of a TaskRun (v1) in the order of its attempts. Attempts that have no Pod name
 /// yet are omitted.
@@ -101,6 +104,7 @@ fn create_pod(
     let is_ready = statuses.iter().all(|it| it["ready"] == true);
     let is_placed = !list(status, "/steps").is_empty();
     let account = text(task_run, "/spec/serviceAccountName");
+    let account = &account[..account.floor_char_boundary(MAX_NAME_BYTES)];
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -226,6 +230,17 @@ fn waiting_states(declarations: &[Value], list_name: &str) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pods_do_not_repeat_a_huge_service_account_name() {
+        let status =
+            json!({"podName": "last", "retriesStatus": vec![json!({"podName": "earlier"}); 9]});
+        let task_run =
+            json!({"spec": {"serviceAccountName": "ü".repeat(100_000)}, "status": status});
+        let pods = of(&task_run);
+        assert_eq!(pods.len(), 10);
+        assert!(json!(pods).to_string().len() < 20_000);
+    }
 
     fn task_run() -> Value {
         let spec = json!({

@@ -88,7 +88,14 @@ fn merge_list(target: &mut Value, patch: Vec<Value>, merge_key: &str) -> Result<
     }
     let mut patched = HashSet::new();
     for item in patch.into_iter().filter(|item| item["$patch"] != "replace") {
-        let position = *positions.entry(key_of(&item)).or_insert_with(|| {
+        let key = key_of(&item);
+        // Nested lists would copy such a key once for each level.
+        if key.is_object() || key.is_array() {
+            return Err(Status::bad_request(
+                "the merge key of a list item cannot be an object or a list",
+            ));
+        }
+        let position = *positions.entry(key).or_insert_with(|| {
             items.push(None);
             items.len() - 1
         });
@@ -107,6 +114,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_object_cannot_identify_a_list_item() {
+        let patch = json!({"finalizers": [{"finalizers": ["a"]}]});
+        assert_eq!(merge(&mut json!({}), patch).unwrap_err().code, 400);
+    }
 
     #[test]
     fn directives_change_how_lists_and_objects_are_merged() {
