@@ -156,7 +156,13 @@ impl PodDir {
                 Ok(bytes) if !bytes.is_empty() => {
                     begun.push(AttemptId::decode(&bytes[..]).map_err(io::Error::other)?);
                 }
-                _ => PodDir::of(data_dir, &name_of(&pod))?.remove()?,
+                _ => {
+                    // The files of a step must not prevent the start of the agent. The backend's
+                    // cleanup tries again, and can also remove the files of other users.
+                    if let Err(error) = PodDir::of(data_dir, &name_of(&pod))?.remove() {
+                        tracing::warn!(path = %pod.display(), %error, "cannot remove the files of an attempt yet");
+                    }
+                }
             }
         }
         Ok(begun)
@@ -418,6 +424,20 @@ mod tests {
             assert!(dir.make_record(name, false).is_err(), "{name}");
             assert!(dir.make_spec_dir(name).is_err(), "{name}");
         }
+    }
+
+    #[test]
+    fn files_that_cannot_be_removed_do_not_prevent_the_start() {
+        let (data_dir, me) = (tempfile::tempdir().unwrap(), Owner::Process);
+        let attempt = data_dir.path().join(ATTEMPTS_DIR).join("stuck");
+        own_directory(&attempt, &me).unwrap();
+        // Only root can make a directory immutable.
+        let chattr = |flag| std::process::Command::new("chattr").arg(flag).arg(&attempt).status();
+        let is_immutable = chattr("+i").is_ok_and(|status| status.success());
+        let left = PodDir::left(data_dir.path(), &me);
+        let _ = chattr("-i");
+        assert!(left.unwrap().attempts.is_empty());
+        assert_eq!(PodDir::keys(data_dir.path(), &me).contains("stuck"), is_immutable);
     }
 
     #[test]

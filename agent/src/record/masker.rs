@@ -102,9 +102,13 @@ impl MaskFile {
         if state == self.seen {
             return;
         }
+        let file = entry.open_file();
+        if file.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock) {
+            // The step holds a lease on the file. The next call tries again.
+            return;
+        }
         self.seen = state;
         let mut text = Vec::new();
-        let file = entry.open_file();
         if let Err(error) = file.and_then(|it| it.take(MAX_MASK_FILE_BYTES).read_to_end(&mut text))
         {
             tracing::warn!(%error, "cannot read the values that a step wants to mask");

@@ -110,7 +110,7 @@ impl ConfinedDir {
 
     /// Opens a regular file for reading and writing.
     pub fn open_writable(&self, path: impl AsRef<Path>) -> io::Result<File> {
-        File::options().read(true).write(true).open(self.find(path)?.regular_file_path()?)
+        self.find(path)?.open(OFlags::RDWR)
     }
 
     /// Reads a regular file. Fails with [`ErrorKind::FileTooLarge`] if it has more than `max_bytes`.
@@ -186,14 +186,16 @@ impl Entry {
 
     /// Opens a regular file for reading. Fails for other types of files.
     pub fn open_file(&self) -> io::Result<File> {
-        File::open(self.regular_file_path()?)
+        self.open(OFlags::RDONLY)
     }
 
-    fn regular_file_path(&self) -> io::Result<PathBuf> {
+    fn open(&self, access: OFlags) -> io::Result<File> {
         if !self.metadata.is_file() {
             return Err(invalid_path(&self.path, "is not a regular file"));
         }
-        Ok(descriptor_path(self))
+        // Without `NONBLOCK`, a step that holds a lease on the file would delay this by 45 seconds.
+        let flags = access | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        Ok(rustix::fs::open(descriptor_path(self), flags, Mode::empty())?.into())
     }
 }
 

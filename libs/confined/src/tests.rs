@@ -115,6 +115,17 @@ fn a_very_deep_tree_is_removed_without_the_targets_of_its_links() {
 }
 
 #[test]
+fn a_deep_tree_cannot_occupy_the_names_that_its_removal_needs() {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let (base, volume) = volume();
+    let deepest = volume.find_or_create(format!("top{}", "/deeper".repeat(64))).unwrap();
+    volume.rename("top", format!(".removed-{}", deepest.metadata.ino())).unwrap();
+    ConfinedDir::open(base.path()).unwrap().remove_tree("volume").unwrap();
+    assert!(!base.path().join("volume").exists());
+}
+
+#[test]
 fn the_size_of_a_tree_counts_each_file_once() {
     let (base, volume) = volume();
     fs::write(base.path().join("outside/large"), vec![1; 4 << 20]).unwrap();

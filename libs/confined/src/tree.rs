@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata, Permissions};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{BuildHasher as _, DefaultHasher, Hash as _, Hasher as _, RandomState};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -86,7 +86,8 @@ impl ConfinedDir {
                 let Some(inner) = inner else { return Ok(()) };
                 if depth == MAX_OPEN_LEVELS {
                     has_moved = true;
-                    let unique_name = format!(".removed-{}", inner.0.metadata()?.ino());
+                    // The name is random, so that the owner of the tree cannot occupy it.
+                    let unique_name = format!(".removed-{}", RandomState::new().hash_one(()));
                     return Ok(renameat(self, &name, top, unique_name)?);
                 }
                 has_moved |= inner.remove_content(top, depth + 1)?;
