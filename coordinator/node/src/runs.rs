@@ -1,6 +1,7 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
 use serde_json::Value;
+use tenon_engine::command::RunObject;
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
@@ -12,7 +13,7 @@ use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumb
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
-use tenon_replica::replica::Reply;
+use tenon_replica::replica::{ObjectKey, Reply};
 use tenon_replica::wall_clock::now;
 use tokio::time::Instant;
 
@@ -87,6 +88,8 @@ impl Handle {
         check_backend(&prepared.submission, &origin)?;
         if origin.has_repository() {
             self.check_name_is_not_reused(&origin).await?;
+        } else {
+            self.check_name_is_not_of_repository(&prepared.submission).await?;
         }
         let values = prepared.materials.values_to_mask();
         self.apply_secret_limits(&mut prepared, &origin).await?;
@@ -140,6 +143,23 @@ impl Handle {
         Ok(StartedRun { run: api_types::to_api_run(&record), replayed: existing })
     }
 
+    /// Fails if a repository's run has the name of a new run. A name means its newest run, so the new
+    /// one would replace it in commands and in the Kubernetes API.
+    async fn check_name_is_not_of_repository(&self, submission: &Submission) -> Result<()> {
+        let (member, run) = (self.require_member()?, &submission.run);
+        let kind = if matches!(run, RunObject::TaskRun(_)) { "TaskRun" } else { "PipelineRun" };
+        let key = ObjectKey::new(kind, &history::namespace_of(submission), &run.metadata().name);
+        blocking(move || {
+            let Some(&run) = member.names.of(&key)?.first() else { return Ok(()) };
+            if !member.index.get(run)?.is_some_and(|record| record.origin().has_repository()) {
+                return Ok(());
+            }
+            let message = format!("the name {} belongs to run {run} of a repository", key.name);
+            Err(Fault::new(codes::CONFLICT_RUN_EXISTS, message).hint("choose a different name"))
+        })
+        .await
+    }
+
     /// Starts a new run with the specification of an earlier one. Fails with `conflict/run-active`
     /// if the earlier run has not ended.
     pub async fn rerun_run(
@@ -149,6 +169,8 @@ impl Handle {
         key: Option<IdempotencyKey>,
         deadline: Instant,
     ) -> Result<StartedRun> {
+        // Limits that were just set through another node must apply too.
+        self.read_barrier(deadline).await?;
         let handle = self.clone();
         let (submission, materials, record) = blocking(move || handle.submission(run)).await?;
         let earlier = trusted_origin(&submission, &materials, &record);

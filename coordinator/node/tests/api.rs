@@ -134,6 +134,10 @@ async fn a_node_without_a_majority_returns_an_error_in_time() {
         (answer.fault() == (503, "unavailable/no-quorum".to_owned())).then_some(())
     })
     .await;
+    // A change never decides on old data, not even that its run does not exist.
+    let unknown = "/v1/runs/01ARZ3NDEKTSV4RRFFQ69G5FAV/rerun?stale=true";
+    let refused = ask(url, "POST", unknown, headers, "{}").await;
+    assert_eq!(refused.fault(), (503, "unavailable/no-quorum".to_owned()));
     // Requests that need no majority still succeed.
     let stale = nodes[0].get(&format!("/v1/runs/{id}?stale=true")).await;
     assert_eq!(stale.status, 200, "{stale:?}");

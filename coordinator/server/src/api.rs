@@ -434,7 +434,7 @@ impl Api {
     }
 
     pub(super) async fn barrier(&self, context: &RequestContext) -> Result<()> {
-        match context.stale {
+        match context.stale && !context.caller.is_writing {
             true => Ok(()),
             false => self.before_deadline(context, self.node.read_barrier(context.deadline)).await,
         }

@@ -40,6 +40,9 @@ pub struct Caller {
     /// The namespaces that the request can access. [`Caller::for_method`] sets them; until then,
     /// they are the namespaces of the caller's strongest role.
     pub(super) scope: Scope,
+    /// Whether [`Caller::for_method`] was called for a method that changes something. Its checks
+    /// must not use stale reads.
+    pub(crate) is_writing: bool,
     /// The repository whose runs the request reads, if the caller may only do so because it is public.
     pub(crate) public_repository: Option<Arc<PublicRepository>>,
     /// The name of the rejected token or certificate, if any. Used only for the audit log.
@@ -59,6 +62,7 @@ impl Caller {
         };
         Caller {
             identity,
+            is_writing: false,
             from,
             scope,
             public_repository: None,

@@ -16,7 +16,9 @@ impl Caller {
     /// Returns the caller, limited to the namespaces in which it may use an API method. Fails if it
     /// may not use the method anywhere. [`super::methods()`] lists the required roles.
     pub fn for_method(&self, name: &str) -> Result<Caller> {
-        Ok(self.with_scope(self.method_scope(name)?))
+        let mut caller = self.with_scope(self.method_scope(name)?);
+        caller.is_writing |= method(name).is_some_and(|method| method.mutates);
+        Ok(caller)
     }
 
     /// Returns the caller, limited to one namespace. Fails if the caller has no access to it.
