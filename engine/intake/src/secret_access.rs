@@ -14,6 +14,8 @@ pub enum SecretAccess {
     All,
     /// The run can only get the Secrets with these names.
     Only(BTreeSet<String>),
+    /// The run can get all other Secrets. This is never stored, because older releases cannot read it.
+    Except(BTreeSet<String>),
 }
 
 impl SecretAccess {
@@ -27,6 +29,20 @@ impl SecretAccess {
         match self {
             SecretAccess::All => true,
             SecretAccess::Only(names) => names.contains(name),
+            SecretAccess::Except(names) => !names.contains(name),
+        }
+    }
+
+    /// Returns the access to the Secrets that both limits allow.
+    #[must_use]
+    pub fn intersect(self, other: SecretAccess) -> SecretAccess {
+        use SecretAccess::{All, Except, Only};
+        match (self, other) {
+            (All, access) | (access, All) => access,
+            (Only(names), access) | (access, Only(names)) => {
+                Only(names.into_iter().filter(|name| access.allows(name)).collect())
+            }
+            (Except(one), Except(other)) => Except(&one | &other),
         }
     }
 }

@@ -171,6 +171,37 @@ fn remote_tasks_and_child_runs_of_a_fork_get_no_secrets() {
     let url = format!("{}/o/app.git", world.forge.url);
     world.fleet.ask(&["repos", "add", &url, "--allow-fork-secret", "*"]).expect(0);
     assert_lengths("/test", OF_NAMESPACE.len());
+
+    // The child of a rerun fetches its Task again, after the permission was withdrawn.
+    world.fleet.ask(&["repos", "add", &url, "--deny-fork-secret", "*"]).expect(0);
+    let parent = world.fleet.json(&["runs", "list"])[1]["id"].take();
+    let rerun = post(&world, &format!("/v1/runs/{}/rerun", parent.as_str().unwrap()), &json!({}));
+    assert_child_has_no_token(&world, rerun["run"]["id"].as_str().unwrap());
+}
+
+fn assert_child_has_no_token(world: &World, parent: &str) {
+    assert_eq!(world.ended(parent)["status"], "succeeded");
+    let log = world.log(world.fleet.json(&["runs", "list"])[0]["id"].as_str().unwrap());
+    assert!(log.contains("token has 0 bytes"), "{log}");
+}
+
+#[test]
+fn a_secret_of_the_namespace_never_replaces_that_of_the_repository_in_a_child_run() {
+    let world = World::start();
+    for name in ["parent", "child"] {
+        world.knows(&format!("/{name}.yaml"), REMOTE_TASK.replace("SECRET", name));
+    }
+    let file =
+        WITH_REMOTE_TASKS.replace("SERVER", &world.forge.url).replace("pull_request", "push");
+    // The resolver still gets the Secret of the namespace.
+    let credentials = "file)'}, {name: http-username, value: ci}, {name: http-password-secret, value: child}, {name: http-password-secret-key, value: token}";
+    let file = file.replace("file)'}", credentials);
+    let app = world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
+    set_from_stdin(&world, &["child:token", "--repository", "app"], OF_REPOSITORY).expect(0);
+    set_from_stdin(&world, &["child:token"], OF_NAMESPACE).expect(0);
+    let commit = app.commit("main", &[], "Deploy");
+    let delivery = app.tells("push", &app.push("main", &"0".repeat(40), &commit));
+    assert_child_has_no_token(&world, &wait_for_run(&world, "app", &delivery));
 }
 
 #[test]

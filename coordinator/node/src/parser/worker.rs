@@ -20,8 +20,8 @@ use super::prepare::{PrepareDraft, PrepareNestedRun};
 use crate::admission::{AdmitObject, ParseBody};
 use crate::policies::ReadPolicies;
 use crate::repositories::jobs::{
-    ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, LoadedCommit, MatchRuns, SelectRuns,
-    SuggestPipeline,
+    CanSelectToken, ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, LoadedCommit, MatchRuns,
+    SelectRuns, SuggestPipeline,
 };
 use crate::secret_size::MeasureSecrets;
 use crate::settings::ParseFlags;
@@ -61,6 +61,7 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
     while let Ok(name) = worker.channel.get_mut().receive::<String>() {
         match name.as_str() {
             AdmitObject::NAME => worker.execute::<AdmitObject>(),
+            CanSelectToken::NAME => worker.execute::<CanSelectToken>(),
             ExpandRun::NAME => worker.execute::<ExpandRun>(),
             FindMissingSecrets::NAME => worker.execute::<FindMissingSecrets>(),
             IsOwner::NAME => worker.execute::<IsOwner>(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tenon_common::references::secrets;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
-use tenon_intake::{PreparedRun, RequestDraft};
+use tenon_intake::{PreparedRun, RequestDraft, SecretAccess};
 use tenon_replica::command::{Command, Resolve};
 use tenon_replica::wall_clock::now;
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,7 @@ pub use self::requests::ReferenceSettings;
 use super::Handle;
 use super::membership::to_wall_clock;
 use super::origins::trusted_origin;
-use super::repositories::secrets::check_no_placeholders;
+use super::repositories::secrets::{check_no_placeholders, restore_secret_access};
 use crate::{StoredObjectReader, blocking, cpu_budget};
 
 /// The timeout for fetching all remote references of a run.
@@ -88,7 +88,15 @@ impl Handle {
             }
         };
         let handle = self.clone();
-        let draft = blocking(move || Ok(handle.submission(run)?.1.draft)).await?;
+        let read_draft = move || {
+            let (submission, materials, record) = handle.submission(run)?;
+            Ok((trusted_origin(&submission, &materials, &record), materials.draft))
+        };
+        let (origin, mut draft) = blocking(read_draft).await?;
+        if let Some(draft) = &mut draft {
+            let current = self.current_secret_access(&origin).await?;
+            draft.secret_access = current.intersect(draft.secret_access.clone());
+        }
         let outcome = match draft {
             Some(draft) => tokio::select! {
                 () = cancellation => return Ok(None),
@@ -131,9 +139,14 @@ impl Handle {
             let secrets = secrets(runs.iter().map(|it| (&it.submission, &it.materials.secrets)));
             // Free the prepared runs, because the requests can take minutes.
             drop(runs);
+            // Resolvers use the namespace's Secret, even if the repository has one of the same name.
+            let secret_access = match &draft.secret_access {
+                SecretAccess::Except(_) => &SecretAccess::All,
+                access => access,
+            };
             let scope = FetchScope {
                 namespace,
-                secret_access: &draft.secret_access,
+                secret_access,
                 waiting_run: Some(id),
                 deadline,
                 max_bytes: MAX_TOTAL_BYTES - bytes,
@@ -198,6 +211,7 @@ impl Handle {
                 complete.submission.context.clone_from(&held.submission.context);
                 complete.materials.origin.clone_from(&held.materials.origin);
                 complete.materials.limited.clone_from(&held.materials.limited);
+                restore_secret_access(&mut complete.materials, &held.materials);
                 complete.enforce_secret_limits(&origin);
                 self.propose_result(complete).await
             }
@@ -214,7 +228,9 @@ impl Handle {
     async fn propose_result(&self, mut complete: PreparedRun) -> Result<()> {
         let by = Instant::now() + CHANGE_TIMEOUT;
         self.add_policies(&mut complete.submission, by).await?;
-        let resolve = Resolve::new(now(), complete, self.options().key.as_ref())?;
+        let handle = self.clone();
+        let seal = move || Ok(Resolve::new(now(), complete, handle.options().key.as_ref())?);
+        let resolve = blocking(seal).await?;
         match self.request(Command::from(resolve).into(), to_wall_clock(by)).await {
             Err(error) => Err(error.into()),
             Ok(_) => Ok(()),

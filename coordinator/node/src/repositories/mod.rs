@@ -63,7 +63,7 @@ pub(crate) mod jobs {
     pub use super::expansion::ExpandRun;
     pub use super::owners_file::IsOwner;
     pub use super::pipeline_params::ListPipelines;
-    pub use super::secret_references::FindMissingSecrets;
+    pub use super::secret_references::{CanSelectToken, FindMissingSecrets};
     pub use super::selection::{LoadedCommit, MatchRuns, SelectRuns};
     pub use super::suggested_pipeline::SuggestPipeline;
 }

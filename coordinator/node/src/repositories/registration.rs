@@ -31,14 +31,17 @@ impl Handle {
     /// Fails if the repository of a run has moved or was removed, even if its name is in use again.
     /// Call this after reading data by that name, so that it also detects a move during the read.
     pub async fn check_repository_of(&self, origin: &VerifiedOrigin) -> Result<()> {
-        match self.read_repository(&origin.repository).await? {
-            Some(current)
-                if current.namespace == origin.namespace && !is_successor(&current, origin) =>
-            {
-                Ok(())
-            }
-            _ => Err(repository_has_left(&origin.repository, &origin.namespace)),
-        }
+        let found = self.find_repository_of(origin).await?;
+        found.map(drop).ok_or_else(|| repository_has_left(&origin.repository, &origin.namespace))
+    }
+
+    /// Returns the repository of a run, unless it has moved or was removed.
+    pub(super) async fn find_repository_of(
+        &self,
+        origin: &VerifiedOrigin,
+    ) -> Result<Option<Repository>> {
+        let current = self.read_repository(&origin.repository).await?;
+        Ok(current.filter(|it| it.namespace == origin.namespace && !is_successor(it, origin)))
     }
 
     /// Fails if a run has a Secret or the token of a repository that has moved or was removed since.

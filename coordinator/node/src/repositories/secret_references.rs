@@ -1,9 +1,9 @@
-//! The job that finds the Secrets which a repository's files need, but which do not exist.
+//! The jobs that find the references to Secrets in a repository's files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tenon_intake::find_native_secrets;
+use tenon_intake::{GIT_SECRET_NAME, PreparedRun, find_native_secrets};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::Secret;
@@ -47,6 +47,21 @@ impl Job for FindMissingSecrets {
 
     fn execute(self, _: &Worker) -> Vec<SecretReference> {
         find_unresolved_references(self)
+    }
+}
+
+/// Checks whether params can make a run select the Secret with the forge's token.
+#[derive(Serialize, Deserialize)]
+pub struct CanSelectToken(pub PreparedRun);
+
+impl Job for CanSelectToken {
+    const NAME: &str = "can-select-token";
+    type Question = NoQuestion;
+    type Output = bool;
+
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
+    fn execute(self, _: &Worker) -> bool {
+        self.0.can_select_secret(GIT_SECRET_NAME)
     }
 }
 

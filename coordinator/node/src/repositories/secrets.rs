@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
-use tenon_engine::{RunId, Submission};
+use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository};
 pub use tenon_intake::GIT_SECRET_NAME;
 use tenon_intake::{CHECKOUT_ANNOTATION, LimitedSecret, PreparedRun, RunMaterials, SecretAccess};
+use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::Source;
 use tokio::task::block_in_place;
@@ -74,6 +75,30 @@ impl Handle {
         Ok(secrets)
     }
 
+    /// Returns the Secrets of the namespace that an accepted run may still read for its remote Tasks.
+    /// A fork's permission can have been withdrawn since. For other runs of a repository, a Secret of
+    /// the namespace must not take the place of the repository's.
+    pub(crate) async fn current_secret_access(
+        &self,
+        origin: &VerifiedOrigin,
+    ) -> Result<SecretAccess> {
+        let repository = match origin.has_repository() {
+            true => self.find_repository_of(origin).await?,
+            false => None,
+        };
+        Ok(match (repository, origin.from_fork) {
+            (Some(repository), true) => access_of_forks(&repository),
+            (None, true) => SecretAccess::Only([].into()),
+            (Some(repository), false) => {
+                let scope = Some(repository_scope(&repository.name));
+                let secrets = stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await?;
+                let names = secrets.iter().filter_map(|secret| secret["metadata"]["name"].as_str());
+                SecretAccess::Except(names.map(str::to_owned).collect())
+            }
+            (None, false) => SecretAccess::All,
+        })
+    }
+
     /// Returns whether a run has a copy of a repository's Secret or token. Blocks the thread.
     pub fn has_repository_secrets(&self, run: RunId) -> Result<bool> {
         Ok(has_protected_secret(&self.submission(run)?.1))
@@ -109,10 +134,27 @@ impl Handle {
 
 /// Returns the Secrets of the namespace that the runs of an event can get.
 pub fn find_secret_access(repository: &Repository, event: &Event) -> SecretAccess {
-    if event.is_own_code() || repository.fork_secrets.contains("*") {
+    if event.is_own_code() { SecretAccess::All } else { access_of_forks(repository) }
+}
+
+fn access_of_forks(repository: &Repository) -> SecretAccess {
+    if repository.fork_secrets.contains("*") {
         return SecretAccess::All;
     }
     SecretAccess::Only(repository.fork_secrets.clone())
+}
+
+/// Ends the temporary limit of [`Handle::current_secret_access`] after a run's references were
+/// fetched. Also drops new ExternalSecrets that have the name of a repository's Secret.
+pub fn restore_secret_access(complete: &mut RunMaterials, accepted: &RunMaterials) {
+    if let SecretAccess::Except(of_repository) = &complete.secret_access {
+        complete.secrets.retain(|name, secret| {
+            !of_repository.contains(name)
+                || accepted.secrets.contains_key(name)
+                || ExternalSecret::from_placeholder(secret).is_none()
+        });
+    }
+    complete.secret_access.clone_from(&accepted.secret_access);
 }
 
 /// Returns the help for a run that lacks a Secret, or `None` if no Secrets are withheld from it.

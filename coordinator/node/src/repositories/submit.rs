@@ -34,9 +34,11 @@ use super::outdated_runs::NewerCommitCache;
 use super::pull_request_text::AUTHOR_NEEDS_WRITE_PERMISSION;
 use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
+use super::secret_references::CanSelectToken;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
 use super::selection::SelectedRun;
 use super::verified_origin::verified_origin;
+use crate::parser::NoQuestion;
 use crate::{Handle, StartedRun, blocking, cpu_budget};
 
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
@@ -163,12 +165,13 @@ impl Handle {
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let has_secrets = !secrets.of_repository.is_empty();
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
+        let can_select_token =
+            || self.shared.parsers.run(&CanSelectToken(prepared.clone()), &mut NoQuestion::answer);
         // Remote Tasks are fetched later, and can refer to any Secret of the repository.
         if let Some(request) = trigger.request
             && ((has_secrets && prepared.submission.to_resolve)
                 || prepared.materials.secrets.values().any(is_of_repository)
-                || (repository.token.is_some()
-                    && block_in_place(|| prepared.can_select_secret(GIT_SECRET_NAME))))
+                || (repository.token.is_some() && block_in_place(can_select_token)?))
         {
             request.check_may_reach_credentials()?;
         }
