@@ -41,6 +41,7 @@ mod membership;
 mod namespace_slots;
 mod node;
 pub mod object_keys;
+mod object_names;
 mod object_sizes;
 mod objects;
 mod options;

@@ -1,5 +1,4 @@
-//! Access to the objects of runs, and search for the run that contains an object with a certain
-//! name.
+//! Access to the objects of runs.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +11,9 @@ use tenon_replica::command::{Cancel, MetadataChange};
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
-use tenon_replica::replica::{ObjectKey, RunRecord};
+use tenon_replica::replica::RunRecord;
 use tenon_replica::wall_clock::now;
 use tenon_tekton::Object;
-use tenon_tekton::names::{pod_name, possible_parents};
 use tokio::time::Instant;
 
 use super::Handle;
@@ -128,44 +126,6 @@ impl Handle {
         Ok(self.require_member()?.objects.metadata_change_of(run, kind, name)?)
     }
 
-    /// Finds the run to which a PipelineRun, TaskRun, CustomRun or Pod belongs. If several runs
-    /// have an object with this name, returns the newest one. Blocks the thread.
-    pub fn find_run_of_object(&self, key: &ObjectKey) -> Result<Option<RunId>> {
-        let member = self.require_member()?;
-        for run in member.names.of(key)? {
-            if member.index.get(run)?.is_some() {
-                return Ok(Some(run));
-            }
-        }
-        let kinds: &[&str] = match &*key.kind {
-            "TaskRun" | "CustomRun" => &["PipelineRun"],
-            "Pod" => &["PipelineRun", "TaskRun"],
-            _ => return Ok(None),
-        };
-        let (whole, beginning) = possible_parents(&key.name);
-        let mut runs = Vec::new();
-        for kind in kinds {
-            for name in &whole {
-                runs.extend(member.names.of(&ObjectKey::new(kind, &key.namespace, name))?);
-            }
-            if let Some(name) = beginning {
-                let first = ObjectKey::new(kind, &key.namespace, name);
-                runs.extend(member.names.beginning_with(&first)?);
-            }
-        }
-        runs.sort_unstable_by(|one, other| other.cmp(one));
-        runs.dedup();
-        for run in runs {
-            let found = self.run_objects(run)?;
-            if found
-                .is_some_and(|found| found.objects.iter().any(|object| matches_key(object, key)))
-            {
-                return Ok(Some(run));
-            }
-        }
-        Ok(None)
-    }
-
     /// Deletes a run, even if its workspaces could still be used to resume it. An active run is
     /// cancelled first and deleted once it has ended.
     ///
@@ -191,16 +151,4 @@ impl Handle {
 
 fn to_run_objects<T>(record: &RunRecord, objects: Vec<T>) -> RunObjects<T> {
     RunObjects { version: record.changed, deletion_requested_at: record.unwanted, objects }
-}
-
-/// Returns whether `key` refers to `object`. A Pod's key matches the TaskRun that owns the Pod.
-fn matches_key(object: &Object, key: &ObjectKey) -> bool {
-    let name = object.metadata().map(|metadata| metadata.name.as_str()).unwrap_or_default();
-    match object {
-        Object::TaskRun(task_run) if key.kind == "Pod" => {
-            let retries = task_run.status.as_ref().map_or(0, |status| status.retries_status.len());
-            (0..=retries).any(|retry| pod_name(name, retry) == key.name)
-        }
-        _ => object.kind() == key.kind && name == key.name,
-    }
 }

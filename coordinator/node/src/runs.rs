@@ -1,7 +1,6 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
 use serde_json::Value;
-use tenon_engine::command::RunObject;
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
@@ -13,8 +12,9 @@ use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumb
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
-use tenon_replica::replica::{ObjectKey, Reply};
+use tenon_replica::replica::Reply;
 use tenon_replica::wall_clock::now;
+use tenon_tekton::names::is_valid_prefix;
 use tokio::time::Instant;
 
 use super::Handle;
@@ -89,7 +89,9 @@ impl Handle {
         if origin.has_repository() {
             self.check_name_is_not_reused(&origin).await?;
         } else {
-            self.check_name_is_not_of_repository(&prepared.submission).await?;
+            let (handle, namespace) = (self.clone(), origin.namespace.clone());
+            let name = prepared.submission.run.metadata().name.clone();
+            blocking(move || handle.check_name_is_free(&namespace, &name)).await?;
         }
         let values = prepared.materials.values_to_mask();
         self.apply_secret_limits(&mut prepared, &origin).await?;
@@ -141,23 +143,6 @@ impl Handle {
             .hint("use a new idempotency key for each new run")
         })?;
         Ok(StartedRun { run: api_types::to_api_run(&record), replayed: existing })
-    }
-
-    /// Fails if a repository's run has the name of a new run. A name means its newest run, so the new
-    /// one would replace it in commands and in the Kubernetes API.
-    async fn check_name_is_not_of_repository(&self, submission: &Submission) -> Result<()> {
-        let (member, run) = (self.require_member()?, &submission.run);
-        let kind = if matches!(run, RunObject::TaskRun(_)) { "TaskRun" } else { "PipelineRun" };
-        let key = ObjectKey::new(kind, &history::namespace_of(submission), &run.metadata().name);
-        blocking(move || {
-            let Some(&run) = member.names.of(&key)?.first() else { return Ok(()) };
-            if !member.index.get(run)?.is_some_and(|record| record.origin().has_repository()) {
-                return Ok(());
-            }
-            let message = format!("the name {} belongs to run {run} of a repository", key.name);
-            Err(Fault::new(codes::CONFLICT_RUN_EXISTS, message).hint("choose a different name"))
-        })
-        .await
     }
 
     /// Starts a new run with the specification of an earlier one. Fails with `conflict/run-active`
@@ -232,6 +217,11 @@ impl Handle {
                         copy_claims(run, &mut claims.homes)?;
                     }
                 }
+            }
+            let metadata = submission.run.metadata_mut();
+            if is_new && earlier.has_repository() && !is_valid_prefix(&metadata.generate_name) {
+                // The rerun is a manual run, so it cannot keep the name of a repository's nested run.
+                metadata.generate_name = format!("{}-", metadata.name);
             }
             let disk = handle.shared.disk.clone();
             let mut random = || disk.entropy();

@@ -7,6 +7,7 @@ mod isolation;
 mod parsers;
 mod project_inputs;
 mod projects;
+mod run_names;
 mod step_files;
 mod step_limits;
 mod terminal_text;

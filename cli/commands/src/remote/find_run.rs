@@ -40,12 +40,17 @@ pub async fn find_run(client: &Client, text: &str) -> Result<Run, Failure> {
         }
     }
     let request = ListRunsRequest { name: text.to_owned(), page_size: 100, ..Default::default() };
-    // The newest run comes first.
-    let run = list_runs(client, request).await?.into_iter().find(|run| run.name == text);
+    // The newest run comes first. A manual run of another namespace must not hide a repository's run.
+    let runs = list_runs(client, request).await?.into_iter().filter(|run| run.name == text);
+    let run = runs.min_by_key(|run| !is_of_repository(run));
     run.ok_or_else(|| {
         Failure::new(Exit::Usage, format!("no run \"{text}\""))
             .hint("`tenon runs list` shows all runs")
     })
+}
+
+fn is_of_repository(run: &Run) -> bool {
+    !run.repository.is_empty() && run.origin.as_ref().is_some_and(|origin| origin.kind != "unknown")
 }
 
 async fn list_runs(client: &Client, request: ListRunsRequest) -> Result<Vec<Run>, Failure> {

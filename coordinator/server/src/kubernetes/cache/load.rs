@@ -148,7 +148,7 @@ fn is_deleted(object: &Value) -> bool {
 }
 
 /// Reads the Kubernetes objects of a run. If `only` is set, reads only objects of this kind.
-/// Returns no objects if the run was deleted, or if a newer run has the same name.
+/// Returns no objects if the run was deleted, or if its name refers to another run.
 pub fn load_run(node: &Handle, run: RunId, only: Option<&str>) -> Result<SourceObjects> {
     let nothing = SourceObjects {
         source: ObjectSource::Run(run),
@@ -166,7 +166,8 @@ pub fn load_run(node: &Handle, run: RunId, only: Option<&str>) -> Result<SourceO
         Some("Event") => None,
         only => only,
     };
-    let Some(made) = node.run_objects_as_json(run, kind)? else { return Ok(nothing) };
+    let Some(mut made) = node.run_objects_as_json(run, kind)? else { return Ok(nothing) };
+    node.remove_taken_objects(&key, &mut made.objects)?;
     // A client has deleted these objects, but not their PipelineRun.
     let existing = made.objects.into_iter().filter(|it| !is_deleted(it));
     let objects = existing.filter_map(|it| convert_run_object(it, only)).flatten();
