@@ -99,8 +99,9 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
             return WebhookContent::Nothing("this is a test of the webhook".to_owned());
         }
         "repo:refs_changed" => {
+            let url = find_clone_url(body, "");
             return combine_pushes(
-                list(body, "changes").iter().map(|it| parse_server_push(body, it)),
+                list(body, "changes").iter().map(|it| parse_server_push(body, it, &url)),
             );
         }
         "pr:opened" | "pr:from_ref_updated" => EventKind::Request,
@@ -140,7 +141,7 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
     }])
 }
 
-fn parse_server_push(body: &Value, change: &Value) -> Result<Event, String> {
+fn parse_server_push(body: &Value, change: &Value, url: &str) -> Result<Event, String> {
     let id = text(change, "ref.id");
     let Some(target_branch) = parse_ref_name(&id) else {
         return Err(format!("{id:?} is neither a branch nor a tag"));
@@ -148,7 +149,6 @@ fn parse_server_push(body: &Value, change: &Value) -> Result<Event, String> {
     if text(change, "type") == "DELETE" {
         return Ok(Event::deleted(target_branch, text(change, "fromHash")));
     }
-    let url = find_clone_url(body, "");
     Ok(Event {
         kind: EventKind::Push,
         event_type: "push".to_owned(),
@@ -158,8 +158,8 @@ fn parse_server_push(body: &Value, change: &Value) -> Result<Event, String> {
         target_branch,
         sender: text(body, "actor.name"),
         author: text(body, "actor.name"),
-        source_url: url.clone(),
-        target_url: url,
+        source_url: url.to_owned(),
+        target_url: url.to_owned(),
         standing: AuthorTrust::Trusted,
         ..Event::default()
     })
@@ -205,6 +205,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    /// This test times out if each ref causes a search through the links.
+    #[test]
+    fn the_clone_links_of_a_push_are_read_once() {
+        let changes = vec![json!({"ref": {"id": "refs/heads/main"}}); 5_000];
+        let body =
+            json!({"changes": changes, "repository": {"links": {"clone": vec![0; 800_000]}}});
+        let parsed = parse_server_webhook("repo:refs_changed", &body);
+        assert!(matches!(parsed, WebhookContent::Events(events) if events.len() == 5_000));
+    }
 
     #[test]
     fn only_a_ref_of_the_type_branch_counts_as_a_branch() {

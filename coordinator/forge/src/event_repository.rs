@@ -3,6 +3,7 @@
 //! A valid signature does not identify it: one webhook can serve a whole organisation, and Gitea
 //! copies the webhooks of a template with their secrets.
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::address::{last_two_segments, path_of, to_web_url};
@@ -14,7 +15,7 @@ use crate::repository::Repository;
 const MAX_NAME_BYTES: usize = 512;
 
 /// The repository that the body of a webhook request names.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventRepository {
     /// The full name, such as `acme/app`.
     pub name: String,

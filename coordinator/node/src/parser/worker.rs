@@ -21,7 +21,7 @@ use crate::admission::{AdmitObject, ParseBody};
 use crate::policies::ReadPolicies;
 use crate::repositories::jobs::{
     CanSelectToken, ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, LoadedCommit, MatchRuns,
-    SelectRuns, SuggestPipeline,
+    ParseWebhook, SelectRuns, SuggestPipeline,
 };
 use crate::secret_size::MeasureSecrets;
 use crate::settings::ParseFlags;
@@ -70,6 +70,7 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
             MeasureSecrets::NAME => worker.execute::<MeasureSecrets>(),
             ParseBody::NAME => worker.execute::<ParseBody>(),
             ParseFlags::NAME => worker.execute::<ParseFlags>(),
+            ParseWebhook::NAME => worker.execute::<ParseWebhook>(),
             PrepareDraft::NAME => worker.execute::<PrepareDraft>(),
             PrepareNestedRun::NAME => worker.execute::<PrepareNestedRun>(),
             ReadPolicies::NAME => worker.execute::<ReadPolicies>(),

@@ -56,6 +56,7 @@ mod superseded_runs;
 mod tests;
 mod trial_start;
 mod verified_origin;
+mod webhook_body;
 mod webhook_setup;
 
 /// The work on a repository's files that parsers do.
@@ -66,6 +67,7 @@ pub(crate) mod jobs {
     pub use super::secret_references::{CanSelectToken, FindMissingSecrets};
     pub use super::selection::{LoadedCommit, MatchRuns, SelectRuns};
     pub use super::suggested_pipeline::SuggestPipeline;
+    pub use super::webhook_body::ParseWebhook;
 }
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,6 +96,7 @@ pub(crate) use self::failures::StepError;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
 pub use self::registration::ARRIVED_BEFORE_MOVE;
 use self::reruns::{KnownRuns, Rerun};
+pub use self::webhook_body::ParsedWebhook;
 use super::Handle;
 use crate::namespace_slots::NamespaceSlots;
 use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in};

@@ -8,12 +8,12 @@ use prost::Message as _;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
-    CommitState, Delivery as StoredDelivery, EventRepository, Repository as StoredRepository,
-    Stage, WebhookContent, WebhookRequest, is_same_server, to_web_url,
+    CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
+    WebhookRequest, is_same_server, to_web_url,
 };
 use tenon_node::object_keys::{REPOSITORY, delivery_key, repository_key};
-use tenon_node::repositories::ARRIVED_BEFORE_MOVE;
-use tenon_node::{Handle, blocking, json_size};
+use tenon_node::repositories::{ARRIVED_BEFORE_MOVE, ParsedWebhook};
+use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
     RepeatDeliveryRequest,
@@ -22,37 +22,8 @@ use tenon_proto::control::v1::{
 use crate::access::now;
 use crate::api::{Api, RequestContext};
 
-/// Maximum memory, in bytes, for the parsed body of a webhook request.
-const MAX_PARSED_BYTES: usize = 128 << 20;
 /// Maximum size, in bytes, of a list of deliveries.
 const MAX_LIST_BYTES: usize = 16 << 20;
-
-/// The contents of a webhook request's body.
-struct ParsedWebhook {
-    meaning: WebhookContent,
-    repository: Option<EventRepository>,
-    /// The web URL and the ID of the repository, if a GitHub App has sent the request.
-    of_app: Option<(String, Option<u64>)>,
-    /// The URL of the API, if the request shows that it is below a path.
-    api: Option<String>,
-}
-
-/// Parses a webhook request on another thread, unless it would need too much memory.
-async fn parse_webhook(headers: BTreeMap<String, String>, body: Bytes) -> Result<ParsedWebhook> {
-    blocking(move || {
-        if json_size::estimate(&body) > MAX_PARSED_BYTES {
-            let limit = MAX_PARSED_BYTES >> 20;
-            let message = format!("the webhook request needs more than {limit} MiB of memory");
-            return Err(Fault::new(codes::TOO_LARGE_BODY, message));
-        }
-        let sent = WebhookRequest { headers: &headers, body: &body };
-        let meaning = sent.meaning().map_err(|why| Fault::new(codes::INVALID_WEBHOOK, why))?;
-        let of_app = sent.is_of_app().then(|| sent.github_repository()).flatten();
-        let (repository, api) = (sent.repository(), sent.api_below_path());
-        Ok(ParsedWebhook { meaning, repository, of_app, api })
-    })
-    .await
-}
 
 impl Api {
     /// Lists the recent webhook deliveries of one Git repository, or of all repositories that the
@@ -155,8 +126,9 @@ impl Api {
         };
         context.caller.set_audit_name(format!("webhook of {name}"));
         context.caller.add_audit_detail(format!("repository {name}"));
+        let (node, own_headers, own_body) = (self.node.clone(), headers.clone(), body.clone());
         let ParsedWebhook { mut meaning, repository: named, of_app, api } =
-            parse_webhook(headers.clone(), body.clone()).await?;
+            blocking(move || node.parse_webhook(own_headers, &own_body)).await?;
         if let Some((url, id)) = &of_app {
             match self.find_app_repository(&repository, url, *id, context).await? {
                 // A namespace's operator knows a restricted secret. It must not authenticate events
