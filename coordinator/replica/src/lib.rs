@@ -29,6 +29,7 @@ mod report_size;
 pub mod retention;
 pub mod run_metrics;
 pub mod seal;
+mod search_allowance;
 pub mod threads;
 mod waiting;
 pub mod wall_clock;

@@ -76,13 +76,23 @@ impl SecretValues {
         SecretValues { is_irreversible: true, ..SecretValues::new(values) }
     }
 
+    /// Estimates the memory of the search index in bytes.
+    pub(crate) fn index_size(&self) -> usize {
+        self.masker.size()
+    }
+
     /// Replaces the secret values in an agent's report with placeholders.
     ///
     /// `is_compared` identifies values that the run compares task results against, for example in a
     /// `when` expression. These values are left in results, because a placeholder would break the
     /// comparison. They are already visible in the run's definition.
-    pub(crate) fn hide(&self, report: &mut Report, is_compared: impl Fn(&str) -> bool) {
-        let (is_compared, budget) = (limit_comparisons(is_compared), &Budget::new());
+    pub(crate) fn hide(
+        &self,
+        report: &mut Report,
+        is_compared: impl Fn(&str) -> bool,
+        budget: &Budget,
+    ) {
+        let is_compared = limit_comparisons(is_compared);
         match report {
             Report::StepEnded { end, .. } => {
                 let StepEnd { task_results, step_results, message, artifacts, .. } = end;
@@ -144,8 +154,9 @@ impl SecretValues {
         &self,
         answer: &mut ExecutorResponse,
         is_compared: impl Fn(&str) -> bool,
+        budget: &Budget,
     ) {
-        let (is_compared, budget) = (limit_comparisons(is_compared), &Budget::new());
+        let is_compared = limit_comparisons(is_compared);
         answer.results.values_mut().for_each(|text| self.hide_text(text, &is_compared, budget));
         self.hide_text(&mut answer.reason, &|_| false, budget);
         self.hide_text(&mut answer.message, &|_| false, budget);
@@ -456,7 +467,7 @@ mod tests {
             "inputs": {"miss": text, "problem": text},
         }});
         let mut report: Report = serde_json::from_value(ended).unwrap();
-        SecretValues::new(vec!["hunter2".to_owned()]).hide(&mut report, |_| false);
+        SecretValues::new(vec!["hunter2".to_owned()]).hide(&mut report, |_| false, &Budget::new());
         assert_eq!(json!(report).to_string().matches("a/***").count(), 5);
     }
 
@@ -473,7 +484,7 @@ mod tests {
         for (secrets, task_results) in slow_searches() {
             let end = StepEnd { task_results, ..StepEnd::default() };
             let mut report = Report::StepEnded { time: tenon_engine::Time(0), end };
-            secrets.hide(&mut report, |_| false);
+            secrets.hide(&mut report, |_| false, &Budget::new());
             let Report::StepEnded { end, .. } = report else { unreachable!() };
             assert_eq!((end.exit_code, end.task_results.len()), (1, 0));
             assert!(end.message.contains("limit of 500000000 operations"), "{}", end.message);
@@ -485,7 +496,7 @@ mod tests {
         let [(secrets, results), _] = slow_searches();
         let mut answer =
             ExecutorResponse { phase: Phase::Succeeded, results, ..Default::default() };
-        secrets.hide_secrets_in_answer(&mut answer, |_| false);
+        secrets.hide_secrets_in_answer(&mut answer, |_| false, &Budget::new());
         assert_eq!((answer.phase, answer.results.len()), (Phase::Failed, 0));
     }
 

@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Charge;
 use super::match_scope::MatchScope;
 use super::spelling::{is_always_plain, spellings};
+use super::{Charge, ENTRY_BYTES};
 
 /// Maximum length in bytes of a secret for which escaped forms are detected. For longer secrets,
 /// the individual lines and values are matched instead.
@@ -159,6 +159,17 @@ impl EscapedTexts {
     /// detect a word boundary.
     pub fn longest(&self) -> usize {
         self.longest
+    }
+
+    /// Estimates the memory of this index in bytes.
+    pub fn size(&self) -> usize {
+        let parts = self.texts.iter().flat_map(|text| &text.parts).map(|part| match part {
+            TextPart::Plain(text) => text.len(),
+            TextPart::Special(_) => 0,
+        });
+        let spellings = self.spellings.values().flatten().map(|spelling| spelling.len());
+        let lengths = parts.chain(spellings).chain(self.prefixes().map(<[u8]>::len));
+        lengths.map(|length| ENTRY_BYTES + length).sum()
     }
 
     /// Finds the longest secret that begins at `start` in the output. Returns its end position and

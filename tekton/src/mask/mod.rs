@@ -42,6 +42,8 @@ const MAX_SEARCH_LENGTH: usize = 32 << 10;
 const MAX_WRAPPED_BYTES: usize = 8 << 10;
 /// The length in bytes that each such value counts at least, because it has about 200 forms.
 const MIN_WRAPPED_BYTES: usize = 64;
+/// The memory in bytes that a stored text needs besides its content.
+const ENTRY_BYTES: usize = 48;
 /// The operations that a lookup in the sorted texts costs.
 const LOOKUP_OPERATIONS: usize = 1024;
 /// The operations that each matching byte of a complete form costs.
@@ -146,6 +148,13 @@ impl Masker {
         };
         let shortest = match_scope::MIN_LENGTH;
         Some(format!("{values} shorter than {shortest} characters and not masked in output"))
+    }
+
+    /// Estimates the memory of this masker in bytes.
+    pub fn size(&self) -> usize {
+        let Some(forms) = &self.forms else { return 0 };
+        let whole: usize = forms.all.iter().map(|(text, _)| ENTRY_BYTES + text.len()).sum();
+        whole + forms.prefixes.memory_usage() + forms.escaped.size()
     }
 
     /// Returns the length in bytes of the longest text that may have to be masked, or 0 if there is

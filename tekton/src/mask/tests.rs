@@ -306,3 +306,11 @@ fn a_short_password_is_masked_if_it_is_an_alias() {
     let masker = Masker::new([b"name: &a xk9q7\npassword: *a\n".as_slice()]);
     assert_eq!(masker.mask("is xk9q7"), "is ***");
 }
+
+#[test]
+fn the_size_of_a_masker_includes_the_spellings_of_each_character() {
+    let size = |value: &str| Masker::new([value.as_bytes()]).size();
+    let varied: String = ('\u{20000}'..).take(1_000).collect();
+    assert!(size(&varied) > 2_000_000, "{}", size(&varied));
+    assert!(size("an-ordinary-token-1234") < 200_000);
+}

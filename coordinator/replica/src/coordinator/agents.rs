@@ -307,7 +307,10 @@ impl Coordinator {
             };
             caches::add_notices(&self.replica, &attempt, &mut report);
             self.load_materials(attempt.run);
-            self.duties.hide_secrets(&attempt, &mut report, self.replica.engine());
+            let pool = self.replica.engine().pool_of(attempt.run).unwrap_or_default();
+            self.search_allowances.spend(&pool, self.steady, |budget| {
+                self.duties.hide_secrets(&attempt, &mut report, self.replica.engine(), budget);
+            });
             limit_report(&mut report, self.options.max_proposal_bytes);
             if bugs::is_on(bugs::Bug::AcknowledgeEarly) {
                 let acknowledge = Acknowledge { number };

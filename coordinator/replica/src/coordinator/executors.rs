@@ -81,15 +81,25 @@ impl Coordinator {
         let after = Some(answer.check_after_ms).filter(|after| *after > 0);
         let known = self.replica.engine().custom(&attempt).map(|it| (it.lines, it.failures));
         let Some((known, failures)) = known else { return };
+        let pool = self.replica.engine().pool_of(attempt.run).unwrap_or_default();
         if let Some(output) = &mut answer.output {
-            self.duties.mask_lines(attempt.run, &mut output.lines);
+            self.search_allowances.spend(&pool, self.steady, |budget| {
+                self.duties.mask_lines(attempt.run, &mut output.lines, budget);
+            });
         }
         let after = match answer.system_failure {
             true => Some(retry_delay_ms(failures)),
             false => after.map(|after| after.clamp(100, 3_600_000)),
         };
         let mut answer = answer_from_wire(answer, asked, executor, known, self.now);
-        self.duties.hide_secrets_in_answer(attempt.run, &mut answer, self.replica.engine());
+        self.search_allowances.spend(&pool, self.steady, |budget| {
+            self.duties.hide_secrets_in_answer(
+                attempt.run,
+                &mut answer,
+                self.replica.engine(),
+                budget,
+            );
+        });
         if self.replica.engine().would_change(self.now, &attempt, &answer) {
             self.propose_custom_task_news(
                 attempt,

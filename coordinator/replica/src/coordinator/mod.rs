@@ -45,6 +45,7 @@ use crate::entry::RequestId;
 use crate::error::Result;
 use crate::replica::snapshot::SnapshotFetch;
 use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::search_allowance::SearchAllowances;
 use crate::waiting::{PendingProposals, Token};
 use clock::ClusterClock;
 use leadership_checks::LeadershipChecks;
@@ -104,6 +105,7 @@ pub struct Coordinator {
     wall: Time,
     /// The time of the monotonic clock when the latest input was processed.
     steady: u64,
+    search_allowances: SearchAllowances,
 }
 
 /// A client's read request that is waiting for a majority's confirmation or for more log entries to
@@ -177,6 +179,7 @@ impl Coordinator {
             now: Time(0),
             wall: Time(0),
             steady: 0,
+            search_allowances: SearchAllowances::default(),
         }
     }
 

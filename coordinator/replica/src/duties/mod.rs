@@ -38,6 +38,7 @@ use tenon_proto::agent::v1::{
     CoordinatorMessage, DelegatedTask, Delegation, EndRun, Remembering, RunSpec, RunWish, Stop,
     TaskInvocation,
 };
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
 
 use crate::coordinator::Options;
@@ -221,7 +222,13 @@ impl LeaderDuties {
     /// Replaces the run's Secrets in an agent's report with placeholders, before the report is
     /// stored. If the report is about a missing Secret, adds the limits of this Secret. Also limits
     /// the parts about caches, and removes them if the run cannot have any.
-    pub(crate) fn hide_secrets(&self, attempt: &AttemptId, report: &mut Report, engine: &Engine) {
+    pub(crate) fn hide_secrets(
+        &self,
+        attempt: &AttemptId,
+        report: &mut Report,
+        engine: &Engine,
+        budget: &Budget,
+    ) {
         if !engine.has_warm_caches(attempt.run) {
             report.remove_cache_details();
         }
@@ -236,9 +243,9 @@ impl LeaderDuties {
             && !matches!(report, Report::Output { .. })
             && materials.is_any_secret_approved(&engine.approvals_before(attempt))
         {
-            values.hide(report, |_| false);
+            values.hide(report, |_| false, budget);
         }
-        secrets.hide(report, |value| engine.compares_with(attempt.run, value));
+        secrets.hide(report, |value| engine.compares_with(attempt.run, value), budget);
         report.limit_cache_details();
         if let Report::Ended { outcome: Outcome::Refused { message, .. }, .. } = report {
             materials.explain_missing_secret(message);
@@ -252,17 +259,18 @@ impl LeaderDuties {
         run: RunId,
         answer: &mut ExecutorResponse,
         engine: &Engine,
+        budget: &Budget,
     ) {
         if let Some(loaded) = self.loaded.get(&run) {
-            loaded.secrets.hide_secrets_in_answer(answer, |value| engine.compares_with(run, value));
+            let is_compared = |value: &str| engine.compares_with(run, value);
+            loaded.secrets.hide_secrets_in_answer(answer, is_compared, budget);
         }
     }
 
     /// Replaces the run's Secrets in log lines of a custom task with `***`.
-    pub(crate) fn mask_lines(&self, run: RunId, lines: &mut [String]) {
+    pub(crate) fn mask_lines(&self, run: RunId, lines: &mut [String], budget: &Budget) {
         if let Some(loaded) = self.loaded.get(&run) {
-            let budget = tenon_tekton::budget::Budget::new();
-            lines.iter_mut().for_each(|line| loaded.secrets.mask(line, &budget));
+            lines.iter_mut().for_each(|line| loaded.secrets.mask(line, budget));
         }
     }
 

@@ -1,6 +1,5 @@
 //! The command that submits a run.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -81,11 +80,14 @@ impl Submit {
             None if materials.is_empty() => Vec::new(),
             None => return Err(RequestError::NoKey),
         };
-        let secrets = LazyCell::new(|| SecretValues::irreversible(materials.values_to_mask()));
+        let secrets = SecretValues::irreversible(materials.values_to_mask());
         let budget = tenon_tekton::budget::Budget::new();
         submission.collect_labels_and_params(|text| secrets.mask(text, &budget));
+        let behind_approval = SecretValues::irreversible(materials.values_behind_approval());
+        // The documented memory of a run is up to five times its counted size.
+        let index_share = (secrets.index_size() + behind_approval.index_size()) / 5;
         // The leader keeps the materials twice: encrypted and decrypted.
-        let size = 2 * sealed.len() + materials.masker_size();
+        let size = 2 * sealed.len() + materials.masker_size().max(index_share);
         submission.materials_size = (submission.origin.is_some() && size > 0).then_some(size);
         Ok(Submit { time, submission: Box::new(submission), sealed, key, only: false })
     }
