@@ -25,10 +25,10 @@ use crate::parser::{Job, NoQuestion, Worker};
 use crate::settings::{self, DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE};
 use crate::{Handle, policies};
 
-/// The maximum estimated memory of a new object.
+/// The maximum estimated memory, in bytes, of a Kubernetes object that a client creates or changes.
 const MAX_OBJECT_BYTES: usize = 32 << 20;
 
-/// A request body that has not been parsed.
+/// The raw body of a Kubernetes API request, encoded so that it can be sent to a parser.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct RequestBody {
     content_type: String,
@@ -54,7 +54,7 @@ pub struct AdmittedObject {
     pub size: usize,
     pub warnings: Vec<String>,
     pub has_generated_name: bool,
-    /// Whether the request changes more of an existing run's `spec` than its `status`.
+    /// Whether the request changes a field in an existing run's `spec` other than `spec.status`.
     pub changes_run_spec: bool,
 }
 

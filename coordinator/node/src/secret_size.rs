@@ -14,7 +14,8 @@ use crate::{Handle, blocking};
 /// Maximum number of lines and entries in all Secrets of a run. Each is masked in many encodings.
 const MAX_SECRET_PARTS: usize = 20_000;
 
-/// The job that counts the parts of Secrets. If they are few enough, it also builds their index.
+/// The parser job that counts the lines and entries in a run's Secrets. Up to [`MAX_SECRET_PARTS`],
+/// it also builds the search index for masking, to check that this stays within the job's limits.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct MeasureSecrets(RunMaterials);
 

@@ -55,7 +55,7 @@ pub(crate) fn to_flags(
     flags::parse(RequestOrigin::Api, settings.iter().map(|(name, value)| (&**name, &**value)))
 }
 
-/// The job that calls [`to_flags`].
+/// The parser job that converts a request's settings, given as texts, to feature flags.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ParseFlags(BTreeMap<String, String>);
 

@@ -32,9 +32,9 @@ const MAX_TOTAL_PREFIXES: usize = 100_000;
 /// Maximum number of candidate end positions tracked during a partial match. There can be several
 /// because a character has multiple escaped forms.
 const MAX_ENDS: usize = 16;
-/// The operations that comparing one part of a text costs, besides its spellings.
+/// The fixed cost, in budget operations, of comparing output with one part of a secret text.
 const PART_OPERATIONS: usize = 256;
-/// The operations that comparing one spelling costs, besides its bytes.
+/// The fixed cost, in budget operations, of comparing output with one spelling of such a part.
 const SPELLING_OPERATIONS: usize = 32;
 
 /// A search index that finds secrets in output even when their characters are escaped.

@@ -44,9 +44,9 @@ const MAX_WRAPPED_BYTES: usize = 8 << 10;
 const MIN_WRAPPED_BYTES: usize = 64;
 /// The memory in bytes that a stored text needs besides its content.
 const ENTRY_BYTES: usize = 48;
-/// The operations that a lookup in the sorted texts costs.
+/// The cost, in operations of a [`Budget`], of finding the secret texts that can start at a position.
 const LOOKUP_OPERATIONS: usize = 1024;
-/// The operations that each matching byte of a complete form costs.
+/// The cost, in operations of a [`Budget`], of each output byte that matches a secret text.
 const BYTE_OPERATIONS: usize = 8;
 
 /// Counts the operations of a search, and returns whether it may continue.

@@ -21,7 +21,7 @@ fn post(world: &World, path: &str, body: &Value) -> Value {
     world.client.ask("POST", path, "Content-Type: application/json\r\n", &body.to_string()).json()
 }
 
-/// Pushes a PipelineRun named `ci`, and returns its ended run.
+/// Pushes a commit with a PipelineRun named `ci`. Waits for the run to end, and returns it.
 fn push(world: &World, spec: &Value) -> Value {
     let annotations = json!({
         "pipelinesascode.tekton.dev/on-event": "push",

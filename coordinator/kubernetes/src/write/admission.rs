@@ -74,7 +74,7 @@ pub fn admit(
     Err(decoding_error(kind, "too many unknown fields"))
 }
 
-/// Returns whether the `spec` of two versions of a run differs in more than its `status`.
+/// Returns whether two versions of a run differ in a field of `spec` other than `spec.status`.
 pub fn changes_run_spec(before: &Value, after: &Value, flags: &FeatureFlags) -> bool {
     let comparable = |spec: &Value| {
         let mut spec = remove_empty_fields(spec);

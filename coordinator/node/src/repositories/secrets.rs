@@ -144,8 +144,10 @@ fn access_of_forks(repository: &Repository) -> SecretAccess {
     SecretAccess::Only(repository.fork_secrets.clone())
 }
 
-/// Ends the temporary limit of [`Handle::current_secret_access`] after a run's references were
-/// fetched. Also drops new ExternalSecrets that have the name of a repository's Secret.
+/// Gives a run the access to Secrets with which it was accepted. The access is narrower while its
+/// remote Tasks are fetched, and older releases could not read that narrower form from storage.
+///
+/// Also drops the ExternalSecrets that these Tasks have added under the name of a repository's Secret.
 pub fn restore_secret_access(complete: &mut RunMaterials, accepted: &RunMaterials) {
     if let SecretAccess::Except(of_repository) = &complete.secret_access {
         complete.secrets.retain(|name, secret| {

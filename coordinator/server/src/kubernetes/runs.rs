@@ -120,7 +120,7 @@ fn is_own_object(run: &Run, at: &ObjectPath) -> bool {
 pub struct RunUpdate<'a> {
     pub before: &'a Value,
     pub new: &'a Value,
-    /// Whether the client has changed more of `spec` than its `status`.
+    /// Whether the client has changed a field in `spec` other than `spec.status`.
     pub changes_spec: bool,
 }
 
