@@ -1,7 +1,7 @@
 //! Limits the cost of masking the Secrets of a run.
 //!
-//! The leader builds the search index for masking on the thread that applies all commands. A parser
-//! builds the same index first, so that only Secrets within its limits reach that thread.
+//! The leader builds the search index for masking in its own process. A parser builds the same index
+//! first, so that only Secrets within its limits reach the leader.
 
 use serde::{Deserialize, Serialize};
 use tenon_fault::{Fault, Result, codes};

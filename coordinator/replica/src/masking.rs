@@ -13,6 +13,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use serde_json::Value;
 use tenon_engine::custom::{ExecutorResponse, Phase};
@@ -45,29 +46,38 @@ const PLACEHOLDER_START: char = tenon_engine::task_cache::HIDDEN_SECRET_MARK;
 const PLACEHOLDER_END: char = '\u{F7E1}';
 
 /// The secret values of a run, which must not be stored or shown in plain text.
-#[derive(Clone, Default)]
 pub(crate) struct SecretValues {
     /// The secret values, indexed by placeholder number. Encoded forms use higher numbers.
     /// Placeholders are persisted, so these values and their order must never change.
     numbered: Vec<String>,
     /// Finds secret values in text, including encoded forms such as Base64. Encoded forms use the
-    /// placeholder numbers after those in `numbered`.
-    masker: Masker,
+    /// placeholder numbers after those in `numbered`. Its search index is built on first use.
+    masker: LazyLock<Masker, Box<dyn FnOnce() -> Masker + Send>>,
     /// Whether the values are replaced with `***`, from which they cannot be restored.
     is_irreversible: bool,
 }
 
 impl SecretValues {
     pub(crate) fn new(values: Vec<String>) -> SecretValues {
-        let masker = Masker::new(values.iter().map(String::as_bytes));
         let mut numbered: Vec<String> = values
-            .into_iter()
-            .flat_map(|value| [value.trim().to_owned(), value])
+            .iter()
+            .flat_map(|value| [value.trim().to_owned(), value.clone()])
             .filter(|value| value.len() >= MIN_NUMBERED_BYTES)
             .collect();
         numbered.sort_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
         numbered.dedup();
-        SecretValues { numbered, masker, is_irreversible: false }
+        let build = move || Masker::new(values.iter().map(String::as_bytes));
+        SecretValues { numbered, masker: LazyLock::new(Box::new(build)), is_irreversible: false }
+    }
+
+    /// Builds the search index now, unless it exists. This can take seconds.
+    pub(crate) fn build_index(&self) {
+        LazyLock::force(&self.masker);
+    }
+
+    /// Returns whether a search can begin at once: the index is built, or no value is long enough.
+    pub(crate) fn has_index(&self) -> bool {
+        self.numbered.is_empty() || LazyLock::get(&self.masker).is_some()
     }
 
     /// Creates values that get no placeholders. A placeholder could pass a value that is only meant

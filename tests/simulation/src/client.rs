@@ -255,8 +255,8 @@ impl World {
                     self.unresolved.insert(submission.run_id, submission.clone());
                 }
                 let key = Some(IdempotencyKey { key, request: format!("body {body}") });
-                Command::from(Submit { time, submission, sealed: Vec::new(), key, only: false })
-                    .into()
+                let sealed = crate::secrets::sealed_materials(submission.run_id);
+                Command::from(Submit { time, submission, sealed, key, only: false }).into()
             }
             ClientRequest::Cancel { run, mode, now } => {
                 let message = "a client wants it".to_owned();

@@ -24,6 +24,7 @@ mod queue;
 mod quiet;
 mod references;
 mod repositories;
+mod secrets;
 pub mod settings;
 mod shared;
 mod sinks;

@@ -191,7 +191,7 @@ impl Machine {
                 packing: tenon_engine::plan::Packing::Spread,
                 any_agent: false,
                 claims: Default::default(),
-                key: None,
+                key: Some(crate::secrets::cluster_key()),
                 persist: Some(PersistPoints {
                     bytes: settings.persist_bytes,
                     after_ms: settings.persist_ms,

@@ -8,7 +8,7 @@ use tenon_engine::{AttemptId, RunId, Submission, Time};
 use tenon_journal::disk::sim::Random;
 use tenon_proto::agent::v1::{CoordinatorMessage, Hello};
 use tenon_proto::raft::v1::{Chunk, FetchRequest};
-use tenon_replica::coordinator::{Clocks, CloseReason, Input, Output, RequestResult};
+use tenon_replica::coordinator::{Clocks, CloseReason, IndexJob, Input, Output, RequestResult};
 use tenon_replica::metrics::Metrics;
 use tenon_replica::replica::PersistPoint;
 use tenon_replica::threads::raft_thread::RaftInput;
@@ -42,6 +42,7 @@ pub enum Event {
     ApplyTurn(Life),
     /// Writes the coordinator's state to the store.
     WriteState(Life, PersistPoint),
+    BuildIndex(Life, IndexJob),
     Wakeup(Life),
     /// Delivers a Raft message: the sender, the receiver, and the encoded message.
     Peer(u64, u64, Vec<u8>),
@@ -334,6 +335,11 @@ impl World {
             Event::ApplyTurn(life) => self.apply_turn(life),
             Event::WriteState(life, point) => {
                 self.write_state(life, &point);
+                Ok(())
+            }
+            Event::BuildIndex(life, job) => {
+                job.run();
+                self.tell_apply(life, Input::Wake);
                 Ok(())
             }
             Event::Wakeup(life) => self.wakeup(life),
@@ -773,6 +779,10 @@ impl World {
             }
             Output::Answer(token, answer) => return self.answer(life, token, answer),
             Output::Resolve(run) => self.follow_references(life, run),
+            Output::BuildIndex(job) => {
+                let delay = self.random.below(crate::secrets::MAX_INDEX_TIME);
+                self.queue.after(delay, Event::BuildIndex(life, job));
+            }
             Output::Retired(_)
             | Output::Progress(_)
             | Output::Members(_)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::plan::Placement;
-use tenon_engine::{AttemptId, RunId};
+use tenon_engine::{AttemptId, Report, RunId};
 use tenon_intake::RunMaterials;
 use tenon_journal::bugs;
 use tenon_proto::agent::v1::{
@@ -285,6 +285,8 @@ impl Coordinator {
                 self.process_heartbeat(session, heartbeat);
                 return;
             }
+            // A goodbye must not overtake the reports that the agent has to repeat.
+            Some(Message::Goodbye(_)) if self.duties.is_paused(session) => return,
             Some(Message::Goodbye(_)) => {
                 self.process_agent_shutdown(session, agent, incarnation);
                 return;
@@ -299,6 +301,18 @@ impl Coordinator {
             let decoded = wire::report_from_wire(report).ok().filter(|(attempt, report)| {
                 !caches::is_unexpected_save(&self.replica, attempt, report)
             });
+            if let Some((attempt, report)) = &decoded {
+                self.load_materials(attempt.run);
+                // Agents mask output themselves. The agent of `tenon run` does not notice a new
+                // session, so it would not repeat its reports.
+                if !matches!(report, Report::Output { .. }) && !self.options.any_agent {
+                    let pool = self.replica.engine().pool_of(attempt.run).unwrap_or_default();
+                    self.duties.pause_until_indexed(session, attempt.run, pool);
+                }
+            }
+            if self.duties.is_paused(session) {
+                continue;
+            }
             let Some((attempt, mut report)) = decoded else {
                 let (agent, incarnation) = (agent.clone(), incarnation.clone());
                 let command = Command::Skip { time: self.now, agent, incarnation, number };
@@ -306,7 +320,6 @@ impl Coordinator {
                 continue;
             };
             caches::add_notices(&self.replica, &attempt, &mut report);
-            self.load_materials(attempt.run);
             let pool = self.replica.engine().pool_of(attempt.run).unwrap_or_default();
             self.search_allowances.spend(&pool, self.steady, |budget| {
                 self.duties.hide_secrets(&attempt, &mut report, self.replica.engine(), budget);
@@ -335,7 +348,8 @@ impl Coordinator {
             None => None,
         };
         if let Some(materials) = opened {
-            self.duties.store_materials(run, materials);
+            let pool = self.replica.engine().pool_of(run).unwrap_or_default();
+            self.duties.store_materials(run, pool, materials);
         }
     }
 
@@ -374,9 +388,16 @@ impl Coordinator {
     pub(super) fn do_leader_work(&mut self) -> Result<()> {
         self.duties.load_quotas(&self.replica)?;
         let mut messages = Vec::new();
-        for run in self.duties.take_changed() {
+        let mut changed = self.duties.take_changed();
+        changed.retain(|run| self.replica.engine().contains(*run));
+        changed.iter().for_each(|run| self.load_materials(*run));
+        self.outputs.extend(self.duties.take_index_jobs().into_iter().map(Output::BuildIndex));
+        changed.extend(self.duties.take_changed());
+        for session in self.duties.take_indexed_sessions() {
+            self.restart_session(session);
+        }
+        for run in changed {
             if self.replica.engine().contains(run) {
-                self.load_materials(run);
                 self.duties.process_pending_work(
                     self.replica.engine(),
                     run,

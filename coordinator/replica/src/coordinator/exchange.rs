@@ -10,7 +10,7 @@ use tenon_proto::raft::v1::{Chunk, FetchRequest};
 
 use crate::codes;
 use crate::command::Command;
-use crate::duties::SessionId;
+use crate::duties::{IndexJob, SessionId};
 use crate::entry::RequestId;
 use crate::error::Result;
 use crate::replica::snapshot::SnapshotDescriptor;
@@ -230,7 +230,8 @@ pub enum Input {
     /// The write requested by [`Output::WriteState`] for this log index has finished, successfully
     /// or not.
     StateWritten(u64),
-    /// The wakeup time requested by [`super::Coordinator::next_wakeup`] has been reached.
+    /// The wakeup time requested by [`super::Coordinator::next_wakeup`] has been reached, or an
+    /// [`IndexJob`] has finished.
     Wake,
 }
 
@@ -268,6 +269,8 @@ pub enum Output {
     /// Fetches the remote references of a run. The caller must submit the result as
     /// [`Command::Resolve`].
     Resolve(RunId),
+    /// Asks the caller to call [`IndexJob::run`] on another thread, and then to pass [`Input::Wake`].
+    BuildIndex(IndexJob),
     /// Reports that a run has ended.
     Retired(RetiredRun),
     /// Offers a new snapshot of the state to coordinators that are too far behind.

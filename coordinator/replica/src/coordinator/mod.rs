@@ -40,6 +40,7 @@ pub(crate) use leases::LeaseTerms;
 pub use options::{KEEP_CLAIMS_MS, KEEP_FILES_MS, LeaseTimes, Options, PersistPoints};
 
 use crate::command::Command;
+pub use crate::duties::IndexJob;
 use crate::duties::{LeaderDuties, SessionId};
 use crate::entry::RequestId;
 use crate::error::Result;

@@ -8,6 +8,7 @@
 
 mod draining;
 pub(crate) mod executors;
+mod indexing;
 mod placing;
 mod queued;
 mod quotas;
@@ -18,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use executors::{CustomTaskWork, Executors};
+pub use indexing::IndexJob;
+use indexing::IndexQueues;
 use queued::QueuedEvents;
 use references::UnresolvedRuns;
 use sessions::Session;
@@ -77,6 +80,7 @@ pub(crate) struct LeaderDuties {
     /// the run ends.
     informed_agents: BTreeMap<RunId, BTreeSet<String>>,
     loaded: BTreeMap<RunId, LoadedMaterials>,
+    indexing: IndexQueues,
     without_grace_period: BTreeSet<RunId>,
     /// Runs that have changed, so that the leader must check their pending work.
     changed: BTreeSet<RunId>,
@@ -106,10 +110,14 @@ struct LoadedMaterials {
     /// The digest of the values that `secrets` was created from.
     digest: [u8; 32],
     /// The values of the Secrets that tasks only get after an approval, if the run has any.
-    behind_approval: Option<SecretValues>,
+    behind_approval: Option<Arc<SecretValues>>,
 }
 
 impl LoadedMaterials {
+    fn index_job(&self) -> IndexJob {
+        IndexJob([&self.secrets].into_iter().chain(&self.behind_approval).cloned().collect())
+    }
+
     /// Returns the approvals that precede an attempt, if a Secret of the run depends on them.
     fn approvals<'a>(&self, engine: &'a Engine, attempt: &AttemptId) -> Vec<&'a Decision> {
         self.behind_approval.as_ref().map(|_| engine.approvals_before(attempt)).unwrap_or_default()
@@ -192,8 +200,8 @@ impl LeaderDuties {
         }
     }
 
-    /// Keeps the decrypted Secrets and ConfigMaps of a run in memory.
-    pub(crate) fn store_materials(&mut self, run: RunId, materials: RunMaterials) {
+    /// Keeps the decrypted Secrets and ConfigMaps of a run in memory, and queues the run for indexing.
+    pub(crate) fn store_materials(&mut self, run: RunId, pool: RunPool, materials: RunMaterials) {
         let values = materials.values_to_mask();
         let add = |all: Sha256, value: &String| all.chain_update(Sha256::digest(value));
         let digest: [u8; 32] = values.iter().fold(Sha256::new(), add).finalize().into();
@@ -204,8 +212,11 @@ impl LeaderDuties {
         };
         let behind_approval = Some(materials.values_behind_approval())
             .filter(|values| !values.is_empty())
-            .map(SecretValues::irreversible);
+            .map(|values| Arc::new(SecretValues::irreversible(values)));
         self.loaded.insert(run, LoadedMaterials { materials, secrets, digest, behind_approval });
+        if self.lacks_index(run) {
+            self.indexing.waiting.entry(pool).or_default().push_back(run);
+        }
     }
 
     /// Evicts a run's decrypted Secrets and ConfigMaps from memory after the stored versions have
@@ -303,8 +314,10 @@ impl LeaderDuties {
     ) {
         self.references.set(run, engine.is_resolving(run));
         let (mut waiting, mut custom) = (Vec::new(), Vec::new());
+        let lacks_index = self.lacks_index(run);
         for work in engine.pending_work_of(run) {
             match work {
+                Work::Place { .. } | Work::Start { .. } | Work::Custom { .. } if lacks_index => {}
                 Work::Place { attempt, since, not_before, mut requirements } => {
                     if self.any_agent {
                         // There is only one agent. An attempt with requirements that this agent

@@ -15,6 +15,7 @@ use tenon_proto::agent::v1::{
 use tenon_proto::executor::v1 as executor;
 use tenon_proto::raft::v1::FetchRequest;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 
 use super::output_filter::OutputFilter;
 use super::raft_thread::RaftInput;
@@ -43,6 +44,8 @@ const AGENT_STATUS_RATIO: u32 = 100;
 /// Maximum number of unapplied Raft proposals. At this limit, new client requests and agent
 /// messages have to wait.
 const MAX_PENDING_PROPOSALS: usize = 16 << 10;
+/// Maximum number of threads that build search indexes for masking.
+const MAX_INDEX_THREADS: usize = 2;
 
 /// An input from clients, agents, executors or other parts of the process.
 pub enum ApplyInput {
@@ -136,6 +139,7 @@ pub(super) struct ApplyThread {
     sessions: HashMap<SessionId, ToAgent>,
     executors: HashMap<SessionId, ToExecutor>,
     output: OutputFilter,
+    index_jobs: JoinSet<()>,
     next: u64,
     snapshots: Vec<oneshot::Sender<SnapshotDescriptor>>,
     began: Instant,
@@ -156,6 +160,7 @@ impl ApplyThread {
             sessions: HashMap::new(),
             executors: HashMap::new(),
             output: OutputFilter::default(),
+            index_jobs: JoinSet::new(),
             next: 0,
             snapshots: Vec::new(),
             began: Instant::now(),
@@ -172,13 +177,16 @@ impl ApplyThread {
         log: mpsc::UnboundedReceiver<Input>,
         users: mpsc::Receiver<ApplyInput>,
     ) -> Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().map_err(
-            |source| Error::Io {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .max_blocking_threads(MAX_INDEX_THREADS)
+            .thread_name("mask-index")
+            .enable_time()
+            .build()
+            .map_err(|source| Error::Io {
                 action: "start the runtime of",
                 path: "the coordinator".into(),
                 source,
-            },
-        )?;
+            })?;
         runtime.block_on(self.serve(log, users))
     }
 
@@ -203,6 +211,7 @@ impl ApplyThread {
             };
             tokio::select! {
                 biased;
+                Some(_) = self.index_jobs.join_next() => inputs.push(Input::Wake),
                 message = log.recv() => match message {
                     Some(message) => inputs.push(message),
                     None => break,
@@ -432,6 +441,9 @@ impl ApplyThread {
             Output::FinishedRunResult(fared) => self.links.metrics.runs.count(fared),
             Output::Forged { agent, attempt } => (self.links.forged)(&agent, &attempt),
             Output::Resolve(run) => (self.links.resolve)(run),
+            Output::BuildIndex(job) => {
+                self.index_jobs.spawn_blocking(move || job.run());
+            }
             Output::Retired(retired) => {
                 self.output.forget(retired.run);
                 (self.links.retired)(retired);
