@@ -58,7 +58,9 @@ impl Handle {
     /// Fails if the name of a new manual run belongs to a repository's run or to one of its objects.
     pub(crate) fn check_name_is_free(&self, namespace: &str, name: &str) -> Result<()> {
         for kind in RUN_KINDS {
-            if let Some(run) = self.find_repository_owner(&ObjectKey::new(kind, namespace, name))? {
+            let key = ObjectKey::new(kind, namespace, name);
+            let shortened = self.require_member()?.names.owner_of_shortened(&key)?;
+            if let Some(run) = self.find_repository_owner(&key)?.or(shortened) {
                 let message = format!("the name {name} belongs to run {run} of a repository");
                 let fault = Fault::new(codes::CONFLICT_RUN_EXISTS, message);
                 return Err(fault.hint("choose a different name"));
@@ -82,7 +84,11 @@ impl Handle {
             taken.extend(found.filter_map(|object| Some(object.metadata()?.name.clone())));
         }
         // Each task can name another run, so the objects of these runs are not read.
+        let member = self.require_member()?;
         for name in objects.iter().map(name_of) {
+            if member.names.owner_of_shortened(&parent(name))?.is_some() {
+                taken.insert(name.to_owned());
+            }
             let prefixes = possible_parents(name).0.into_iter().chain([name]);
             for prefix in prefixes.filter(|prefix| prefix.len() > key.name.len()) {
                 if self.find_repository_run(&parent(prefix))?.is_some() {
@@ -94,10 +100,14 @@ impl Handle {
         Ok(())
     }
 
-    /// Finds the repository's run that is or contains an object. Ignores objects whose names were
-    /// shortened with a digest, because all runs of their pipeline would have to be read.
+    /// Finds the repository's run that is or contains an object.
     fn find_repository_owner(&self, key: &ObjectKey) -> Result<Option<RunId>> {
         if let Some(run) = self.find_repository_run(key)? {
+            return Ok(Some(run));
+        }
+        if let Some(run) = self.require_member()?.names.owner_of_shortened(key)?
+            && self.has_object(run, key)?
+        {
             return Ok(Some(run));
         }
         for name in possible_parents(&key.name).0 {

@@ -72,6 +72,52 @@ fn the_names_of_a_repositorys_run_and_its_tasks_keep_their_meaning() {
 }
 
 #[test]
+fn shortened_names_belong_to_a_repositorys_run_until_it_is_removed() {
+    let world = World::start();
+    let main = push(&world, &pipeline(&"long".repeat(15)));
+    let path = "/apis/tekton.dev/v1/namespaces/default/taskruns";
+    let task_run = world.client.get(path)["items"][0].take();
+    let name = task_run["metadata"]["name"].as_str().unwrap();
+    let pod = task_run["status"]["podName"].as_str().unwrap();
+    let submit = |kind: &str, name: &str, spec: &Value| {
+        post(&world, "/v1/runs", &json!({"manifest": manifest(kind, &json!({"name": name}), spec)}))
+    };
+    let names = [name, pod.strip_suffix("-pod").unwrap()];
+    for name in names {
+        let refusal = submit("TaskRun", name, &json!({"taskSpec": task()}));
+        assert_eq!(refusal["code"], "conflict/run-exists", "{name}");
+        let started = submit("PipelineRun", "ci", &pipeline(name.strip_prefix("ci-").unwrap()));
+        world.ended(started["run"]["id"].as_str().unwrap());
+        let listed = world.client.get(path)["items"].take();
+        let uids: Vec<&Value> =
+            listed.as_array().unwrap().iter().map(|item| &item["metadata"]["uid"]).collect();
+        assert_eq!(uids, [&task_run["metadata"]["uid"]]);
+    }
+
+    world.fleet.ask(&["runs", "remove", main["id"].as_str().unwrap()]).expect(0);
+    for name in names {
+        assert_eq!(submit("TaskRun", name, &json!({"taskSpec": task()}))["run"]["name"], name);
+    }
+}
+
+#[test]
+fn a_page_of_runs_with_the_same_name_does_not_hide_a_repositorys_run() {
+    let world = World::start();
+    let main = push(&world, &pipeline("test"));
+    let mut spec = pipeline("test");
+    spec["status"] = json!("PipelineRunPending");
+    let text = manifest("PipelineRun", &json!({"name": main["name"], "namespace": "other"}), &spec);
+    for _ in 0..100 {
+        assert_eq!(
+            post(&world, "/v1/runs", &json!({"manifest": text}))["run"]["name"],
+            main["name"]
+        );
+    }
+    let shown = world.fleet.ask(&["runs", "show", main["name"].as_str().unwrap()]).expect(0).stdout;
+    assert!(shown.contains(main["id"].as_str().unwrap()), "{shown}");
+}
+
+#[test]
 fn a_rerun_of_a_nested_run_with_other_files_gets_a_new_name() {
     let world = World::start();
     let mut spec = pipeline("test");

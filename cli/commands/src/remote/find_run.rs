@@ -7,6 +7,8 @@ use crate::exit::{Exit, Failure};
 
 /// The number of characters in the ID of a run.
 const ID_LENGTH: usize = 26;
+/// The largest page of runs that a coordinator returns.
+const MAX_PAGE_SIZE: u32 = 1000;
 
 /// Returns the run that `text` selects: by its ID, the beginning of its ID, its name, or the word
 /// `latest`.
@@ -39,14 +41,31 @@ pub async fn find_run(client: &Client, text: &str) -> Result<Run, Failure> {
             (None, _) => {}
         }
     }
-    let request = ListRunsRequest { name: text.to_owned(), page_size: 100, ..Default::default() };
-    // The newest run comes first. A manual run of another namespace must not hide a repository's run.
-    let runs = list_runs(client, request).await?.into_iter().filter(|run| run.name == text);
-    let run = runs.min_by_key(|run| !is_of_repository(run));
-    run.ok_or_else(|| {
+    find_by_name(client, text).await?.ok_or_else(|| {
         Failure::new(Exit::Usage, format!("no run \"{text}\""))
             .hint("`tenon runs list` shows all runs")
     })
+}
+
+/// Returns the newest run with this name. A repository's run is preferred, so that manual runs of
+/// another namespace cannot hide it.
+async fn find_by_name(client: &Client, name: &str) -> Result<Option<Run>, Failure> {
+    let mut request = ListRunsRequest { name: name.to_owned(), ..Default::default() };
+    let mut newest = None;
+    loop {
+        let page = client.list_runs(request.clone()).await?;
+        // The list also contains the runs whose names only contain this one.
+        for run in page.runs.into_iter().filter(|run| run.name == name) {
+            if is_of_repository(&run) {
+                return Ok(Some(run));
+            }
+            newest.get_or_insert(run);
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(newest);
+        }
+        (request.page_token, request.page_size) = (page.next_page_token, MAX_PAGE_SIZE);
+    }
 }
 
 fn is_of_repository(run: &Run) -> bool {

@@ -252,6 +252,7 @@ impl Replica {
                     event.output.as_ref().map_or(bytes, |output| event_bytes(output.chunk.len()));
                 recent.ranges.push(at);
                 if event.output.is_none() {
+                    self.names.add_shortened(&recent.record, &event);
                     recent.milestones.push_with_gap(at, MAX_GAP_RECORDS);
                 }
             }

@@ -99,7 +99,7 @@ impl Replica {
         } else if let Some((namespace, key)) = forgotten.key {
             self.values.remove(keys::idempotency(&namespace, &key));
         }
-        self.names.remove(record);
+        self.names.remove(record)?;
         self.noted.push(ChangedSubject::Removed { run, key: record.object_key().into() });
         Ok(())
     }
