@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use tenon_tests::terminal::Terminal;
-use tenon_tests::{CommandOutput, finish};
+use tenon_tests::{CommandOutput, finish, wait_until};
 
 use super::reviews::{push_to_fork, wait_for_run};
 use super::world::{World, runs};
@@ -183,6 +183,33 @@ fn assert_child_has_no_token(world: &World, parent: &str) {
     assert_eq!(world.ended(parent)["status"], "succeeded");
     let log = world.log(world.fleet.json(&["runs", "list"])[0]["id"].as_str().unwrap());
     assert!(log.contains("token has 0 bytes"), "{log}");
+}
+
+#[test]
+fn a_child_run_gets_no_further_secrets_after_the_removal_of_its_repository() {
+    let world = World::start();
+    for name in ["parent", "child"] {
+        world.knows(&format!("/{name}.yaml"), REMOTE_TASK.replace("SECRET", name));
+    }
+    let after_approval = "- {name: ask, taskRef: {apiVersion: tenon.dev/v1, kind: Approval}}
+    - name: child
+      runAfter: [ask]";
+    let file = WITH_REMOTE_TASKS
+        .replace("SERVER", &world.forge.url)
+        .replace("pull_request", "push")
+        .replace("- name: child", after_approval);
+    let app = world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
+    set_from_stdin(&world, &["child:token", "--repository", "app"], OF_REPOSITORY).expect(0);
+    set_from_stdin(&world, &["child:token"], OF_NAMESPACE).expect(0);
+    let commit = app.commit("main", &[], "Deploy");
+    let delivery = app.tells("push", &app.push("main", &"0".repeat(40), &commit));
+    let run = runs(&delivery)[0].1;
+    wait_until("the approval", || {
+        world.fleet.ask(&["runs", "explain", run]).stdout.contains("waits for approval")
+    });
+    world.fleet.ask(&["repos", "remove", "app"]).expect(0);
+    world.fleet.ask(&["runs", "approve", run]).expect(0);
+    assert_child_has_no_token(&world, run);
 }
 
 #[test]

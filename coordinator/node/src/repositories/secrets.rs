@@ -95,6 +95,8 @@ impl Handle {
                 let names = secrets.iter().filter_map(|secret| secret["metadata"]["name"].as_str());
                 SecretAccess::Except(names.map(str::to_owned).collect())
             }
+            // After a repository's removal, the names of its Secrets are unknown.
+            (None, false) if origin.has_repository() => SecretAccess::Only([].into()),
             (None, false) => SecretAccess::All,
         })
     }
