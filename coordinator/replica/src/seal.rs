@@ -2,9 +2,8 @@
 //! runs.
 //!
 //! The data is encrypted with ChaCha20-Poly1305 (RFC 8439) before it is added to the log. All
-//! coordinators have the same key, which is never stored next to the data. The nonce for the
-//! materials of a run is derived from the run ID, which is unique. The run ID is also the
-//! associated data, so that the materials of one run cannot be used for another.
+//! coordinators have the same key, which is never stored next to the data. For the materials of a
+//! run, the run ID is the associated data, so that they cannot be used for another run.
 
 use std::fmt;
 use std::fs::File;
@@ -27,6 +26,16 @@ const NONCE_BYTES: usize = 12;
 /// the fingerprint.
 #[derive(Clone)]
 pub struct SealKey([u8; 32]);
+
+/// What the nonce for the materials of a run is derived from.
+#[derive(Clone, Copy, Debug)]
+pub enum NonceSource {
+    /// The key, the run ID and the materials. The nonce is stored before the encrypted data.
+    Content,
+    /// Only the run ID, for coordinators before generation 15. A run with remote references is
+    /// encrypted twice with this nonce, so comparing both results can reveal parts of its materials.
+    RunId,
+}
 
 /// An error from decrypting data or parsing the key file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,7 +108,7 @@ impl SealKey {
     }
 
     /// Encrypts the Secrets and ConfigMaps of a run. The result is empty if there are none.
-    pub fn seal(&self, run: RunId, materials: &RunMaterials) -> Vec<u8> {
+    pub fn seal(&self, run: RunId, materials: &RunMaterials, source: NonceSource) -> Vec<u8> {
         if materials.is_empty() {
             return Vec::new();
         }
@@ -107,9 +116,17 @@ impl SealKey {
             .expect("ConfigMaps and Secrets have only string keys, so they are always valid JSON");
         let id = run.to_string();
         let payload = Payload { msg: &text, aad: id.as_bytes() };
-        self.cipher().encrypt(&nonce(run), payload).expect(
+        let nonce = match source {
+            NonceSource::Content => derive_nonce(&[&self.0, id.as_bytes(), &text]),
+            NonceSource::RunId => derive_nonce(&[id.as_bytes()]),
+        };
+        let sealed = self.cipher().encrypt(&nonce, payload).expect(
             "ChaCha20-Poly1305 encrypts anything below 256 GiB, and a request is far smaller",
-        )
+        );
+        match source {
+            NonceSource::Content => [&nonce[..], &sealed].concat(),
+            NonceSource::RunId => sealed,
+        }
     }
 
     /// Decrypts the Secrets and ConfigMaps of a run that [`SealKey::seal`] has encrypted.
@@ -119,7 +136,11 @@ impl SealKey {
         }
         let id = run.to_string();
         let payload = Payload { msg: sealed, aad: id.as_bytes() };
-        let text = self.cipher().decrypt(&nonce(run), payload).map_err(|_| SealError::Key(run))?;
+        // The two formats have no marker. The authentication tag only matches in the right one.
+        let text = self
+            .open_bytes(&id, sealed)
+            .or_else(|_| self.cipher().decrypt(&derive_nonce(&[id.as_bytes()]), payload))
+            .map_err(|_| SealError::Key(run))?;
         serde_json::from_slice(&text).map_err(|_| SealError::Key(run))
     }
 
@@ -164,9 +185,9 @@ impl SealKey {
     }
 }
 
-fn nonce(run: RunId) -> Nonce {
-    let hash = Sha256::digest(run.to_string());
-    *Nonce::from_slice(&hash[..12])
+fn derive_nonce(parts: &[&[u8]]) -> Nonce {
+    let hash = parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
+    *Nonce::from_slice(&hash[..NONCE_BYTES])
 }
 
 /// Returns the fingerprint of the key with which a backup was encrypted, or `None` if the backup
@@ -186,6 +207,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn two_versions_of_a_runs_materials_do_not_share_a_key_stream() {
+        let [one, other] = ["a", "b"].map(|end| {
+            let whole = Some("x".repeat(1000) + end);
+            let materials = RunMaterials { whole, ..RunMaterials::default() };
+            SealKey::new([1; 32]).seal(RunId(ulid::Ulid(1)), &materials, NonceSource::Content)
+        });
+        let different_bytes = one.iter().zip(&other).filter(|(one, other)| one != other).count();
+        assert!(different_bytes > 1000, "{different_bytes}");
+    }
+
+    #[test]
     fn decryption_needs_the_same_key_and_run() {
         let mut materials = RunMaterials::default();
         let mut secret = tenon_tekton::k8s::Secret::default();
@@ -194,11 +226,13 @@ mod tests {
         materials.secrets.insert("token".to_owned(), secret);
         let (key, other) = (SealKey::new([1; 32]), SealKey::new([2; 32]));
         let (run, another) = (RunId(ulid::Ulid(1)), RunId(ulid::Ulid(2)));
-        let sealed = key.seal(run, &materials);
-        assert!(!sealed.windows(9).any(|window| window == b"swordfish"));
-        assert!(key.open(run, &sealed).unwrap() == materials);
-        assert_eq!(key.open(another, &sealed).err(), Some(SealError::Key(another)));
-        assert_eq!(other.open(run, &sealed).err(), Some(SealError::Key(run)));
+        for source in [NonceSource::Content, NonceSource::RunId] {
+            let sealed = key.seal(run, &materials, source);
+            assert!(!sealed.windows(9).any(|window| window == b"swordfish"));
+            assert!(key.open(run, &sealed).unwrap() == materials);
+            assert_eq!(key.open(another, &sealed).err(), Some(SealError::Key(another)));
+            assert_eq!(other.open(run, &sealed).err(), Some(SealError::Key(run)));
+        }
         let sealed = key.seal_text("a key", "swordfish").unwrap();
         assert_ne!(sealed, key.seal_text("a key", "swordfish").unwrap());
         assert_eq!(key.open_text("a key", &sealed).unwrap(), "swordfish");

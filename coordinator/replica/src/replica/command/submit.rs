@@ -20,7 +20,7 @@ use crate::replica::index::RecentRun;
 use crate::replica::ranges::Ranges;
 use crate::replica::record::{KeyRecord, keys};
 use crate::replica::{ObjectKey, Replica, Reply, RunRecord};
-use crate::seal::SealKey;
+use crate::seal::{NonceSource, SealKey};
 
 /// The store key that exists from the first run with a context on.
 const HAS_CONTEXT_KEY: &[u8] = b"has-run-context";
@@ -75,8 +75,11 @@ impl Submit {
             // The run will be rejected, so no object is needed.
             Some(Err(ConversionError::Refused(_))) | None => None,
         };
+        // Only a cluster of generation 15 gives its runs warm caches.
+        let nonce =
+            if submission.has_warm_caches() { NonceSource::Content } else { NonceSource::RunId };
         let sealed = match seal {
-            Some(seal) => seal.seal(submission.run_id, &materials),
+            Some(seal) => seal.seal(submission.run_id, &materials, nonce),
             None if materials.is_empty() => Vec::new(),
             None => return Err(RequestError::NoKey),
         };
