@@ -258,6 +258,53 @@ fn submodules_are_fetched_and_a_revision_may_be_any_ref() {
     assert!(said.log().join("\n").contains("has no revision \"refs/pull/8/head\""));
 }
 
+/// Runs a script in `/workspace`, a native step, and another script. All must succeed.
+fn run_between_scripts(before: &str, native: &serde_json::Value, after: &str) {
+    let script = |script: &str| {
+        let git = "git() { command git -c user.name=ci -c user.email=ci@localhost \"$@\"; }";
+        json!({"image": "x", "workingDir": "/workspace", "script": format!("{git}\n{script}")})
+    };
+    let task =
+        json!({"results": [{"name": "out"}], "steps": [script(before), native, script(after)]});
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"},
+                     "spec": {"taskSpec": task}});
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: access}, stringData: {token: s3cret+word}}";
+    Tenon::host().run(&format!("{run}\n---\n{secret}"), &["-o", "json"]).expect(0);
+}
+
+#[test]
+fn a_submodule_is_not_checked_out_through_a_link() {
+    let before = r#"git init -q -b main app; cd app; mkdir : other; touch other/file
+        git commit -q --allow-empty -m first; ln -s ../other :/lib
+        printf '[submodule "%s"]\npath=%s\nurl=../app\n' link :/lib plain lib >.gitmodules
+        git add .; git update-index --add --cacheinfo "160000,`git rev-parse HEAD`,lib"
+        git commit -qm second"#;
+    let clone = json!({"url": "/workspace/app", "path": "source", "secret": "access"});
+    let after = "test -d source/lib/.git; test ! -e source/other/.git";
+    run_between_scripts(before, &step("clone", "git-clone", &clone), after);
+}
+
+#[test]
+fn a_push_with_a_secret_starts_no_program_of_the_repository() {
+    // `commondir` hides the objects, so that Git tries to fetch them through the alias.
+    let before = "git init -q --bare target; git init -q -b main app; cd app
+        git commit -q --allow-empty -m first
+        git config remote.p.url none::x; git config remote.p.promisor true
+        git config alias.remote-none '!echo >/workspace/ran'
+        cd .git; mkdir -p c/objects; cp -r config refs c/; echo c >commondir";
+    let params = json!({"path": "app", "url": "/workspace/target", "secret": "access"});
+    let mut push = step("push", "git-push", &params);
+    push["onError"] = json!("continue");
+    run_between_scripts(before, &push, "test -e target/refs/heads/main; test ! -e ran");
+}
+
+#[test]
+fn a_result_is_not_written_through_a_link() {
+    let compose = step("compose", "compose-output", &json!({"outputs": {"out": "new"}}));
+    let before = "echo old >file; ln -s /workspace/file /tekton/results/out";
+    run_between_scripts(before, &compose, "grep old file; grep new /tekton/results/out");
+}
+
 /// Returns a Task with native steps, followed by a step that runs as another user.
 fn mixed(last: &str) -> String {
     let write = json!({"path": "out/app/config.json", "contents": "{\"a\": {\"b\": 1}}"});

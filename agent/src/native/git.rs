@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use tenon_confined::ConfinedDir;
 use tenon_resolve::git::{GitConfig, ProgramOutput};
 use tenon_steps::config::{GitClone, GitCommit, GitPush, Texts};
 use tenon_steps::{Error, Outcome, Result, TaskDirectories};
@@ -40,7 +41,10 @@ pub(super) fn local_git() -> GitConfig {
     let settings =
         [("safe.directory", "*"), ("commit.gpgSign", "false"), ("advice.detachedHead", "false")];
     GitConfig {
-        protocols: "none".to_owned(),
+        // A repository can define a program for a transport with any name, except one with a line
+        // break. Git would start it to fetch a missing object.
+        protocols: "\n".to_owned(),
+        environment: vec![("GIT_NO_LAZY_FETCH".to_owned(), "1".to_owned())],
         settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
         ..GitConfig::default()
     }
@@ -402,9 +406,10 @@ impl TemporaryRepository {
         std::fs::create_dir_all(at.join("objects/info")).map_err(failed)?;
         std::fs::write(at.join("objects/info/alternates"), objects).map_err(failed)?;
         // This file lists the commits whose parents were not fetched.
-        let shallow = dir.join(".git/shallow");
-        if shallow.is_file() {
-            std::fs::copy(shallow, at.join("shallow")).map_err(failed)?;
+        if dir.join(".git/shallow").is_file() {
+            let shallow = ConfinedDir::open(&dir.join(".git"))
+                .and_then(|git_dir| git_dir.read("shallow", MAX_OUTPUT_BYTES as u64));
+            std::fs::write(at.join("shallow"), shallow.map_err(failed)?).map_err(failed)?;
         }
         let _ = std::fs::set_permissions(&at, std::fs::Permissions::from_mode(0o700));
         Ok(beside)

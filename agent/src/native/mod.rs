@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use tenon_backoff::Backoff;
+use tenon_confined::ConfinedDir;
 use tenon_steps::{
     Count, Definition, DurationParam, Error, Outcome, Result, TaskDirectories, definition,
 };
@@ -176,7 +177,6 @@ async fn attempt(
 
 /// Writes the results of a native step to the directory from which the entrypoint reads them. The
 /// results of `compose-output` are also written as results of the task.
-#[expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
 fn write_results(
     definition: &Definition,
     to: &str,
@@ -185,11 +185,12 @@ fn write_results(
     let of_task = (definition.name == "compose-output").then_some("/tekton/results");
     for directory in [Some(to), of_task].into_iter().flatten() {
         for (name, text) in results {
-            let path = Path::new(directory).join(name);
-            std::fs::write(&path, text).map_err(|error| {
+            let written = ConfinedDir::open(Path::new(directory))
+                .and_then(|directory| directory.write(name, text.as_bytes(), 0o666));
+            written.map_err(|error| {
                 Error::new(
                     codes::STEP_RESULT,
-                    format!("cannot write the result {}: {error}", path.display()),
+                    format!("cannot write the result {directory}/{name}: {error}"),
                 )
             })?;
         }

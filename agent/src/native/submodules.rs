@@ -7,8 +7,10 @@
 #![expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
 
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 use percent_encoding::percent_decode_str;
+use tenon_confined::ConfinedDir;
 use tenon_steps::{Error, Result, TaskDirectories};
 use url::Url;
 
@@ -55,11 +57,7 @@ impl Submodules<'_> {
             let said = run(&local_git(), &dir, &list).await?;
             // The command fails if the file has no entries. Then the output is empty.
             for Submodule { path: at, url } in parse(&String::from_utf8_lossy(&said.stdout)) {
-                let entry =
-                    run_checked(&local_git(), &dir, &["ls-tree", "-z", "HEAD", "--", &at]).await?;
-                // An entry without a commit belongs to a submodule that was removed.
-                let Some(commit) = entry.strip_prefix("160000 commit ") else { continue };
-                let commit = commit.split_whitespace().next().unwrap_or_default();
+                let Some((commit, at)) = find_commit(&dir, &at).await? else { continue };
                 if depth == 0 {
                     let message =
                         format!("the submodule {at} is nested more than {MAX_DEPTH} levels deep");
@@ -76,7 +74,7 @@ impl Submodules<'_> {
                 let to = format!("{to}/{at}");
                 let opened = self.place.directory(&to)?;
                 let (remote, inner) = (remote_git(&url, secret)?, directory_path(&opened));
-                fetch_commit(&remote, &inner, commit, self.depth).await.map_err(|error| {
+                fetch_commit(&remote, &inner, &commit, self.depth).await.map_err(|error| {
                     let help = "skip submodules with submodules: \"false\"";
                     Error { message: format!("the submodule {at}: {error}; {help}"), ..error }
                 })?;
@@ -86,6 +84,24 @@ impl Submodules<'_> {
         }
         Ok(count)
     }
+}
+
+/// Returns the commit and the path of the submodule at `path`, as the checked-out commit records them.
+/// Returns `None` if the submodule was removed, or has already been fetched.
+async fn find_commit(repository: &Path, path: &str) -> Result<Option<(String, String)>> {
+    let list = ["ls-tree", "-z", "HEAD", "--", &format!(":(literal){path}")];
+    let entries = run_checked(&local_git(), repository, &list).await?;
+    let entry = entries.split('\0').next().and_then(|entry| entry.strip_prefix("160000 commit "));
+    let Some((commit, path)) = entry.and_then(|entry| entry.split_once('\t')) else {
+        return Ok(None);
+    };
+    // Through a link or existing files, a commit could configure Git, and thereby run its programs.
+    let mut files = ConfinedDir::open(repository)
+        .and_then(|root| root.find_without_links(path)?.into_directory()?.entries())
+        .map_err(|error| {
+            Error::new(codes::STEP_SUBMODULE, format!("cannot open the submodule {path}: {error}"))
+        })?;
+    Ok(files.next().is_none().then(|| (commit.to_owned(), path.to_owned())))
 }
 
 /// Parses the list of submodules that `git config --null --get-regexp` has read from `.gitmodules`.
