@@ -500,3 +500,31 @@ fn podman_is_as_good_a_daemon() {
         }
     }
 }
+
+const REPLACED_DIRECTORY: &str = "
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: link}
+spec:
+  workspaces: [{name: w, volumeClaimTemplate: {spec: {}}}]
+  pipelineSpec:
+    workspaces: [{name: w}]
+    tasks:
+    - name: replace
+      workspaces: [{name: w}]
+      taskSpec:
+        workspaces: [{name: w}]
+        steps: [{image: busybox, workingDir: /workspace/w/a, script: 'cd ..; rmdir a; ln -s /etc a'}]
+    - name: read
+      runAfter: [replace]
+      workspaces: [{name: w}]
+      taskSpec: {workspaces: [{name: w}], steps: [{image: busybox, script: test -L /workspace/w/a}]}
+";
+
+#[test]
+fn a_link_in_place_of_one_tasks_directory_does_not_fail_other_tasks() {
+    let base = TempDir::new().unwrap();
+    let daemon = Daemon::start_with(&TCP, &hidden(&base));
+    daemon.copy_image("busybox");
+    Tenon::far(base.path(), &daemon).run(REPLACED_DIRECTORY, &[]).expect(0);
+}

@@ -5,14 +5,14 @@
 #![expect(clippy::disallowed_methods, reason = "containers only get copies of these files")]
 
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use tenon_entrypoint::relay::RelayRequest;
 
 use super::RemoteFiles;
 use crate::entrypoint_binary;
-use crate::pod::{PodDir, PodPlan};
+use crate::pod::{Bind, ContainerPlan, PodDir, PodPlan};
 
 /// The files in an attempt's directory that are not uploaded to the remote Docker host. Only the
 /// agent needs them, to identify the attempt and to resume it after a restart.
@@ -35,7 +35,9 @@ pub fn upload_orders(
     let runs = remote_files.data_dir.join("runs");
     for container in plan.steps.iter().chain(&plan.sidecars) {
         for bind in container.binds.iter().filter(|bind| bind.source.starts_with(&runs)) {
-            share(remote_files, &bind.source, &mut orders)?;
+            for directory in used_directories(bind, container) {
+                orders.push(RelayRequest::Share { path: remote_files.copied_path(&directory)? });
+            }
         }
         container.remove_spec()?;
     }
@@ -75,19 +77,11 @@ fn copy(
     Ok(())
 }
 
-/// Creates the directories of a workspace volume (claim) on the remote Docker host. The files are
-/// stored there, and the local directory stays empty.
-fn share(
-    remote_files: &RemoteFiles,
-    directory: &Path,
-    orders: &mut Vec<RelayRequest>,
-) -> io::Result<()> {
-    orders.push(RelayRequest::Share { path: remote_files.copied_path(directory)? });
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            share(remote_files, &entry.path(), orders)?;
-        }
-    }
-    Ok(())
+/// Returns the directories that the agent has created for a container in one mount of a claim. The
+/// local claim also contains those of other tasks, which a step may have replaced with links remotely.
+fn used_directories(bind: &Bind, container: &ContainerPlan) -> Vec<PathBuf> {
+    let paths = container.binds.iter().map(|other| &other.target).chain(&container.working_dir);
+    let inside = paths.filter_map(|path| Path::new(path).strip_prefix(&bind.target).ok());
+    let local = inside.map(|path| bind.source.iter().chain(path).collect::<PathBuf>());
+    local.filter(|directory| directory.is_dir()).collect()
 }
