@@ -136,3 +136,35 @@ fn git_clone_uses_the_token_for_its_own_repository_and_named_secrets_for_others(
         assert!(lines.any(|line| line.contains(expected)), "{step}: {log}");
     }
 }
+
+#[test]
+fn the_annotations_of_a_fork_do_not_use_the_git_configuration_of_the_coordinator() {
+    let world = World::start();
+    let forge = &world.forge.url;
+    let pipeline = "{apiVersion: tekton.dev/v1, kind: Pipeline, metadata: {name: shared}, spec: \
+                    {tasks: [{name: t, taskSpec: {steps: [{image: busybox, script: 'true'}]}}]}}";
+    world.repository("shared", &["--forge", "github"], &[("p.yaml", pipeline)]);
+    let alias = format!("[url \"{forge}/o/shared\"]\ninsteadOf = {forge}/o/alias\n");
+    world.fleet.tenon.file("config/git/config", &alias);
+    world.fleet.tenon.file("fork-token", FORK_TOKEN);
+    let [direct, aliased] = ["shared", "alias"].map(|name| {
+        format!(
+            "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: {name}
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[push, pull_request]'
+    pipelinesascode.tekton.dev/on-target-branch: '[main]'
+    pipelinesascode.tekton.dev/pipeline: '{forge}/o/{name}/blob/main/p.yaml'
+spec: {{pipelineRef: {{name: shared}}}}
+"
+        )
+    });
+    let files = [(".tekton/a.yaml", &*direct), (".tekton/b.yaml", &aliased)];
+    let options = ["--forge", "github", "--fork-token-file", "fork-token"];
+    let app = world.repository("app", &options, &files);
+    assert_eq!(app.pushed("main", &[]).len(), 2);
+    push_to_fork(&world, &app, 1, ("eve", 42));
+    assert_eq!(super::world::names(&app.said(1, "MEMBER", "/ok-to-test", "created")), ["shared"]);
+}

@@ -162,7 +162,13 @@ impl<'a> AnnotationFiles<'a> {
             let checkout = match checkouts.remove(&key) {
                 Some(checkout) => checkout,
                 None => {
-                    Checkout::fetch(self.handle, &there, &Revision::named(revision), None).await?
+                    // A fork chooses the URL, and may only read what its own token allows.
+                    let git = match self.trigger.event.is_own_code() {
+                        true => self.handle.configure_git(&there).await?,
+                        false => self.handle.configure_isolated_git(&there).await?,
+                    };
+                    let revision = Revision::named(revision);
+                    Checkout::fetch_with(git, self.handle, &there, &revision, None).await?
                 }
             };
             let text = checkout.read_file(path).await;

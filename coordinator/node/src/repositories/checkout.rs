@@ -107,12 +107,23 @@ impl Checkout {
         revision: &Revision,
         fork: Option<&str>,
     ) -> Result<Checkout, StepError> {
+        let git = handle.configure_git(repository).await?;
+        Checkout::fetch_with(git, handle, repository, revision, fork).await
+    }
+
+    /// Like [`Checkout::fetch`], with the given settings for Git.
+    pub(super) async fn fetch_with(
+        mut git: GitConfig,
+        handle: &Handle,
+        repository: &Repository,
+        revision: &Revision,
+        fork: Option<&str>,
+    ) -> Result<Checkout, StepError> {
         let parent_dir = &handle.checkout_dir();
         std::fs::create_dir_all(parent_dir)
             .map_err(|error| StepError::Temporary(error.to_string()))?;
         let dir =
             TempDir::new_in(parent_dir).map_err(|error| StepError::Temporary(error.to_string()))?;
-        let mut git = handle.configure_git(repository).await?;
         if let Some(fork) = fork {
             // Git uses both remotes when it fetches missing files later.
             let settings = [("url", fork), ("promisor", "true")];
