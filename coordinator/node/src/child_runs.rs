@@ -24,6 +24,13 @@ use crate::blocking;
 use crate::namespace_slots::NamespaceSlots;
 use crate::parser::{NoQuestion, PrepareNestedRun};
 
+/// The conflicts that another attempt to start a nested run would not resolve.
+const PERMANENT_CONFLICTS: [&str; 3] = [
+    codes::CONFLICT_REPOSITORY_SECRETS,
+    codes::CONFLICT_REPOSITORY_EXISTS,
+    codes::CONFLICT_RUN_EXISTS,
+];
+
 /// The timeout for finding or cancelling a run that a task has started.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The constant that is used instead of a request hash in the idempotency keys of runs started by
@@ -179,9 +186,7 @@ impl ChildRunControl for NodeRuns {
         let submit = self.handle.submit_run(Box::new(prepared), origin, Some(key), false, deadline);
         match slot.run(submit).await {
             Ok(started) => Ok(Ok(ChildRun { id: started.run.id, end: None })),
-            Err(fault) if fault.code() == codes::CONFLICT_REPOSITORY_SECRETS => {
-                Ok(Err(fault.to_string()))
-            }
+            Err(fault) if PERMANENT_CONFLICTS.contains(&fault.code()) => Ok(Err(fault.to_string())),
             Err(fault) => match fault.code().split('/').next() {
                 Some("invalid" | "too-large" | "unsupported" | "denied") => {
                     Ok(Err(fault.to_string()))

@@ -185,9 +185,8 @@ fn assert_child_has_no_token(world: &World, parent: &str) {
     assert!(log.contains("token has 0 bytes"), "{log}");
 }
 
-#[test]
-fn a_child_run_gets_no_further_secrets_after_the_removal_of_its_repository() {
-    let world = World::start();
+/// Starts a run whose child waits for an approval, and removes its repository. Returns the run's ID.
+fn remove_repository_before_child(world: &World) -> String {
     for name in ["parent", "child"] {
         world.knows(&format!("/{name}.yaml"), REMOTE_TASK.replace("SECRET", name));
     }
@@ -199,8 +198,8 @@ fn a_child_run_gets_no_further_secrets_after_the_removal_of_its_repository() {
         .replace("pull_request", "push")
         .replace("- name: child", after_approval);
     let app = world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
-    set_from_stdin(&world, &["child:token", "--repository", "app"], OF_REPOSITORY).expect(0);
-    set_from_stdin(&world, &["child:token"], OF_NAMESPACE).expect(0);
+    set_from_stdin(world, &["child:token", "--repository", "app"], OF_REPOSITORY).expect(0);
+    set_from_stdin(world, &["child:token"], OF_NAMESPACE).expect(0);
     let commit = app.commit("main", &[], "Deploy");
     let delivery = app.tells("push", &app.push("main", &"0".repeat(40), &commit));
     let run = runs(&delivery)[0].1;
@@ -208,8 +207,42 @@ fn a_child_run_gets_no_further_secrets_after_the_removal_of_its_repository() {
         world.fleet.ask(&["runs", "explain", run]).stdout.contains("waits for approval")
     });
     world.fleet.ask(&["repos", "remove", "app"]).expect(0);
-    world.fleet.ask(&["runs", "approve", run]).expect(0);
-    assert_child_has_no_token(&world, run);
+    run.to_owned()
+}
+
+#[test]
+fn a_child_run_gets_no_further_secrets_after_the_removal_of_its_repository() {
+    let world = World::start();
+    let run = remove_repository_before_child(&world);
+    world.fleet.ask(&["runs", "approve", &run]).expect(0);
+    assert_child_has_no_token(&world, &run);
+}
+
+#[test]
+fn a_child_run_fails_after_another_repository_has_taken_the_name() {
+    let world = World::start();
+    let run = remove_repository_before_child(&world);
+    world.repository("other", &["--forge", "github", "--name", "app"], &[]);
+    world.fleet.ask(&["runs", "approve", &run]).expect(0);
+    assert_eq!(world.ended(&run)["status"], "failed");
+}
+
+#[test]
+fn a_resolver_does_not_get_a_secret_of_the_repository_that_a_step_uses() {
+    let world = World::start();
+    world.knows("/parent.yaml", REMOTE_TASK.replace("SECRET", "parent"));
+    let (start, _) = WITH_REMOTE_TASKS.split_once("]}\n    - name: child").unwrap();
+    let rest = ", {name: http-username, value: ci}, {name: http-password-secret, value: deploy}, {name: http-password-secret-key, value: token}]}
+    - {name: other, taskSpec: {steps: [{image: busybox, script: 'true', envFrom: [{secretRef: {name: deploy}}]}]}}";
+    let file = start.replace("SERVER", &world.forge.url).replace("pull_request", "push") + rest;
+    let app = world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
+    set_from_stdin(&world, &["deploy:token", "--repository", "app"], OF_REPOSITORY).expect(0);
+    set_from_stdin(&world, &["deploy:token"], "x").expect(0);
+    let commit = app.commit("main", &[], "Deploy");
+    world.ended(runs(&app.tells("push", &app.push("main", &"0".repeat(40), &commit)))[0].1);
+    let request = world.forge.asked().into_iter().find(|it| it.path == "/parent.yaml").unwrap();
+    // ci:x
+    assert_eq!(request.header("authorization"), "Basic Y2k6eA==");
 }
 
 #[test]

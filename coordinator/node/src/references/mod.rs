@@ -20,7 +20,9 @@ pub use self::requests::ReferenceSettings;
 use super::Handle;
 use super::membership::to_wall_clock;
 use super::origins::trusted_origin;
-use super::repositories::secrets::{check_no_placeholders, restore_secret_access};
+use super::repositories::secrets::{
+    check_no_placeholders, is_of_repository, restore_secret_access,
+};
 use crate::{StoredObjectReader, blocking, cpu_budget};
 
 /// The timeout for fetching all remote references of a run.
@@ -128,7 +130,7 @@ impl Handle {
         let accepted_ms = i64::try_from(id.0.timestamp_ms()).unwrap_or(0);
         let (mut count, mut bytes) = (0, 0);
         let runs = loop {
-            let (back, runs) = self.prepare(draft, namespace.to_owned()).await?;
+            let (back, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
             draft = back;
             let Some(wanted) = draft.wanted(&runs) else { break runs };
             count += wanted.len();
@@ -136,10 +138,13 @@ impl Handle {
                 let message = format!("a run can have at most {MAX_REFERENCES} remote references");
                 return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message));
             }
+            // Resolvers use the namespace's Secret, even if the repository has one of the same name.
+            for run in &mut runs {
+                run.materials.secrets.retain(|_, secret| !is_of_repository(secret));
+            }
             let secrets = secrets(runs.iter().map(|it| (&it.submission, &it.materials.secrets)));
             // Free the prepared runs, because the requests can take minutes.
             drop(runs);
-            // Resolvers use the namespace's Secret, even if the repository has one of the same name.
             let secret_access = match &draft.secret_access {
                 SecretAccess::Except(_) => &SecretAccess::All,
                 access => access,
