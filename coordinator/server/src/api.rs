@@ -32,6 +32,7 @@ use super::logs::LogIndexCache;
 use super::results::SearchIndex;
 use super::snapshot_access::parse_snapshots;
 use crate::agents::shells::Shells;
+use crate::object_cache::ObjectCache;
 use crate::runs::submission::{create_idempotency_key, parse_cache_mode, prepare_run};
 use crate::statistics::recent_runs::RecentRuns;
 
@@ -86,6 +87,13 @@ pub struct Api {
     pub recent_runs: Arc<RecentRuns>,
     /// Held while a browser session is created, so that concurrent requests observe the limit.
     pub session_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a request of `tenon login` is stored, for the same reason.
+    pub login_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The cache of who can read the runs of each repository.
+    pub(crate) repository_access: Arc<ObjectCache<crate::runs::public::RepositoryAccess>>,
+    pub(crate) badges: Arc<ObjectCache<crate::statistics::badges::StoredBadge>>,
+    /// The single permit for collecting the tasks of a run for a reader of a public repository.
+    pub public_task_view: Arc<tokio::sync::Semaphore>,
     /// The snapshots that users and agents are downloading.
     pub downloads: Arc<crate::snapshot_access::Downloads>,
 }

@@ -23,6 +23,7 @@ mod identity;
 mod json_response;
 mod kubernetes;
 mod logs;
+mod object_cache;
 mod overview;
 mod pools;
 mod quotas;
@@ -242,6 +243,10 @@ pub async fn serve(
         search_index: Arc::default(),
         recent_runs: Arc::default(),
         session_lock: Arc::default(),
+        login_lock: Arc::default(),
+        repository_access: object_cache::ObjectCache::new(tenon_node::object_keys::REPOSITORY),
+        badges: object_cache::ObjectCache::new(statistics::badges::BADGE_KIND),
+        public_task_view: Arc::new(tokio::sync::Semaphore::new(1)),
         downloads: Arc::default(),
     };
     let tasks = Arc::new(BackgroundTasks::default());

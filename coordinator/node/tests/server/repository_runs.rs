@@ -1,7 +1,9 @@
 //! Tests of who can start, approve and read the runs of a repository.
 
+use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 use tenon_webclient::AllowedHosts;
+use tower::ServiceExt as _;
 
 use super::permissions::Secured;
 use super::{Limits, pending_run};
@@ -280,6 +282,37 @@ async fn anybody_reads_the_runs_of_a_public_repository_and_nothing_else() {
 
     shop.add_repository("app", false).await;
     assert_eq!(shop.get('0', &logs).await, missing);
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_log_ends_when_its_repository_becomes_private() {
+    let shop = Shop::start().await;
+    shop.repository.commit(&[(".tekton/release.yaml", TASK_RUN)]);
+    shop.repository.git(&["tag", "--force", "v1"]);
+    shop.add_repository("app", true).await;
+    let connect = async |client| shop.secured.dial(&shop.secured.callers[&client]).await.unwrap();
+    let mut agent =
+        TestAgent::start_session(connect('a').await, hello("a1", "first")).await.unwrap();
+    let logs = format!("/v1/runs/{}/logs", shop.start_run("app").await);
+    let attempt = agent.next_attempt().await;
+    agent.begin(&attempt).await;
+    agent.print(&attempt, "for everybody").await;
+    let has_line = async || shop.get('0', &logs).await.1.to_string().find("for everybody");
+    wait_until("the first line", has_line).await;
+    let request = axum::http::Request::get(format!("{logs}?format=text"));
+    let request = request.body(tonic::body::Body::empty()).unwrap();
+    let body = connect('0').await.oneshot(request).await.unwrap().into_body();
+    let mut pieces = axum::body::Body::new(body).into_data_stream();
+    let mut next = async || tokio::time::timeout(super::TEST_TIMEOUT, pieces.next()).await.unwrap();
+    assert!(format!("{:?}", next().await).contains("for everybody"));
+
+    shop.add_repository("app", false).await;
+    agent.print(&attempt, "for members").await;
+    while let Some(Ok(piece)) = next().await {
+        assert!(!format!("{piece:?}").contains("for members"));
+    }
+    drop((agent, pieces));
     shop.secured.server.stop().await;
 }
 

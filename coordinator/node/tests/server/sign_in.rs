@@ -196,3 +196,17 @@ fn an_unusable_configuration_keeps_the_rules_and_is_reported_once() {
     assert_eq!(sign_in.reload_rules(), Ok(true));
     assert_eq!(roles(), "operator");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_logins_observe_the_limit_of_an_address() {
+    let world = World::start(None).await;
+    let ann = world.sign_in(now()).await;
+    let request = json!({"secretHash": "0".repeat(64), "host": "laptop"});
+    let begin = || world.secured.send(&ann, "POST", "/v1/logins", &request);
+    for _ in 0..49 {
+        assert_eq!(begin().await.0, 200);
+    }
+    let responses = futures_util::future::join_all((0..10).map(|_| begin())).await;
+    assert_eq!(responses.iter().filter(|(status, _)| *status == 200).count(), 1);
+    world.secured.server.stop().await;
+}

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
 use tenon_fault::{Fault, Result};
-use tenon_node::blocking;
+use tenon_node::{blocking, with_permit, with_thread};
 use tenon_proto::control::v1::WhoAmIResponse;
 
 use super::{ApiCall, content, json};
@@ -15,8 +15,16 @@ use crate::statistics::pipelines::PipelineFilter;
 /// Handles `GET /v1/runs/{id}/tasks`.
 pub async fn tasks(mut call: ApiCall) -> Result<Response> {
     let id = call.path.remove("id").unwrap_or_default();
-    let view = call.api.run_tasks(id, call.context).await?;
-    blocking(move || Ok(json(&view))).await
+    let (api, context) = (&call.api, &call.context);
+    let respond = Box::pin(async {
+        let view = api.run_tasks(id, context.clone()).await?;
+        blocking(move || Ok(json(&view))).await
+    });
+    // The tasks of a large run take much memory, so only a few requests collect them at once.
+    match context.caller.public_repository {
+        Some(_) => api.before_deadline(context, with_permit(&api.public_task_view, respond)).await,
+        None => api.before_deadline(context, with_thread(respond)).await,
+    }
 }
 
 /// Handles `GET /v1/queue`.

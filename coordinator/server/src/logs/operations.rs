@@ -105,7 +105,7 @@ impl Api {
             Ok(step.place.clone())
         };
         let place = self.with_index(run, &context, place).await?;
-        LogFile::new(self.clone(), run, place, self.count_event_stream(&context.caller)?)
+        LogFile::new(self.clone(), run, place, &context.caller)
     }
 
     /// Parses the ID of the run whose logs were requested. Fails if the run does not exist or the

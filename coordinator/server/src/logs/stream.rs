@@ -15,8 +15,10 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::Caller;
 use crate::api::{Api, stopping_error};
 use crate::events::stream_limits::CountedStream;
+use crate::runs::public::PublicRepository;
 
 /// The time slice of a log search. After each slice, the search sends its hits so far and yields to
 /// other searches.
@@ -82,6 +84,8 @@ pub struct LogFile {
     run: RunId,
     /// The step to which the log belongs.
     pub place: StepOutputId,
+    /// The repository that must stay public, if the reader has no other access to the run.
+    public: Option<Arc<PublicRepository>>,
     raw: Option<RawOutput>,
     memory: StreamMemory,
     over: bool,
@@ -93,10 +97,11 @@ impl LogFile {
         api: Api,
         run: RunId,
         place: StepOutputId,
-        counted: CountedStream,
+        caller: &Caller,
     ) -> Result<LogFile> {
-        let memory = StreamMemory::new(0)?;
-        Ok(LogFile { api, run, place, raw: None, memory, over: false, _counted: counted })
+        let counted = api.count_event_stream(caller)?;
+        let (memory, public) = (StreamMemory::new(0)?, caller.public_repository.clone());
+        Ok(LogFile { api, run, place, public, raw: None, memory, over: false, _counted: counted })
     }
 
     /// Returns the next piece of the log file, or `None` at the end. Waits for new output while the
@@ -131,6 +136,9 @@ impl LogFile {
             self.raw = Some(raw);
             self.over = over;
             if !out.is_empty() {
+                if let Some(repository) = &self.public {
+                    self.api.check_still_public(repository).await?;
+                }
                 return Ok(Some(out));
             }
             if !over {

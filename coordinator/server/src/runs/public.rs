@@ -7,10 +7,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use prost::Message as _;
+use serde::Deserialize;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{Repository, hide_approver_addresses};
-use tenon_node::object_keys::{REPOSITORY, repository_key};
+use tenon_forge::hide_approver_addresses;
+use tenon_node::object_keys::repository_key;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ListRunsRequest, ListRunsResponse, Run};
 use tenon_query::runs::RunQuery;
@@ -21,6 +22,17 @@ use crate::access::Caller;
 use crate::api::{Api, MAX_PAGE_BYTES, RequestContext};
 use crate::overview::RunTasks;
 use crate::results::SearchIndex;
+use crate::triggers::repositories::no_such_repository;
+
+/// The fields of a [`tenon_forge::Repository`] that decide who can read its runs.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RepositoryAccess {
+    pub name: String,
+    pub namespace: String,
+    pub is_public: bool,
+    pub created_ms: i64,
+}
 
 /// A repository whose runs anybody can read.
 #[derive(Debug)]
@@ -67,8 +79,28 @@ impl PublicRepository {
 impl Api {
     /// Returns whether any repository is public. This causes no work on other coordinators.
     pub(crate) async fn has_public_repositories(&self) -> Result<bool> {
-        let repositories = self.read_all::<Repository>(REPOSITORY, None).await?;
-        Ok(repositories.iter().any(|repository| repository.is_public))
+        let cache = &self.repository_access;
+        cache.read(&self.node, |all| all.values().any(|repository| repository.is_public)).await
+    }
+
+    /// Returns who can read the runs of a repository, or `None` if it does not exist.
+    pub(crate) async fn find_repository_access(
+        &self,
+        name: &str,
+    ) -> Result<Option<RepositoryAccess>> {
+        let key = repository_key(name);
+        self.repository_access.read(&self.node, move |all| all.get(&key).cloned()).await
+    }
+
+    /// Fails if a repository has become private, has moved or was removed since a request began.
+    pub(crate) async fn check_still_public(&self, known: &PublicRepository) -> Result<()> {
+        let is_unchanged = |now: RepositoryAccess| {
+            now.is_public && now.namespace == known.namespace && now.created_ms == known.created_ms
+        };
+        match self.find_repository_access(&known.name).await?.is_some_and(is_unchanged) {
+            true => Ok(()),
+            false => Err(no_such_repository(&known.name)),
+        }
     }
 
     /// Returns the public repository through which a caller can read `target`. Returns `None` if there
@@ -105,16 +137,11 @@ impl Api {
                 (run.repository.clone(), Some(run))
             }
         };
-        let key = repository_key(&name);
-        if !key.is_sound() {
-            return Ok(None);
-        }
-        let stored = tenon_node::stored::read::<Repository>(self.node.clone(), key).await?;
-        let stored = stored.and_then(|stored| stored.value);
+        let stored = self.find_repository_access(&name).await?;
         let public =
             stored.filter(|stored| stored.is_public && !caller.is_viewer_of(&stored.namespace));
         Ok(public
-            .map(|Repository { name, namespace, created_ms, .. }| PublicRepository {
+            .map(|RepositoryAccess { name, namespace, created_ms, .. }| PublicRepository {
                 name,
                 namespace,
                 created_ms,

@@ -42,6 +42,8 @@ impl Api {
         let host: String =
             request.host.chars().filter(is_host_character).take(MAX_HOST_BYTES).collect();
         let address = address_of(&context.caller);
+        let lock = async { Ok(self.login_lock.lock().await) };
+        let _lock = self.before_deadline(&context, lock).await?;
         self.check_pending_logins(&address)?;
         let authority = self.node.authority()?;
         let token_id = Token::random(TokenKind::Api, authority.fingerprint()?)?.id;

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::Repository;
 use tenon_node::ObjectChange;
-use tenon_node::object_keys::repository_key;
 use tenon_proto::control::v1::{
     AddBadgeRequest, Badge, ListBadgesRequest, ListBadgesResponse, PipelineSelector,
     RemoveBadgeRequest,
@@ -25,16 +23,16 @@ use crate::access::now;
 use crate::api::{Api, RequestContext};
 
 /// The kind under which the cluster stores badges.
-const BADGE_KIND: &str = "Badge";
+pub const BADGE_KIND: &str = "Badge";
 /// The number of random bytes in the token of a badge.
 const TOKEN_BYTES: usize = 18;
 /// The number of hash bytes in the ID of a badge.
 const ID_BYTES: usize = 8;
 
 /// A badge in the form in which the cluster stores it.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct StoredBadge {
+pub struct StoredBadge {
     id: String,
     pipeline: PipelineSelector,
     /// The random part of the image's URL.
@@ -135,10 +133,12 @@ impl Api {
         self.barrier(&context).await?;
         // Hashes are compared so that the response time reveals nothing about valid tokens.
         let hash = Sha256::digest(token);
-        let badges = self.read_all::<StoredBadge>(BADGE_KIND, None).await?;
-        let badge = badges.into_iter().find(|badge| Sha256::digest(&badge.token) == hash);
-        let badge =
-            badge.ok_or_else(|| Fault::new(codes::NOT_FOUND_BADGE, "there is no such badge"))?;
+        let badge = self.badges.read(&self.node, move |badges| {
+            badges.values().find(|badge| Sha256::digest(&badge.token) == hash).cloned()
+        });
+        let badge = badge
+            .await?
+            .ok_or_else(|| Fault::new(codes::NOT_FOUND_BADGE, "there is no such badge"))?;
         let Some(since_ms) = self.find_start_of_history(&badge.pipeline).await? else {
             return Ok(render_image(None));
         };
@@ -164,9 +164,9 @@ impl Api {
         if name.is_empty() {
             return Ok(Some(i64::MIN));
         }
-        let stored = self.read_stored::<Repository>(repository_key(name)).await?;
-        let stored = stored.filter(|(repository, _)| repository.namespace == pipeline.namespace);
-        Ok(stored.map(|(repository, _)| repository.created_ms))
+        let stored = self.find_repository_access(name).await?;
+        let stored = stored.filter(|repository| repository.namespace == pipeline.namespace);
+        Ok(stored.map(|repository| repository.created_ms))
     }
 
     async fn accessible_badges(

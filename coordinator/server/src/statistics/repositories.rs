@@ -9,8 +9,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
-use tenon_forge::Repository;
-use tenon_node::object_keys::REPOSITORY;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::index::{IndexedPipeline, RepositoryScope, RunResult};
@@ -18,7 +16,7 @@ use tenon_query::index::{IndexedPipeline, RepositoryScope, RunResult};
 use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
 use crate::results::SearchIndex;
-use crate::runs::public::redact_run;
+use crate::runs::public::{RepositoryAccess, redact_run};
 use crate::triggers::repositories::no_such_repository;
 
 /// Maximum number of repositories on a page.
@@ -145,11 +143,13 @@ impl Api {
         context: RequestContext,
     ) -> Result<RepositorySummaries> {
         self.barrier(&context).await?;
-        let mut repositories = self.read_all::<Repository>(REPOSITORY, None).await?;
-        let caller = context.caller.clone();
-        repositories
-            .retain(|repository| *repository.name > *after && is_visible(repository, &caller));
-        repositories.sort_by(|one, other| one.name.cmp(&other.name));
+        let (after, caller) = (after.to_owned(), context.caller.clone());
+        let repositories = self.repository_access.read(&self.node, move |all| {
+            let listed = all.values().filter(|it| it.name > after && is_visible(it, &caller));
+            // One more shows whether there is a next page.
+            listed.take(PAGE_SIZE + 1).cloned().collect::<Vec<_>>()
+        });
+        let (repositories, caller) = (repositories.await?, context.caller.clone());
         let read = move |node: &Handle, index: &SearchIndex| {
             let summarize = |repository| {
                 RepositoryReader::new(node, index, repository, &caller)
@@ -169,11 +169,12 @@ impl Api {
         name: &str,
         context: RequestContext,
     ) -> Result<RepositoryDetails> {
-        let (repository, _) = self.find_repository(name, &context).await?;
         let caller = context.caller.clone();
-        if !is_visible(&repository, &caller) {
-            return Err(no_such_repository(name));
-        }
+        caller.add_audit_detail(format!("repository {name}"));
+        self.barrier(&context).await?;
+        let found = self.find_repository_access(name).await?;
+        let found = found.filter(|it| caller.can_access(&it.namespace) && is_visible(it, &caller));
+        let repository = found.ok_or_else(|| no_such_repository(name))?;
         let read = move |node: &Handle, index: &SearchIndex| {
             RepositoryReader::new(node, index, &repository, &caller).read_details(max_runs(&caller))
         };
@@ -207,7 +208,7 @@ fn max_runs(caller: &Caller) -> usize {
     if is_anonymous { MAX_ANONYMOUS_RUNS } else { MAX_RUNS }
 }
 
-fn is_visible(repository: &Repository, caller: &Caller) -> bool {
+fn is_visible(repository: &RepositoryAccess, caller: &Caller) -> bool {
     repository.is_public || caller.is_viewer_of(&repository.namespace)
 }
 
@@ -215,7 +216,7 @@ fn is_visible(repository: &Repository, caller: &Caller) -> bool {
 struct RepositoryReader<'a> {
     node: &'a Handle,
     index: &'a SearchIndex,
-    repository: &'a Repository,
+    repository: &'a RepositoryAccess,
     is_member: bool,
 }
 
@@ -223,7 +224,7 @@ impl<'a> RepositoryReader<'a> {
     fn new(
         node: &'a Handle,
         index: &'a SearchIndex,
-        repository: &'a Repository,
+        repository: &'a RepositoryAccess,
         caller: &Caller,
     ) -> Self {
         RepositoryReader {
@@ -235,7 +236,7 @@ impl<'a> RepositoryReader<'a> {
     }
 
     fn scope(&self) -> RepositoryScope<'a> {
-        let Repository { name, namespace, created_ms, .. } = self.repository;
+        let RepositoryAccess { name, namespace, created_ms, .. } = self.repository;
         // Older runs belong to a removed repository with the same name, which may have been private.
         let since = Time(if self.is_member { 0 } else { *created_ms });
         RepositoryScope { name, namespace, since }

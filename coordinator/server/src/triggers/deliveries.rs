@@ -114,9 +114,14 @@ impl Api {
             return Ok(Delivery { state: "done".to_owned(), ..Delivery::default() });
         }
         let known = self.find_webhook_repository(name, context).await?;
+        let (own_headers, own_body) = (headers.clone(), body.clone());
+        let verified = blocking(move || {
+            let sent = WebhookRequest { headers: &own_headers, body: &own_body };
+            Ok(known.filter(|it| sent.is_proved(&it.secret)))
+        });
         // A wrong secret gives the same error as an unknown repository, so that strangers cannot
         // find out which repositories exist.
-        let Some(mut repository) = known.filter(|it| sent.is_proved(&it.secret)) else {
+        let Some(mut repository) = verified.await? else {
             let message = format!(
                 "repository {name:?} does not exist, or the webhook request is not signed with \
                  its secret"
