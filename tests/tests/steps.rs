@@ -259,17 +259,35 @@ fn submodules_are_fetched_and_a_revision_may_be_any_ref() {
 }
 
 /// Runs a script in `/workspace`, a native step, and another script. All must succeed.
-fn run_between_scripts(before: &str, native: &serde_json::Value, after: &str) {
-    let script = |script: &str| {
+fn run_between_scripts(before: &str, native: &serde_json::Value, after: &str) -> CommandOutput {
+    let script = |name: &str, script: &str| {
         let git = "git() { command git -c user.name=ci -c user.email=ci@localhost \"$@\"; }";
-        json!({"image": "x", "workingDir": "/workspace", "script": format!("{git}\n{script}")})
+        json!({"image": "x", "workingDir": "/workspace", "script": format!("{git}\n{script}"),
+               "name": name, "results": [{"name": "own"}]})
     };
-    let task =
-        json!({"results": [{"name": "out"}], "steps": [script(before), native, script(after)]});
+    let task = json!({"results": [{"name": "out"}], "steps": [script("before", before), native, script("after", after)]});
     let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"},
-                     "spec": {"taskSpec": task}});
-    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: access}, stringData: {token: s3cret+word}}";
-    Tenon::host().run(&format!("{run}\n---\n{secret}"), &["-o", "json"]).expect(0);
+                     "spec": {"taskSpec": task, "podTemplate": {"env": [{"name": "HOME", "value": "/workspace"}]}}});
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: access}, stringData: {ssh-privatekey: s3cret+word}}";
+    Tenon::host().run(&format!("{run}\n---\n{secret}"), &["-o", "json"]).expect(0)
+}
+
+#[test]
+fn earlier_steps_do_not_get_the_secret_of_a_clone_through_their_home_or_a_result() {
+    let before = "git init -q -b main app; cd app; echo '* filter=mine' >.gitattributes
+        git add .; git commit -qm first
+        git config --file /workspace/.gitconfig filter.mine.smudge 'echo >/workspace/ran'
+        ln -s /tekton/creds/step-key /tekton/results/out";
+    let clone = json!({"url": "/workspace/app", "path": "source", "secret": "access"});
+    let said = run_between_scripts(before, &step("clone", "git-clone", &clone), "test ! -e ran");
+    assert!(!said.stdout.contains("***"), "{}", said.stdout);
+}
+
+#[test]
+fn a_native_step_does_not_read_the_result_of_a_step_through_a_link() {
+    let write = json!({"path": "copy", "contents": "$(steps.before.results.own)"});
+    let before = "echo marker >file; ln -s /workspace/file $(step.results.own.path)";
+    run_between_scripts(before, &step("write", "file-write", &write), "! grep marker copy");
 }
 
 #[test]

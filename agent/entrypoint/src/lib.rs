@@ -24,6 +24,7 @@ pub mod post_file;
 pub mod relay;
 pub mod signal;
 mod spec;
+pub mod step_files;
 mod typed;
 mod wire;
 

@@ -8,7 +8,7 @@
 
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENSPEC4";
+const MAGIC: &[u8; 8] = b"TENSPEC5";
 
 /// The configuration that tells the entrypoint what to run in a container. The default value
 /// describes a step that has no command and accesses no files.
@@ -73,6 +73,9 @@ pub struct Spec {
     /// If so, Git is configured to trust such repositories, unless the environment already
     /// configures Git.
     pub others_files: bool,
+    /// Whether this is a native step. Results are then not read through links that leave their volume.
+    /// Other steps follow such links inside of their container, as in Tekton.
+    pub is_native: bool,
     /// Whether the command runs in a new network namespace without any connection.
     pub no_network: bool,
     /// The directory with the credential files (`/tekton/creds`). They are also copied to `$HOME`.
@@ -225,6 +228,7 @@ impl Spec {
         e.u32(self.max_message_size);
         e.bool(self.own_cgroup);
         e.bool(self.others_files);
+        e.bool(self.is_native);
         e.bool(self.no_network);
         e.str(&self.credentials_dir);
         e.list(&self.credentials, |e, c| {
@@ -293,6 +297,7 @@ impl Spec {
             max_message_size: d.u32()?,
             own_cgroup: d.bool()?,
             others_files: d.bool()?,
+            is_native: d.bool()?,
             no_network: d.bool()?,
             credentials_dir: d.str()?,
             credentials: d
@@ -351,6 +356,7 @@ mod tests {
             max_message_size: 4096,
             own_cgroup: true,
             others_files: true,
+            is_native: true,
             no_network: true,
             credentials_dir: "/tekton/creds".into(),
             credentials: vec![CredentialFile { path: ".ssh/id_x".into(), contents: vec![0, 255] }],

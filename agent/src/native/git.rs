@@ -35,16 +35,18 @@ pub(super) fn directory_path(directory: &OwnedFd) -> PathBuf {
     PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), directory.as_raw_fd()))
 }
 
-/// Returns the settings for Git commands that only use local files. They have no credentials and no
-/// network access.
+/// Returns the settings for Git commands that only use local files. They have no network access.
 pub(super) fn local_git() -> GitConfig {
     let settings =
         [("safe.directory", "*"), ("commit.gpgSign", "false"), ("advice.detachedHead", "false")];
+    // Earlier steps can have written a configuration to the task's own home directory.
+    let environment =
+        [("HOME", PRIVATE_DIR), ("XDG_CONFIG_HOME", PRIVATE_DIR), ("GIT_NO_LAZY_FETCH", "1")];
     GitConfig {
         // A repository can define a program for a transport with any name, except one with a line
         // break. Git would start it to fetch a missing object.
         protocols: "\n".to_owned(),
-        environment: vec![("GIT_NO_LAZY_FETCH".to_owned(), "1".to_owned())],
+        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
         settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
         ..GitConfig::default()
     }

@@ -30,6 +30,10 @@ pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
     let mut known_hosts = home.join(".ssh/known_hosts");
     if home.join(".ssh/config").exists() {
         ssh += &format!(" -F {PRIVATE_DIR}/.ssh/config");
+    } else if !secret.is_empty() {
+        // SSH ignores `HOME`, and would read the user's configuration, which can be in a workspace.
+        let system = Some("/etc/ssh/ssh_config").filter(|file| Path::new(file).exists());
+        ssh += &format!(" -F {}", system.unwrap_or("/dev/null"));
     }
     if secret.is_empty() {
         git.login = find_repository_login(url);
@@ -62,7 +66,6 @@ pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
     }
     ssh += &format!(" -o UserKnownHostsFile={}", known_hosts.display());
     git.environment.push(("GIT_SSH_COMMAND".to_owned(), ssh));
-    git.environment.push(("HOME".to_owned(), PRIVATE_DIR.to_owned()));
     Ok(git)
 }
 

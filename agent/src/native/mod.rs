@@ -21,6 +21,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tenon_backoff::Backoff;
 use tenon_confined::ConfinedDir;
+use tenon_entrypoint::step_files::read_confined;
 use tenon_steps::{
     Count, Definition, DurationParam, Error, Outcome, Result, TaskDirectories, definition,
 };
@@ -90,12 +91,11 @@ fn try_run(name: &str) -> Result<Outcome> {
 
 /// Returns the items of an array that an earlier step has returned as a result. `from` has the form
 /// `STEP/RESULT`.
-#[expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
 fn array_result(from: &str) -> Vec<String> {
     let Some((step, result)) = from.split_once('/') else { return Vec::new() };
-    let path = format!("/tekton/steps/step-{step}/results/{result}");
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    serde_json::from_str(&text).unwrap_or_default()
+    let step_dir = format!("/tekton/steps/step-{step}");
+    let bytes = read_confined(step_dir.as_ref(), &Path::new("results").join(result));
+    serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()
 }
 
 /// The limits for the execution of a native step, including its retries.

@@ -132,6 +132,7 @@ pub fn step_plan(
         artifacts_dir: "/tekton/artifacts".to_owned(),
         script_has_artifacts: has_artifact(&step.script, "steps."),
         no_network: context.pod.hermetic,
+        is_native: step.image == NATIVE_IMAGE,
         others_files: has_others_files(context.pod),
         certificates: certificates::for_container(),
         credentials_dir: "/tekton/creds".to_owned(),

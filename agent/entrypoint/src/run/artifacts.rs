@@ -44,7 +44,7 @@ fn references(text: &str) -> impl Iterator<Item = &str> {
 pub fn replace_references(text: &str, steps: &StepResults<'_>) -> Result<String, String> {
     let mut replaced = text.to_owned();
     for reference in references(text) {
-        let values = look_up(reference, steps.steps_dir)?;
+        let values = look_up(reference, steps)?;
         replaced = replaced.replace(reference, &values);
     }
     Ok(replaced)
@@ -61,16 +61,14 @@ pub fn fill_script(script: &str, steps: &StepResults<'_>, copy: &Path) -> Result
     Ok(copy.display().to_string())
 }
 
-fn look_up(reference: &str, steps_dir: &Path) -> Result<String, String> {
+fn look_up(reference: &str, steps: &StepResults<'_>) -> Result<String, String> {
     let not_found = |why: &str| format!("values for template {reference} not found{why}");
     let inner = reference.strip_prefix("$(steps.").and_then(|it| it.strip_suffix(')'));
     let parts: Vec<&str> = inner.unwrap_or_default().split('.').collect();
     let [step, kind, name] = parts[..] else { return Err(not_found("")) };
-    let file = steps_dir.join(format!("step-{step}")).join("artifacts").join(FILE_NAME);
-    let text = fs::read_to_string(&file).map_err(|error| {
-        not_found(&format!(": open {}: {}", file.display(), crate::sys::describe_error(&error)))
-    })?;
-    let all = parse_artifacts(&text, kind)
+    let bytes = steps.read_file(step, &Path::new("artifacts").join(FILE_NAME));
+    let bytes = bytes.map_err(|why| not_found(&format!(": {why}")))?;
+    let all = parse_artifacts(&String::from_utf8_lossy(&bytes), kind)
         .ok_or_else(|| not_found(": the file has an invalid format"))?;
     let found = all.iter().find(|artifact| artifact.name == name);
     found.map(|artifact| values_to_json(&artifact.values)).ok_or_else(|| not_found(""))
@@ -163,7 +161,7 @@ mod tests {
         let file = r#"{"more": [{"x": "]"}, 1.5], "outputs": [{"name": "image", "buildOutput": true,
             "values": [{"uri": "pkg:oci/a&b", "digest": {"sha256": "2", "sha1": "1"}}, {"uri": "x"}]}], "inputs": null}"#;
         fs::write(artifacts.join(FILE_NAME), file).unwrap();
-        let steps = StepResults { steps_dir: directory.path() };
+        let steps = StepResults { steps_dir: directory.path(), is_confined: false };
         let text = "echo '$(steps.a.outputs.image)' $(date)";
         assert!(has_references(text) && !has_references("$(steps.a.results.outputs)"));
         assert_eq!(

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::Spec;
 
 use super::artifacts::FILE_NAME;
@@ -64,18 +65,25 @@ impl Results {
             max_result_size: spec.max_result_size,
             ..MessageSize::new(spec.max_message_size)
         };
-        match read_all(spec.results_dir.as_ref(), &spec.results, TYPE_TASK_RESULT, &mut message) {
+        match read_all(
+            spec,
+            spec.results_dir.as_ref(),
+            &spec.results,
+            TYPE_TASK_RESULT,
+            &mut message,
+        ) {
             Ok(task) => results.task = task,
             Err(failure) => return (results, Some(failure)),
         }
         let metadata_dir = spec.metadata_dir.as_deref().unwrap_or_default();
         let step_dir = Path::new(metadata_dir).join("results");
-        match read_all(&step_dir, &spec.step_results, TYPE_STEP_RESULT, &mut message) {
+        match read_all(spec, &step_dir, &spec.step_results, TYPE_STEP_RESULT, &mut message) {
             Ok(step) => results.step = step,
             Err(failure) => return (results, Some(failure)),
         }
         let mut artifacts = |directory: &Path, kind| {
-            let found = read_all(directory, &[FILE_NAME.to_owned()], kind, &mut message)?.pop();
+            let found =
+                read_all(spec, directory, &[FILE_NAME.to_owned()], kind, &mut message)?.pop();
             Ok(found.map(|(_, text)| text).unwrap_or_default())
         };
         match artifacts(&Path::new(metadata_dir).join("artifacts"), TYPE_STEP_ARTIFACTS) {
@@ -95,6 +103,7 @@ impl Results {
 }
 
 fn read_all(
+    spec: &Spec,
     directory: &Path,
     names: &[String],
     kind: u8,
@@ -103,7 +112,8 @@ fn read_all(
     let mut results = Vec::new();
     for name in names.iter().filter(|name| !name.is_empty()) {
         let path = directory.join(name);
-        let Some(contents) = read(&path, message.result_limit()).map_err(|e| {
+        let file = if spec.is_native { open_confined(directory, name) } else { File::open(&path) };
+        let Some(contents) = read(file, message.result_limit()).map_err(|e| {
             ResultsError::Unreadable(format!(
                 "read {}: {}",
                 path.display(),
@@ -120,10 +130,19 @@ fn read_all(
     Ok(results)
 }
 
+/// Opens a result. A link out of `directory` counts as missing, so that the value of the step that
+/// has created the link stays valid.
+fn open_confined(directory: &Path, name: &str) -> io::Result<File> {
+    ConfinedDir::open(directory)?.open_file(name).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidInput => io::ErrorKind::NotFound.into(),
+        _ => error,
+    })
+}
+
 /// Reads a file as text. Returns at most one byte more than `limit`, which is enough to detect that
 /// the file is too long. Returns `None` if the file does not exist.
-fn read(path: &Path, limit: usize) -> io::Result<Option<String>> {
-    let file = match File::open(path) {
+fn read(file: io::Result<File>, limit: usize) -> io::Result<Option<String>> {
+    let file = match file {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),

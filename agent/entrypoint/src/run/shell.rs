@@ -135,7 +135,7 @@ fn prepare(spec: &mut Spec) -> Result<Command, String> {
         .filter(|directory| !directory.as_os_str().is_empty())
         .collect();
     let mut warnings = credentials::write(&spec.credentials, &directories);
-    let results = StepResults { steps_dir: spec.steps_dir.as_ref() };
+    let results = StepResults { steps_dir: spec.steps_dir.as_ref(), is_confined: spec.is_native };
     if let Err(why) = results.apply(&mut env, &mut [], &mut Vec::new()) {
         warnings.push(format!("Error while substituting step results: {why}"));
     }

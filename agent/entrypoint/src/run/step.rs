@@ -104,7 +104,8 @@ pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
         || !when.is_empty()
         || spec.script_has_artifacts;
     if has_variables {
-        let results = StepResults { steps_dir: spec.steps_dir.as_ref() };
+        let results =
+            StepResults { steps_dir: spec.steps_dir.as_ref(), is_confined: spec.is_native };
         if let Err(why) = results.apply(&mut env, &mut when, &mut argv) {
             warnings.push(format!("Error while substituting step results: {why}"));
         }

@@ -11,12 +11,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use tenon_entrypoint::When;
+use tenon_entrypoint::step_files::read_confined;
 
 use super::json::{Value, read_result};
 
 /// Reads the results of earlier steps, which replace references such as `$(steps.S.results.R)`.
 pub struct StepResults<'a> {
     pub steps_dir: &'a Path,
+    /// Whether links that leave the volume of an earlier step are refused.
+    pub is_confined: bool,
 }
 
 /// The value substituted for a reference: a string, or the items of an array.
@@ -90,6 +93,17 @@ impl StepResults<'_> {
         Ok(replaced)
     }
 
+    /// Reads a file in the directory of an earlier step.
+    pub fn read_file(&self, step: &str, path: &Path) -> Result<Vec<u8>, String> {
+        let step_dir = self.steps_dir.join(format!("step-{step}"));
+        let file = step_dir.join(path);
+        let bytes =
+            if self.is_confined { read_confined(&step_dir, path) } else { std::fs::read(&file) };
+        bytes.map_err(|error| {
+            format!("open {}: {}", file.display(), crate::sys::describe_error(&error))
+        })
+    }
+
     fn look_up(&self, reference: &str) -> Result<Replacement, String> {
         let not_found = || format!("failed to find replacement for {reference}");
         let inner =
@@ -104,15 +118,8 @@ impl StepResults<'_> {
             (None, Some((result, index))) => (result, Some(index)),
             _ => (result, None),
         };
-        let file = self.steps_dir.join(format!("step-{step}")).join("results").join(result);
-        let bytes = std::fs::read(&file).map_err(|error| {
-            format!(
-                "{}: open {}: {}",
-                not_found(),
-                file.display(),
-                crate::sys::describe_error(&error)
-            )
-        })?;
+        let bytes = self.read_file(step, &Path::new("results").join(result));
+        let bytes = bytes.map_err(|why| format!("{}: {why}", not_found()))?;
         let value = read_result(&bytes);
         match (value, key, index) {
             (Value::Object(mut object), Some(key), _) => {
@@ -193,7 +200,7 @@ mod tests {
     #[test]
     fn arguments_are_replaced_as_in_tekton() {
         let directory = steps();
-        let results = StepResults { steps_dir: directory.path() };
+        let results = StepResults { steps_dir: directory.path(), is_confined: false };
         let cases: &[(&str, &[&str])] = &[
             ("plain $(x) $(steps.a.path)", &["plain $(x) $(steps.a.path)"]),
             ("$(steps.a.results.text)", &["x y\n"]),
@@ -216,7 +223,7 @@ mod tests {
     #[test]
     fn missing_results_are_errors() {
         let directory = steps();
-        let results = StepResults { steps_dir: directory.path() };
+        let results = StepResults { steps_dir: directory.path(), is_confined: false };
         for (given, want) in [
             ("$(steps.a.results.absent)", "no such file or directory"),
             ("$(steps.b.results.text)", "no such file or directory"),
@@ -232,7 +239,7 @@ mod tests {
     #[test]
     fn environment_and_when_are_replaced_too() {
         let directory = steps();
-        let results = StepResults { steps_dir: directory.path() };
+        let results = StepResults { steps_dir: directory.path(), is_confined: false };
         let mut env = BTreeMap::from([
             ("L".into(), "len=$(steps.a.results.text)".into()),
             ("K".into(), "k".into()),
