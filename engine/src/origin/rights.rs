@@ -40,7 +40,12 @@ impl VerifiedOrigin {
             return false;
         }
         if self.is_proposal() || self.has_params_of_submitter {
+            // Another repository can reuse the name of a removed one. A renamed repository has a new
+            // address, but keeps its registration.
+            let is_successor = self.path != other.path
+                && other.registered_ms.is_some_and(|earlier| self.registered_ms != Some(earlier));
             return self.has_same_source(other)
+                && !is_successor
                 && self.has_params_of_submitter == other.has_params_of_submitter;
         }
         self.has_repository() || !other.has_repository()
@@ -122,6 +127,19 @@ mod tests {
         assert_eq!(select(|origin| origin.cache_scope() == main.cache_scope()), ["main"]);
         let writers = select(|origin| origin.claim_access(true) == ClaimAccess::Shared);
         assert_eq!(writers, ["main", "branch"]);
+    }
+
+    #[test]
+    fn a_pull_request_does_not_replace_that_of_a_removed_repository() {
+        let [_, _, (_, request), ..] = origins();
+        let of = |path: &str, added| VerifiedOrigin {
+            path: path.into(),
+            registered_ms: Some(added),
+            ..request.clone()
+        };
+        assert!(of("acme/app", 2).may_replace(&of("acme/app", 1)));
+        assert!(of("acme/renamed", 1).may_replace(&of("acme/app", 1)));
+        assert!(!of("acme/open", 2).may_replace(&of("acme/app", 1)));
     }
 
     #[test]

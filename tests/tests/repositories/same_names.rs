@@ -207,3 +207,33 @@ fn a_manual_run_does_not_reach_a_sink_for_main_branches() {
     wait_until("a chat message", || !chat_headlines(&world).is_empty());
     assert_eq!(chat_headlines(&world), ["default/build (shop, main) is broken"]);
 }
+
+#[test]
+fn a_repository_does_not_delete_the_runs_of_a_removed_one_with_its_name() {
+    let world = World::start();
+    let file = build("true", "pipelinesascode.tekton.dev/max-keep-runs: '1'");
+    let run_on_main = |repository: &Repository<'_>| {
+        let run = push(repository, "main", &file, "Build");
+        world.ended(&run);
+        run
+    };
+    let mut predecessor = world.repository("old", &["--name", "app"], &[]);
+    let commit = predecessor.commit("main", &[(".tekton/build.yaml", &file)], "Build");
+    let event = predecessor.push("main", NO_COMMIT, &commit);
+    predecessor.name = "app".to_owned();
+    let of_predecessor = started_run(&predecessor.tells("push", &event));
+    world.ended(&of_predecessor);
+    world.fleet.ask(&["repos", "remove", "app"]).expect(0);
+    let app = world.repository("app", &[], &[]);
+    let first = run_on_main(&app);
+
+    // With the same URL, it is still the same repository.
+    world.fleet.ask(&["repos", "remove", "app"]).expect(0);
+    let url = format!("{}/o/app.git", world.forge.url);
+    let add = ["repos", "add", &url, "--secret-file", "secret", "--token-file", "token"];
+    world.fleet.ask(&add).expect(0);
+    run_on_main(&app);
+    let exists = |run: &str| world.fleet.json(&["runs", "list"]).to_string().contains(run);
+    wait_until("the deletion of the first run", || !exists(&first));
+    assert!(exists(&of_predecessor));
+}

@@ -13,6 +13,7 @@ use tenon_replica::wall_clock::now;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::submit::run_name_label;
+use super::verified_origin::repository_path;
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::{Handle, blocking};
 
@@ -24,6 +25,10 @@ const MAX_SEARCHED_RUNS: usize = 20_000;
 pub struct RelatedRuns {
     namespace: String,
     repository: String,
+    /// The time when the repository was added.
+    added: Time,
+    /// The address of the repository without the protocol.
+    path: String,
     /// The name of the PipelineRun, or `None` for all.
     pipeline: Option<String>,
     /// The full ref and the pull request, or `None` for all branches, tags and pull requests.
@@ -41,9 +46,19 @@ impl RelatedRuns {
         RelatedRuns {
             namespace: repository.namespace.clone(),
             repository: repository.name.clone(),
+            path: repository_path(repository),
+            added: Time(repository.created_ms),
             pipeline: name.map(str::to_owned),
             source: Some(source),
         }
+    }
+
+    /// Returns whether a run belongs to a removed repository that had the same name, but another
+    /// address. Blocks the thread.
+    fn is_of_predecessor(&self, handle: &Handle, run: &Run) -> Result<bool> {
+        let older = run.id.parse().ok().filter(|id| tenon_query::created(*id) < self.added);
+        let Some(id) = older else { return Ok(false) };
+        Ok(handle.listed_origin(id)?.is_none_or(|origin| origin.path != self.path))
     }
 
     fn matches(&self, run: &Run) -> bool {
@@ -92,6 +107,7 @@ impl RepositoryWorker {
             let mut found = Vec::new();
             for id in handle.live_runs()? {
                 if let Some(run) = handle.get_run(id)?.filter(|run| related_runs.matches(run))
+                    && !related_runs.is_of_predecessor(&handle, &run)?
                     && (!only_annotated || handle.has_cancel_in_progress(id)?)
                 {
                     found.push(run);
@@ -157,9 +173,14 @@ impl RepositoryWorker {
         let Some(origin) = origin.filter(|origin| origin.is_representative()) else {
             return Ok(());
         };
+        let Some(repository) = self.handle.find_repository_of(&origin).await? else {
+            return Ok(());
+        };
         let related_runs = RelatedRuns {
             namespace: origin.namespace.clone(),
-            repository: origin.repository.clone(),
+            path: repository_path(&repository),
+            repository: repository.name,
+            added: Time(repository.created_ms),
             pipeline: Some(origin.pipeline.clone()),
             source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
         };
@@ -220,7 +241,13 @@ impl Handle {
                     ControlFlow::Break(())
                 }
             })?;
-            Ok(found)
+            let mut own = Vec::new();
+            for run in found {
+                if !related_runs.is_of_predecessor(&handle, &run)? {
+                    own.push(run);
+                }
+            }
+            Ok(own)
         };
         blocking(visit).await
     }
