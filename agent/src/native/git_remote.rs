@@ -30,7 +30,7 @@ pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
     let mut known_hosts = home.join(".ssh/known_hosts");
     if home.join(".ssh/config").exists() {
         ssh += &format!(" -F {PRIVATE_DIR}/.ssh/config");
-    } else if !secret.is_empty() {
+    } else if holds_secret() {
         // SSH ignores `HOME`, and would read the user's configuration, which can be in a workspace.
         let system = Some("/etc/ssh/ssh_config").filter(|file| Path::new(file).exists());
         ssh += &format!(" -F {}", system.unwrap_or("/dev/null"));
@@ -67,6 +67,13 @@ pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
     ssh += &format!(" -o UserKnownHostsFile={}", known_hosts.display());
     git.environment.push(("GIT_SSH_COMMAND".to_owned(), ssh));
     Ok(git)
+}
+
+/// Returns whether this step has any credentials: a Secret, a token or those of a ServiceAccount.
+fn holds_secret() -> bool {
+    let mut names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    names.any(|name| name.starts_with(NATIVE_SECRET) || name == REPOSITORY_CREDENTIALS_VARIABLE)
+        || std::fs::read_dir(PRIVATE_DIR).is_ok_and(|mut files| files.next().is_some())
 }
 
 /// Returns the user name and token of the run's own repository, if `url` refers to this repository.

@@ -2,18 +2,29 @@
 //! `$HOME`, where Git, SSH and Docker search for them. If a file cannot be written, this only
 //! causes a warning, because the step may not need it.
 
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Component, Path};
 
-use tenon_entrypoint::CredentialFile;
+use tenon_entrypoint::{CredentialFile, Spec};
 
 use crate::sys;
 
+/// Writes the credential files of a step with this environment. Returns the warnings.
+pub fn install(spec: &Spec, env: &BTreeMap<OsString, OsString>) -> Vec<String> {
+    // Native steps do not read `$HOME`, in which earlier steps can have left links.
+    let home = env.get(OsStr::new("HOME")).filter(|_| !spec.is_native).map(Path::new);
+    let directories = [Path::new(&spec.credentials_dir)].into_iter().chain(home);
+    let directories: Vec<&Path> = directories.filter(|path| !path.as_os_str().is_empty()).collect();
+    write(&spec.credentials, &directories)
+}
+
 /// Writes all credential files to each of the directories. Returns a warning for each file that
 /// cannot be written.
-pub fn write(files: &[CredentialFile], directories: &[&Path]) -> Vec<String> {
+fn write(files: &[CredentialFile], directories: &[&Path]) -> Vec<String> {
     let mut warnings = Vec::new();
     for directory in directories {
         for file in files {
@@ -79,5 +90,15 @@ mod tests {
         assert_eq!(warnings.len(), 5, "{warnings:?}");
         assert!(good.join(".a").exists());
         assert!(!directory.path().join("b").exists());
+    }
+
+    #[test]
+    fn a_native_step_writes_nothing_to_its_home() {
+        for is_native in [false, true] {
+            let home = tempfile::tempdir().unwrap();
+            let spec = Spec { credentials: vec![file(".gitconfig")], is_native, ..Spec::default() };
+            assert!(install(&spec, &[("HOME".into(), home.path().into())].into()).is_empty());
+            assert_eq!(home.path().join(".gitconfig").exists(), !is_native);
+        }
     }
 }

@@ -11,7 +11,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -127,14 +127,7 @@ fn run(
 /// same way as for a step.
 fn prepare(spec: &mut Spec) -> Result<Command, String> {
     let mut env = Command::environment(spec);
-    let home = env.get(OsStr::new("HOME")).map(PathBuf::from);
-    let directories = [Some(Path::new(&spec.credentials_dir)), home.as_deref()];
-    let directories: Vec<&Path> = directories
-        .into_iter()
-        .flatten()
-        .filter(|directory| !directory.as_os_str().is_empty())
-        .collect();
-    let mut warnings = credentials::write(&spec.credentials, &directories);
+    let mut warnings = credentials::install(spec, &env);
     let results = StepResults { steps_dir: spec.steps_dir.as_ref(), is_confined: spec.is_native };
     if let Err(why) = results.apply(&mut env, &mut [], &mut Vec::new()) {
         warnings.push(format!("Error while substituting step results: {why}"));

@@ -44,11 +44,7 @@ pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
         return fail(&spec, context, sys::now_ms(), &why);
     }
     if !spec.credentials.is_empty() {
-        let home = env.get(std::ffi::OsStr::new("HOME")).map(PathBuf::from);
-        let directories = [Some(Path::new(&spec.credentials_dir)), home.as_deref()];
-        let directories: Vec<&Path> =
-            directories.into_iter().flatten().filter(|p| !p.as_os_str().is_empty()).collect();
-        warnings = credentials::write(&spec.credentials, &directories);
+        warnings = credentials::install(&spec, &env);
     }
 
     let gate = gate::wait_for_all(&spec.wait_files, &context.signals);

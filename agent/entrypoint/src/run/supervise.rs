@@ -11,6 +11,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::Spec;
 use tenon_entrypoint::frame::Stream;
 
@@ -118,8 +119,8 @@ pub fn run(
     context: &mut Context,
 ) -> Result<Finished, String> {
     let copies = [
-        OutputCopy::open(spec.stdout_path.as_deref())?,
-        OutputCopy::open(spec.stderr_path.as_deref())?,
+        OutputCopy::open(spec.stdout_path.as_deref(), spec.is_native)?,
+        OutputCopy::open(spec.stderr_path.as_deref(), spec.is_native)?,
     ];
     let pipe =
         || sys::pipe().map_err(|e| format!("cannot create a pipe: {}", sys::describe_error(&e)));
@@ -365,18 +366,35 @@ impl Output {
     }
 }
 
+/// Opens a file, and creates its missing parents. Fails if any part of the path is a symbolic link.
+fn open_without_links(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+    let path = std::path::absolute(path)?;
+    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+    let directory = ConfinedDir::create_without_links(directory_of(&path))?;
+    options.custom_flags(libc::O_NOFOLLOW).open(descriptor_path(&directory).join(name))
+}
+
 impl OutputCopy {
-    fn open(path: Option<&str>) -> Result<Option<Self>, String> {
+    fn open(path: Option<&str>, is_native: bool) -> Result<Option<Self>, String> {
         let Some(path) = path.filter(|path| !path.is_empty()) else {
             return Ok(None);
         };
-        std::fs::create_dir_all(directory_of(Path::new(path))).map_err(|e| {
-            format!("error creating parent directory: mkdir {path}: {}", sys::describe_error(&e))
-        })?;
-        let file =
-            OpenOptions::new().append(true).create(true).mode(0o644).open(path).map_err(|e| {
-                format!("error opening {path}: open {path}: {}", sys::describe_error(&e))
+        let mut options = OpenOptions::new();
+        options.append(true).create(true).mode(0o644);
+        let file = if is_native {
+            open_without_links(path.as_ref(), &mut options)
+        } else {
+            std::fs::create_dir_all(directory_of(Path::new(path))).map_err(|e| {
+                format!(
+                    "error creating parent directory: mkdir {path}: {}",
+                    sys::describe_error(&e)
+                )
             })?;
+            options.open(path)
+        };
+        let file = file.map_err(|e| {
+            format!("error opening {path}: open {path}: {}", sys::describe_error(&e))
+        })?;
         Ok(Some(Self { path: path.to_owned(), file, error: None }))
     }
 
@@ -433,5 +451,15 @@ mod tests {
         sys::widen(&pipe, &end);
         command.write_all(&[0; 10_000]).expect("room for much");
         assert!(!sys::narrow(&pipe, &end), "three pages do not fit into one");
+    }
+
+    #[test]
+    fn the_output_of_a_native_step_is_not_copied_through_links() {
+        let root = tempfile::tempdir().unwrap();
+        let open = |path: &str| OutputCopy::open(root.path().join(path).to_str(), true);
+        assert!(open("new/log").is_ok());
+        std::os::unix::fs::symlink("new", root.path().join("directory")).unwrap();
+        std::os::unix::fs::symlink("new/log", root.path().join("file")).unwrap();
+        assert!(open("directory/log").is_err() && open("file").is_err());
     }
 }
