@@ -1,7 +1,7 @@
 //! Runs that are started by a task of another run (kind `Run` of `tenon.dev/v1`). Such a run uses
 //! the documents, Secrets and ConfigMaps of its parent. Otherwise, it is a normal run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -280,7 +280,8 @@ pub fn reveal_results(
     child: &RunMaterials,
     parent: &RunMaterials,
 ) -> Option<BTreeMap<String, String>> {
-    let (values, of_parent) = (child.values_to_mask(), parent.values_to_mask());
+    let (values, of_parent) =
+        (child.values_to_mask(), BTreeSet::from_iter(parent.values_to_mask()));
     if values.iter().any(|value| !of_parent.contains(value)) {
         return None;
     }

@@ -93,3 +93,20 @@ spec:
     let shown = tenon.tenon(&["runs", "show", innermost]);
     assert!(shown.stdout.contains("limit of 10 levels"), "{shown:?}");
 }
+
+#[test]
+fn all_tasks_of_a_run_with_a_large_config_map_start() {
+    let data = json!({"key": "x".repeat(600_000)});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"}, "data": data});
+    let task = json!({
+        "volumes": [{"name": "large", "configMap": {"name": "large"}}],
+        "steps": [{"image": "busybox", "script": "echo started"}],
+    });
+    let tasks = ["a", "b", "c"].map(|name| json!({"name": name, "taskSpec": task}));
+    let run = json!({
+        "apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": {"name": "large"},
+        "spec": {"pipelineSpec": {"tasks": tasks}},
+    });
+    let output = Tenon::host().run(&format!("{map}\n---\n{run}"), &["-o", "json"]).expect(0);
+    assert_eq!(output.log(), ["started"; 3]);
+}

@@ -349,7 +349,19 @@ impl Coordinator {
         };
         if let Some(materials) = opened {
             let pool = self.replica.engine().pool_of(run).unwrap_or_default();
-            self.duties.store_materials(run, pool, materials);
+            self.duties.store_materials(run, pool, materials, sealed.len());
+        }
+    }
+
+    /// Loads the materials of an active run, or postpones the run to the next pass.
+    fn load_materials_within_budget(&mut self, run: RunId) {
+        let engine = self.replica.engine();
+        if self.duties.has_materials(run) || !engine.contains(run) {
+            return;
+        }
+        let bytes = self.replica.sealed_materials(run).map_or(0, |sealed| sealed.len());
+        if self.duties.pass_budget.charge(run, engine.pool_of(run).unwrap_or_default(), bytes) {
+            self.load_materials(run);
         }
     }
 
@@ -389,9 +401,10 @@ impl Coordinator {
         self.duties.load_quotas(&self.replica)?;
         let mut messages = Vec::new();
         let mut changed = self.duties.take_changed();
-        changed.retain(|run| self.replica.engine().contains(*run));
-        changed.iter().for_each(|run| self.load_materials(*run));
+        changed.extend(std::mem::take(&mut self.duties.pass_budget).postponed);
+        changed.iter().for_each(|run| self.load_materials_within_budget(*run));
         self.outputs.extend(self.duties.take_index_jobs().into_iter().map(Output::BuildIndex));
+        // Add the runs whose indexes have just become ready.
         changed.extend(self.duties.take_changed());
         for session in self.duties.take_indexed_sessions() {
             self.restart_session(session);

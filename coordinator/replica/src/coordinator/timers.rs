@@ -42,6 +42,7 @@ impl Coordinator {
             lease,
             custom,
             references,
+            (!self.duties.pass_budget.postponed.is_empty()).then_some(self.steady),
             reads,
             self.leadership_checks.next_wakeup(),
             self.proposals.next_wakeup(),

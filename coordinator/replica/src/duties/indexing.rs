@@ -107,7 +107,7 @@ mod tests {
         let secret = json!({"metadata": {"name": "key"}, "stringData": {"key": value}});
         let materials = json!({"config_maps": {}, "secrets": {"key": secret}});
         let pool = RunPool { namespace: namespace.into(), ..RunPool::default() };
-        duties.store_materials(id(number), pool, serde_json::from_value(materials).unwrap());
+        duties.store_materials(id(number), pool, serde_json::from_value(materials).unwrap(), 0);
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_run_without_secrets_does_not_wait() {
         let mut duties = LeaderDuties::default();
-        duties.store_materials(id(1), RunPool::default(), tenon_intake::RunMaterials::default());
+        duties.store_materials(id(1), RunPool::default(), tenon_intake::RunMaterials::default(), 0);
         assert!(!duties.lacks_index(id(1)));
         assert!(duties.take_index_jobs().is_empty());
     }

@@ -9,6 +9,7 @@
 mod draining;
 pub(crate) mod executors;
 mod indexing;
+mod pass_budget;
 mod placing;
 mod queued;
 mod quotas;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use executors::{CustomTaskWork, Executors};
 pub use indexing::IndexJob;
 use indexing::IndexQueues;
+use pass_budget::PassBudget;
 use queued::QueuedEvents;
 use references::UnresolvedRuns;
 use sessions::Session;
@@ -81,6 +83,7 @@ pub(crate) struct LeaderDuties {
     informed_agents: BTreeMap<RunId, BTreeSet<String>>,
     loaded: BTreeMap<RunId, LoadedMaterials>,
     indexing: IndexQueues,
+    pub(crate) pass_budget: PassBudget,
     without_grace_period: BTreeSet<RunId>,
     /// Runs that have changed, so that the leader must check their pending work.
     changed: BTreeSet<RunId>,
@@ -106,6 +109,10 @@ pub(crate) struct LeaderDuties {
 
 struct LoadedMaterials {
     materials: RunMaterials,
+    /// The encrypted size of the materials.
+    sealed_bytes: usize,
+    /// The decoded values of the Secrets that need no approval.
+    values: Vec<String>,
     secrets: Arc<SecretValues>,
     /// The digest of the values that `secrets` was created from.
     digest: [u8; 32],
@@ -201,19 +208,28 @@ impl LeaderDuties {
     }
 
     /// Keeps the decrypted Secrets and ConfigMaps of a run in memory, and queues the run for indexing.
-    pub(crate) fn store_materials(&mut self, run: RunId, pool: RunPool, materials: RunMaterials) {
+    /// `sealed_bytes` is their encrypted size.
+    pub(crate) fn store_materials(
+        &mut self,
+        run: RunId,
+        pool: RunPool,
+        materials: RunMaterials,
+        sealed_bytes: usize,
+    ) {
         let values = materials.values_to_mask();
         let add = |all: Sha256, value: &String| all.chain_update(Sha256::digest(value));
         let digest: [u8; 32] = values.iter().fold(Sha256::new(), add).finalize().into();
         // The search index of large Secrets is expensive, so runs with equal Secrets share it.
         let secrets = match self.loaded.values().find(|other| other.digest == digest) {
             Some(other) => Arc::clone(&other.secrets),
-            None => Arc::new(SecretValues::new(values)),
+            None => Arc::new(SecretValues::new(values.clone())),
         };
         let behind_approval = Some(materials.values_behind_approval())
             .filter(|values| !values.is_empty())
             .map(|values| Arc::new(SecretValues::irreversible(values)));
-        self.loaded.insert(run, LoadedMaterials { materials, secrets, digest, behind_approval });
+        let loaded =
+            LoadedMaterials { materials, sealed_bytes, values, secrets, digest, behind_approval };
+        self.loaded.insert(run, loaded);
         if self.lacks_index(run) {
             self.indexing.waiting.entry(pool).or_default().push_back(run);
         }
@@ -314,10 +330,11 @@ impl LeaderDuties {
     ) {
         self.references.set(run, engine.is_resolving(run));
         let (mut waiting, mut custom) = (Vec::new(), Vec::new());
-        let lacks_index = self.lacks_index(run);
+        // A run that is already postponed in this pass has not been loaded yet.
+        let must_wait = self.lacks_index(run) || self.pass_budget.postponed.contains(&run);
         for work in engine.pending_work_of(run) {
             match work {
-                Work::Place { .. } | Work::Start { .. } | Work::Custom { .. } if lacks_index => {}
+                Work::Place { .. } | Work::Start { .. } | Work::Custom { .. } if must_wait => {}
                 Work::Place { attempt, since, not_before, mut requirements } => {
                     if self.any_agent {
                         // There is only one agent. An attempt with requirements that this agent
@@ -382,6 +399,11 @@ impl LeaderDuties {
         if !session.is_welcomed || sent.is_some_and(|sent| sent.started.contains(&attempt)) {
             return;
         }
+        let bytes = self.loaded.get(&attempt.run).map_or(0, |loaded| loaded.sealed_bytes);
+        let pool = engine.pool_of(attempt.run).unwrap_or_default();
+        if !self.pass_budget.charge(attempt.run, pool, bytes) {
+            return;
+        }
         let is_prepared = sent.is_some_and(|sent| sent.prepared);
         let spec = (!is_prepared).then(|| self.run_spec(engine, attempt.run));
         let Some(invocation) = self.task_invocation(engine, &attempt) else { return };
@@ -414,7 +436,10 @@ impl LeaderDuties {
             pod_json,
             config_maps_json: selected.config_maps_json,
             secrets_json: selected.secrets_json,
-            mask: loaded.materials.values_to_mask_after(&approvals),
+            mask: match approvals.is_empty() {
+                true => loaded.values.clone(),
+                false => loaded.materials.values_to_mask_after(&approvals),
+            },
             claims: self.claim_directories(pod),
             claims_of: of_others.map(|used| (used.name.clone(), used.owner.to_string())).collect(),
             claim_uses: self.claim_uses(&uses),
@@ -451,7 +476,7 @@ impl LeaderDuties {
                 run_json,
                 config_maps_json: all.config_maps_json,
                 secrets_json: all.secrets_json,
-                mask: loaded.materials.values_to_mask(),
+                mask: loaded.values.clone(),
             }
         });
         RunSpec {
