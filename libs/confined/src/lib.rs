@@ -132,6 +132,12 @@ impl ConfinedDir {
         resolve::open_entry(&parent, name)?.metadata()
     }
 
+    /// Returns the target of a symbolic link.
+    pub fn read_link(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
+        let (parent, name) = self.parent_of(path.as_ref())?;
+        fs::read_link(descriptor_path(&parent).join(name))
+    }
+
     /// Creates a file with exactly the permissions `mode`. Fails if anything has this name.
     pub fn create_new(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<File> {
         let (parent, name) = self.parent_of(path.as_ref())?;

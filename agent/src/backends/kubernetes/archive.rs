@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
-use tar::{Archive, Builder, Entry, EntryType};
+use tar::{Archive, Builder, Entry, EntryType, Header};
 use tenon_confined::{ConfinedDir, descriptor_path};
 
 /// The maximum size in bytes of an archive with the files of a run. It is limited because the
@@ -23,6 +23,8 @@ const MAX_UNPACKED_BYTES: u64 = 2 << 30;
 const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
 /// The maximum size of the headers of one file, which are read into memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
+/// The maximum number of nested directories that are packed. All of them are open at once.
+const MAX_LEVELS: usize = 128;
 /// The name of the file in an archive that lists the files which the run has deleted, one path per
 /// line.
 pub(super) const DELETED_FILES: &str = ".gone";
@@ -34,13 +36,42 @@ const MAX_DELETED_FILES_BYTES: usize = 64 << 20;
 pub(super) fn pack(directories: &[PathBuf]) -> io::Result<Vec<u8>> {
     let packer = GzEncoder::new(LimitedBuffer(Vec::new()), Compression::default());
     let mut archive = Builder::new(packer);
-    archive.follow_symlinks(false);
-    archive.sparse(false);
     for (number, directory) in directories.iter().enumerate() {
-        let opened = open_workspace(directory)?;
-        archive.append_dir_all(number.to_string(), descriptor_path(&opened))?;
+        pack_tree(&mut archive, &open_workspace(directory)?, number.to_string().as_ref())?;
     }
     Ok(archive.into_inner()?.finish()?.0)
+}
+
+/// Adds a directory under the name `path`, without its sockets, pipes and devices. Each file is opened
+/// through its parent, because a step of another run can replace it with a link at any time.
+fn pack_tree(
+    archive: &mut Builder<impl Write>,
+    directory: &ConfinedDir,
+    path: &Path,
+) -> io::Result<()> {
+    if path.iter().count() > MAX_LEVELS {
+        let message = format!("its directories exceed the limit of {MAX_LEVELS} levels");
+        return Err(io::Error::other(message));
+    }
+    // With the dot, this fails for a directory whose files cannot be read.
+    archive.append_dir(path, descriptor_path(directory).join("."))?;
+    for (name, metadata) in directory.entries()? {
+        let (path, mut header) = (path.join(&name), Header::new_gnu());
+        header.set_metadata(&metadata);
+        if metadata.is_dir() {
+            pack_tree(archive, &directory.subdirectory(name)?, &path)?;
+        } else if metadata.is_symlink() {
+            archive.append_link(&mut header, path, directory.read_link(name)?)?;
+        } else if metadata.is_file() {
+            // The content must have the length in the header, even if the file is changing.
+            let mut content = directory.open_file(name)?.take(metadata.len());
+            archive.append_data(&mut header, &path, &mut content)?;
+            if content.limit() > 0 {
+                return Err(io::Error::other(format!("{path:?} changed while it was copied")));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Opens the directory of a workspace. Its path had no links when it was bound, so a link comes from a
@@ -87,9 +118,9 @@ pub(super) fn unpack(packed: &[u8], directories: &[PathBuf]) -> io::Result<()> {
         }
     }
     for path in gone.split(|&byte| byte == b'\n').filter(|path| !path.is_empty()) {
-        let (parent, name) = resolve_path(Path::new(OsStr::from_bytes(path)), directories)?;
-        if parent.metadata(&name).is_ok_and(|found| !found.is_dir()) {
-            parent.remove_tree(name)?;
+        let (root, path) = find_workspace(Path::new(OsStr::from_bytes(path)), directories)?;
+        if root.metadata(&path).is_ok_and(|found| !found.is_dir()) {
+            root.remove_tree(path)?;
         }
     }
     for entry in open_archive(packed).entries()? {
@@ -170,8 +201,8 @@ fn unpack_entry(entry: &mut Entry<'_, impl Read>, directories: &[PathBuf]) -> io
     parent.remove_tree(&name)?;
     match entry.link_name()? {
         Some(first) if kind == EntryType::Link => {
-            let (first_parent, first_name) = resolve_path(&first, directories)?;
-            parent.hard_link(&first_parent.find(first_name)?, name)
+            let (root, first) = find_workspace(&first, directories)?;
+            parent.hard_link(&root.find(first)?, name)
         }
         _ => entry.unpack(descriptor_path(&parent).join(name)).map(drop),
     }
@@ -181,19 +212,24 @@ fn unpack_entry(entry: &mut Entry<'_, impl Read>, directories: &[PathBuf]) -> io
 /// returns the file name. Fails if the path leads outside of `directories`, for example through a
 /// symbolic link.
 fn resolve_path(path: &Path, directories: &[PathBuf]) -> io::Result<(ConfinedDir, OsString)> {
-    let strange = || {
-        io::Error::other(format!(
-            "the archive contains the path {}, which does not belong to a workspace",
-            path.display()
-        ))
-    };
+    let (root, rest) = find_workspace(path, directories)?;
+    let (parent, name) = rest.parent().zip(rest.file_name()).ok_or_else(|| foreign_path(path))?;
+    Ok((root.find_or_create(parent)?.into_directory()?, name.to_owned()))
+}
+
+/// Opens the workspace to which a path in an archive belongs. Also returns the rest of the path.
+fn find_workspace(path: &Path, directories: &[PathBuf]) -> io::Result<(ConfinedDir, PathBuf)> {
     let mut parts = path.components().filter(|part| *part != Component::CurDir);
     let number = parts.next().and_then(|part| part.as_os_str().to_str()?.parse::<usize>().ok());
-    let directory = number.and_then(|it| directories.get(it)).ok_or_else(strange)?;
-    let root = open_workspace(directory)?;
-    let rest: PathBuf = parts.collect();
-    let (parent, name) = rest.parent().zip(rest.file_name()).ok_or_else(strange)?;
-    Ok((root.find_or_create(parent)?.into_directory()?, name.to_owned()))
+    let directory = number.and_then(|it| directories.get(it)).ok_or_else(|| foreign_path(path))?;
+    Ok((open_workspace(directory)?, parts.collect()))
+}
+
+fn foreign_path(path: &Path) -> io::Error {
+    io::Error::other(format!(
+        "the archive contains the path {}, which does not belong to a workspace",
+        path.display()
+    ))
 }
 
 #[cfg(test)]
@@ -225,7 +261,7 @@ mod tests {
         fs::create_dir_all(&directories[1]).unwrap();
         resolve_path(Path::new("1/file"), &directories).unwrap();
         let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
-        let mut header = tar::Header::new_gnu();
+        let mut header = Header::new_gnu();
         header.set_size(0);
         header.set_mode(0o644);
         header.set_entry_type(EntryType::Symlink);
@@ -260,7 +296,7 @@ mod tests {
             ("a".repeat(2 << 20), 0, "is too large"),
         ] {
             let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
-            let mut header = tar::Header::new_gnu();
+            let mut header = Header::new_gnu();
             header.set_size(size);
             archive.append_data(&mut header, name, io::empty()).unwrap();
             let packed = archive.into_inner().unwrap().finish().unwrap();
@@ -273,7 +309,7 @@ mod tests {
     fn the_parent_directories_of_files_count_towards_the_limit() {
         let check = |path_of: &dyn Fn(usize) -> String| {
             let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
-            let mut header = tar::Header::new_gnu();
+            let mut header = Header::new_gnu();
             header.set_size(0);
             for number in 0..3000 {
                 archive.append_data(&mut header, path_of(number), io::empty()).unwrap();
@@ -298,5 +334,40 @@ mod tests {
         fs::write(home.path().join("noise"), noise).unwrap();
         let error = pack(&[home.path().to_owned()]).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::FileTooLarge);
+    }
+
+    #[test]
+    fn a_file_that_becomes_a_link_during_packing_is_not_followed() {
+        let home = tempfile::tempdir().unwrap();
+        let path = |name: &str| home.path().join(name);
+        fs::create_dir(path("workspace")).unwrap();
+        fs::write(path("outside"), "private").unwrap();
+        std::thread::scope(|scope| {
+            let step = scope.spawn(|| {
+                for _ in 0..5000 {
+                    fs::write(path("next"), "visible").unwrap();
+                    fs::rename(path("next"), path("workspace/file")).unwrap();
+                    std::os::unix::fs::symlink("../outside", path("next")).unwrap();
+                    fs::rename(path("next"), path("workspace/file")).unwrap();
+                }
+            });
+            while !step.is_finished() {
+                let Ok(packed) = pack(&[path("workspace")]) else { continue };
+                for entry in open_archive(&packed).entries().unwrap() {
+                    assert_ne!(io::read_to_string(entry.unwrap()).unwrap(), "private");
+                }
+            }
+        });
+    }
+
+    #[test]
+    fn the_list_of_deleted_files_creates_no_directories() {
+        let home = tempfile::tempdir().unwrap();
+        let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+        let (list, mut header) = ("0/a/b/file\n", Header::new_gnu());
+        header.set_size(list.len() as u64);
+        archive.append_data(&mut header, DELETED_FILES, list.as_bytes()).unwrap();
+        unpack(&archive.into_inner().unwrap().finish().unwrap(), &[home.path().into()]).unwrap();
+        assert!(!home.path().join("a").exists());
     }
 }

@@ -71,7 +71,7 @@ const PRINT_SCRIPT: &str = r#"tail -c +FROM "$(workspaces.files.path)/.packed" |
 "#;
 /// The command that lists all files in the copied directories. It ignores names that contain a line
 /// break.
-const LIST_COMMAND: &str = r#"find [0-9]* ! -type d ! -name '*
+const LIST_COMMAND: &str = r#"find [0-9]* ! -type d ! -path '*
 *' -exec stat -c '%Z %s %f %n' {} +"#;
 
 fn script(text: &str) -> String {
@@ -143,9 +143,13 @@ pub(super) fn use_volume(object: &mut Value, place: &RunLocation) {
         let number = place.directories.iter().position(|known| *known == path);
         let claim =
             json!({ "claimName": place.volume_claim(), "readOnly": binding["csi"]["readOnly"] });
+        let mut sub_path = number.unwrap_or_default().to_string();
+        if let Some(inner) = binding["subPath"].as_str().filter(|inner| !inner.is_empty()) {
+            sub_path = format!("{sub_path}/{inner}");
+        }
         *binding = json!({
             "name": binding["name"],
-            "subPath": number.unwrap_or_default().to_string(),
+            "subPath": sub_path,
             "persistentVolumeClaim": claim,
         });
     }

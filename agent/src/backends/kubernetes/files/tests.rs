@@ -5,6 +5,8 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::Command;
 
+use tenon_tekton::pod::DIRECTORY_DRIVER;
+
 use super::*;
 
 /// Runs a script like a step with the given workspaces, and returns its output.
@@ -104,4 +106,21 @@ fn directories_are_copied_in_and_changes_are_copied_back() {
             "two/twin: made",
         ]
     );
+}
+
+#[test]
+fn a_workspace_keeps_its_sub_path_in_the_volume() {
+    let csi = json!({"driver": DIRECTORY_DRIVER, "volumeAttributes": {"path": "/project"}});
+    let workspaces = json!([{"csi": csi}, {"csi": csi, "subPath": "docs"}]);
+    let mut run = json!({"spec": {"workspaces": workspaces}});
+    let place = RunLocation {
+        run: "1".into(),
+        namespace: "default".into(),
+        name: "build".into(),
+        is_task_run: false,
+        directories: vec!["/project".into()],
+    };
+    use_volume(&mut run, &place);
+    assert_eq!(run["spec"]["workspaces"][0]["subPath"], "0");
+    assert_eq!(run["spec"]["workspaces"][1]["subPath"], "0/docs");
 }
