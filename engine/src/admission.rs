@@ -86,8 +86,15 @@ impl Engine {
         let waiting = group.waiting.iter().map(|(_, run)| *run).filter(may_replace);
         let limit = usize::try_from(membership.limit).unwrap_or(usize::MAX);
         let too_many = (running + 1).saturating_sub(limit);
-        let oldest = group.running.iter().copied().filter(may_replace).take(too_many);
-        let superseded: Vec<RunId> = waiting.chain(oldest).collect();
+        let mut active: Vec<RunId> = group.running.iter().copied().filter(may_replace).collect();
+        if applicant.keeps_order {
+            // Otherwise, a pull request could get a main branch's run cancelled by taking a place.
+            let is_protected = |origin: &VerifiedOrigin| {
+                origin.has_repository() && !origin.is_proposal() && origin.is_representative()
+            };
+            active.sort_by_key(|run| self.origin_of(*run).is_some_and(is_protected));
+        }
+        let superseded: Vec<RunId> = waiting.chain(active.into_iter().take(too_many)).collect();
         self.replace(now, log, applicant, superseded);
         match self.groups.get(id) {
             Some(group) if !has_room(group, membership.limit) => Admission::Waits(message),

@@ -365,3 +365,14 @@ fn a_rerun_counts_but_does_not_cancel_another_pipeline_of_a_later_commit() {
     assert_eq!(story.running(), [3]);
     assert!(story.engine.outcome(id(3)).is_none());
 }
+
+#[test]
+fn runs_of_a_main_branch_are_replaced_last() {
+    let mut story = GroupTest::new();
+    let group = [DEPLOY, ("concurrency-policy", "cancel-running"), ("concurrency-limit", "2")];
+    story.submit_as(1, &group, run_of_main("", false));
+    story.submit(2, &group);
+    assert_eq!(story.running(), [1, 2]);
+    story.submit_as(3, &group, run_of_main("", false));
+    assert_eq!(story.running(), [1, 3]);
+}
