@@ -32,12 +32,29 @@ impl TaskDirectories {
     /// refer to `base`.
     pub fn new<'a>(roots: impl IntoIterator<Item = &'a str>, base: &str) -> TaskDirectories {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let open = |root: &str| fs::open(root, flags, Mode::empty()).ok();
-        let roots = roots.into_iter().map(normalize_path);
-        let mut roots: Vec<_> =
-            roots.filter_map(|root| Some((root.clone(), open(&root)?))).collect();
-        roots.sort_by_key(|(root, _)| std::cmp::Reverse(root.len()));
-        TaskDirectories { roots, base: normalize_path(base) }
+        let mut paths: Vec<String> = roots.into_iter().map(normalize_path).collect();
+        paths.sort_by_key(String::len);
+        let mut directories = TaskDirectories { roots: Vec::new(), base: normalize_path(base) };
+        for path in paths {
+            // Other steps control the way to a directory that is inside of another one.
+            let opened = match directories.find(&path) {
+                Ok((outer, rest)) => open_beneath(outer, &rest, flags),
+                Err(_) => fs::open(&path, flags, Mode::empty()),
+            };
+            if let Ok(opened) = opened {
+                directories.roots.insert(0, (path, opened));
+            }
+        }
+        directories
+    }
+
+    /// Fails if a link leads from the mount path of a volume to the outside. The volume could then
+    /// cover private files of the step.
+    pub fn check_mount_path(&self, path: &str) -> Result<()> {
+        match self.find(path).map(|(root, rest)| open_beneath(root, &rest, OFlags::PATH)) {
+            Ok(Err(Errno::XDEV)) => Err(path_error(path, Errno::XDEV)),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the accessible directory that contains a path, and the rest of the path.
@@ -263,5 +280,19 @@ mod tests {
         }
         assert!(place.directory("parent/new").is_err());
         assert!(!dir.path().join("new").exists());
+    }
+
+    #[test]
+    fn a_link_cannot_move_an_inner_root_to_the_outside() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name).display().to_string();
+        std::fs::create_dir_all(path("private/keys")).unwrap();
+        std::fs::create_dir(path("workspace")).unwrap();
+        symlink("../private", path("workspace/a")).unwrap();
+        let (inner, outer) = (path("workspace/a/keys"), path("workspace"));
+        let directories = TaskDirectories::new([&*inner, &outer], &outer);
+        assert!(directories.existing(&inner).is_err());
+        assert!(directories.check_mount_path(&inner).is_err());
+        assert!(directories.check_mount_path(&outer).is_ok());
     }
 }

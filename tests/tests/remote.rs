@@ -528,3 +528,36 @@ fn a_link_in_place_of_one_tasks_directory_does_not_fail_other_tasks() {
     daemon.copy_image("busybox");
     Tenon::far(base.path(), &daemon).run(REPLACED_DIRECTORY, &[]).expect(0);
 }
+
+const LINKED_MOUNT_POINT: &str = "
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: linked}
+spec:
+  workspaces: [{name: w, volumeClaimTemplate: {spec: {}}}, {name: cache, emptyDir: {}}]
+  pipelineSpec:
+    workspaces: [{name: w}, {name: cache}]
+    tasks:
+    - name: link
+      workspaces: [{name: w}]
+      taskSpec:
+        workspaces: [{name: w}]
+        steps: [{image: busybox, script: ln -s /tekton/native /workspace/w/cache}]
+    - name: native
+      runAfter: [link]
+      workspaces: [{name: w}, {name: cache}]
+      taskSpec:
+        workspaces: [{name: w}, {name: cache, mountPath: /workspace/w/cache}]
+        steps:
+        - ref: {resolver: native, params: [{name: name, value: file-write}]}
+          params: [{name: path, value: file}, {name: contents, value: text}]
+";
+
+#[test]
+fn a_link_in_a_claim_cannot_replace_the_program_of_a_native_step() {
+    let base = TempDir::new().unwrap();
+    let daemon = Daemon::start_with(&TCP, &hidden(&base));
+    daemon.copy_image("busybox");
+    let events = Tenon::far(base.path(), &daemon).run(LINKED_MOUNT_POINT, &["-o", "json"]).stdout;
+    assert!(events.contains("cannot mount at a symbolic link"), "{events}");
+}

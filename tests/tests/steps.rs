@@ -260,6 +260,10 @@ fn submodules_are_fetched_and_a_revision_may_be_any_ref() {
 
 /// Runs a script in `/workspace`, a native step, and another script. All must succeed.
 fn run_between_scripts(before: &str, native: &serde_json::Value, after: &str) -> CommandOutput {
+    try_between_scripts(before, native, after).expect(0)
+}
+
+fn try_between_scripts(before: &str, native: &serde_json::Value, after: &str) -> CommandOutput {
     let script = |name: &str, script: &str| {
         let git = "git() { command git -c user.name=ci -c user.email=ci@localhost \"$@\"; }";
         json!({"image": "x", "workingDir": "/workspace", "script": format!("{git}\n{script}"),
@@ -269,7 +273,7 @@ fn run_between_scripts(before: &str, native: &serde_json::Value, after: &str) ->
     let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"},
                      "spec": {"taskSpec": task, "podTemplate": {"env": [{"name": "HOME", "value": "/workspace"}]}}});
     let secret = "{apiVersion: v1, kind: Secret, metadata: {name: access}, stringData: {ssh-privatekey: s3cret+word}}";
-    Tenon::host().run(&format!("{run}\n---\n{secret}"), &["-o", "json"]).expect(0)
+    Tenon::host().run(&format!("{run}\n---\n{secret}"), &["-o", "json"])
 }
 
 #[test]
@@ -284,10 +288,33 @@ fn earlier_steps_do_not_get_the_secret_of_a_clone_through_their_home_or_a_result
 }
 
 #[test]
+fn a_link_in_a_workspace_cannot_mount_a_volume_over_the_files_of_a_native_step() {
+    let tenon = Tenon::host();
+    tenon.file("project/README", "");
+    std::os::unix::fs::symlink("/tekton/creds", tenon.dir().join("project/cache")).unwrap();
+    let cache = json!({"name": "cache", "mountPath": "/workspace/source/cache"});
+    let write = step("write", "file-write", &json!({"path": "file", "contents": "text"}));
+    let task = json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "t"},
+                      "spec": {"workspaces": [{"name": "source"}, cache], "steps": [write]}});
+    let options = ["-w", "source=./project", "-w", "cache=emptyDir", "-o", "json"];
+    let events = tenon.run(&task.to_string(), &options).expect(5).stdout;
+    assert!(events.contains("cannot mount at a symbolic link"), "{events}");
+}
+
+#[test]
 fn a_native_step_does_not_read_the_result_of_a_step_through_a_link() {
     let write = json!({"path": "copy", "contents": "$(steps.before.results.own)"});
     let before = "echo marker >file; ln -s /workspace/file $(step.results.own.path)";
-    run_between_scripts(before, &step("write", "file-write", &write), "! grep marker copy");
+    let output =
+        try_between_scripts(before, &step("write", "file-write", &write), "true").expect(5);
+    assert!(output.stdout.contains("copy the result instead of linking it"), "{}", output.stdout);
+
+    let never = json!([{"input": "a", "operator": "in", "values": ["b"]}]);
+    for (field, value) in [("when", never), ("onError", json!("continue"))] {
+        let mut native = step("write", "file-write", &write);
+        native[field] = value;
+        run_between_scripts(before, &native, "test ! -e copy");
+    }
 }
 
 #[test]

@@ -28,6 +28,8 @@ pub enum RelayRequest {
     /// Create a world-writable directory if it does not exist. Symbolic links are not followed,
     /// because a step may have created them.
     Share { path: String },
+    /// Fail if a native step cannot safely mount at `path`, which is relative to `volume`.
+    CheckMountPoint { volume: String, path: String },
     /// Write a file.
     File {
         /// The path of the file. The parent directory must exist.
@@ -181,6 +183,11 @@ impl RelayRequest {
                 e.u8(9);
                 e.u64(*number);
             }
+            RelayRequest::CheckMountPoint { volume, path } => {
+                e.u8(10);
+                e.str(volume);
+                e.str(path);
+            }
         })
     }
 
@@ -205,6 +212,7 @@ impl RelayRequest {
             7 => RelayRequest::Follow { file: d.u32()?, path: d.str()?, from: d.u64()? },
             8 => RelayRequest::Kept { file: d.u32()?, upto: d.u64()? },
             9 => RelayRequest::Report { number: d.u64()? },
+            10 => RelayRequest::CheckMountPoint { volume: d.str()?, path: d.str()? },
             _ => return Err(DecodeError("not an order")),
         };
         d.end()?;
@@ -268,6 +276,7 @@ mod tests {
         for order in [
             RelayRequest::Directory { path: path(), mode: 0o700 },
             RelayRequest::Share { path: path() },
+            RelayRequest::CheckMountPoint { volume: path(), path: "cache".into() },
             RelayRequest::File { path: path(), mode: 0o644, contents: vec![0, 255] },
             RelayRequest::Link { path: path(), target: "x".into() },
             RelayRequest::Program { path: path() },

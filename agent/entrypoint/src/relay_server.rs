@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use tenon_confined::{ConfinedDir, Entry, descriptor_path};
 use tenon_entrypoint::post_file::mark_as_failed;
 use tenon_entrypoint::relay::{HOLDER, RelayRequest, RelayResponse};
+use tenon_entrypoint::step_files::check_mount_point;
 
 use crate::sys::{self, FileWatch, PollEntry};
 
@@ -109,6 +110,7 @@ fn describe_order(order: &RelayRequest) -> String {
         | RelayRequest::Program { path } => {
             format!("writing {path}")
         }
+        RelayRequest::CheckMountPoint { path, .. } => format!("checking {path}"),
         RelayRequest::Unblock { path } => format!("writing to {path}"),
         RelayRequest::Remove { path } => format!("removing {path}"),
         RelayRequest::Follow { path, .. } => format!("following {path}"),
@@ -125,6 +127,10 @@ impl Relay {
                 fs::set_permissions(descriptor_path(&directory), fs::Permissions::from_mode(*mode))
             }
             RelayRequest::Share { path } => create_shared_directory(Path::new(path)),
+            RelayRequest::CheckMountPoint { volume, path } => {
+                let volume = open_directory(Path::new(volume), |at, name| at.find(name))?;
+                check_mount_point(&volume, Path::new(path))
+            }
             RelayRequest::File { path, mode, contents } => {
                 let (directory, name) = open_parent(path)?;
                 directory.write(name, contents, *mode)

@@ -279,6 +279,7 @@ fn open(place: &TaskDirectories, at: &str) -> Result<OwnedFd> {
 pub(super) async fn commit(place: &TaskDirectories, config: &GitCommit) -> Result<Outcome> {
     let directory = open(place, &config.path)?;
     let dir = &directory_path(&directory);
+    // This step has no credentials, so Git may read the configuration in the task's `HOME`.
     let git = GitConfig { environment: author(&config.author), ..local_git() };
     run_checked(&git, dir, &["add", "--all", "--", ":/"]).await?;
     let is_changed = !run_checked(&git, dir, &["status", "--porcelain"]).await?.is_empty();
@@ -380,7 +381,8 @@ async fn rebase(own: &GitConfig, dir: &Path, beside: &Path) -> Result<()> {
     let (name, email) = who.split_once('\n').unwrap_or((&who, ""));
     let mut committer = identity(name, email);
     committer.retain(|(name, _)| name.starts_with("GIT_COMMITTER"));
-    let git = GitConfig { environment: committer, ..own.clone() };
+    let mut git = own.clone();
+    git.environment.extend(committer);
     let said = run(&git, dir, &["rebase", "--quiet", "--no-verify", "FETCH_HEAD"]).await?;
     if said.status.success() {
         return Ok(());

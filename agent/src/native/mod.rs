@@ -12,7 +12,9 @@ pub(crate) mod plan;
 pub(crate) mod programs;
 mod submodules;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tenon_backoff::Backoff;
 use tenon_confined::ConfinedDir;
-use tenon_entrypoint::step_files::read_confined;
+use tenon_entrypoint::step_files::{NOT_A_FILE, read_confined};
 use tenon_steps::{
     Count, Definition, DurationParam, Error, Outcome, Result, TaskDirectories, definition,
 };
@@ -66,7 +68,8 @@ fn try_run(name: &str) -> Result<Outcome> {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let roots = variable(ROOTS_VARIABLE);
     let place = Arc::new(TaskDirectories::new(roots.split(':'), BASE_DIR));
-    let mut params = restore_native_params(std::env::vars(), &array_result);
+    roots.split(':').try_for_each(|root| place.check_mount_path(root))?;
+    let mut params = read_params()?;
     let limits = Limits::take(definition, &mut params)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::new(codes::STEP_INTERNAL, error.to_string()))?;
@@ -89,13 +92,27 @@ fn try_run(name: &str) -> Result<Outcome> {
     Ok(outcome)
 }
 
+/// Reads the params from the environment, and inserts the array results of earlier steps.
+fn read_params() -> Result<Map<String, Value>> {
+    let failure = Cell::new(None);
+    let params = restore_native_params(std::env::vars(), &|from| {
+        array_result(from).map_err(|error| failure.set(Some(error))).unwrap_or_default()
+    });
+    failure.take().map_or(Ok(params), Err)
+}
+
 /// Returns the items of an array that an earlier step has returned as a result. `from` has the form
-/// `STEP/RESULT`.
-fn array_result(from: &str) -> Vec<String> {
-    let Some((step, result)) = from.split_once('/') else { return Vec::new() };
+/// `STEP/RESULT`. A missing result has no items.
+fn array_result(from: &str) -> Result<Vec<String>> {
+    let Some((step, result)) = from.split_once('/') else { return Ok(Vec::new()) };
     let step_dir = format!("/tekton/steps/step-{step}");
-    let bytes = read_confined(step_dir.as_ref(), &Path::new("results").join(result));
-    serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()
+    match read_confined(step_dir.as_ref(), &Path::new("results").join(result)) {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            let message = format!("cannot read the result {from}: {NOT_A_FILE}");
+            Err(Error::new(codes::STEP_FILE, message))
+        }
+        bytes => Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()),
+    }
 }
 
 /// The limits for the execution of a native step, including its retries.

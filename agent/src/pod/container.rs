@@ -74,7 +74,8 @@ pub fn step_plan(
     super::env::add_default_variables(context.machine, &mut env);
     let sees_credentials = native::sees_credentials(step);
     let entry = entry(context, false, index, &step.script, &step.command, &step.args, &env)?;
-    let mut mounts = Mounts::of(context, &step.volume_mounts, &env)?;
+    let is_native = step.image == NATIVE_IMAGE;
+    let mut mounts = Mounts::of(context, &step.volume_mounts, &env, is_native)?;
     implicit_step_mounts(context, &mut mounts, index, !step.script.is_empty());
     let breakpoints = context.pod.breakpoints.as_ref();
     if breakpoints.is_some() {
@@ -132,7 +133,7 @@ pub fn step_plan(
         artifacts_dir: "/tekton/artifacts".to_owned(),
         script_has_artifacts: has_artifact(&step.script, "steps."),
         no_network: context.pod.hermetic,
-        is_native: step.image == NATIVE_IMAGE,
+        is_native,
         others_files: has_others_files(context.pod),
         certificates: certificates::for_container(),
         credentials_dir: "/tekton/creds".to_owned(),
@@ -183,7 +184,7 @@ pub fn sidecar_plan(
     super::env::add_default_variables(context.machine, &mut env);
     let entry =
         entry(context, true, index, &sidecar.script, &sidecar.command, &sidecar.args, &env)?;
-    let mut mounts = Mounts::of(context, &sidecar.volume_mounts, &env)?;
+    let mut mounts = Mounts::of(context, &sidecar.volume_mounts, &env, false)?;
     mounts.add_default("/tekton/bin", context.machine.entrypoint_dir.clone(), true);
     if !sidecar.script.is_empty() {
         mounts.add_default("/tekton/scripts", context.dir.scripts(), true);
@@ -309,6 +310,7 @@ impl Mounts {
         context: &PlanContext<'_>,
         mounts: &[VolumeMount],
         env: &Env,
+        is_native: bool,
     ) -> Result<Mounts, BuildError> {
         let mut binds: Vec<(Bind, &VolumeLocation)> = Vec::new();
         for mount in mounts {
@@ -344,8 +346,11 @@ impl Mounts {
             let contains = |outer: &Bind| Path::new(&inner.target).starts_with(&outer.target);
             if let Some((outer, volume)) = binds[..position].iter().rfind(|(it, _)| contains(it)) {
                 charge_path(context.file_budget, &inner.target)?;
-                let created = volume.create_mount_point(outer, inner, inner_volume);
-                created.map_err(|error| path_error(&inner.target, error))?;
+                let refuse = |error: std::io::Error| path_error(&inner.target, error);
+                if is_native {
+                    volume.check_mount_point(outer, inner).map_err(refuse)?;
+                }
+                volume.create_mount_point(outer, inner, inner_volume).map_err(refuse)?;
             }
         }
         Ok(Mounts { binds: binds.into_iter().map(|(bind, _)| bind).collect() })

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
+use tenon_entrypoint::step_files::check_mount_point;
 use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::{HostPathVolumeSource, Volume};
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
@@ -100,6 +101,17 @@ impl VolumeLocation {
         }
         bind.confinement.take_if(|_| self.is_generated);
         Ok(bind)
+    }
+
+    /// Fails if the mount point of `inner` in `outer`, a mount of this volume, is behind a link.
+    pub fn check_mount_point(&self, outer: &Bind, inner: &Bind) -> io::Result<()> {
+        let path =
+            Path::new(&inner.target).strip_prefix(&outer.target).map_err(io::Error::other)?;
+        match outer.open_directory() {
+            Ok(directory) if !self.is_generated => check_mount_point(&directory, path),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Creates the mount point for `inner` in `outer`, which is a mount of this volume. The kubelet

@@ -11,6 +11,7 @@ mod command;
 mod credentials;
 mod gate;
 mod json;
+mod native_output;
 mod outcome;
 mod record;
 mod results;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tenon_entrypoint::frame::{Ended, Ending, Frame};
+use tenon_entrypoint::step_files::NOT_A_FILE;
 use tenon_entrypoint::{Spec, When, WhenOperator, signal};
 
 use super::Context;
@@ -109,6 +110,13 @@ pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
             warnings.push(format!("Error while substituting step artifacts: {why}"));
         }
     }
+    let is_refused = warnings.iter().any(|warning| warning.ends_with(NOT_A_FILE));
+    let texts = when.iter().flat_map(|it| it.values.iter().chain([&it.input, &it.cel]));
+    let has_references = texts.map(AsRef::as_ref).any(mentions_step_results);
+    if is_refused && has_references {
+        // These conditions lack their values, so they must not skip the step.
+        when.clear();
+    }
     match evaluate_when(&when) {
         Ok(true) => {}
         Ok(false) => {
@@ -123,7 +131,11 @@ pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
         context.record.log(&warning);
     }
     let mut was_stopped = false;
-    let (result, message) = run_command(&Command { argv, env }, &spec, context, &mut was_stopped);
+    let (result, message) = if is_refused {
+        (CommandResult::Ended(Exit::Code(1)), None)
+    } else {
+        run_command(&Command { argv, env }, &spec, context, &mut was_stopped)
+    };
     let mut message = message.unwrap_or_default();
     if !message.is_empty() {
         context.record.log(&message);

@@ -3,7 +3,7 @@
 //! `[*]` or `.key`.
 //!
 //! As in Tekton, an error does not stop the step. It is logged, and the remaining references are
-//! not replaced.
+//! not replaced. Only a native step whose result is refused ([`NOT_A_FILE`]) fails.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use tenon_entrypoint::When;
-use tenon_entrypoint::step_files::read_confined;
+use tenon_entrypoint::step_files::{NOT_A_FILE, read_confined};
 
 use super::json::{Value, read_result};
 
@@ -100,6 +100,9 @@ impl StepResults<'_> {
         let bytes =
             if self.is_confined { read_confined(&step_dir, path) } else { std::fs::read(&file) };
         bytes.map_err(|error| {
+            if self.is_confined && error.kind() == std::io::ErrorKind::InvalidInput {
+                return format!("open {}: {NOT_A_FILE}", file.display());
+            }
             format!("open {}: {}", file.display(), crate::sys::describe_error(&error))
         })
     }

@@ -11,7 +11,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::Spec;
 use tenon_entrypoint::frame::Stream;
 
@@ -119,8 +118,8 @@ pub fn run(
     context: &mut Context,
 ) -> Result<Finished, String> {
     let copies = [
-        OutputCopy::open(spec.stdout_path.as_deref(), spec.is_native)?,
-        OutputCopy::open(spec.stderr_path.as_deref(), spec.is_native)?,
+        OutputCopy::open(spec.stdout_path.as_deref(), spec)?,
+        OutputCopy::open(spec.stderr_path.as_deref(), spec)?,
     ];
     let pipe =
         || sys::pipe().map_err(|e| format!("cannot create a pipe: {}", sys::describe_error(&e)));
@@ -366,23 +365,15 @@ impl Output {
     }
 }
 
-/// Opens a file, and creates its missing parents. Fails if any part of the path is a symbolic link.
-fn open_without_links(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
-    let path = std::path::absolute(path)?;
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let directory = ConfinedDir::create_without_links(directory_of(&path))?;
-    options.custom_flags(libc::O_NOFOLLOW).open(descriptor_path(&directory).join(name))
-}
-
 impl OutputCopy {
-    fn open(path: Option<&str>, is_native: bool) -> Result<Option<Self>, String> {
+    fn open(path: Option<&str>, spec: &Spec) -> Result<Option<Self>, String> {
         let Some(path) = path.filter(|path| !path.is_empty()) else {
             return Ok(None);
         };
         let mut options = OpenOptions::new();
         options.append(true).create(true).mode(0o644);
-        let file = if is_native {
-            open_without_links(path.as_ref(), &mut options)
+        let file = if spec.is_native {
+            super::native_output::open(path.as_ref(), spec.steps_dir.as_ref(), &mut options)
         } else {
             std::fs::create_dir_all(directory_of(Path::new(path))).map_err(|e| {
                 format!(
@@ -451,15 +442,5 @@ mod tests {
         sys::widen(&pipe, &end);
         command.write_all(&[0; 10_000]).expect("room for much");
         assert!(!sys::narrow(&pipe, &end), "three pages do not fit into one");
-    }
-
-    #[test]
-    fn the_output_of_a_native_step_is_not_copied_through_links() {
-        let root = tempfile::tempdir().unwrap();
-        let open = |path: &str| OutputCopy::open(root.path().join(path).to_str(), true);
-        assert!(open("new/log").is_ok());
-        std::os::unix::fs::symlink("new", root.path().join("directory")).unwrap();
-        std::os::unix::fs::symlink("new/log", root.path().join("file")).unwrap();
-        assert!(open("directory/log").is_err() && open("file").is_err());
     }
 }

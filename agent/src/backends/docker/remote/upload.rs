@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use tenon_entrypoint::relay::RelayRequest;
+use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::RemoteFiles;
 use crate::entrypoint_binary;
@@ -37,6 +38,13 @@ pub fn upload_orders(
         for bind in container.binds.iter().filter(|bind| bind.source.starts_with(&runs)) {
             for directory in used_directories(bind, container) {
                 orders.push(RelayRequest::Share { path: remote_files.copied_path(&directory)? });
+            }
+            // The links of earlier tasks only exist in the remote claim.
+            for inner in container.binds.iter().filter(|_| container.image == NATIVE_IMAGE) {
+                if let Some(path) = inner.target.strip_prefix(&format!("{}/", bind.target)) {
+                    let volume = remote_files.copied_path(&bind.source)?;
+                    orders.push(RelayRequest::CheckMountPoint { volume, path: path.to_owned() });
+                }
             }
         }
         container.remove_spec()?;
