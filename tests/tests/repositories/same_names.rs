@@ -237,3 +237,29 @@ fn a_repository_does_not_delete_the_runs_of_a_removed_one_with_its_name() {
     wait_until("the deletion of the first run", || !exists(&first));
     assert!(exists(&of_predecessor));
 }
+
+#[test]
+fn a_late_push_does_not_cancel_a_newer_run_from_before_a_rename() {
+    let world = World::start();
+    let exclusive =
+        "tenon.dev/concurrency-key: deploy\n    tenon.dev/concurrency-policy: cancel-running";
+    let file = build("sleep 600", exclusive);
+    let mut app = world.repository("old", &["--name", "app"], &[]);
+    let [older, newer] =
+        ["Older", "Newer"].map(|title| app.commit("main", &[(".tekton/build.yaml", &file)], title));
+    let event = app.push("main", &older, &newer);
+    app.name = "app".to_owned();
+    let latest = started_run(&app.tells("push", &event));
+
+    let served = world.fleet.tenon.dir().join("served/o");
+    std::fs::rename(served.join("old.git"), served.join("app.git")).unwrap();
+    world.fleet.ask(&["repos", "remove", "app"]).expect(0);
+    let url = format!("{}/o/app.git", world.forge.url);
+    let add = ["repos", "add", &url, "--secret-file", "secret", "--token-file", "token"];
+    world.fleet.ask(&add).expect(0);
+    let late = started_run(&app.tells("push", &app.push("main", NO_COMMIT, &older)));
+
+    assert_eq!(list(&world, &["--status", "pending"]), [late]);
+    assert_eq!(list(&world, &["--status", "running"]), [latest]);
+    world.fleet.ask(&["runs", "cancel", "--namespace", "default", "--yes"]).expect(0);
+}

@@ -53,6 +53,11 @@ impl RelatedRuns {
         }
     }
 
+    /// Extends the filter to removed repositories that had the same name, but another address.
+    pub fn with_predecessors(self) -> RelatedRuns {
+        RelatedRuns { added: Time(0), ..self }
+    }
+
     /// Returns whether a run belongs to a removed repository that had the same name, but another
     /// address. Blocks the thread.
     fn is_of_predecessor(&self, handle: &Handle, run: &Run) -> Result<bool> {

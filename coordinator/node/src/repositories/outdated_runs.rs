@@ -86,7 +86,8 @@ impl Handle {
         since: Time,
     ) -> Result<Vec<Run>, StepError> {
         let related = RelatedRuns::for_event(trigger.repository, trigger.event, None);
-        let mut runs = self.find_related_runs(related, since).await?;
+        // The repository may have been renamed and added again. Its history shows which runs count.
+        let mut runs = self.find_related_runs(related.with_predecessors(), since).await?;
         runs.retain(|run| run.commit != trigger.checkout.commit && !is_unrepresentative(run));
         Ok(runs)
     }
