@@ -105,10 +105,16 @@ impl Handle {
         if let Some(run) = self.find_repository_run(key)? {
             return Ok(Some(run));
         }
-        if let Some(run) = self.require_member()?.names.owner_of_shortened(key)?
-            && self.has_object(run, key)?
+        let member = self.require_member()?;
+        if let Some(first) = member.names.owner_of_shortened(key)?
+            && let Some(record) = member.index.get(first)?
         {
-            return Ok(Some(run));
+            // A rerun can have the name of the first owner, and then takes its place.
+            for run in self.find_repository_run(&record.object_key())?.into_iter().chain([first]) {
+                if self.has_object(run, key)? {
+                    return Ok(Some(run));
+                }
+            }
         }
         for name in possible_parents(&key.name).0 {
             let parent = ObjectKey::new("PipelineRun", &key.namespace, name);

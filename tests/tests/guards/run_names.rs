@@ -131,3 +131,20 @@ fn a_rerun_of_a_nested_run_with_other_files_gets_a_new_name() {
         post(&world, &path, &json!({"workspaces": [{"name": "source", "source": "emptyDir"}]}));
     assert!(rerun["run"]["name"].is_string() && rerun["run"]["name"] != child["name"], "{rerun}");
 }
+
+#[test]
+fn a_rerun_of_a_nested_run_takes_over_its_shortened_names() {
+    let world = World::start();
+    let spec = pipeline(&"long".repeat(15));
+    let nested = json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": spec});
+    push(&world, &json!({"pipelineSpec": {"tasks": [{"name": "child", "taskSpec": nested}]}}));
+    let path = "/apis/tekton.dev/v1/namespaces/default/taskruns";
+    let first = world.client.get(path)["items"][0]["metadata"].take();
+
+    let child = world.fleet.json(&["runs", "list"])[0]["id"].take();
+    let rerun = post(&world, &format!("/v1/runs/{}/rerun", child.as_str().unwrap()), &json!({}));
+    world.ended(rerun["run"]["id"].as_str().unwrap());
+    let latest = world.client.get(&format!("{path}/{}", first["name"].as_str().unwrap()));
+    assert_eq!(latest["metadata"]["name"], first["name"]);
+    assert_ne!(latest["metadata"]["uid"], first["uid"]);
+}
