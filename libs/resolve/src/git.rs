@@ -4,7 +4,7 @@
 //! Credentials are only sent to the host of the repository, even after a redirect. They are passed
 //! in environment variables, which other users cannot read.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
 
@@ -70,6 +70,10 @@ pub struct GitConfig {
     pub settings: Vec<(String, String)>,
     /// Additional environment variables.
     pub environment: Vec<(String, String)>,
+    /// If set, Git gets this home directory, and none of the machine's Git settings or credentials.
+    /// Redirects cannot leave the server. `protocols` must only allow HTTP(S), because SSH would
+    /// still find its keys.
+    pub isolated_home: Option<PathBuf>,
     /// The limits for each process of `git`.
     pub limits: ProcessLimits,
 }
@@ -92,11 +96,13 @@ impl GitConfig {
             None => (self.clone(), args),
         };
         let mut output = git.run_once(dir, &args, input, largest).await?;
-        if !output.has_late_redirect() {
+        if !output.has_late_redirect() && !git.has_refused_redirect(&output) {
             return Ok(output);
         }
         let Some(url) = git.find_new_url(dir).await? else {
-            MOVED_ERROR.clone_into(&mut output.stderr);
+            if output.has_late_redirect() {
+                MOVED_ERROR.clone_into(&mut output.stderr);
+            }
             return Ok(output);
         };
         let (git, args) = git.with_url(&url, &args);
@@ -115,9 +121,13 @@ impl GitConfig {
         REPOSITORY_VARIABLES.iter().for_each(|name| {
             command.env_remove(name);
         });
+        let mut settings = self.settings.clone();
+        if let Some(home) = &self.isolated_home {
+            crate::git_isolation::isolate(&mut command, home);
+            settings.push(("http.followRedirects".to_owned(), "false".to_owned()));
+        }
         command.env("LC_ALL", "C").env("GIT_TERMINAL_PROMPT", "0");
         command.env("GIT_ALLOW_PROTOCOL", &self.protocols);
-        let mut settings = self.settings.clone();
         let own_settings = [
             ("gc.auto", "0"),
             ("maintenance.auto", "false"),
@@ -138,9 +148,8 @@ impl GitConfig {
                 CREDENTIAL_HELPER.to_owned(),
             ));
         }
-        let existing_settings =
-            std::env::var("GIT_CONFIG_COUNT").ok().and_then(|count| count.parse().ok());
-        let existing_settings: usize = existing_settings.unwrap_or_default();
+        let count = std::env::var("GIT_CONFIG_COUNT").ok().filter(|_| self.isolated_home.is_none());
+        let existing_settings: usize = count.and_then(|count| count.parse().ok()).unwrap_or(0);
         for (at, (key, value)) in settings.iter().enumerate() {
             command.env(format!("GIT_CONFIG_KEY_{}", existing_settings + at), key);
             command.env(format!("GIT_CONFIG_VALUE_{}", existing_settings + at), value);

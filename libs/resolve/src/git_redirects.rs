@@ -38,6 +38,14 @@ impl GitConfig {
         (git, args.iter().map(replace).collect())
     }
 
+    /// Returns whether an isolated Git has stopped at a redirect. This excludes URLs without `.git`,
+    /// because callers first retry with this ending, which needs fewer requests.
+    pub(crate) fn has_refused_redirect(&self, output: &ProgramOutput) -> bool {
+        self.isolated_home.is_some()
+            && self.url.trim_end_matches('/').ends_with(".git")
+            && output.stderr.contains("returned error: 30")
+    }
+
     /// Returns the URL to which the server redirects the repository, if it is on the same server.
     pub(crate) async fn find_new_url(&self, dir: &Path) -> Result<Option<String>> {
         let mut traced = self.clone();

@@ -11,6 +11,7 @@ mod cpu_time;
 mod error;
 mod fetch;
 pub mod git;
+mod git_isolation;
 mod git_network;
 mod git_redirects;
 mod plan;

@@ -139,7 +139,16 @@ fn git_clone_uses_the_token_for_its_own_repository_and_named_secrets_for_others(
 
 #[test]
 fn the_annotations_of_a_fork_do_not_use_the_git_configuration_of_the_coordinator() {
-    let world = World::start();
+    let tenon = tenon_tests::Tenon::host();
+    // The file is the user's configuration, and two kinds of variables also include it.
+    let config = tenon.file("config/git/config", "").display().to_string();
+    let tenon = tenon
+        .with_env("GIT_CONFIG_PARAMETERS", &format!("'include.path={config}'"))
+        .with_env("GIT_CONFIG_COUNT", "1")
+        .with_env("GIT_CONFIG_KEY_0", "include.path")
+        .with_env("GIT_CONFIG_VALUE_0", &config);
+    let world = World::start_on(tenon);
+    world.moves("/o/renamed", "/o/shared");
     let forge = &world.forge.url;
     let pipeline = "{apiVersion: tekton.dev/v1, kind: Pipeline, metadata: {name: shared}, spec: \
                     {tasks: [{name: t, taskSpec: {steps: [{image: busybox, script: 'true'}]}}]}}";
@@ -147,7 +156,7 @@ fn the_annotations_of_a_fork_do_not_use_the_git_configuration_of_the_coordinator
     let alias = format!("[url \"{forge}/o/shared\"]\ninsteadOf = {forge}/o/alias\n");
     world.fleet.tenon.file("config/git/config", &alias);
     world.fleet.tenon.file("fork-token", FORK_TOKEN);
-    let [direct, aliased] = ["shared", "alias"].map(|name| {
+    let [direct, aliased] = ["renamed", "alias"].map(|name| {
         format!(
             "apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -166,5 +175,5 @@ spec: {{pipelineRef: {{name: shared}}}}
     let app = world.repository("app", &options, &files);
     assert_eq!(app.pushed("main", &[]).len(), 2);
     push_to_fork(&world, &app, 1, ("eve", 42));
-    assert_eq!(super::world::names(&app.said(1, "MEMBER", "/ok-to-test", "created")), ["shared"]);
+    assert_eq!(super::world::names(&app.said(1, "MEMBER", "/ok-to-test", "created")), ["renamed"]);
 }

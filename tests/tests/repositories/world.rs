@@ -56,7 +56,8 @@ fn answer(known: &Known, moved: &Moved, root: &Path, question: &ReceivedRequest)
         if let Some(rest) = question.path.strip_prefix(from) {
             // Like GitHub, use status 307 for requests that must keep their method and body.
             let status = if question.method == "GET" { 301 } else { 307 };
-            return reply(status, "{}").header("location", &format!("{to}{rest}"));
+            let location = format!("{to}{rest}?{}", question.query);
+            return reply(status, "{}").header("location", location.trim_end_matches('?'));
         }
     }
     if let Some(found) = known.lock().unwrap().get(&question.path) {
@@ -84,7 +85,10 @@ fn answer(known: &Known, moved: &Moved, root: &Path, question: &ReceivedRequest)
 
 impl World {
     pub fn start() -> World {
-        let tenon = Tenon::host();
+        World::start_on(Tenon::host())
+    }
+
+    pub fn start_on(tenon: Tenon) -> World {
         let (known, moved, root) = (Known::default(), Moved::default(), tenon.dir().join("served"));
         let shown = (Arc::clone(&known), Arc::clone(&moved));
         let actions = Actions::default();

@@ -152,7 +152,14 @@ impl<'a> AnnotationFiles<'a> {
         else {
             return Ok(None);
         };
-        if repository.token.is_none() || !is_same_server(url, &repository.url) {
+        // A fork chooses the URL, and may only read what its own token allows. SSH would use the keys
+        // of this machine.
+        let is_fork = !self.trigger.event.is_own_code();
+        let is_http = url.starts_with("https://") || url.starts_with("http://");
+        if repository.token.is_none()
+            || !is_same_server(url, &repository.url)
+            || (is_fork && !is_http)
+        {
             return Ok(None);
         }
         let there = Repository { url: url.clone(), ..repository.clone() };
@@ -162,11 +169,10 @@ impl<'a> AnnotationFiles<'a> {
             let checkout = match checkouts.remove(&key) {
                 Some(checkout) => checkout,
                 None => {
-                    // A fork chooses the URL, and may only read what its own token allows.
-                    let git = match self.trigger.event.is_own_code() {
-                        true => self.handle.configure_git(&there).await?,
-                        false => self.handle.configure_isolated_git(&there).await?,
-                    };
+                    let mut git = self.handle.configure_git(&there).await?;
+                    if is_fork {
+                        git.isolated_home = Some(self.handle.checkout_dir());
+                    }
                     let revision = Revision::named(revision);
                     Checkout::fetch_with(git, self.handle, &there, &revision, None).await?
                 }

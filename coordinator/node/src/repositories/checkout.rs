@@ -501,8 +501,7 @@ mod tests {
             login: None,
             protocols: "file".to_owned(),
             settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
-            environment: Vec::new(),
-            limits: Default::default(),
+            ..GitConfig::default()
         };
         let filters = ["config", "uploadpack.allowFilter", &server_filters.to_string()];
         for args in [&["init"][..], &filters, &["add", "."], &["commit", "--message=Add files"]] {

@@ -72,27 +72,14 @@ impl Handle {
         &self,
         repository: &Repository,
     ) -> Result<GitConfig, StepError> {
-        match repository.has_restricted_addresses {
-            true => self.configure_isolated_git(repository).await,
-            false => Ok(create_git_config(repository)),
-        }
-    }
-
-    /// Like [`Handle::configure_git`], but always without the machine's credentials and configuration.
-    pub(super) async fn configure_isolated_git(
-        &self,
-        repository: &Repository,
-    ) -> Result<GitConfig, StepError> {
-        let hosts = if repository.has_restricted_addresses {
-            self.shared_hosts()
-        } else {
-            AllowedHosts::Any
-        };
         let mut git = create_git_config(repository);
-        git.restrict(&hosts, &self.checkout_dir()).await.map_err(|error| match error.kind {
-            ErrorKind::Denied => StepError::Permanent(format!("{error}; {ADDRESS_HELP}")),
-            _ => StepError::Temporary(error.to_string()),
-        })?;
+        if repository.has_restricted_addresses {
+            let restricted = git.restrict(&self.shared_hosts(), &self.checkout_dir()).await;
+            restricted.map_err(|error| match error.kind {
+                ErrorKind::Denied => StepError::Permanent(format!("{error}; {ADDRESS_HELP}")),
+                _ => StepError::Temporary(error.to_string()),
+            })?;
+        }
         Ok(git)
     }
 }

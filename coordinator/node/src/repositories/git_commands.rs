@@ -65,6 +65,7 @@ pub fn create_git_config(repository: &Repository) -> GitConfig {
         protocols: protocols.to_owned(),
         settings,
         environment: vec![("GIT_ALLOC_LIMIT".to_owned(), MAX_GIT_OBJECT_BYTES.to_string())],
+        isolated_home: None,
         limits: ProcessLimits {
             file_size: Some(MAX_GIT_FILE_BYTES),
             memory: Some(MAX_FETCH_MEMORY),
@@ -92,6 +93,8 @@ pub async fn run_with_credentials(
     if output.stderr.contains(REDIRECT_ERROR) && !git.url.ends_with(".git") {
         git.settings.push((format!("url.{}.git.insteadOf", git.url), git.url.clone()));
         git.url.push_str(".git");
+        // The longest prefix wins, so this keeps Git from adding the ending twice.
+        git.settings.push((format!("url.{}.insteadOf", git.url), git.url.clone()));
         output = run_git(git, dir, args, "").await?;
     }
     let is_header = |(key, _): &(String, String)| key.ends_with(".extraHeader");

@@ -47,7 +47,7 @@ struct Repository<'a> {
 #[derive(Default)]
 struct Restrictions {
     settings: Vec<(String, String)>,
-    environment: Vec<(String, String)>,
+    home: Option<PathBuf>,
     memory: Option<u64>,
     cpu_seconds: Option<u64>,
 }
@@ -157,7 +157,8 @@ impl Repository<'_> {
                 &self.restrictions.settings[..],
             ]
             .concat(),
-            environment: self.restrictions.environment.clone(),
+            environment: Vec::new(),
+            isolated_home: self.restrictions.home.clone(),
             limits: ProcessLimits {
                 file_size: Some(MAX_REPOSITORY_SIZE),
                 memory: self.restrictions.memory,
@@ -276,12 +277,12 @@ impl Repository<'_> {
 
 impl GitConfig {
     /// Restricts `git` for a URL that another user has chosen: it connects only to public addresses
-    /// and to the hosts in `inside`, follows no redirects, and ignores the machine's credentials.
+    /// and to the hosts in `inside`, stays on the server, and ignores the machine's credentials.
     /// `home` replaces the home directory.
     pub async fn restrict(&mut self, inside: &AllowedHosts, home: &Path) -> Result<()> {
         let restrictions = Restrictions::new(&self.url, inside, home).await?;
         self.settings.extend(restrictions.settings);
-        self.environment.extend(restrictions.environment);
+        self.isolated_home = restrictions.home;
         Ok(())
     }
 }
@@ -302,8 +303,8 @@ impl Restrictions {
         }
         let found = look_up(&address, inside).await;
         let found = found.map_err(|error| download::Error { help: None, ..error.into() })?;
-        let mut settings = vec![("http.followRedirects".to_owned(), "false".to_owned())];
-        settings.extend(LOW_MEMORY_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let mut settings =
+            LOW_MEMORY_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
         if !found.is_empty() {
             let (host, port) = (address.host_str(), address.port_or_known_default());
             let (host, port) = (host.unwrap_or_default(), port.unwrap_or_default());
@@ -311,18 +312,9 @@ impl Restrictions {
             let value = format!("{host}:{port}:{}", found.join(","));
             settings.push(("http.curloptResolve".to_owned(), value));
         }
-        let home = home.display().to_string();
-        let environment = [
-            ("HOME", home.as_str()),
-            ("XDG_CONFIG_HOME", &home),
-            ("GIT_CONFIG_GLOBAL", "/dev/null"),
-            ("GIT_CONFIG_NOSYSTEM", "1"),
-            ("GIT_ASKPASS", ""),
-        ];
-        let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Restrictions {
             settings,
-            environment: environment.to_vec(),
+            home: Some(home.to_owned()),
             memory: Some(MAX_MEMORY),
             cpu_seconds: Some(MAX_CPU_SECONDS),
         })
