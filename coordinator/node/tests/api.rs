@@ -141,6 +141,17 @@ async fn a_node_without_a_majority_returns_an_error_in_time() {
     // Requests that need no majority still succeed.
     let stale = nodes[0].get(&format!("/v1/runs/{id}?stale=true")).await;
     assert_eq!(stale.status, 200, "{stale:?}");
+    let tasks = format!("/v1/runs/{id}/tasks");
+    let waiting = (0..16).map(|_| Box::pin(nodes[0].get(&tasks)));
+    let read_stale = async {
+        for _ in 0..5 {
+            assert_eq!(nodes[0].get("/v1/runs?stale=true").await.status, 200);
+        }
+    };
+    tokio::select! {
+        _ = futures_util::future::select_all(waiting) => panic!("a task view blocked the reads"),
+        () = read_stale => {}
+    }
     assert_eq!(nodes[0].get("/healthz").await.status, 200);
     wait_until("the node to be unready", async || {
         (nodes[0].get("/readyz").await.status == 503).then_some(())

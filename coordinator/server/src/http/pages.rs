@@ -15,6 +15,9 @@ use crate::statistics::pipelines::PipelineFilter;
 /// Handles `GET /v1/runs/{id}/tasks`.
 pub async fn tasks(mut call: ApiCall) -> Result<Response> {
     let id = call.path.remove("id").unwrap_or_default();
+    // A request that waits for a quorum must not hold a permit.
+    call.api.barrier(&call.context).await?;
+    call.context.stale = true;
     let (api, context) = (&call.api, &call.context);
     let respond = Box::pin(async {
         let view = api.run_tasks(id, context.clone()).await?;
