@@ -96,6 +96,8 @@ impl SecretValues {
     /// `is_compared` identifies values that the run compares task results against, for example in a
     /// `when` expression. These values are left in results, because a placeholder would break the
     /// comparison. They are already visible in the run's definition.
+    ///
+    /// [`needs_index`] must know each text that this function searches.
     pub(crate) fn hide(
         &self,
         report: &mut Report,
@@ -186,6 +188,9 @@ impl SecretValues {
     /// Inserts placeholders. If the search exceeds the budget, the whole text becomes `***`.
     fn hide_text(&self, text: &mut String, stays: &dyn Fn(&str) -> bool, budget: &Budget) {
         remove_forged_placeholders(text);
+        if text.is_empty() {
+            return;
+        }
         let mut hidden = String::new();
         let mut done = 0;
         let mut from = 0;
@@ -215,7 +220,7 @@ impl SecretValues {
                 done = found.end;
             }
         }
-        if budget.is_exceeded() && !text.is_empty() {
+        if budget.is_exceeded() {
             MASK.clone_into(text);
         } else if done > 0 {
             hidden.push_str(&text[done..]);
@@ -260,6 +265,26 @@ impl SecretValues {
             Some(quoted[1..quoted.len() - 1].to_owned())
         });
         if bytes > MAX_REVEALED_BYTES { Err(TooManySecrets) } else { Ok(revealed) }
+    }
+}
+
+/// Returns whether [`SecretValues::hide`] may have to search a text of this report. Agents mask the
+/// output of steps themselves.
+pub(crate) fn needs_index(report: &Report) -> bool {
+    match report {
+        Report::StepEnded { end, .. } => {
+            !(end.task_results.is_empty() && end.step_results.is_empty() && end.message.is_empty())
+                || end.artifacts.is_some()
+        }
+        Report::Ended { outcome, workspaces, directory_caches, inputs, .. } => {
+            matches!(outcome, Outcome::Refused { .. } | Outcome::Infra { .. })
+                || workspaces.iter().any(|used| used.message.is_some())
+                || !directory_caches.is_empty()
+                || inputs.is_some()
+        }
+        Report::Prepared { prepared, .. } => !prepared.pulls.is_empty(),
+        Report::Tested { .. } | Report::DirectoryCachesSaved { .. } => true,
+        _ => false,
     }
 }
 
@@ -564,6 +589,19 @@ mod tests {
             let mut shown = text.to_owned();
             mask_text(&mut shown);
             assert!(!shown.contains(PLACEHOLDER_START));
+        }
+    }
+
+    #[test]
+    fn only_a_step_with_results_needs_the_index() {
+        let secrets = SecretValues::new(vec!["s3cret-word".to_owned()]);
+        for results in [vec![], vec![("out".to_owned(), "text".to_owned())]] {
+            let expected = !results.is_empty();
+            let end = StepEnd { task_results: results.into_iter().collect(), ..StepEnd::default() };
+            let mut report = Report::StepEnded { time: tenon_engine::Time(0), end };
+            assert_eq!(needs_index(&report), expected);
+            secrets.hide(&mut report, |_| false, &Budget::new());
+            assert_eq!(secrets.has_index(), expected);
         }
     }
 }

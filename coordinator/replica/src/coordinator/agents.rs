@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::plan::Placement;
-use tenon_engine::{AttemptId, Report, RunId};
+use tenon_engine::{AttemptId, RunId};
 use tenon_intake::RunMaterials;
 use tenon_journal::bugs;
 use tenon_proto::agent::v1::{
@@ -303,9 +303,9 @@ impl Coordinator {
             });
             if let Some((attempt, report)) = &decoded {
                 self.load_materials(attempt.run);
-                // Agents mask output themselves. The agent of `tenon run` does not notice a new
-                // session, so it would not repeat its reports.
-                if !matches!(report, Report::Output { .. }) && !self.options.any_agent {
+                // The agent of `tenon run` does not notice a new session, so it would not repeat its
+                // reports.
+                if crate::masking::needs_index(report) && !self.options.any_agent {
                     let pool = self.replica.engine().pool_of(attempt.run).unwrap_or_default();
                     self.duties.pause_until_indexed(session, attempt.run, pool);
                 }
