@@ -113,6 +113,16 @@ async fn a_node_without_a_majority_returns_an_error_in_time() {
     nodes[2].stop().await;
     let headers = "content-type: application/json\r\nrequest-timeout: 300ms\r\n";
     let url = &nodes[0].url;
+    // Requests that wait for the majority do not block stale reads.
+    let tasks = format!("/v1/runs/{id}/tasks");
+    let paths = [&*tasks, "/v1/tests", "/v1/secrets"].repeat(40);
+    let waiting = futures_util::future::join_all(paths.iter().map(|path| nodes[0].get(path)));
+    tokio::join!(waiting, async {
+        for _ in 0..5 {
+            let stale = ask(url, "GET", "/v1/runs?stale=true", "request-timeout: 5s\r\n", "").await;
+            assert_eq!(stale.status, 200, "{stale:?}");
+        }
+    });
     let submission = json!({"manifest": TASK_RUN}).to_string();
     for (method, path, body) in [
         ("POST", "/v1/runs".to_owned(), &*submission),
@@ -141,17 +151,6 @@ async fn a_node_without_a_majority_returns_an_error_in_time() {
     // Requests that need no majority still succeed.
     let stale = nodes[0].get(&format!("/v1/runs/{id}?stale=true")).await;
     assert_eq!(stale.status, 200, "{stale:?}");
-    let tasks = format!("/v1/runs/{id}/tasks");
-    let waiting = (0..16).map(|_| Box::pin(nodes[0].get(&tasks)));
-    let read_stale = async {
-        for _ in 0..5 {
-            assert_eq!(nodes[0].get("/v1/runs?stale=true").await.status, 200);
-        }
-    };
-    tokio::select! {
-        _ = futures_util::future::select_all(waiting) => panic!("a task view blocked the reads"),
-        () = read_stale => {}
-    }
     assert_eq!(nodes[0].get("/healthz").await.status, 200);
     wait_until("the node to be unready", async || {
         (nodes[0].get("/readyz").await.status == 503).then_some(())

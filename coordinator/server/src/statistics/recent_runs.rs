@@ -191,6 +191,9 @@ impl Api {
             found.add(run);
             ControlFlow::Continue(())
         };
+        // A request that waits for a quorum must not hold a thread.
+        self.barrier(&context).await?;
+        let context = RequestContext { stale: true, ..context };
         let list = with_thread(async {
             let history = self.visit_recent_runs(namespace, &context, TestHistory::default(), add);
             let history = history.await?;

@@ -88,6 +88,8 @@ impl Api {
         context: RequestContext,
     ) -> Result<RunComparison> {
         let run = self.read_run(id, &context).await?;
+        // Reading the run has already waited for all earlier writes.
+        let context = RequestContext { stale: true, ..context };
         let baseline = match baseline {
             "" => {
                 let (namespace, search) = (run.namespace.clone(), BaselineSearch::new(&run));
