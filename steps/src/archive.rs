@@ -1,10 +1,12 @@
 //! Implements the native steps `tar` and `untar`.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use bzip2::bufread::MultiBzDecoder;
 use flate2::Compression;
@@ -12,6 +14,7 @@ use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use lzma_rust2::XzReader;
 use rustix::fs::{self, FileType, OFlags};
+use rustix::io::Errno;
 use tar::{Archive, Builder, EntryType, Header};
 
 use crate::codes;
@@ -19,7 +22,9 @@ use crate::config::{Tar, Untar};
 use crate::error::{Error, Result};
 use crate::files::{copy_file, create_symlink, read_entries, set_executable};
 use crate::sparse::{SparseFile, copy_with_holes};
-use crate::task_directories::{TaskDirectories, create_file, open_beneath};
+use crate::task_directories::{
+    TaskDirectories, create_directories, create_file, open_beneath, path_error,
+};
 
 /// The archive and compression formats that `untar` cannot read, keyed by their magic bytes.
 const UNSUPPORTED_FORMATS: [(&[u8], &str); 5] = [
@@ -62,8 +67,8 @@ fn write_archive<W: Write>(
 ) -> io::Result<W> {
     let mut archive = Builder::new(to);
     match source.metadata()?.is_dir() {
-        true => add_directory(&mut archive, &OwnedFd::from(source), "", archive_id)?,
-        false => add_file(&mut archive, source, name)?,
+        true => add_directory(&mut archive, &OwnedFd::from(source), Path::new(""), archive_id)?,
+        false => add_file(&mut archive, source, Path::new(name))?,
     }
     archive.into_inner()
 }
@@ -77,7 +82,7 @@ fn header(kind: EntryType, mode: u32, time: i64) -> Header {
     header
 }
 
-fn add_file<W: Write>(archive: &mut Builder<W>, file: File, path: &str) -> io::Result<()> {
+fn add_file<W: Write>(archive: &mut Builder<W>, file: File, path: &Path) -> io::Result<()> {
     let found = file.metadata()?;
     let mut header = header(EntryType::Regular, found.mode(), found.mtime());
     header.set_size(found.len());
@@ -89,18 +94,18 @@ fn add_file<W: Write>(archive: &mut Builder<W>, file: File, path: &str) -> io::R
 fn add_directory<W: Write>(
     archive: &mut Builder<W>,
     directory: &OwnedFd,
-    prefix: &str,
+    prefix: &Path,
     archive_id: (u64, u64),
 ) -> io::Result<()> {
     for (name, kind) in read_entries(directory)? {
-        let path = format!("{prefix}{name}");
+        let path = prefix.join(&name);
         match kind {
             FileType::Directory => {
                 let inner = open_beneath(directory, &name, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
                 let found = fs::fstat(&inner)?;
                 let mut header = header(EntryType::Directory, found.st_mode, found.st_mtime);
-                archive.append_data(&mut header, format!("{path}/"), io::empty())?;
-                add_directory(archive, &inner, &format!("{path}/"), archive_id)?;
+                archive.append_data(&mut header, path.join(""), io::empty())?;
+                add_directory(archive, &inner, &path, archive_id)?;
             }
             FileType::RegularFile => {
                 let file =
@@ -112,7 +117,7 @@ fn add_directory<W: Write>(
             }
             FileType::Symlink => {
                 let target = fs::readlinkat(directory, &name, Vec::new())?;
-                let target = target.to_string_lossy().into_owned();
+                let target = OsStr::from_bytes(target.as_bytes());
                 archive.append_link(&mut header(EntryType::Symlink, 0o777, 0), &path, target)?;
             }
             _ => {}
@@ -150,10 +155,7 @@ fn decompress(mut source: impl BufRead + 'static) -> io::Result<Box<dyn Read>> {
     })
 }
 
-fn extract(from: impl Read, target: &OwnedFd, strip: usize) -> io::Result<u64> {
-    // Restricts all paths of the archive to the target directory.
-    let shown = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(target));
-    let place = TaskDirectories::new([shown.as_str()], &shown);
+fn extract(from: impl Read, root: &OwnedFd, strip: usize) -> io::Result<u64> {
     let mut archive = Archive::new(from);
     let mut count = 0;
     for entry in archive.entries()? {
@@ -163,27 +165,26 @@ fn extract(from: impl Read, target: &OwnedFd, strip: usize) -> io::Result<u64> {
             Some(name) => Path::new(name).to_owned(),
             None => entry.path()?.into_owned(),
         };
-        let path = match strip_components(&path, strip)? {
-            path if path.is_empty() => continue,
-            path => path,
-        };
+        let path = strip_components(&path, strip)?;
+        let Some((parent, name)) = path.parent().zip(path.file_name()) else { continue };
+        let failed = |error: Errno| io::Error::other(path_error(&path.to_string_lossy(), error));
         let kind = entry.header().entry_type();
         if kind.is_dir() {
-            place.directory(&path).map_err(io::Error::other)?;
+            create_directories(root.as_fd(), &path).map_err(failed)?;
             continue;
         }
-        let (parent, name) = place.parent(&path, true).map_err(io::Error::other)?;
+        let parent = create_directories(root.as_fd(), parent).map_err(failed)?;
         let target = entry.link_name()?.map(std::borrow::Cow::into_owned);
         match (kind, target) {
             (EntryType::Symlink, Some(target)) => {
-                create_symlink(target.as_os_str().as_encoded_bytes(), &parent, &name)?;
+                create_symlink(target.as_os_str().as_encoded_bytes(), &parent, name)?;
             }
             (EntryType::Link, Some(target)) => {
-                let first = place.open(&strip_components(&target, strip)?, OFlags::RDONLY);
-                copy_file(first.map_err(io::Error::other)?, &parent, &name)?;
+                let first = open_beneath(root, strip_components(&target, strip)?, OFlags::RDONLY);
+                copy_file(first.map_err(failed)?.into(), &parent, name)?;
             }
             _ if kind.is_file() || kind.is_contiguous() || kind.is_gnu_sparse() => {
-                let mut file = create_file(&parent, &name)?;
+                let mut file = create_file(&parent, name)?;
                 match sparse {
                     Some(sparse) => sparse.copy(&mut entry, &mut file)?,
                     None if kind.is_gnu_sparse() => copy_with_holes(&mut entry, &mut file)?,
@@ -201,12 +202,12 @@ fn extract(from: impl Read, target: &OwnedFd, strip: usize) -> io::Result<u64> {
 
 /// Removes the first `strip` directories from the path of a file in an archive. Fails if the path
 /// is absolute or contains `..`.
-fn strip_components(path: &Path, strip: usize) -> io::Result<String> {
+fn strip_components(path: &Path, strip: usize) -> io::Result<PathBuf> {
     let mut parts = Vec::new();
     for part in path.components() {
         match part {
             Component::CurDir => {}
-            Component::Normal(part) => parts.push(part.to_string_lossy()),
+            Component::Normal(part) => parts.push(part),
             _ => {
                 let message = format!(
                     "the path \"{}\" in the archive leaves the target directory",
@@ -216,5 +217,5 @@ fn strip_components(path: &Path, strip: usize) -> io::Result<String> {
             }
         }
     }
-    Ok(parts.get(strip..).unwrap_or_default().join("/"))
+    Ok(parts.into_iter().skip(strip).collect())
 }

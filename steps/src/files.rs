@@ -1,8 +1,10 @@
 //! Implements the native steps `copy`, `delete` and `file-write`.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt as _;
 
 use rustix::fs::{self, AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
@@ -16,13 +18,11 @@ use crate::task_directories::{TaskDirectories, create_file, create_subdirectory,
 const MAX_DIRECTORY_DEPTH: usize = 128;
 
 /// Returns the names and types of all entries of a directory, sorted by name.
-pub(crate) fn read_entries(directory: &OwnedFd) -> io::Result<Vec<(String, FileType)>> {
+pub(crate) fn read_entries(directory: &OwnedFd) -> io::Result<Vec<(OsString, FileType)>> {
     let mut found = Vec::new();
     for entry in Dir::read_from(directory)? {
         let entry = entry?;
-        let name = entry.file_name().to_str().map_err(|_| {
-            io::Error::new(io::ErrorKind::InvalidData, "a file name in it is not valid UTF-8")
-        })?;
+        let name = OsStr::from_bytes(entry.file_name().to_bytes());
         if name == "." || name == ".." {
             continue;
         }
@@ -96,7 +96,11 @@ fn is_same_or_inside(directory: &OwnedFd, other: &OwnedFd) -> Result<bool, Errno
 
 /// Copies an open file to the directory `parent`. If the source is executable, the copy is
 /// executable too.
-pub(crate) fn copy_file(mut source: File, parent: &OwnedFd, name: &str) -> io::Result<()> {
+pub(crate) fn copy_file(
+    mut source: File,
+    parent: &OwnedFd,
+    name: impl AsRef<OsStr>,
+) -> io::Result<()> {
     let mut target = create_file(parent, name)?;
     let mode = source.metadata()?;
     io::copy(&mut source, &mut target)?;
@@ -144,7 +148,7 @@ fn copy_directory(from: &OwnedFd, to: &OwnedFd, depth: usize, count: &mut u64) -
 
 /// Creates a symbolic link in the directory `parent`. If there is already a file with this name, it
 /// is replaced.
-pub(crate) fn create_symlink(target: &[u8], parent: &OwnedFd, name: &str) -> io::Result<()> {
+pub(crate) fn create_symlink(target: &[u8], parent: &OwnedFd, name: &OsStr) -> io::Result<()> {
     match fs::unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => Ok(fs::symlinkat(target, parent, name)?),
         Err(error) => Err(error.into()),
@@ -156,7 +160,7 @@ pub(crate) fn delete(place: &TaskDirectories, config: &Delete) -> Result<Vec<Str
     let mut said = Vec::new();
     for path in &config.paths {
         let removed = match place.parent(path, false) {
-            Ok((parent, name)) => remove_recursively(&parent, &name, MAX_DIRECTORY_DEPTH)
+            Ok((parent, name)) => remove_recursively(&parent, name.as_ref(), MAX_DIRECTORY_DEPTH)
                 .map_err(|e| Error::file(path, e))?,
             Err(error) if error.code == codes::STEP_FILE => false,
             Err(error) => return Err(error),
@@ -174,7 +178,7 @@ pub(crate) fn delete(place: &TaskDirectories, config: &Delete) -> Result<Vec<Str
 
 /// Deletes a file, or a directory with its contents. Returns false if there is no file with this
 /// name.
-fn remove_recursively(parent: &OwnedFd, name: &str, depth: usize) -> io::Result<bool> {
+fn remove_recursively(parent: &OwnedFd, name: &OsStr, depth: usize) -> io::Result<bool> {
     match fs::unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) => return Ok(true),
         Err(Errno::NOENT) => return Ok(false),

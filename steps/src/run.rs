@@ -239,4 +239,18 @@ mod tests {
         let error = run_step(&at, "copy", json!({"inPath": "a"})).unwrap_err();
         assert!(error.message.contains("missing field `outPath`"), "{error}");
     }
+
+    #[test]
+    fn a_name_that_is_not_utf8_does_not_stop_a_step() {
+        let dir = tempfile::tempdir().unwrap();
+        let name: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(b"caf\xe9");
+        std::fs::create_dir(dir.path().join("a")).unwrap();
+        std::fs::write(dir.path().join("a").join(name), "").unwrap();
+        let at = place(dir.path());
+        run_step(&at, "copy", json!({"inPath": "a", "outPath": "b"})).unwrap();
+        run_step(&at, "tar", json!({"inPath": "b", "outPath": "b.tar"})).unwrap();
+        run_step(&at, "untar", json!({"inPath": "b.tar", "outPath": "c"})).unwrap();
+        run_step(&at, "delete", json!({"paths": ["a"]})).unwrap();
+        assert!(dir.path().join("c").join(name).exists() && !dir.path().join("a").exists());
+    }
 }

@@ -4,9 +4,11 @@
 //! New files and directories get the owner of their parent directory, and are writable for everyone
 //! if the parent is. Later steps can therefore change them, even if they run as another user.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{self, Gid, Mode, OFlags, ResolveFlags, Uid};
 use rustix::io::Errno;
@@ -142,7 +144,7 @@ impl TaskDirectories {
     }
 }
 
-fn path_error(path: &str, error: Errno) -> Error {
+pub(crate) fn path_error(path: &str, error: Errno) -> Error {
     let why = match error {
         Errno::XDEV => "a symbolic link in this path leaves the directories of the task",
         Errno::NOSYS => "native steps need Linux 5.6 or later",
@@ -164,13 +166,17 @@ fn normalize_path(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-pub(crate) fn open_beneath(root: impl AsFd, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_beneath(
+    root: impl AsFd,
+    path: impl AsRef<OsStr>,
+    flags: OFlags,
+) -> Result<OwnedFd, Errno> {
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     let flags = flags | OFlags::CLOEXEC;
     let mode = if flags.contains(OFlags::CREATE) { file_mode(&root)? } else { Mode::empty() };
     loop {
         // The kernel returns EAGAIN if part of the path was renamed during the call.
-        match fs::openat2(&root, path, flags, mode, resolve) {
+        match fs::openat2(&root, path.as_ref(), flags, mode, resolve) {
             Err(Errno::AGAIN | Errno::INTR) => {}
             opened => return opened,
         }
@@ -178,11 +184,14 @@ pub(crate) fn open_beneath(root: impl AsFd, path: &str, flags: OFlags) -> Result
 }
 
 /// Opens a directory below `root`. Creates the directory and its missing parents if necessary.
-fn create_directories(root: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
+pub(crate) fn create_directories(
+    root: BorrowedFd<'_>,
+    path: impl AsRef<Path>,
+) -> Result<OwnedFd, Errno> {
     let mut at = open_beneath(root, ".", OFlags::DIRECTORY)?;
-    let mut so_far = String::new();
-    for part in path.split('/').filter(|part| *part != ".") {
-        so_far = if so_far.is_empty() { part.to_owned() } else { format!("{so_far}/{part}") };
+    let mut so_far = PathBuf::new();
+    for part in path.as_ref().iter().filter(|part| *part != ".") {
+        so_far.push(part);
         // Each path is opened from the root, because a symbolic link may point upwards as long as
         // it stays below the root.
         at = match open_beneath(root, &so_far, OFlags::DIRECTORY) {
@@ -194,7 +203,7 @@ fn create_directories(root: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno
 }
 
 /// Opens a subdirectory, and creates it if it does not exist.
-pub(crate) fn create_subdirectory(parent: &OwnedFd, name: &str) -> Result<OwnedFd, Errno> {
+pub(crate) fn create_subdirectory(parent: &OwnedFd, name: &OsStr) -> Result<OwnedFd, Errno> {
     let mode = directory_mode(parent)?;
     match fs::mkdirat(parent, name, mode) {
         Ok(()) => {
@@ -210,7 +219,8 @@ pub(crate) fn create_subdirectory(parent: &OwnedFd, name: &str) -> Result<OwnedF
 }
 
 /// Creates an empty file. If there is already a file with this name, it is replaced.
-pub(crate) fn create_file(parent: &OwnedFd, name: &str) -> io::Result<File> {
+pub(crate) fn create_file(parent: &OwnedFd, name: impl AsRef<OsStr>) -> io::Result<File> {
+    let name = name.as_ref();
     match fs::unlinkat(parent, name, fs::AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => {}
         Err(error) => return Err(error.into()),
