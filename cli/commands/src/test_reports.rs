@@ -10,6 +10,9 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::runs::RunSource;
 
+/// The number of main-branch runs after which the search for representative ones ends.
+const MAX_SEARCHED_RUNS: usize = 10_000;
+
 /// Executes a subcommand of `tenon tests`.
 pub fn tests(runs: &dyn RunSource, command: &TestsCommand) -> Result<Exit, Failure> {
     match command {
@@ -69,11 +72,30 @@ fn list_newest_runs(
     let mut newest = runs.list(wanted.clone(), Some(count))?;
     if newest.len() == count {
         let of_main = ListRunsRequest { labels: format!("{MAIN_BRANCH_LABEL}=true"), ..wanted };
-        newest.extend(runs.list(of_main, Some(count))?);
+        newest.extend(list_representative(count, |limit| runs.list(of_main.clone(), Some(limit)))?);
         newest.sort_by(|one, other| other.id.cmp(&one.id));
         newest.dedup_by(|one, other| one.id == other.id);
     }
     Ok(newest)
+}
+
+/// Returns the newest `count` runs that are neither outdated nor have the params of a submitter. `list`
+/// returns the newest runs up to a limit, which doubles until there are enough.
+fn list_representative(
+    count: usize,
+    list: impl Fn(usize) -> Result<Vec<Run>, Failure>,
+) -> Result<Vec<Run>, Failure> {
+    let mut limit = count;
+    loop {
+        let mut runs = list(limit)?;
+        let is_last = runs.len() < limit || limit >= MAX_SEARCHED_RUNS;
+        runs.retain(|run| !tenon_query::is_unrepresentative(run));
+        if is_last || runs.len() >= count {
+            runs.truncate(count);
+            return Ok(runs);
+        }
+        limit = MAX_SEARCHED_RUNS.min(2 * limit);
+    }
 }
 
 fn format_tests(tests: &[TestView], runs: usize) -> String {
@@ -132,4 +154,21 @@ fn format_test(test: &TestView) -> String {
     };
     let rows: Vec<[String; 3]> = test.outcomes.iter().map(outcome).collect();
     text + &format_table(&["RUN", "ENDED", "TEST"], &rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_proto::control::v1::RunOrigin;
+
+    use super::*;
+
+    #[test]
+    fn runs_with_params_do_not_hide_the_runs_of_a_main_branch() {
+        let run = |number: usize| {
+            let origin = RunOrigin { submitter_params: number < 5, ..RunOrigin::default() };
+            Run { id: number.to_string(), origin: Some(origin), ..Run::default() }
+        };
+        let found = list_representative(2, |limit| Ok((0..20).take(limit).map(run).collect()));
+        assert_eq!(found.ok(), Some(vec![run(5), run(6)]));
+    }
 }
