@@ -177,6 +177,8 @@ impl Api {
         context: RequestContext,
     ) -> Result<ListSecretsResponse> {
         let ListSecretsRequest { mut namespace, repository } = request;
+        self.barrier(&context).await?;
+        let context = RequestContext { stale: true, ..context };
         if !namespace.is_empty() || !repository.is_empty() {
             namespace = self.find_secret_owner(&namespace, &repository, &context).await?.namespace;
         }
