@@ -6,6 +6,7 @@ use tenon_engine::RunId;
 use super::origins::{SPEC, Team, build};
 use crate::repositories::{KEY, outcome, started};
 use crate::support::forge::{comment, request, tell};
+use crate::support::http::ask;
 use crate::support::{text, wait_until};
 
 const RESULTS: &str = "/apis/results.tekton.dev/v1alpha2/parents/default/results";
@@ -87,6 +88,24 @@ async fn a_manual_run_does_not_keep_the_label_of_the_main_branch() {
     let team = Team::start().await;
     let manual = team.submit(&build("tenon.dev/main-branch: 'true'", "")).await;
     assert_eq!(manual["run"]["labels"]["tenon.dev/main-branch"], "false", "{manual:#}");
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn patches_do_not_change_the_list_of_main_branch_runs() {
+    let team = Team::start().await;
+    let main = team.push("main", &build("", "")).await;
+    let manual = text(&team.submit(&build("", "")).await["run"]["id"]);
+    for (run, value) in [(&main, None), (&manual, Some("true"))] {
+        let name = text(&team.get(run).await["name"]);
+        let path = format!("/apis/tekton.dev/v1/namespaces/default/pipelineruns/{name}");
+        let patch = json!({"metadata": {"labels": {"tenon.dev/main-branch": value}}}).to_string();
+        let header = "content-type: application/merge-patch+json\r\n";
+        assert_eq!(ask(&team.node().url, "PATCH", &path, header, &patch).await.status, 200);
+    }
+    let list = team.node().get("/v1/runs?labels=tenon.dev/main-branch%3Dtrue").await.json();
+    let ids: Vec<_> = list["runs"].as_array().unwrap().iter().map(|run| text(&run["id"])).collect();
+    assert_eq!(ids, [main]);
     team.stop().await;
 }
 
