@@ -46,10 +46,14 @@ impl CommentCommand {
     }
 
     /// Returns whether a comment contains `/ok-to-test always`, which also approves all later pull
-    /// requests of the same author.
+    /// requests of the same author. The only other word in the line can be a commit, because `always`
+    /// could otherwise be part of a sentence.
     pub fn approves_contributor(comment: &str) -> bool {
-        find_command(comment)
-            .is_some_and(|(command, mut words)| words.any(|word| (command, word) == ALWAYS))
+        let Some((command, words)) = find_command(comment) else { return false };
+        let (always, others): (Vec<&str>, Vec<&str>) =
+            words.partition(|word| (command, *word) == ALWAYS);
+        let is_commit = |word: &&str| word.bytes().all(|byte| byte.is_ascii_hexdigit());
+        !always.is_empty() && others.len() <= 1 && others.iter().all(is_commit)
     }
 
     /// Parses the template variable assignments in a comment command, such as `level=3` in `/test

@@ -214,6 +214,9 @@ mod tests {
             ("/ok-to-test", None, false),
             ("/ok-to-test always", None, true),
             ("/ok-to-test always 5f0c1d2", Some("5f0c1d2"), true),
+            ("/ok-to-test 5f0c1d2 always", Some("5f0c1d2"), true),
+            ("/ok-to-test 5f0c1d2 thanks, as always", Some("5f0c1d2"), false),
+            ("/ok-to-test 5f0c1d2 always review forks", Some("5f0c1d2"), false),
             ("/ok-to-test\nalways", None, false),
         ] {
             let command = CommentCommand::OkToTest(commit.map(str::to_owned));
