@@ -113,11 +113,18 @@ pub fn machine_memory() -> Option<u64> {
     files.iter().filter_map(read).chain([total]).min()
 }
 
+/// The minimum size that a file in memory counts as. All tasks share the inodes of this file system,
+/// which by default has one for each page.
+const MEMORY_ENTRY_BYTES: u64 = 4 << 10;
+
 /// The maximum size of a directory that the agent measures periodically.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SizeLimit {
     directory: PathBuf,
     bytes: u64,
+    /// The minimum size that each file counts as.
+    #[serde(default)]
+    min_entry_bytes: u64,
     /// The error message for the user if the directory is too large.
     message: String,
 }
@@ -126,10 +133,12 @@ impl SizeLimit {
     /// Waits until the directory is too large, and returns the reason for stopping the attempt.
     pub async fn wait_until_exceeded(&self) -> PodRefusal {
         let mut interval = MEASURE_INTERVAL;
+        let minimum = self.min_entry_bytes;
         loop {
             tokio::time::sleep(interval).await;
             let (directory, start) = (self.directory.clone(), Instant::now());
-            let measure = move || ConfinedDir::open(&directory).map(|open| open.used_bytes());
+            let measure =
+                move || ConfinedDir::open(&directory).map(|open| open.charged_bytes(minimum));
             if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(measure).await
                 && bytes > self.bytes
             {
@@ -186,7 +195,8 @@ pub(super) fn apply(
             "the task was stopped, because the volume \"{name}\" has exceeded its sizeLimit of {}",
             format_size(bytes)
         );
-        let limit = SizeLimit { directory: location.source.clone(), bytes, message };
+        let limit =
+            SizeLimit { directory: location.source.clone(), bytes, min_entry_bytes: 0, message };
         plan.size_limits.extend(can_measure.then_some(limit));
     }
     if let Some(files) = budget.files.filter(|_| can_measure && dir.private_in_memory()) {
@@ -196,7 +206,12 @@ pub(super) fn apply(
              on the disk, set a sizeLimit, or change `{command} --step-memory-mib`",
             format_size(bytes)
         );
-        plan.size_limits.push(SizeLimit { directory: dir.private().to_owned(), bytes, message });
+        plan.size_limits.push(SizeLimit {
+            directory: dir.private().to_owned(),
+            bytes,
+            min_entry_bytes: MEMORY_ENTRY_BYTES,
+            message,
+        });
     }
 }
 
@@ -213,6 +228,12 @@ fn storage_warnings(pod: &Pod) -> impl Iterator<Item = String> {
             )
         },
     )
+}
+
+/// Returns the warning for a shell in a Pod that has a `sizeLimit`.
+pub fn size_warning_for_shell(pod: &Pod) -> Option<String> {
+    let has_limit = pod.volumes.iter().any(|volume| requested_size(volume).is_some());
+    has_limit.then(|| "the shell is not stopped if a volume exceeds its sizeLimit".to_owned())
 }
 
 /// Returns whether a volume is an `emptyDir` in memory.
@@ -249,5 +270,14 @@ mod tests {
         assert_eq!(limit(10_000, None, Some(20_000)), Some(9_000));
         assert_eq!(limit(10_000, Some(9_900), Some(512)), Some(9_900));
         assert_eq!(limit(10_000, Some(0), Some(512)), None);
+    }
+
+    #[test]
+    fn a_shell_only_warns_if_a_volume_has_a_size_limit() {
+        for (size, warns) in [("1Mi", true), ("0", false)] {
+            let volumes = serde_json::json!([{"name": "v", "emptyDir": {"sizeLimit": size}}]);
+            let pod = Pod { volumes: serde_json::from_value(volumes).unwrap(), ..Pod::default() };
+            assert_eq!(size_warning_for_shell(&pod).is_some(), warns);
+        }
     }
 }

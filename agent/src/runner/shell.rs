@@ -361,6 +361,7 @@ fn describe_differences(pod: &Pod, step: &ContainerPlan, is_kept: bool) -> Vec<S
         let names: Vec<&str> = pod.sidecars.iter().map(|sidecar| &*sidecar.name).collect();
         words.push(format!("the sidecars are not running: {}", names.join(", ")));
     }
+    words.extend(pod::size_warning_for_shell(pod));
     words
 }
 

@@ -155,3 +155,12 @@ fn a_path_without_links_is_checked_in_every_part() {
     }
     assert!(!root.join("real/new").exists());
 }
+
+#[test]
+fn empty_files_and_hard_links_can_be_charged() {
+    let base = tempfile::tempdir().unwrap();
+    let volume = ConfinedDir::open(base.path()).unwrap();
+    volume.create_new("empty", 0o644).unwrap();
+    volume.hard_link(&volume.find("empty").unwrap(), "again").unwrap();
+    assert_eq!(volume.charged_bytes(1 << 20), 2 << 20);
+}

@@ -36,7 +36,12 @@ impl ConfinedDir {
     /// be read are not counted. A tree deeper than [`MAX_MEASURED_LEVELS`] counts as `u64::MAX`
     /// bytes.
     pub fn used_bytes(&self) -> u64 {
-        self.add_up(0, &mut HashSet::new())
+        self.charged_bytes(0)
+    }
+
+    /// Like [`ConfinedDir::used_bytes`], but each name counts at least `min_entry_bytes`.
+    pub fn charged_bytes(&self, min_entry_bytes: u64) -> u64 {
+        self.add_up(0, min_entry_bytes, &mut HashSet::new())
     }
 
     /// Returns a number that changes when an entry of this tree is added, removed or changed. It does
@@ -58,19 +63,21 @@ impl ConfinedDir {
         self.entries().into_iter().flatten().map(hash_entry).fold(0, u64::wrapping_add)
     }
 
-    fn add_up(&self, depth: usize, linked_files: &mut HashSet<u64>) -> u64 {
+    fn add_up(&self, depth: usize, min_entry_bytes: u64, linked_files: &mut HashSet<u64>) -> u64 {
         let mut bytes = 0_u64;
         for (name, metadata) in self.entries().into_iter().flatten() {
-            if metadata.is_dir() || metadata.nlink() == 1 || linked_files.insert(metadata.ino()) {
-                bytes = bytes.saturating_add(metadata.blocks().saturating_mul(512));
-            }
+            let is_new =
+                metadata.is_dir() || metadata.nlink() == 1 || linked_files.insert(metadata.ino());
+            let content = if is_new { metadata.blocks().saturating_mul(512) } else { 0 };
+            bytes = bytes.saturating_add(content.max(min_entry_bytes));
             if metadata.is_dir() && depth == MAX_MEASURED_LEVELS {
                 return u64::MAX;
             }
             if metadata.is_dir()
                 && let Ok(inner) = self.child(&name)
             {
-                bytes = bytes.saturating_add(inner.add_up(depth + 1, linked_files));
+                bytes =
+                    bytes.saturating_add(inner.add_up(depth + 1, min_entry_bytes, linked_files));
             }
         }
         bytes
