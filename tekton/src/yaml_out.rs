@@ -227,7 +227,13 @@ fn quote(text: &str) -> String {
         }
     }
     out.push('"');
-    out
+    if has_open_placeholder(text) { out.replace("{{", "{\\x7B") } else { out }
+}
+
+/// Returns true if a text has a `{{` without an end. Tenon's loader would continue this placeholder
+/// up to a `}}` that follows the text in the same line.
+fn has_open_placeholder(text: &str) -> bool {
+    text.rsplit('}').next().is_some_and(|rest| rest.contains("{{"))
 }
 
 /// Returns true if a character can be written without an escape sequence. YAML parsers reject or
@@ -258,6 +264,7 @@ fn is_plain(text: &str) -> bool {
         && !text.ends_with([' ', ':'])
         && !text.contains(": ")
         && !text.contains(" #")
+        && !has_open_placeholder(text)
         && is_plain_string(text)
 }
 
@@ -383,10 +390,19 @@ spec:
         }
     }
 
+    #[test]
+    fn braces_of_different_values_do_not_form_a_placeholder() {
+        let deep = (0..20).fold(json!({"{{": null}), |inner, _| json!({"k": inner}));
+        for value in [deep, json!({"a{{": "b}}"})] {
+            assert_eq!(parse_tree(&to_yaml(&value)), Ok(value));
+        }
+    }
+
     fn text() -> impl Strategy<Value = String> {
         prop_oneof![
             any::<String>(),
             "[ \\t\\n\\r:#'\"a-c-]{0,12}",
+            "[{}a ]{0,6}",
             "[-+.0-9eExob_:TZ]{0,10}",
             "([ \\t]{0,2}[a-z#:-]{0,3}\n){0,5}",
             prop::sample::select(vec!["y", "no", "~", "null", "<<", "=", "---", "...", "|", "? a"])
