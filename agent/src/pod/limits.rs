@@ -113,8 +113,8 @@ pub fn machine_memory() -> Option<u64> {
     files.iter().filter_map(read).chain([total]).min()
 }
 
-/// The minimum size that a file in memory counts as. All tasks share the inodes of this file system,
-/// which by default has one for each page.
+/// Each file in memory counts at least this many bytes, so that empty files cannot use up the inodes
+/// that all tasks share.
 const MEMORY_ENTRY_BYTES: u64 = 4 << 10;
 
 /// The maximum size of a directory that the agent measures periodically.

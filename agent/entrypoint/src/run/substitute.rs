@@ -3,7 +3,7 @@
 //! `[*]` or `.key`.
 //!
 //! As in Tekton, an error does not stop the step. It is logged, and the remaining references are
-//! not replaced. Only a native step whose result is refused ([`NOT_A_FILE`]) fails.
+//! not replaced. A native step, however, fails if a result is not a regular file ([`NOT_A_FILE`]).
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
