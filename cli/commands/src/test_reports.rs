@@ -79,8 +79,8 @@ fn list_newest_runs(
     Ok(newest)
 }
 
-/// Returns the newest `count` runs that are neither outdated nor have the params of a submitter. `list`
-/// returns the newest runs up to a limit, which doubles until there are enough.
+/// Returns the newest `count` runs that are neither outdated nor have the params of a submitter.
+/// Calls `list` with a growing limit until it has found enough of them.
 fn list_representative(
     count: usize,
     list: impl Fn(usize) -> Result<Vec<Run>, Failure>,

@@ -39,7 +39,8 @@ impl ConfinedDir {
         self.charged_bytes(0)
     }
 
-    /// Like [`ConfinedDir::used_bytes`], but each name counts at least `min_entry_bytes`.
+    /// Returns the size of this tree, in which each file, link and directory counts at least
+    /// `min_entry_bytes`. The limits of [`ConfinedDir::used_bytes`] apply.
     pub fn charged_bytes(&self, min_entry_bytes: u64) -> u64 {
         self.add_up(0, min_entry_bytes, &mut HashSet::new())
     }

@@ -72,7 +72,7 @@ pub struct GitConfig {
     pub environment: Vec<(String, String)>,
     /// If set, Git gets this home directory, and none of the machine's Git settings or credentials.
     /// Redirects cannot leave the server. `protocols` must only allow HTTP(S), because SSH would
-    /// still find its keys.
+    /// still use the machine's keys.
     pub isolated_home: Option<PathBuf>,
     /// The limits for each process of `git`.
     pub limits: ProcessLimits,

@@ -23,7 +23,7 @@ const MAX_UNPACKED_BYTES: u64 = 2 << 30;
 const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
 /// The maximum size of the headers of one file, which are read into memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
-/// The maximum number of nested directories that are packed. All of them are open at once.
+/// The maximum depth of a packed directory tree. Each level needs an open file descriptor.
 const MAX_LEVELS: usize = 128;
 /// The name of the file in an archive that lists the files which the run has deleted, one path per
 /// line.
