@@ -136,9 +136,10 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let containers: Vec<_> =
             plan.containers().zip(&records).zip(started).map(container).collect();
         let steps = plan.steps.len();
-        // Sidecars start first, because the steps wait for them.
-        let order =
-            backend.first_container().into_iter().chain(steps..containers.len()).chain(0..steps);
+        // Sidecars wait for native steps, and the first step waits for both.
+        let native = (0..steps).filter(|&index| plan.steps[index].spec.is_native);
+        let order = backend.first_container().into_iter().chain(native);
+        let order = order.chain(steps..containers.len()).chain(0..steps);
         let mut to_start = VecDeque::new();
         for index in order {
             if !containers[index].started && !to_start.contains(&index) {
@@ -213,12 +214,25 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             && !cancel.stop.is_cancelled()
             && self.starting.len() < MAX_PARALLEL_STARTS
             && !self.starting.iter().any(|&index| Some(index) == first)
-            && let Some(index) = self.to_start.pop_front()
+            && let Some(position) = self.to_start.iter().position(|&index| self.may_start(index))
+            && let Some(index) = self.to_start.remove(position)
         {
             self.starting.push(index);
             let start = async move { FinishedWork::Started(index, backend.start(index).await) };
             self.work.push(start.boxed());
         }
+    }
+
+    /// Returns false while a container must wait for the mounts of native steps.
+    ///
+    /// Container engines follow links in mount paths. A running command could therefore make them
+    /// mount its own files over the program of a native step, and get that step's Secret. Only
+    /// sidecars and the first step run their commands without waiting for another step.
+    fn may_start(&self, index: usize) -> bool {
+        let runs_immediately = index == 0 || index >= self.steps;
+        let mut unmounted = self.to_start.iter().chain(&self.starting);
+        !runs_immediately
+            || !unmounted.any(|&other| other != index && self.containers[other].plan.spec.is_native)
     }
 
     /// Waits for the next event of the attempt, and handles it.

@@ -158,7 +158,8 @@ pub trait Containers: Send + Sync {
     fn first_container(&self) -> Option<usize> {
         None
     }
-    /// Starts the container with this index.
+    /// Starts the container with this index. For a native step, also waits until its volumes are
+    /// mounted.
     fn start(&self, index: usize) -> impl Future<Output = Result<(), Failure>> + Send;
     /// Sends a signal to a running container. Does nothing if the container has already ended.
     fn signal(&self, index: usize, signal: Signal) -> impl Future<Output = ()> + Send;

@@ -410,3 +410,24 @@ fn a_task_cannot_use_the_files_that_a_shell_has_saved_as_its_image() {
     }
     assert!(output.log().is_empty() && output.stdout.contains("is not present"), "{output:?}");
 }
+
+#[test]
+fn a_running_step_cannot_redirect_the_mounts_of_a_later_native_step() {
+    // If the engine followed this link, the workspace would cover the native step's entrypoint.
+    let link = "cd /workspace; test ! -e parent || mv parent old; ln -s /tekton parent";
+    let mut steps = vec![step(link, &[])];
+    // If containers started in the order of their steps, these would delay the native step.
+    steps.extend((0..12).map(|_| step("true", &[])));
+    steps.push(json!({
+        "ref": {"resolver": "native", "params": [{"name": "name", "value": "file-write"}]},
+        "params": [{"name": "path", "value": "file"}, {"name": "contents", "value": "text"}],
+        "workspaces": [{"name": "w"}],
+    }));
+    steps.push(step("true", &[]));
+    let task = json!({"workspaces": [{"name": "w", "mountPath": "/workspace/parent/bin"}], "steps": steps});
+    let run = task_run(&json!({"workspaces": [{"name": "w", "emptyDir": {}}], "taskSpec": task}));
+    for tenon in [Tenon::docker(), Tenon::containers(), Tenon::host()] {
+        let output = tenon.run(&run, &["-o", "json"]).expect(5);
+        assert!(output.log().concat().contains("a symbolic link in this path"), "{output:?}");
+    }
+}

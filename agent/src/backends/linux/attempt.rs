@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _, iter, poll_fn};
@@ -38,6 +39,8 @@ use crate::{codes, process};
 
 /// The exit code with which a launcher reports that it could not create its container.
 const LAUNCH_FAILED: i32 = 125;
+/// The interval between checks whether the entrypoint of a container has started.
+const ENTRYPOINT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The containers of one attempt, each created by a launcher process instead of a container engine.
 pub struct HostContainers<'a> {
@@ -62,6 +65,7 @@ pub struct HostContainers<'a> {
 struct HostContainer {
     oom_baseline: OomBaseline,
     files: ContainerFiles,
+    is_native: bool,
     /// The launcher process of the container, or `None` if the container was not started yet.
     running: Mutex<Option<Launcher>>,
 }
@@ -76,6 +80,18 @@ struct ContainerFiles {
 }
 
 impl ContainerFiles {
+    /// Returns whether the entrypoint has started, and thus all volumes have been mounted.
+    fn has_entrypoint_started(&self) -> bool {
+        let spec = ConfinedDir::containing(&self.spec).and_then(|(dir, name)| dir.metadata(name));
+        !spec.is_ok_and(|spec| spec.is_file() && spec.len() > 0)
+    }
+
+    async fn wait_for_entrypoint(&self) {
+        while !self.has_entrypoint_started() {
+            tokio::time::sleep(ENTRYPOINT_POLL_INTERVAL).await;
+        }
+    }
+
     /// Converts a launcher's result into a container exit event.
     ///
     /// `is_recovered` means that the launcher was started before an agent restart, so it may never
@@ -88,8 +104,7 @@ impl ContainerFiles {
         is_recovered: bool,
         seen: bool,
     ) -> Result<ContainerEvent, Failure> {
-        let spec = ConfinedDir::containing(&self.spec).and_then(|(dir, name)| dir.metadata(name));
-        let never_ran = spec.is_ok_and(|spec| spec.is_file() && spec.len() > 0);
+        let never_ran = !self.has_entrypoint_started();
         let is_caused_by_task = [SOURCE_CHANGED, PATH_DENIED, PATH_MISSING]
             .iter()
             .any(|text| exited.error.contains(text));
@@ -239,6 +254,7 @@ impl<'a> HostContainers<'a> {
                 name: plan.container.clone(),
                 spec: plan.spec_dir.join(SPEC_FILE),
             },
+            is_native: plan.spec.is_native,
             oom_baseline: OomBaseline::now(),
             running: Mutex::default(),
         };
@@ -374,8 +390,17 @@ impl Containers for HostContainers<'_> {
         command.stdout(Stdio::null());
         let (launcher_handle, ended) =
             Launcher::launch(command, &orders[index], written_down, *outlives).await?;
-        *self.containers[index].running() = Some(launcher_handle);
+        let container = &self.containers[index];
+        let exited = launcher_handle.wait_for_end();
+        *container.running() = Some(launcher_handle);
         self.watch_launcher(index, false, ended);
+        if container.is_native {
+            tokio::select! {
+                () = container.files.wait_for_entrypoint() => {}
+                Ok(()) = exited => {}
+                () = self.attempt.cancel.stop.cancelled() => {}
+            }
+        }
         Ok(())
     }
 

@@ -119,6 +119,11 @@ impl Launcher {
         })
     }
 
+    /// Waits until the launcher has ended.
+    pub fn wait_for_end(&self) -> impl Future<Output = io::Result<()>> + Send + use<> {
+        self.process.wait_for_end()
+    }
+
     /// Returns the PID of the launcher.
     pub fn pid(&self) -> u32 {
         self.process.pid()
