@@ -31,6 +31,7 @@ pub const DOCKER_HOST: &str = "docker/host"; // The address of the Docker daemon
 pub const DOCKER_LENT_DIRECTORY: &str = "docker/lent-directory"; // The owners of files in a local directory cannot be changed or restored.
 pub const DOCKER_LIST: &str = "docker/list"; // The Docker daemon cannot list its containers.
 pub const DOCKER_PROBE: &str = "docker/probe"; // The check of which files the Docker daemon can access failed.
+pub const DOCKER_PATH_REFUSED: &str = "docker/path-refused"; // A path of a task on the machine of a remote Docker daemon contains a forbidden link.
 pub const DOCKER_RELAY: &str = "docker/relay"; // The file relay on the machine of a remote Docker daemon failed.
 pub const DOCKER_UNREACHABLE: &str = "docker/unreachable"; // The Docker daemon cannot be reached.
 pub const DOCKER_VOLUME: &str = "docker/volume"; // The Docker daemon does not report the path of a volume.

@@ -1,7 +1,7 @@
 //! The error type of all backends.
 
 /// An error of a backend, such as an unreachable Docker daemon.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct BackendError {
     /// A stable code that identifies the kind of error, such as `docker/unreachable`.

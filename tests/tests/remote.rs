@@ -560,4 +560,8 @@ fn a_link_in_a_claim_cannot_replace_the_program_of_a_native_step() {
     daemon.copy_image("busybox");
     let events = Tenon::far(base.path(), &daemon).run(LINKED_MOUNT_POINT, &["-o", "json"]).stdout;
     assert!(events.contains("cannot mount at a symbolic link"), "{events}");
+    assert!(
+        events.contains("CreateContainerConfigError") && !events.contains("infra/"),
+        "{events}"
+    );
 }

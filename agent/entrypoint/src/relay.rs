@@ -96,6 +96,8 @@ pub enum RelayResponse {
         /// The number that identifies the file.
         file: u32,
     },
+    /// A request names a path that the task has made unusable, for example with a link.
+    Refused { message: String },
     /// The response to [`RelayRequest::Report`], confirming that all earlier requests were
     /// executed.
     Done {
@@ -243,6 +245,10 @@ impl RelayResponse {
                 e.u8(3);
                 e.str(message);
             }
+            RelayResponse::Refused { message } => {
+                e.u8(4);
+                e.str(message);
+            }
         })
     }
 
@@ -259,6 +265,7 @@ impl RelayResponse {
             1 => RelayResponse::Touched { file: d.u32()? },
             2 => RelayResponse::Done { number: d.u64()? },
             3 => RelayResponse::Failed { message: d.str()? },
+            4 => RelayResponse::Refused { message: d.str()? },
             _ => return Err(DecodeError("not an answer")),
         };
         d.end()?;
@@ -298,6 +305,7 @@ mod tests {
             RelayResponse::Touched { file: 1 },
             RelayResponse::Done { number: 7 },
             RelayResponse::Failed { message: "no".into() },
+            RelayResponse::Refused { message: "no".into() },
         ] {
             let bytes = answer.encode();
             assert_eq!(RelayResponse::decode(&bytes[..bytes.len() - 1]), Ok(None));

@@ -84,8 +84,10 @@ fn serve() -> io::Result<()> {
         {
             used += length;
             if let Err(error) = relay.execute(&order) {
-                send_answer(&RelayResponse::Failed {
-                    message: format!("{}: {error}", describe_order(&order)),
+                let message = format!("{}: {error}", describe_order(&order));
+                send_answer(&match error.kind() {
+                    io::ErrorKind::InvalidInput => RelayResponse::Refused { message },
+                    _ => RelayResponse::Failed { message },
                 })?;
             }
         }

@@ -109,7 +109,9 @@ impl VolumeLocation {
             Path::new(&inner.target).strip_prefix(&outer.target).map_err(io::Error::other)?;
         match outer.open_directory() {
             Ok(directory) if !self.is_generated => check_mount_point(&directory, path),
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Err(io::Error::new(io::ErrorKind::InvalidInput, error))
+            }
             _ => Ok(()),
         }
     }

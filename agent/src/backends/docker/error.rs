@@ -54,9 +54,12 @@ impl Failure {
         }
     }
 
-    /// Converts a lost connection to the file relay on a remote Docker host into a failure of the
-    /// attempt.
+    /// Converts an error of the file relay on a remote Docker host into a failure of the attempt.
     pub fn from_relay(error: BackendError) -> Failure {
+        if error.code == codes::DOCKER_PATH_REFUSED {
+            let reason = "CreateContainerConfigError".to_owned();
+            return Failure::Refused { reason, message: error.message };
+        }
         Failure::Infra { reason: codes::INFRA_DOCKER_RELAY, message: error.message }
     }
 }

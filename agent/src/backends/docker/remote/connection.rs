@@ -33,7 +33,7 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// closed when this value is dropped.
 pub struct RelayConnection {
     requests: mpsc::UnboundedSender<ConnectionRequest>,
-    failure: watch::Receiver<Option<String>>,
+    failure: watch::Receiver<Option<BackendError>>,
     _work: JoinSet<()>,
 }
 
@@ -106,9 +106,12 @@ impl RelayConnection {
 
     fn why(&self) -> BackendError {
         let why = self.failure.borrow().clone();
-        let message = why.unwrap_or_else(|| "the relay on the daemon's machine has ended".into());
-        BackendError { code: codes::DOCKER_RELAY, message }
+        why.unwrap_or_else(|| relay_error("the relay on the daemon's machine has ended".into()))
     }
+}
+
+fn relay_error(message: String) -> BackendError {
+    BackendError { code: codes::DOCKER_RELAY, message }
 }
 
 /// The reason why the connection to the relay, the program on the Docker daemon's machine, has
@@ -119,7 +122,7 @@ enum ConnectionEnd {
     /// The connection was interrupted, and can be opened again.
     Broken(String),
     /// The relay failed to execute a request.
-    Failed(String),
+    Failed(BackendError),
 }
 
 struct RelayWorker {
@@ -136,7 +139,7 @@ struct RelayWorker {
 }
 
 impl RelayWorker {
-    async fn run(mut self, failure: watch::Sender<Option<String>>) {
+    async fn run(mut self, failure: watch::Sender<Option<BackendError>>) {
         loop {
             let end = self.serve().await;
             let is_patient =
@@ -150,8 +153,12 @@ impl RelayWorker {
                     );
                     tokio::time::sleep(RECONNECT_INTERVAL).await;
                 }
-                ConnectionEnd::Broken(why) | ConnectionEnd::Failed(why) => {
-                    failure.send_replace(Some(why));
+                ConnectionEnd::Broken(why) => {
+                    failure.send_replace(Some(relay_error(why)));
+                    return;
+                }
+                ConnectionEnd::Failed(error) => {
+                    failure.send_replace(Some(error));
                     return;
                 }
             }
@@ -240,9 +247,9 @@ impl RelayWorker {
                             }
                             Ok(None) => break,
                             Err(error) => {
-                                return ConnectionEnd::Failed(format!(
+                                return ConnectionEnd::Failed(relay_error(format!(
                                     "the relay sent an invalid response: {error}"
-                                ));
+                                )));
                             }
                         }
                     }
@@ -253,7 +260,7 @@ impl RelayWorker {
     }
 
     /// Handles a message from the relay. Returns the follow-up request to send, if any.
-    fn take(&mut self, answer: RelayResponse) -> Result<Option<RelayRequest>, String> {
+    fn take(&mut self, answer: RelayResponse) -> Result<Option<RelayRequest>, BackendError> {
         match answer {
             RelayResponse::Done { number } => {
                 while let Some((first, ..)) = self.pending.front()
@@ -265,7 +272,10 @@ impl RelayWorker {
                 Ok(None)
             }
             RelayResponse::Failed { message } => {
-                Err(format!("the relay on the daemon's machine has failed: {message}"))
+                Err(relay_error(format!("the relay on the daemon's machine has failed: {message}")))
+            }
+            RelayResponse::Refused { message } => {
+                Err(BackendError { code: codes::DOCKER_PATH_REFUSED, message })
             }
             RelayResponse::Bytes { file, at, bytes } => {
                 self.with(file, |mirror| mirror.append(at, &bytes))
@@ -278,11 +288,12 @@ impl RelayWorker {
         &mut self,
         file: u32,
         act: impl FnOnce(&mut RecordMirror) -> std::io::Result<Option<u64>>,
-    ) -> Result<Option<RelayRequest>, String> {
+    ) -> Result<Option<RelayRequest>, BackendError> {
         let mirror = usize::try_from(file).ok().and_then(|index| self.mirrors.get_mut(index));
-        let mirror =
-            mirror.ok_or_else(|| "the relay sent data for an unknown record file".to_owned())?;
-        let kept = act(mirror).map_err(|error| format!("cannot write a record file: {error}"))?;
+        let mirror = mirror
+            .ok_or_else(|| relay_error("the relay sent data for an unknown record file".into()))?;
+        let kept = act(mirror)
+            .map_err(|error| relay_error(format!("cannot write a record file: {error}")))?;
         Ok(kept.map(|upto| RelayRequest::Kept { file, upto }))
     }
 }
