@@ -2,6 +2,9 @@
 //! files are the same as those from Tekton's `creds-init`. Contains only pure functions.
 //!
 //! Missing or unusable Secrets cause warnings, but no errors.
+//!
+//! Any submitter can change the ServiceAccount that a main branch uses. Its Secrets must therefore
+//! never add settings to these files, because Git and SSH have settings that start programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -32,7 +35,10 @@ pub fn credential_files(
             continue;
         }
         match materials.secrets.get(name) {
-            Some(secret) => secrets.push((name.as_str(), secret)),
+            Some(secret) => match find_unsafe_text(secret) {
+                Some(problem) => warnings.push(format!("secret \"{name}\" is ignored: {problem}")),
+                None => secrets.push((name.as_str(), secret)),
+            },
             None => missing.push(name.as_str()),
         }
     }
@@ -51,6 +57,26 @@ pub fn credential_files(
     }
     docker(&secrets, &mut files, &mut warnings);
     (files, warnings)
+}
+
+/// Describes the text of a Secret that Git or SSH would not read as one value, if there is one.
+fn find_unsafe_text(secret: &SecretValues) -> Option<&'static str> {
+    let addresses = annotation_values(secret, "tekton.dev/git-");
+    let is_in_address = |c: char| c.is_alphanumeric() || "-._~:/@[]%+*?=&".contains(c);
+    let is_syntax = |c: char| c.is_control() || c == '"';
+    match secret.kind.as_str() {
+        "kubernetes.io/basic-auth" | "kubernetes.io/ssh-auth"
+            if !addresses.iter().all(|address| address.chars().all(is_in_address)) =>
+        {
+            Some("an annotation tekton.dev/git-* is not an address; remove its spaces and quotes")
+        }
+        "kubernetes.io/basic-auth"
+            if !addresses.is_empty() && secret.text("username").contains(is_syntax) =>
+        {
+            Some("its username contains a quote or a control character, such as a line break")
+        }
+        _ => None,
+    }
 }
 
 /// Filters the given Secret names down to the Secrets that hold Git or registry credentials. The
@@ -335,6 +361,24 @@ mod tests {
             "https://a%5Cb:p%40ss%3A%2F@github.com\nhttps://a%5Cb:p%40ss%3A%2F@b.com/org/repo\n"
         );
         assert_eq!(files.len(), 2);
+    }
+
+    #[test]
+    fn a_secret_cannot_add_settings_for_git_or_ssh() {
+        for (kind, address, username) in [
+            ("basic-auth", "https://a.example", "u\n[filter \"m\"]\nsmudge = id"),
+            ("basic-auth", "https://a.example", "unclosed\"quote"),
+            ("basic-auth", "https://a.example\nhttps://b.example", "u"),
+            ("ssh-auth", "a.example\nProxyCommand id", "u"),
+            ("ssh-auth", "a.example/x\"][core]fsmonitor=id#", "u"),
+        ] {
+            let secret = secret(kind, &[("git-0", address)], &[("username", username)]);
+            let materials =
+                Materials { secrets: [("s".to_owned(), secret)].into(), ..Materials::default() };
+            let (files, warnings) = credential_files(&["s".to_owned()], &materials);
+            assert!(files.is_empty(), "{address:?} {username:?}");
+            assert!(warnings.concat().starts_with("secret \"s\" is ignored"), "{warnings:?}");
+        }
     }
 
     #[test]
