@@ -132,6 +132,7 @@ pub(crate) async fn transfer(
     };
     tokio::select! {
         () = typing => false,
+        () = shown.closed() => false,
         is_over = showing => is_over,
     }
 }

@@ -4,7 +4,7 @@
 //! the other directories periodically, like the kubelet. Limits that nothing enforces cause a
 //! warning.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -125,34 +125,52 @@ pub struct SizeLimit {
     /// The minimum size that each file counts as.
     #[serde(default)]
     min_entry_bytes: u64,
-    /// The error message for the user if the directory is too large.
+    /// The cause that the user sees if the directory is too large.
     message: String,
 }
 
 impl SizeLimit {
-    /// Waits until the directory is too large, and returns the reason for stopping the attempt.
-    pub async fn wait_until_exceeded(&self) -> PodRefusal {
+    /// Returns the same limit for the corresponding directory below `to`, or `None` if this
+    /// directory is not below `from`.
+    pub fn relocated(&self, from: &Path, to: &Path) -> Option<SizeLimit> {
+        let directory = to.join(self.directory.strip_prefix(from).ok()?);
+        Some(SizeLimit { directory, ..self.clone() })
+    }
+
+    /// Raises the limit to the current size of the directory, if it is already too large.
+    pub async fn allowing_current_size(&self) -> SizeLimit {
+        let current = self.measure().await.filter(|&bytes| bytes != u64::MAX);
+        SizeLimit { bytes: self.bytes.max(current.unwrap_or(0)), ..self.clone() }
+    }
+
+    /// Waits until the directory is too large, and returns the reason for stopping `subject`, which
+    /// is "task" or "shell".
+    pub async fn wait_until_exceeded(&self, subject: &str) -> PodRefusal {
         let mut interval = MEASURE_INTERVAL;
-        let minimum = self.min_entry_bytes;
-        loop {
+        let cause = loop {
             tokio::time::sleep(interval).await;
-            let (directory, start) = (self.directory.clone(), Instant::now());
-            let measure =
-                move || ConfinedDir::open(&directory).map(|open| open.charged_bytes(minimum));
-            if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(measure).await
-                && bytes > self.bytes
-            {
-                let message = match bytes {
-                    u64::MAX => format!(
-                        "the task was stopped, because a volume with a size limit has more than \
-                         {MAX_MEASURED_LEVELS} levels of directories"
-                    ),
-                    _ => self.message.clone(),
-                };
-                return PodRefusal { reason: EVICTION_REASON, message };
+            let start = Instant::now();
+            match self.measure().await {
+                Some(u64::MAX) => {
+                    break format!(
+                        "a volume with a size limit has more than {MAX_MEASURED_LEVELS} levels of \
+                         directories"
+                    );
+                }
+                Some(bytes) if bytes > self.bytes => break self.message.clone(),
+                _ => interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR),
             }
-            interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR);
-        }
+        };
+        let message = format!("the {subject} was stopped, because {cause}");
+        PodRefusal { reason: EVICTION_REASON, message }
+    }
+
+    /// Returns the size of the directory in bytes, or `u64::MAX` if it has too many levels. Returns
+    /// `None` if it cannot be opened.
+    async fn measure(&self) -> Option<u64> {
+        let (directory, minimum) = (self.directory.clone(), self.min_entry_bytes);
+        let measure = move || ConfinedDir::open(&directory).map(|open| open.charged_bytes(minimum));
+        tokio::task::spawn_blocking(measure).await.ok()?.ok()
     }
 }
 
@@ -191,10 +209,8 @@ pub(super) fn apply(
         if is_in_memory(volume) {
             requested_memory = requested_memory.saturating_add(bytes);
         }
-        let message = format!(
-            "the task was stopped, because the volume \"{name}\" has exceeded its sizeLimit of {}",
-            format_size(bytes)
-        );
+        let message =
+            format!("the volume \"{name}\" has exceeded its sizeLimit of {}", format_size(bytes));
         let limit =
             SizeLimit { directory: location.source.clone(), bytes, min_entry_bytes: 0, message };
         plan.size_limits.extend(can_measure.then_some(limit));
@@ -202,8 +218,8 @@ pub(super) fn apply(
     if let Some(files) = budget.files.filter(|_| can_measure && dir.private_in_memory()) {
         let bytes = files.saturating_add(requested_memory.min(budget.container.unwrap_or(0)));
         let message = format!(
-            "the task was stopped, because it keeps more than {} of files in memory; use a volume \
-             on the disk, set a sizeLimit, or change `{command} --step-memory-mib`",
+            "it keeps more than {} of files in memory; use a volume on the disk, set a sizeLimit, or \
+             change `{command} --step-memory-mib`",
             format_size(bytes)
         );
         plan.size_limits.push(SizeLimit {
@@ -228,12 +244,6 @@ fn storage_warnings(pod: &Pod) -> impl Iterator<Item = String> {
             )
         },
     )
-}
-
-/// Returns the warning for a shell in a Pod that has a `sizeLimit`.
-pub fn size_warning_for_shell(pod: &Pod) -> Option<String> {
-    let has_limit = pod.volumes.iter().any(|volume| requested_size(volume).is_some());
-    has_limit.then(|| "the shell is not stopped if a volume exceeds its sizeLimit".to_owned())
 }
 
 /// Returns whether a volume is an `emptyDir` in memory.
@@ -270,14 +280,5 @@ mod tests {
         assert_eq!(limit(10_000, None, Some(20_000)), Some(9_000));
         assert_eq!(limit(10_000, Some(9_900), Some(512)), Some(9_900));
         assert_eq!(limit(10_000, Some(0), Some(512)), None);
-    }
-
-    #[test]
-    fn a_shell_only_warns_if_a_volume_has_a_size_limit() {
-        for (size, warns) in [("1Mi", true), ("0", false)] {
-            let volumes = serde_json::json!([{"name": "v", "emptyDir": {"sizeLimit": size}}]);
-            let pod = Pod { volumes: serde_json::from_value(volumes).unwrap(), ..Pod::default() };
-            assert_eq!(size_warning_for_shell(&pod).is_some(), warns);
-        }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) use container_names::check_container_names;
 pub use dir::{PodDir, RecoveredWork, attempt_key};
 pub(crate) use dir::{READY_CONTENT, runs_dir};
 pub use fs_group::GroupedVolumes;
-pub use limits::{MemoryBudget, SizeLimit, machine_memory, size_warning_for_shell};
+pub use limits::{MemoryBudget, SizeLimit, machine_memory};
 pub use materials::{ConfigMapValues, Materials, SecretValues};
 pub use plan::{
     Bind, Confinement, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan,

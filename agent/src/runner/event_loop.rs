@@ -147,8 +147,8 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             }
         }
         let size_checks = plan.size_limits.iter();
-        let size_checks =
-            size_checks.map(|limit| limit.wait_until_exceeded().map(FinishedWork::Evicted).boxed());
+        let size_checks = size_checks
+            .map(|limit| limit.wait_until_exceeded("task").map(FinishedWork::Evicted).boxed());
         Ok(ContainerLoop {
             backend,
             attempt,

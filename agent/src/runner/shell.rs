@@ -7,10 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::pod::Pod;
+use tokio::sync::mpsc;
 
 use super::{Containers, machine_context};
 use crate::backend::{BackendOptions, Sink};
@@ -20,8 +22,8 @@ use crate::failure::Failure;
 use crate::owner::{Owner, own_directory};
 use crate::pod::breakpoints::HeldStep;
 use crate::pod::{
-    self, Bind, ContainerCommand, ContainerPlan, PodDir, PodPlan, VisibleFiles, attempt_key,
-    path_error, runs_dir,
+    self, Bind, ContainerCommand, ContainerPlan, PodDir, PodPlan, SizeLimit, VisibleFiles,
+    attempt_key, path_error, runs_dir,
 };
 use crate::running_attempt::Attempt;
 use crate::shell::{FailedStep, ShellRequest, StepShells, Streams, TerminalOutput, TerminalSize};
@@ -69,7 +71,10 @@ async fn converse<C: InteractiveContainers>(
 ) -> Result<i32, Failure> {
     let root = containers.save_file_system(key, &step.container, is_held).await;
     let plan = plan_command(plan, step, order);
-    let ran = containers.converse(&plan, root.as_deref(), order.terminal, streams).await;
+    let ran = within_size_limits(&plan.size_limits, streams, |streams| {
+        containers.converse(&plan, root.as_deref(), order.terminal, streams)
+    })
+    .await;
     let (ended, code) = match ran {
         Ok(code) => (Ok(()), Ok(code)),
         Err(failure) => (Err(Failure::Stopped), Err(failure)),
@@ -79,6 +84,34 @@ async fn converse<C: InteractiveContainers>(
         containers.delete_file_system(&root).await;
     }
     code
+}
+
+/// Runs a shell, and disconnects it if a directory grows beyond its limit. A directory that is
+/// already too large may stay so, because the user may want to find out why.
+async fn within_size_limits<F: Future<Output = Result<i32, Failure>>>(
+    limits: &[SizeLimit],
+    Streams { typed, shown: to_user }: Streams,
+    run_shell: impl FnOnce(Streams) -> F,
+) -> Result<i32, Failure> {
+    let limits = join_all(limits.iter().map(SizeLimit::allowing_current_size)).await;
+    let mut exceeded: FuturesUnordered<_> =
+        limits.iter().map(|limit| limit.wait_until_exceeded("shell")).collect();
+    let (shown, mut from_shell) = mpsc::channel(1);
+    // The backend ends the shell when this future drops the receiver of its output.
+    let watch = async move {
+        let forward_output = async {
+            while let Some(output) = from_shell.recv().await {
+                let _ = to_user.send(output).await;
+            }
+        };
+        tokio::select! {
+            () = forward_output => None,
+            () = to_user.closed() => None,
+            Some(eviction) = exceeded.next() => Some(eviction),
+        }
+    };
+    let (result, eviction) = tokio::join!(run_shell(Streams { typed, shown }), watch);
+    eviction.map_or(result, |eviction| Err(eviction.into()))
 }
 
 /// Creates a plan for a single container that copies the step's configuration but runs the user's
@@ -254,7 +287,7 @@ impl ShellDirs {
         let mut containers = containers(attempt);
         let pod = Pod::from_json(&self.task.pod_json).map_err(io::Error::other)?;
         let place = machine_context(&containers, &self.task, &pod).await;
-        let plan = pod::build(&self.dir, &place, &self.task, &pod)?;
+        let mut plan = pod::build(&self.dir, &place, &self.task, &pod)?;
         let kept = PodDir::of(&options.data_dir, &earlier)?;
         // If the containers run on another machine, the kept files are on that machine and belong
         // to another process.
@@ -265,6 +298,7 @@ impl ShellDirs {
         let mut step = step.cloned().ok_or_else(|| io::Error::other("the step does not exist"))?;
         if is_kept {
             self.use_kept_files(&kept, &mut step)?;
+            self.limit_kept_files(&kept, &mut plan.size_limits);
             crate::directory_caches::add_to_shell(&kept, &mut step);
             crate::inputs::redirect_shell(&kept, &mut step)?;
         } else {
@@ -285,9 +319,23 @@ impl ShellDirs {
         converse(&mut containers, &earlier, &plan, of, order, streams).await
     }
 
+    /// Returns each directory tree of the shell, together with the same tree of the attempt.
+    fn corresponding_trees<'a>(&'a self, kept: &'a PodDir) -> [(&'a Path, &'a Path); 2] {
+        [(self.dir.root(), kept.root()), (self.dir.private(), kept.private())]
+    }
+
+    /// Extends the size limits of the shell's directories to the attempt's leftover directories.
+    fn limit_kept_files(&self, kept: &PodDir, limits: &mut Vec<SizeLimit>) {
+        let trees = self.corresponding_trees(kept);
+        let relocate =
+            |limit: &SizeLimit| trees.iter().find_map(|(new, old)| limit.relocated(new, old));
+        let of_attempt: Vec<SizeLimit> = limits.iter().filter_map(relocate).collect();
+        limits.extend(of_attempt);
+    }
+
     /// Makes the shell reuse the attempt's leftover directories, if they still exist.
     fn use_kept_files(&self, kept: &PodDir, step: &mut ContainerPlan) -> Result<(), Failure> {
-        let trees = [(self.dir.root(), kept.root()), (self.dir.private(), kept.private())];
+        let trees = self.corresponding_trees(kept);
         for bind in step.binds.iter_mut().filter(|bind| !bind.on_host) {
             let (root, sub_path) = bind.split_source();
             let kept_root = trees.iter().find_map(|(new, old)| {
@@ -361,7 +409,6 @@ fn describe_differences(pod: &Pod, step: &ContainerPlan, is_kept: bool) -> Vec<S
         let names: Vec<&str> = pod.sidecars.iter().map(|sidecar| &*sidecar.name).collect();
         words.push(format!("the sidecars are not running: {}", names.join(", ")));
     }
-    words.extend(pod::size_warning_for_shell(pod));
     words
 }
 
