@@ -318,6 +318,15 @@ impl Engine {
         task_run.pod().filter(|_| current)
     }
 
+    /// Returns the name that an attempt's task has in its Pipeline, or `None` if it belongs to none.
+    /// Unlike the label `tekton.dev/pipelineTask`, a run cannot override this name.
+    pub fn pipeline_task_name(&self, attempt: &AttemptId) -> Option<&str> {
+        let run = self.runs.get(&attempt.run)?;
+        let task_run = run.task_run(&attempt.task_run)?;
+        let pipeline = run.pipeline_at_level(task_run.level)?;
+        Some(&pipeline.tasks.get(task_run.pipeline_task?)?.task.name)
+    }
+
     /// Returns the information that an executor needs about an attempt of a custom task. `None` if
     /// this is not the current attempt of the task.
     pub fn custom(&self, attempt: &AttemptId) -> Option<ExecutorRequest<'_>> {

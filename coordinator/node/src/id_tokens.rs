@@ -12,9 +12,6 @@ use super::Handle;
 use super::membership::stopping_error;
 use crate::{blocking, stored};
 
-/// The label in which Tekton records the name of a task in its pipeline.
-const TASK_LABEL: &str = "tekton.dev/pipelineTask";
-
 fn issuer_key() -> ObjectKey {
     ObjectKey::new(ID_TOKEN_ISSUER, "", "issuer")
 }
@@ -67,7 +64,7 @@ impl Handle {
             let engine = coordinator.replica().engine();
             Some(AttemptIdentity {
                 agent: engine.agent_of(&id)?.to_owned(),
-                task: engine.pod(&id)?.labels.get(TASK_LABEL).cloned().unwrap_or_default(),
+                task: engine.pipeline_task_name(&id).unwrap_or_default().to_owned(),
                 run_id: id.run.to_string(),
                 task_run: id.task_run,
                 attempt: id.attempt,

@@ -23,14 +23,15 @@ fn task_spec(script: &str, lifetime: u32) -> Value {
     })
 }
 
-/// Returns a TaskRun whose annotations falsely claim that a push has started it.
+/// Returns a TaskRun whose metadata falsely claims that it is a task of a push's pipeline.
 fn task_run(script: &str, lifetime: u32) -> String {
     let forged = json!({
         "pipelinesascode.tekton.dev/repository": "app", "pipelinesascode.tekton.dev/branch": "main",
     });
     let run = json!({
         "apiVersion": "tekton.dev/v1", "kind": "TaskRun",
-        "metadata": {"generateName": "deploy-", "annotations": forged},
+        "metadata": {"generateName": "deploy-", "annotations": forged,
+            "labels": {"tekton.dev/pipelineTask": "deploy"}},
         "spec": {"taskSpec": task_spec(script, lifetime)},
     });
     run.to_string()
@@ -77,7 +78,7 @@ fn a_token_is_valid_masked_and_renewed_even_after_a_restart_of_the_agent() {
     assert_ne!(first["jti"], last["jti"]);
     assert_eq!(first["exp"].as_i64().unwrap() - first["iat"].as_i64().unwrap(), 10);
     assert_eq!([&last["sub"], &last["run_id"], &last["alg"]], ["ns:default:manual", &run, "ES256"]);
-    assert!(last["repository"].is_null() && last["ref"].is_null(), "{last}");
+    assert!(["repository", "ref", "task"].iter().all(|claim| last[claim].is_null()), "{last}");
     assert_eq!(verify(&tokens[0], &issuer, "another-audience"), None);
 }
 
@@ -136,7 +137,11 @@ fn pipeline_run(world: &World) -> String {
             "pipelinesascode.tekton.dev/on-event": "[push, pull_request]",
             "pipelinesascode.tekton.dev/on-target-branch": "[main]",
         }},
-        "spec": {"pipelineSpec": {"tasks": [{"name": "deploy", "taskRef": reference}]}},
+        "spec": {
+            "pipelineSpec": {"tasks": [{"name": "deploy", "taskRef": reference}]},
+            "taskRunSpecs": [{"pipelineTaskName": "deploy",
+                "metadata": {"labels": {"tekton.dev/pipelineTask": "forged"}}}],
+        },
     });
     serde_json::to_string_pretty(&run).unwrap()
 }
