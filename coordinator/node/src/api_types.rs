@@ -3,7 +3,6 @@
 use tenon_common::shown::summary_with_origin;
 use tenon_consensus::{PeerState, Role, Status};
 use tenon_engine::explain::Explanation;
-use tenon_engine::origin::StarterKind;
 use tenon_engine::plan;
 use tenon_proto::control::v1::{ExplainRunResponse, Member as WireMember, Run, TaskExplanation};
 use tenon_replica::replica::{Member, RunRecord};
@@ -17,7 +16,7 @@ pub(crate) fn to_api_run(record: &RunRecord) -> Run {
         ..summary_with_origin(&record.summary, &record.labels, &origin)
     };
     // A patch or a Pipeline can have changed the label by which clients select main branches.
-    if origin.starter.kind != StarterKind::Unknown {
+    if origin.verified_main_branch().is_some() {
         origin.correct_labels(&mut run.labels);
     }
     run

@@ -88,10 +88,8 @@ impl Handle {
             RunObjectsSource::Live(objects) => objects,
             RunObjectsSource::Stored(stored) => history::objects_from_json(&stored)?,
         };
-        history::change_metadata(
-            &mut objects,
-            &self.require_member()?.objects.metadata_changes(run)?,
-        );
+        let changes = self.require_member()?.objects.metadata_changes(run)?;
+        history::change_metadata(&mut objects, &changes, &record.origin());
         Ok(Some(to_run_objects(&record, history::shown(objects))))
     }
 
@@ -111,7 +109,7 @@ impl Handle {
             RunObjectsSource::Stored(stored) => history::shown_from_json(&stored, only)?,
         };
         let changes = self.require_member()?.objects.metadata_changes(run)?;
-        history::change_json_metadata(&mut objects, &changes);
+        history::change_json_metadata(&mut objects, &changes, &record.origin());
         Ok(Some(to_run_objects(&record, objects)))
     }
 

@@ -6,7 +6,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_engine::command::RunObject;
-use tenon_engine::{Submission, Time};
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_engine::{Submission, Time, VerifiedOrigin};
 use tenon_history::{CommitDetails, Summary};
 use tenon_tekton::Object;
 use tenon_tekton::k8s::ObjectMeta;
@@ -87,8 +88,9 @@ pub fn branch_of(submission: &Submission) -> Option<String> {
     })
 }
 
-/// Applies clients' metadata edits to a run's objects.
-pub fn change_metadata(objects: &mut [Object], changes: &MetadataChanges) {
+/// Applies clients' metadata edits to a run's objects. Also corrects the main-branch label, which
+/// the objects can have inherited from a Pipeline or Task.
+pub fn change_metadata(objects: &mut [Object], changes: &MetadataChanges, origin: &VerifiedOrigin) {
     for object in objects {
         let kind = object.kind().to_owned();
         let metadata = match object {
@@ -100,11 +102,20 @@ pub fn change_metadata(objects: &mut [Object], changes: &MetadataChanges) {
         if let Some(change) = changes.get(&(kind, metadata.name.clone())) {
             change.apply_to(metadata);
         }
+        if let Some(label) = metadata.labels.get_mut(MAIN_BRANCH_LABEL)
+            && let Some(is_main_branch) = origin.verified_main_branch()
+        {
+            *label = is_main_branch.to_string();
+        }
     }
 }
 
 /// Updates the metadata of a run's objects like [`change_metadata`], but for objects in JSON form.
-pub fn change_json_metadata(objects: &mut [Value], changes: &MetadataChanges) {
+pub fn change_json_metadata(
+    objects: &mut [Value],
+    changes: &MetadataChanges,
+    origin: &VerifiedOrigin,
+) {
     for object in objects.iter_mut().filter(|_| !changes.is_empty()) {
         let mut metadata = ObjectMeta::deserialize(&object["metadata"]).unwrap_or_default();
         let kind = object["kind"].as_str().unwrap_or_default().to_owned();
@@ -112,6 +123,11 @@ pub fn change_json_metadata(objects: &mut [Value], changes: &MetadataChanges) {
             change.apply_to(&mut metadata);
             object["metadata"] = serde_json::to_value(metadata).unwrap_or_default();
         }
+    }
+    let Some(is_main_branch) = origin.verified_main_branch() else { return };
+    let labels = objects.iter_mut().filter_map(|object| object.pointer_mut("/metadata/labels"));
+    for label in labels.filter_map(|labels| labels.get_mut(MAIN_BRANCH_LABEL)) {
+        *label = is_main_branch.to_string().into();
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{BRANCH_PREFIX, VerifiedOrigin};
+use super::{BRANCH_PREFIX, StarterKind, VerifiedOrigin};
 
 /// The label that tells other programs whether a run is for the main branch: `true` or `false`.
 pub const MAIN_BRANCH_LABEL: &str = "tenon.dev/main-branch";
@@ -67,6 +67,11 @@ impl VerifiedOrigin {
     pub fn main_branch_label(&self, labels: &BTreeMap<String, String>) -> Option<&'static str> {
         let value = if self.is_main_branch { "true" } else { "false" };
         (self.has_repository() || labels.contains_key(MAIN_BRANCH_LABEL)).then_some(value)
+    }
+
+    /// Returns whether the run belongs to a main branch, or `None` if its origin is only an estimate.
+    pub fn verified_main_branch(&self) -> Option<bool> {
+        (self.starter.kind != StarterKind::Unknown).then_some(self.is_main_branch)
     }
 
     /// Sets or corrects [`MAIN_BRANCH_LABEL`] in the labels of a run.

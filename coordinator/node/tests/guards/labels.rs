@@ -105,7 +105,29 @@ async fn patches_do_not_change_the_list_of_main_branch_runs() {
     }
     let list = team.node().get("/v1/runs?labels=tenon.dev/main-branch%3Dtrue").await.json();
     let ids: Vec<_> = list["runs"].as_array().unwrap().iter().map(|run| text(&run["id"])).collect();
-    assert_eq!(ids, [main]);
+    assert_eq!(ids, [main.as_str()]);
+    let path = "/apis/tekton.dev/v1/pipelineruns?labelSelector=tenon.dev/main-branch%3Dtrue";
+    let list = team.node().get(path).await.json();
+    let names: Vec<_> =
+        list["items"].as_array().unwrap().iter().map(|run| &run["metadata"]["name"]).collect();
+    assert_eq!(names, [&team.get(&main).await["name"]]);
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_cannot_label_its_runs_as_those_of_the_main_branch() {
+    let team = Team::start().await;
+    let manifest = "
+{apiVersion: tekton.dev/v1, kind: PipelineRun, metadata: {name: manual}, spec: {pipelineRef: {name: p}}}
+---
+apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata: {name: p, labels: {tenon.dev/main-branch: 'true'}}
+spec: {tasks: [{name: t, taskSpec: {steps: [{image: busybox, script: 'true'}]}}]}";
+    team.submit(manifest).await;
+    let path = "/apis/tekton.dev/v1/namespaces/default/pipelineruns/manual";
+    let run = team.node().get(path).await.json();
+    assert_eq!(run["metadata"]["labels"]["tenon.dev/main-branch"], "false", "{run:#}");
     team.stop().await;
 }
 

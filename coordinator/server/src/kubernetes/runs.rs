@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::http::StatusCode;
 use serde_json::Value;
 use tenon_engine::Time;
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_fault::{Fault, codes};
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
@@ -301,8 +302,11 @@ impl RunUpdate<'_> {
             names.filter_map(|name| name.as_str().map(str::to_owned)).collect()
         };
         let new = finalizers(self.new);
+        let mut labels = difference("labels");
+        // Only the origin of the run determines this label.
+        labels.remove(MAIN_BRANCH_LABEL);
         MetadataChange {
-            labels: difference("labels"),
+            labels,
             annotations: difference("annotations"),
             finalizers: (new != finalizers(self.before)).then_some(new),
             deleted: None,
