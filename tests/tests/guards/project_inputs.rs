@@ -390,3 +390,23 @@ fn a_suggested_path_does_not_lead_from_a_clone_to_the_home_directory() {
     let offered = String::from_utf8(offered).unwrap();
     assert!(offered.lines().any(|path| path == "./~/"), "{offered}");
 }
+
+#[test]
+fn a_trailing_slash_does_not_hide_a_link_or_a_named_pipe() {
+    for name in ["link.yaml", "pipe.yaml"] {
+        let checkout = Checkout::new(&[("tenon.toml", &format!("[run]\nfile = '{name}/'\n"))]);
+        checkout.link("link.yaml", "../outside/marker");
+        let pipe = checkout.0.dir().join("clone/pipe.yaml");
+        assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
+        checkout.assert_needs_trust();
+    }
+}
+
+#[test]
+fn the_search_for_pipelines_stays_in_the_project() {
+    let checkout = Checkout::new(&[]);
+    checkout.0.file("outside/run.yaml", "apiVersion: tekton.dev/v1\nkind: TaskRun\n");
+    checkout.link("ci", "../outside");
+    let error = checkout.tenon(&["validate"]).expect(2).stderr;
+    assert!(error.contains("no files to read") && !error.contains("ci/"), "{error}");
+}

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::pipeline_directories::find_pipeline_directories;
 use super::project_config::directories_up_to_root;
 use super::source_files::contains_text;
-use super::{ProjectDirectory, is_special_file};
+use super::{ProjectDirectory, ResolvedPath, is_special_file};
 use crate::exit::{Exit, Failure};
 use crate::run::next_commands::quote;
 
@@ -26,7 +26,7 @@ pub fn default_paths() -> Result<Vec<PathBuf>, Failure> {
         let found = if is_special_file(path) {
             Err(io::Error::other("it is not a regular file"))
         } else {
-            project.and_then(|project| project.resolve(path))
+            project.and_then(|project| project.relative_path(&ResolvedPath::pinned(path).real))
         };
         found.map_err(|error| {
             let path = path.display();
@@ -54,7 +54,9 @@ fn find_in_project() -> Option<Vec<PathBuf>> {
 }
 
 fn find_common_directory(dir: &Path) -> Option<Vec<PathBuf>> {
-    let mut candidates = COMMON_DIRECTORIES.iter().map(|name| dir.join(name));
+    let project = ProjectDirectory::containing(Path::new(".")).ok()?;
+    let candidates = COMMON_DIRECTORIES.iter().map(|name| dir.join(name));
+    let mut candidates = candidates.filter(|path| project.contains(path));
     let found = candidates.find(|path| !find_pipeline_directories(path).is_empty())?;
     // Projects with a directory `pipelines` usually keep their Tasks in a directory next to it.
     let tasks = dir.join("tasks");

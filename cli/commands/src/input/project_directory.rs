@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 
 use tenon_confined::{ConfinedDir, descriptor_path};
 
+use super::ResolvedPath;
 use crate::codes;
 use crate::runs::Project;
 
@@ -27,8 +28,12 @@ pub struct ProjectDirectory {
 impl ProjectDirectory {
     /// Opens a directory as the root. The empty path means the working directory.
     pub fn open(root: &Path) -> io::Result<ProjectDirectory> {
-        let root = Path::new(".").join(root).canonicalize()?;
-        let handle = ConfinedDir::open(&root)?;
+        ProjectDirectory::open_real(Path::new(".").join(root).canonicalize()?)
+    }
+
+    /// Opens the root by its absolute path. Fails if this path contains a link.
+    fn open_real(root: PathBuf) -> io::Result<ProjectDirectory> {
+        let handle = ConfinedDir::open_without_links(&root)?;
         Ok(ProjectDirectory { root, handle })
     }
 
@@ -36,8 +41,9 @@ impl ProjectDirectory {
     /// share files. Without a repository, opens the project or the working directory that contains
     /// it, or else the directory itself. The home directory does not count as any of these.
     pub fn containing(directory: &Path) -> io::Result<ProjectDirectory> {
-        let directory = Path::new(".").join(directory).canonicalize()?;
-        ProjectDirectory::open(&find_root(&directory).unwrap_or(directory))
+        let directory = ResolvedPath::pinned(directory).real;
+        directory.metadata()?;
+        ProjectDirectory::open_real(find_root(&directory).unwrap_or(directory))
     }
 
     /// Returns the absolute path of the root directory.
@@ -63,13 +69,10 @@ impl ProjectDirectory {
     }
 
     /// Returns whether a path is inside the project after its links are resolved. The path does not
-    /// need to exist.
+    /// need to exist. The answer stays valid, because the path is [pinned](ResolvedPath::pinned).
     pub fn contains(&self, path: &Path) -> bool {
-        let path = Path::new(".").join(path);
-        let existing = path.ancestors().find(|parent| parent.symlink_metadata().is_ok());
-        existing.is_some_and(|existing| {
-            self.resolve(existing).is_ok() && path.strip_prefix(existing).is_ok_and(stays_below)
-        })
+        let resolved = ResolvedPath::pinned(path);
+        resolved.is_complete() && resolved.real.starts_with(&self.root)
     }
 
     /// Opens a regular file for reading. Only follows links that stay inside the project.
@@ -166,7 +169,10 @@ pub fn find_root(directory: &Path) -> Option<PathBuf> {
 
 /// Returns whether a path is a named pipe, a socket or a device. Reading these can block forever.
 pub fn is_special_file(path: &Path) -> bool {
-    path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
+    ResolvedPath::pinned(path)
+        .real
+        .metadata()
+        .is_ok_and(|found| !found.is_file() && !found.is_dir())
 }
 
 /// Returns whether a path is relative and contains no `..`.
@@ -188,7 +194,8 @@ mod tests {
         fs::create_dir_all(root.join("src")).unwrap();
         fs::write(root.join("src/file"), "inside").unwrap();
         fs::write(directory.path().join("file"), "outside").unwrap();
-        for (link, target) in [("in", "src"), ("out", ".."), ("dangling", "../new")] {
+        let links = [("in", "src"), ("out", ".."), ("dangling", "../new"), ("file", "../file")];
+        for (link, target) in links.into_iter().chain([("loop", "loop")]) {
             symlink(target, root.join(link)).unwrap();
         }
         let project = ProjectDirectory::open(&root).unwrap();
@@ -196,7 +203,9 @@ mod tests {
         for path in ["in/file", "src/new/file", "."] {
             assert!(project.contains(&root.join(path)), "{path}");
         }
-        for path in ["out/file", "../file", "out/new", "dangling", "new/../../file"] {
+        for path in
+            ["out/file", "../file", "out/new", "dangling", "new/../../file", "file/", "loop"]
+        {
             assert!(!project.contains(&root.join(path)), "{path}");
             assert!(project.read(&root.join(path)).is_err(), "{path}");
         }
@@ -205,5 +214,23 @@ mod tests {
             assert!(project.create_directory(Path::new(path)).is_err());
         }
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
+    }
+
+    #[test]
+    fn a_path_that_was_found_inside_cannot_be_redirected() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap().join("project");
+        fs::create_dir_all(root.join("x")).unwrap();
+        fs::create_dir_all(root.join("data")).unwrap();
+        fs::create_dir_all(root.join("../data/.git")).unwrap();
+        let path = root.join("x/../data");
+        assert!(ProjectDirectory::open(&root).unwrap().contains(&path));
+
+        fs::remove_dir(root.join("x")).unwrap();
+        symlink(".", root.join("x")).unwrap();
+        assert_eq!(ResolvedPath::pinned(&path).real, root.join("data"));
+        fs::remove_dir(root.join("data")).unwrap();
+        symlink("../data", root.join("data")).unwrap();
+        assert!(ProjectDirectory::containing(&path).is_err());
     }
 }

@@ -62,6 +62,11 @@ impl ResolvedPath {
         !self.links.is_empty()
     }
 
+    /// Returns whether all links could be followed. This fails for loops and very long paths.
+    pub fn is_complete(&self) -> bool {
+        self.links.iter().all(|link| link.target.is_some())
+    }
+
     /// Returns the real path if a link that is in a project leads out of it. A step or the author
     /// of a cloned repository could have made such a link.
     ///
