@@ -150,7 +150,8 @@ fn parse_commit_comment(body: &Value) -> Result<Event, String> {
     let main = from_branch(&text(body, "repository.default_branch"));
     let target_branch = CommentCommand::parse_branch(&comment).unwrap_or(main);
     let repository = text(body, "repository.html_url");
-    let is_member = is_member(&text(body, "comment.author_association"));
+    // Members and collaborators may only have read access, which must not control a branch's runs.
+    let is_owner = text(body, "comment.author_association") == "OWNER";
     let author = text(body, "comment.user.login");
     Ok(Event {
         kind: EventKind::Push,
@@ -164,7 +165,7 @@ fn parse_commit_comment(body: &Value) -> Result<Event, String> {
         author,
         source_url: repository.clone(),
         target_url: repository,
-        standing: if is_member { AuthorTrust::Trusted } else { AuthorTrust::Unknown },
+        standing: if is_owner { AuthorTrust::Trusted } else { AuthorTrust::Unknown },
         comment,
         anew: true,
         ..Event::default()

@@ -126,15 +126,19 @@ fn comments_on_commits(world: &World) {
         let body = json!({"action": "created", "comment": comment, "repository": it.described()});
         it.tells("commit_comment", &body)
     };
-    assert_eq!(names(&comment(&newest, "MEMBER")), [NAME]);
+    for association in ["NONE", "MEMBER", "COLLABORATOR"] {
+        let refused = comment(&newest, association);
+        assert!(
+            refused["message"].as_str().unwrap().contains("hubot has no write permission"),
+            "{refused:#}"
+        );
+    }
+    assert_eq!(names(&comment(&newest, "OWNER")), [NAME]);
+    world
+        .knows("/api/v3/repos/o/said/collaborators/hubot/permission", r#"{"permission": "write"}"#);
     assert_eq!(names(&comment(&newest, "MEMBER")), [NAME], "whoever asks again gets another run");
     let refused = comment(&older, "MEMBER");
     assert!(refused["message"].as_str().unwrap().contains(&newest), "{refused:#}");
-    let refused = comment(&newest, "NONE");
-    assert!(
-        refused["message"].as_str().unwrap().contains("hubot has no write permission"),
-        "{refused:#}"
-    );
 
     let it = world.repository("lab", &["--forge", "gitlab"], &files);
     let commit = it.commit("main", &[], "Change it");
