@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
+use tenon_tekton::taskrun::ISOLATION_ANNOTATION;
 
 use crate::run_tree::{DEPTH, child_depth};
 
@@ -41,6 +42,10 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) 
         }
     }
     let metadata = &custom_run["metadata"];
+    let isolation = metadata["annotations"][ISOLATION_ANNOTATION].as_str();
+    if let Some(isolation) = isolation.and_then(|text| serde_json::from_str(text).ok()) {
+        inherit_isolation(&mut spec, &isolation);
+    }
     let labels = json!({PARENT: parent, DEPTH: child_depth(custom_run).to_string()});
     let annotations = json!({
         PARENT_TASK: metadata["labels"]["tekton.dev/pipelineTask"].as_str().unwrap_or_default(),
@@ -58,6 +63,28 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) 
         },
         "spec": spec,
     })
+}
+
+/// Adds the isolation that the parent has requested to the `spec` of the nested run, unless the
+/// `spec` sets these fields itself.
+fn inherit_isolation(spec: &mut Map<String, Value>, isolation: &Value) {
+    let mut template = spec;
+    for key in ["taskRunTemplate", "podTemplate"] {
+        let value = template.entry(key).or_insert(Value::Null);
+        if value.is_null() {
+            *value = json!({});
+        }
+        // Validation rejects any other value.
+        let Value::Object(inner) = value else { return };
+        template = inner;
+    }
+    for key in ["hostUsers", "runtimeClassName"] {
+        if let Some(value) = isolation.get(key)
+            && template.get(key).is_none_or(Value::is_null)
+        {
+            template.insert(key.to_owned(), value.clone());
+        }
+    }
 }
 
 #[cfg(test)]

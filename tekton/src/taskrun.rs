@@ -2,6 +2,7 @@
 //!
 //! The result depends only on the arguments. The caller sets the UID and the times.
 
+mod isolation;
 mod metadata;
 mod pod_template;
 mod workspaces;
@@ -20,6 +21,7 @@ use crate::v1::{
     TimeoutFields, WorkspaceBinding,
 };
 
+pub use isolation::{ISOLATION_ANNOTATION, requested_isolation};
 pub use pod_template::merge_pod_templates;
 
 /// The input for creating the TaskRun, CustomRun or PipelineRun of a PipelineTask.

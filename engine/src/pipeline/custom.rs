@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::pipelinerun::is_custom_task;
 use tenon_tekton::rejection::Rejection;
-use tenon_tekton::taskrun::{ChildInput, build_custom_run};
+use tenon_tekton::taskrun::{
+    ChildInput, ISOLATION_ANNOTATION, build_custom_run, requested_isolation,
+};
 use tenon_tekton::v1::ParamValue;
 
 use super::TaskPosition;
@@ -50,6 +52,13 @@ impl Run {
         let budget = &self.materials.budget;
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         TaskPosition::charge(self.position_of(index).as_ref(), budget)?;
+        if self.header.has_generation_15_limits()
+            && let Some(isolation) = requested_isolation(&pipeline.object, &state.task.name)
+        {
+            budget.charge(&isolation)?;
+            let isolation = serde_json::json!(isolation).to_string();
+            object.metadata.annotations.insert(ISOLATION_ANNOTATION.to_owned(), isolation);
+        }
         object.metadata.uid = self.id().object_uid("CustomRun", name);
         object.metadata.creation_timestamp = Some(now.to_seconds_string());
         object.metadata.generation = 1;

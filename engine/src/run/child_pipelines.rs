@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::rejection::Rejection;
-use tenon_tekton::taskrun::{ChildInput, build_pipeline_run};
+use tenon_tekton::taskrun::{
+    ChildInput, build_pipeline_run, merge_pod_templates, requested_isolation,
+};
 use tenon_tekton::v1::{Pipeline, PipelineRun, PipelineTask, Task, WorkspaceBinding};
 
 use super::Run;
@@ -212,6 +214,13 @@ impl Run {
         })?;
         let budget = &self.materials.budget;
         budget.charge(&display_name(task, &object.spec.params, budget))?;
+        if self.header.has_generation_15_limits()
+            && let Some(isolation) = requested_isolation(&pipeline.object, &task.name)
+        {
+            budget.charge(&isolation)?;
+            let template = &mut object.spec.task_run_template.pod_template;
+            *template = merge_pod_templates(Some(isolation), template.take());
+        }
         object.metadata.uid = self.id().object_uid("PipelineRun", name);
         object.metadata.creation_timestamp = Some(now.to_seconds_string());
         object.metadata.generation = 1;

@@ -94,6 +94,43 @@ fn isolation_that_the_backend_cannot_provide_is_refused() {
 }
 
 #[test]
+fn nested_pipelines_inherit_a_request_for_isolation() {
+    let steps = json!([{"image": "busybox", "script": "echo started"}]);
+    let inner = json!({"tasks": [{"name": "inner", "taskSpec": {"steps": steps}}]});
+    let nested_run =
+        json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": {"pipelineSpec": inner}});
+    let for_all = json!({"taskRunTemplate": {"podTemplate": {"hostUsers": false}}});
+    let for_one = json!({"taskRunSpecs": [
+        {"pipelineTaskName": "outer", "podTemplate": {"runtimeClassName": "gvisor"}},
+    ]});
+    for task in [
+        json!({"name": "outer", "taskSpec": nested_run}),
+        json!({"name": "outer", "pipelineSpec": inner}),
+    ] {
+        for (mut spec, field) in
+            [(for_all.clone(), "hostUsers"), (for_one.clone(), "runtimeClassName")]
+        {
+            spec["pipelineSpec"] = json!({"tasks": [task]});
+            let run = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun",
+                "metadata": {"name": "test"}, "spec": spec});
+            let args = ["-o", "json", "--feature-flag", "enable-api-fields=alpha"];
+            let tenon = Tenon::docker();
+            tenon.run(&run.to_string(), &args).expect(5);
+            // A nested run starts after its parent, so it is the first in the list.
+            let runs = tenon.tenon(&["runs", "list", "-o", "json"]).expect(0).stdout;
+            let runs: Value = serde_json::from_str(&runs).unwrap();
+            let id = runs[0]["id"].as_str().unwrap();
+            let objects = tenon.tenon(&["runs", "show", id, "-o", "yaml"]).expect(0).stdout;
+            let is_refusal = |line: &str| line.contains("message:") && line.contains(field);
+            assert!(
+                objects.contains("PodAdmissionFailed") && objects.lines().any(is_refusal),
+                "{objects}"
+            );
+        }
+    }
+}
+
+#[test]
 fn run_as_group_keeps_the_user_of_the_image_and_run_as_non_root_is_never_root() {
     let daemon = Daemon::start();
     daemon.copy_image("busybox");
