@@ -100,11 +100,11 @@ pub(super) fn share(name: &str, quantity: &Quantity, steps: usize) -> Quantity {
     };
     if matches!(name, "memory" | "ephemeral-storage") {
         // Kubernetes rounds fractions of a byte up before the division.
-        let bytes = (value + NANO - 1) / NANO / steps.max(1);
+        let bytes = value.saturating_add(NANO - 1) / NANO / steps.max(1);
         return Quantity(format_quantity(bytes, quantity.0.ends_with('i')));
     }
     let milli_size = NANO / 1_000;
-    let milli = (value + milli_size - 1) / milli_size / steps.max(1);
+    let milli = value.saturating_add(milli_size - 1) / milli_size / steps.max(1);
     Quantity(if milli % 1_000 == 0 {
         format_quantity(milli / 1_000, false)
     } else {
@@ -129,6 +129,14 @@ fn format_quantity(value: i128, is_binary: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_largest_quantity_is_divided_without_an_overflow() {
+        let largest = Quantity(format!("{}n", i128::MAX));
+        for name in ["memory", "cpu"] {
+            assert!(parse(&share(name, &largest, 2)) > Some(i128::MAX / 3), "{name}");
+        }
+    }
 
     #[test]
     fn quantities_are_parsed_and_divided() {
