@@ -15,6 +15,9 @@ use crate::CommitDetails;
 
 /// The maximum size in bytes of the failed tests that a summary lists for all tasks together.
 const MAX_FAILURES_BYTES: usize = 256 << 10;
+/// The maximum length in bytes of the message or the Pipeline's name in a summary. Lists of runs
+/// read the summaries of all namespaces.
+const MAX_TEXT_BYTES: usize = 16 << 10;
 /// The size in bytes that a failed test has besides its texts.
 const FAILURE_BYTES: usize = 128;
 
@@ -225,7 +228,7 @@ impl Summary {
                 self.status = RunStatus::Running;
                 self.started = event.time;
                 if event.pipeline.is_some() {
-                    self.pipeline.clone_from(&event.pipeline);
+                    self.pipeline = event.pipeline.as_deref().map(|name| self.shorten(name));
                 }
             }
             Kind::TaskStart
@@ -255,12 +258,21 @@ impl Summary {
                 self.ended = Some(event.time);
                 self.status = event.status.map_or(RunStatus::Failed, RunStatus::from);
                 self.reason.clone_from(&event.reason);
-                self.message.clone_from(&event.message);
+                self.message = event.message.as_deref().map(|message| self.shorten(message));
                 self.exit_code = self.status.exit_code();
                 self.tasks.running = 0;
             }
             _ => {}
         }
+    }
+
+    /// Returns the part of an event's text that the summary keeps. Runs of earlier releases, which
+    /// lack `agent_ms`, keep all of it, so that old and new coordinators compute the same summary.
+    fn shorten(&self, text: &str) -> String {
+        if text.len() <= MAX_TEXT_BYTES || self.agent_ms.is_none() {
+            return text.to_owned();
+        }
+        format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)])
     }
 
     /// Adds the duration of an attempt on an agent. Custom tasks, such as approvals, have no agent.

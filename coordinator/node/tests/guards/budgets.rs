@@ -384,3 +384,23 @@ async fn a_kubernetes_object_with_too_many_maps_is_refused_before_its_validation
     assert!(refused.to_string().contains("limit of 32 MiB in memory"), "{refused}");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_summary_of_an_ended_run_stays_small() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    // The error message repeats the name, because both volumes have it after the substitution.
+    let volumes =
+        ["$(params.a)", "$(params.a)$(params.b)"].map(|name| json!({"name": name, "emptyDir": {}}));
+    let task = json!({"volumes": volumes, "steps": [{"name": "s", "image": "busybox", "script": "true"}],
+        "params": [{"name": "a", "default": "x".repeat(200_000)}, {"name": "b", "default": ""}]});
+    let labels = json!({"large": "x".repeat(200_000), "team": "web"});
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun",
+        "metadata": {"name": "large", "labels": labels}, "spec": {"taskSpec": task}});
+    let started = node.post("/v1/runs", json!({"manifest": run.to_string()})).await.json();
+    node.wait_for_run_status(started["run"]["id"].as_str().unwrap(), "failed").await;
+
+    let list = node.get("/v1/runs?labels=team%3Dweb").await.json();
+    assert!(list["runs"][0]["message"].as_str().unwrap().ends_with("xxx…"));
+    assert!(list.to_string().len() < 20_000);
+    node.stop().await;
+}

@@ -287,6 +287,7 @@ impl Replica {
             // The run may have received further labels from its Pipeline after the submission.
             if let Some(metadata) = objects.first().and_then(Object::metadata) {
                 record.labels.clone_from(&metadata.labels);
+                record.limit_labels();
             }
             record.homes = homes;
             if outcome.rejected {

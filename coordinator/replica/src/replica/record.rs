@@ -9,6 +9,10 @@ use tenon_history::{RunStatus, Summary};
 
 use super::children::Children;
 
+/// The maximum total length in bytes of the labels in a record. Lists of runs and retention read
+/// the records of all namespaces.
+const MAX_LABEL_BYTES: usize = 64 << 10;
+
 /// The stored record of a run, without its events. Lists and searches use it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -74,6 +78,18 @@ fn is_zero(index: &u64) -> bool {
 }
 
 impl RunRecord {
+    /// Omits the labels that exceed [`MAX_LABEL_BYTES`]. The run's objects keep them. Runs of earlier
+    /// releases are not limited, so that old and new coordinators store the same record.
+    pub(crate) fn limit_labels(&mut self) {
+        if self.origin().verified_main_branch().is_none() {
+            return;
+        }
+        let mut room = MAX_LABEL_BYTES;
+        self.labels.retain(|key, value| {
+            room.checked_sub(key.len() + value.len()).map(|rest| room = rest).is_some()
+        });
+    }
+
     /// Returns the origin of the run for lists and histories. For runs of older releases, it is an
     /// estimate from the labels.
     pub fn origin(&self) -> Cow<'_, VerifiedOrigin> {

@@ -199,6 +199,7 @@ impl Replica {
                 // New labels must not change an origin that is estimated from labels.
                 record.stored_origin = Some(Box::new(record.origin().into_owned()));
                 set_values(&mut record.labels, &change.labels);
+                record.limit_labels();
             }
         }
         Ok(())

@@ -191,7 +191,7 @@ impl Submit {
         if submission.has_warm_caches() && !replica.has_runs_with_warm_caches()? {
             replica.values.put(HAS_WARM_CACHES_KEY.to_vec(), b"true".to_vec());
         }
-        let record = RunRecord {
+        let mut record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,
             changed: index,
             resolved: 0,
@@ -209,6 +209,7 @@ impl Submit {
             last_seq: 0,
             summary,
         };
+        record.limit_labels();
         replica.names.add(&record);
         let sealed = sealed.into();
         let (ranges, milestones) = <(Ranges, Ranges)>::default();
