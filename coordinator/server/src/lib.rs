@@ -263,7 +263,12 @@ pub async fn serve(
         .with_keepalive(Some(KEEP_ALIVE_INTERVAL));
     let (http1, connections1) = mpsc::channel(listen::QUEUE_CAPACITY);
     let (http2, connections2) = mpsc::channel(listen::QUEUE_CAPACITY);
-    let plain = http1::serve(connections1, routes.clone().into_axum_router(), closing.clone());
+    let plain = http1::serve(
+        connections1,
+        routes.clone().into_axum_router(),
+        &connections,
+        closing.clone(),
+    );
     let serving = tonic::transport::Server::builder()
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

@@ -1,8 +1,10 @@
-//! Limits the total memory of each user's HTTP/2 connections, and of all anonymous ones.
+//! Limits the total memory of each user's connections, and of all anonymous ones.
 //!
 //! The HTTP/2 library keeps tables of frames and streams until a connection closes, and does not
 //! report their size. This module estimates the size from the received frames, and charges it to a
 //! budget. Each read renews the charge, so idle connections are closed first.
+//!
+//! An HTTP/1.1 connection only has a buffer, which grows with the data that it receives.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::closing_budget::{Charge, ClosingBudget, ConnectionShare};
 use super::frame_meter::FrameMeter;
+use super::http1::MAX_BUFFER_BYTES;
 use super::response_body::Payer;
 use super::{Caller, CallerIdentity, ConnectionInfo};
 
@@ -34,6 +37,8 @@ pub struct ConnectionMemory(Mutex<State>);
 #[derive(Default)]
 struct State {
     meter: FrameMeter,
+    /// The estimated size of the buffer of an HTTP/1.1 connection. `None` for HTTP/2.
+    buffer_bytes: Option<usize>,
     is_authenticated: bool,
     /// `None` for a connection without a limit.
     share: Option<ConnectionShare>,
@@ -52,6 +57,12 @@ impl ConnectionBudgets {
     /// that it refuses itself.
     pub fn admit(&self, connection: &ConnectionInfo) {
         lock(&connection.memory.0).share = Some(self.anonymous.share(&connection.closing));
+    }
+
+    /// Like [`ConnectionBudgets::admit`], for an HTTP/1.1 connection.
+    pub(super) fn admit_http1(&self, connection: &ConnectionInfo) {
+        lock(&connection.memory.0).buffer_bytes = Some(0);
+        self.admit(connection);
     }
 
     /// Moves a connection's memory to the budget of `sender`, who has just sent a request on it.
@@ -84,7 +95,10 @@ impl ConnectionMemory {
     /// Counts the next bytes that the client has sent after the preface of the connection.
     pub(super) fn add_received(&self, bytes: &[u8]) {
         let mut state = lock(&self.0);
-        state.meter.read(bytes);
+        match &mut state.buffer_bytes {
+            Some(size) => *size = MAX_BUFFER_BYTES.min(*size + bytes.len()),
+            None => state.meter.read(bytes),
+        }
         state.renew_charge();
     }
 }
@@ -93,7 +107,8 @@ impl State {
     fn renew_charge(&mut self) {
         // The old charge must not count against the new one.
         self.charge = None;
-        let bytes = self.meter.estimated_bytes().min(MAX_BYTES);
+        let bytes =
+            self.buffer_bytes.unwrap_or_else(|| self.meter.estimated_bytes().min(MAX_BYTES));
         self.charge = self.share.as_ref().filter(|_| bytes > 0).map(|share| share.charge(bytes));
     }
 }
@@ -149,6 +164,19 @@ mod tests {
         all[1].memory.add_received(&TINY_FRAME);
         all.push(connect(&budgets, &[anonymous()]));
         assert_eq!(closed(&all), [2]);
+    }
+
+    #[test]
+    fn unfinished_http1_headers_count_towards_the_anonymous_budget() {
+        let budgets = ConnectionBudgets::default();
+        let send = |_| {
+            let connection = ConnectionInfo::new(([127, 0, 0, 1], 1).into());
+            budgets.admit_http1(&connection);
+            connection.memory.add_received(&vec![b'a'; 2 * MAX_BUFFER_BYTES]);
+            connection
+        };
+        let all: Vec<_> = (0..MAX_ANONYMOUS_BYTES / MAX_BUFFER_BYTES + 2).map(send).collect();
+        assert_eq!(closed(&all), [0, 1]);
     }
 
     #[test]

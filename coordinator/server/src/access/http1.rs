@@ -13,17 +13,19 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use tower::Service;
 
+use super::ConnectionBudgets;
 use super::listen::AcceptedConnection;
 
 /// Size limit of a connection's buffer in bytes. The headers of a request must fit into it. They
 /// arrive before the client is authenticated.
-const MAX_BUFFER_BYTES: usize = 64 << 10;
+pub(super) const MAX_BUFFER_BYTES: usize = 64 << 10;
 
 /// Serves the HTTP/1.1 connections that arrive through a channel. After `closing` is cancelled,
 /// finishes the responses in progress and returns.
 pub async fn serve(
     mut connections: mpsc::Receiver<AcceptedConnection>,
     routes: Router,
+    budgets: &ConnectionBudgets,
     closing: CancellationToken,
 ) {
     let mut builder = http1::Builder::new();
@@ -38,6 +40,7 @@ pub async fn serve(
         };
         let Some(io) = io else { break };
         let (known, routes, closing) = (io.connect_info(), routes.clone(), closing.clone());
+        budgets.admit_http1(&known);
         let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
             request.extensions_mut().insert(known.clone());
             routes.clone().call(request)

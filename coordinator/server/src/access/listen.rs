@@ -55,7 +55,7 @@ pub struct ConnectionInfo {
     pub certificate: Option<Result<Arc<Certificate>, String>>,
     /// Closes the connection at once if it is cancelled.
     pub closing: CancellationToken,
-    /// Tracks the memory of an HTTP/2 connection.
+    /// Tracks the memory of the connection.
     pub memory: Arc<ConnectionMemory>,
 }
 

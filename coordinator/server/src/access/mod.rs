@@ -33,7 +33,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::Version;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, SEC_WEBSOCKET_PROTOCOL};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -151,7 +150,7 @@ pub async fn authorize(
         Ok(identity) => Caller::new(identity, from),
         Err(RejectedCredential { name, fault }) => Caller::rejected(fault, &name, from),
     };
-    if let Some(connection) = connection.as_ref().filter(|_| request.version() == Version::HTTP_2) {
+    if let Some(connection) = &connection {
         authorization.connections.assign(connection, &caller);
     }
     if let (Some(audit), CallerIdentity::User { id, .. }) = (&authorization.audit, &caller.identity)
