@@ -18,6 +18,9 @@ const SUFFIXES: &[(&str, i128)] = &[
     ("E", 1_000_000_000_000_000_000),
 ];
 const NANO: i128 = 1_000_000_000;
+/// Larger quantities count as this one, so that rounding and adding them cannot overflow. In bytes, it
+/// is a thousand times more than 64 bits can address.
+const MAX_NANOS: i128 = 1 << 104;
 
 /// Parses a Kubernetes quantity into billionths of its base unit. Returns `None` if it is invalid
 /// or too large.
@@ -52,7 +55,7 @@ pub fn nanos(text: &str) -> Option<i128> {
         0.. => value.checked_mul(power)?,
         _ => value / power + i128::from(value % power != 0),
     };
-    Some(sign * value)
+    Some(sign * value.min(MAX_NANOS))
 }
 
 /// Formats a quantity as Kubernetes does: `1024Mi` becomes `1Gi`. Returns `None` if the quantity is
@@ -100,11 +103,11 @@ pub(super) fn share(name: &str, quantity: &Quantity, steps: usize) -> Quantity {
     };
     if matches!(name, "memory" | "ephemeral-storage") {
         // Kubernetes rounds fractions of a byte up before the division.
-        let bytes = value.saturating_add(NANO - 1) / NANO / steps.max(1);
+        let bytes = (value + NANO - 1) / NANO / steps.max(1);
         return Quantity(format_quantity(bytes, quantity.0.ends_with('i')));
     }
     let milli_size = NANO / 1_000;
-    let milli = value.saturating_add(milli_size - 1) / milli_size / steps.max(1);
+    let milli = (value + milli_size - 1) / milli_size / steps.max(1);
     Quantity(if milli % 1_000 == 0 {
         format_quantity(milli / 1_000, false)
     } else {
@@ -134,7 +137,7 @@ mod tests {
     fn the_largest_quantity_is_divided_without_an_overflow() {
         let largest = Quantity(format!("{}n", i128::MAX));
         for name in ["memory", "cpu"] {
-            assert!(parse(&share(name, &largest, 2)) > Some(i128::MAX / 3), "{name}");
+            assert!(parse(&share(name, &largest, 2)) > Some(MAX_NANOS / 3), "{name}");
         }
     }
 

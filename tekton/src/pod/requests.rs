@@ -60,4 +60,12 @@ mod tests {
         assert_eq!(pod.requests(), expected);
         assert_eq!(Pod::default().requests(), Requests::default());
     }
+
+    #[test]
+    fn the_largest_request_does_not_overflow() {
+        let resources = json!({"requests": {"memory": format!("{}n", i128::MAX)}});
+        let steps = json!([{"name": "a", "computeResources": resources}]);
+        let pod: Pod = serde_json::from_value(json!({"steps": steps})).unwrap();
+        assert_eq!(pod.requests().memory_bytes, u64::MAX);
+    }
 }
