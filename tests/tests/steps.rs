@@ -269,9 +269,10 @@ fn try_between_scripts(before: &str, native: &serde_json::Value, after: &str) ->
         json!({"image": "x", "workingDir": "/workspace", "script": format!("{git}\n{script}"),
                "name": name, "results": [{"name": "own"}]})
     };
+    let env = json!([{"name": "HOME", "value": "/workspace"}, {"name": "PATH", "value": "/workspace/bin:/usr/bin:/bin"}]);
     let task = json!({"results": [{"name": "out"}], "steps": [script("before", before), native, script("after", after)]});
     let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"},
-                     "spec": {"taskSpec": task, "podTemplate": {"env": [{"name": "HOME", "value": "/workspace"}]}}});
+                     "spec": {"taskSpec": task, "podTemplate": {"env": env}}});
     let secret = "{apiVersion: v1, kind: Secret, metadata: {name: access}, stringData: {ssh-privatekey: s3cret+word}}";
     Tenon::host().run(&format!("{run}\n---\n{secret}"), &["-o", "json"])
 }
@@ -285,6 +286,14 @@ fn earlier_steps_do_not_get_the_secret_of_a_clone_through_their_home_or_a_result
     let clone = json!({"url": "/workspace/app", "path": "source", "secret": "access"});
     let said = run_between_scripts(before, &step("clone", "git-clone", &clone), "test ! -e ran");
     assert!(!said.stdout.contains("***"), "{}", said.stdout);
+}
+
+#[test]
+fn a_clone_does_not_run_the_programs_of_an_earlier_step() {
+    let before = "git init -q origin; git -C origin commit -q --allow-empty -m first
+        mkdir bin; printf '#!/bin/sh\\nexit 1' > bin/git; chmod +x bin/git";
+    let clone = json!({"url": "/workspace/origin", "path": "copy", "secret": "access"});
+    run_between_scripts(before, &step("clone", "git-clone", &clone), "test -d copy/.git");
 }
 
 #[test]

@@ -1,11 +1,29 @@
 //! The differences between the container plan of a native step and that of a normal step.
 
 use tenon_steps::{Need, definition};
-use tenon_tekton::pod::NATIVE_IMAGE;
+use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_SECRET, PARAM_PREFIX};
 use tenon_tekton::v1::Step;
 
 use super::{RESULTS_VARIABLE, ROOTS_VARIABLE};
 use crate::pod::Env;
+
+/// The variables of a `podTemplate` that a native step with credentials gets, in upper or lower case.
+/// Many others, such as `PATH` or `LD_PRELOAD`, can make it run programs from a workspace.
+const ALLOWED_VARIABLES: [&str; 11] = [
+    "ALL_PROXY",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "GIT_SSL_CAINFO",
+    "GIT_SSL_NO_VERIFY",
+    "SSL_CERT_DIR",
+    "SSL_CERT_FILE",
+    "HOME",
+    "TEKTON_HERMETIC",
+    "TZ",
+];
+/// The prefixes of the variables with which Tenon passes params, Secrets and the IDs of the attempt.
+const OWN_PREFIXES: [&str; 3] = [PARAM_PREFIX, NATIVE_SECRET, "TENON_"];
 
 /// Returns whether a step can read the ServiceAccount's credentials. Native (built-in) steps get
 /// access only if they need it.
@@ -15,10 +33,16 @@ pub(crate) fn sees_credentials(step: &Step) -> bool {
 }
 
 /// Sets the environment variables that tell a native step which directories it can use, and where
-/// to write its results.
+/// to write its results. If the step can have credentials, removes the variables that could expose them.
 pub(crate) fn set_environment(env: &mut Env, step: &Step, index: usize) {
     if step.image != NATIVE_IMAGE {
         return;
+    }
+    if sees_credentials(step) || !step.env_from.is_empty() {
+        env.0.retain(|(name, _)| {
+            OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+                || ALLOWED_VARIABLES.iter().any(|allowed| name.eq_ignore_ascii_case(allowed))
+        });
     }
     let own = step.volume_mounts.iter().map(|mount| mount.mount_path.as_str());
     let roots: Vec<&str> = ["/workspace", "/tekton/results"].into_iter().chain(own).collect();

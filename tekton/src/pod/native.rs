@@ -25,7 +25,7 @@ pub const NATIVE_PROGRAM: &str = "/tekton/native/tenon";
 /// such a value as `$(secret.KEY)`.
 pub const NATIVE_SECRET: &str = "secret.";
 /// The prefix of environment variables that contain the params of a native step.
-const PARAM_PREFIX: &str = "param:";
+pub const PARAM_PREFIX: &str = "param:";
 
 /// Charges the environment variables that [`pass_params`] creates.
 pub(super) fn charge_params(params: &[Param], budget: &Budget) -> Result<(), Exceeded> {
