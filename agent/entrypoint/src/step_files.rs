@@ -34,7 +34,8 @@ pub fn check_mount_point(volume: &ConfinedDir, path: &Path) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => break,
             Err(_) => "in a directory that the agent cannot read",
         };
-        let message = format!("a native step cannot mount {place}; choose another mountPath");
+        let message =
+            format!("a task with native steps cannot mount {place}; choose another mountPath");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
     Ok(())

@@ -75,7 +75,7 @@ pub fn step_plan(
     let sees_credentials = native::sees_credentials(step);
     let entry = entry(context, false, index, &step.script, &step.command, &step.args, &env)?;
     let is_native = step.image == NATIVE_IMAGE;
-    let mut mounts = Mounts::of(context, &step.volume_mounts, &env, is_native)?;
+    let mut mounts = Mounts::of(context, &step.volume_mounts, &env)?;
     implicit_step_mounts(context, &mut mounts, index, !step.script.is_empty());
     let breakpoints = context.pod.breakpoints.as_ref();
     if breakpoints.is_some() {
@@ -184,7 +184,7 @@ pub fn sidecar_plan(
     super::env::add_default_variables(context.machine, &mut env);
     let entry =
         entry(context, true, index, &sidecar.script, &sidecar.command, &sidecar.args, &env)?;
-    let mut mounts = Mounts::of(context, &sidecar.volume_mounts, &env, false)?;
+    let mut mounts = Mounts::of(context, &sidecar.volume_mounts, &env)?;
     mounts.add_default("/tekton/bin", context.machine.entrypoint_dir.clone(), true);
     if !sidecar.script.is_empty() {
         mounts.add_default("/tekton/scripts", context.dir.scripts(), true);
@@ -235,9 +235,11 @@ pub fn sidecar_plan(
 fn has_others_files(pod: &Pod) -> bool {
     let is_directory =
         |volume: &Volume| volume.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER);
-    user() != 0
-        || pod.volumes.iter().any(is_directory)
-        || pod.steps.iter().any(|step| step.image == NATIVE_IMAGE)
+    user() != 0 || pod.volumes.iter().any(is_directory) || has_native_steps(pod)
+}
+
+fn has_native_steps(pod: &Pod) -> bool {
+    pod.steps.iter().any(|step| step.image == NATIVE_IMAGE)
 }
 
 fn pull_policy(text: &str) -> PullPolicy {
@@ -310,7 +312,6 @@ impl Mounts {
         context: &PlanContext<'_>,
         mounts: &[VolumeMount],
         env: &Env,
-        is_native: bool,
     ) -> Result<Mounts, BuildError> {
         let mut binds: Vec<(Bind, &VolumeLocation)> = Vec::new();
         for mount in mounts {
@@ -347,7 +348,8 @@ impl Mounts {
             if let Some((outer, volume)) = binds[..position].iter().rfind(|(it, _)| contains(it)) {
                 charge_path(context.file_budget, &inner.target)?;
                 let refuse = |error: std::io::Error| path_error(&inner.target, error);
-                if is_native {
+                // Through a link, any container could replace its entrypoint and run before its turn.
+                if has_native_steps(context.pod) {
                     volume.check_mount_point(outer, inner).map_err(refuse)?;
                 }
                 volume.create_mount_point(outer, inner, inner_volume).map_err(refuse)?;

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use tenon_entrypoint::relay::RelayRequest;
-use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::RemoteFiles;
 use crate::entrypoint_binary;
@@ -34,13 +33,14 @@ pub fn upload_orders(
         copy(remote_files, root, root, &mut orders)?;
     }
     let runs = remote_files.data_dir.join("runs");
+    let has_native_steps = plan.steps.iter().any(|step| step.spec.is_native);
     for container in plan.steps.iter().chain(&plan.sidecars) {
         for bind in container.binds.iter().filter(|bind| bind.source.starts_with(&runs)) {
             for directory in used_directories(bind, container) {
                 orders.push(RelayRequest::Share { path: remote_files.copied_path(&directory)? });
             }
             // The links of earlier tasks only exist in the remote claim.
-            for inner in container.binds.iter().filter(|_| container.image == NATIVE_IMAGE) {
+            for inner in container.binds.iter().filter(|_| has_native_steps) {
                 if let Some(path) = inner.target.strip_prefix(&format!("{}/", bind.target)) {
                     let volume = remote_files.copied_path(&bind.source)?;
                     orders.push(RelayRequest::CheckMountPoint { volume, path: path.to_owned() });
