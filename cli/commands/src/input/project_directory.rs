@@ -31,6 +31,11 @@ impl ProjectDirectory {
         ProjectDirectory::open_real(Path::new(".").join(root).canonicalize()?)
     }
 
+    /// Like [`ProjectDirectory::open`], for a path that was checked with [`ResolvedPath::pinned`].
+    pub fn open_pinned(root: &Path) -> io::Result<ProjectDirectory> {
+        ProjectDirectory::open_real(ResolvedPath::pinned(root).real)
+    }
+
     /// Opens the root by its absolute path. Fails if this path contains a link.
     fn open_real(root: PathBuf) -> io::Result<ProjectDirectory> {
         let handle = ConfinedDir::open_without_links(&root)?;

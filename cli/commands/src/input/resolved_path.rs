@@ -54,7 +54,7 @@ impl ResolvedPath {
 
     /// Resolves a path on the first call, and returns the same result until the command ends.
     pub fn pinned(path: &Path) -> ResolvedPath {
-        pinned_paths().entry(path.to_owned()).or_insert_with(|| ResolvedPath::current(path)).clone()
+        pinned_paths().entry(key_of(path)).or_insert_with(|| ResolvedPath::current(path)).clone()
     }
 
     /// Returns whether the path passes through a link.
@@ -132,8 +132,13 @@ impl ResolvedPath {
 /// Opens a file for reading. If the command has checked its path for links, opens exactly the file
 /// that was checked.
 pub fn open_selected(path: &Path) -> io::Result<File> {
-    let pinned = pinned_paths().get(path).cloned();
+    let pinned = pinned_paths().get(&key_of(path)).cloned();
     pinned.map_or_else(|| File::open(path), |resolved| resolved.open())
+}
+
+/// Returns the same key for `file`, `./file` and `file/`.
+fn key_of(path: &Path) -> PathBuf {
+    Path::new(".").join(path)
 }
 
 fn pinned_paths() -> MutexGuard<'static, BTreeMap<PathBuf, ResolvedPath>> {
@@ -196,6 +201,13 @@ mod tests {
         symlink("../private", &path).unwrap();
         assert_eq!(read(&path).unwrap(), "inside");
         assert!(ResolvedPath::current(&path).target_outside_project(&[]).is_some());
+    }
+
+    #[test]
+    fn all_spellings_of_a_path_are_pinned_together() {
+        let [plain, dotted, slashed] =
+            ["file", "./file", "file/"].map(|path| key_of(path.as_ref()));
+        assert!(plain == dotted && plain == slashed);
     }
 
     #[test]

@@ -50,16 +50,20 @@ pub struct UnknownProperties {
     pub problem: Option<String>,
 }
 
+/// Returns whether no link leads a path out of its project. Each path needs its own check, because a
+/// running step can replace a directory between two checks.
+fn stays_in_project(path: &Path) -> bool {
+    ResolvedPath::pinned(path).target_outside_project(&[]).is_none()
+}
+
 impl Checkout {
     /// Finds the repository that contains the first existing file of `sources`. Files behind a link
     /// out of the project do not count, because annotations could then read the link's repository.
     pub fn containing(sources: &[Source]) -> Checkout {
         let mut paths = sources.iter().map(|source| Path::new(&source.name));
-        let file = paths.find(|path| {
-            path.is_file() && ResolvedPath::pinned(path).target_outside_project(&[]).is_none()
-        });
+        let file = paths.find(|path| path.is_file() && stays_in_project(path));
         let dir = match file.and_then(Path::parent) {
-            Some(dir) if !dir.as_os_str().is_empty() => dir,
+            Some(dir) if !dir.as_os_str().is_empty() && stays_in_project(dir) => dir,
             _ => Path::new("."),
         };
         let root = find_working_tree(dir);
@@ -73,7 +77,8 @@ impl Checkout {
         let above =
             || dir.ancestors().find(|it| it.ends_with(".tekton") && contains_files(it))?.parent();
         let root = root.or_else(|| above().map(Path::to_owned)).unwrap_or_else(|| dir.to_owned());
-        let root = if root.as_os_str().is_empty() { PathBuf::from(".") } else { root };
+        let is_usable = !root.as_os_str().is_empty() && stays_in_project(&root);
+        let root = if is_usable { root } else { PathBuf::from(".") };
         let repository = ProjectGit::open(&root);
         let mut checkout = Checkout { root, repository, remote: None, branch: None, job: None };
         let head = checkout.git(&["rev-parse", "--verify", "-q", "HEAD"]);

@@ -38,7 +38,8 @@ impl LocalLibrary<'_> {
             return Err(format!("the files that annotations name exceed the limit of {limit} MiB"));
         }
         let file = self.root.join(path.trim_start_matches('/'));
-        let text = ProjectDirectory::open(self.root).and_then(|project| project.read_text(&file));
+        let text =
+            ProjectDirectory::open_pinned(self.root).and_then(|project| project.read_text(&file));
         let text = text.map_err(|error| match error.kind() {
             ErrorKind::NotFound => format!("the file does not exist below {}", self.root.display()),
             _ => error.to_string(),
