@@ -137,40 +137,33 @@ impl SizeLimit {
         Some(SizeLimit { directory, ..self.clone() })
     }
 
-    /// Raises the limit to the current size of the directory, if it is already too large.
-    pub async fn allowing_current_size(&self) -> SizeLimit {
-        let current = self.measure().await.filter(|&bytes| bytes != u64::MAX);
-        SizeLimit { bytes: self.bytes.max(current.unwrap_or(0)), ..self.clone() }
-    }
-
     /// Waits until the directory is too large, and returns the reason for stopping `subject`, which
     /// is "task" or "shell".
     pub async fn wait_until_exceeded(&self, subject: &str) -> PodRefusal {
         let mut interval = MEASURE_INTERVAL;
-        let cause = loop {
+        loop {
             tokio::time::sleep(interval).await;
             let start = Instant::now();
-            match self.measure().await {
-                Some(u64::MAX) => {
-                    break format!(
-                        "a volume with a size limit has more than {MAX_MEASURED_LEVELS} levels of \
-                         directories"
-                    );
-                }
-                Some(bytes) if bytes > self.bytes => break self.message.clone(),
-                _ => interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR),
+            if let Err(refusal) = self.check(subject).await {
+                return refusal;
             }
-        };
-        let message = format!("the {subject} was stopped, because {cause}");
-        PodRefusal { reason: EVICTION_REASON, message }
+            interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR);
+        }
     }
 
-    /// Returns the size of the directory in bytes, or `u64::MAX` if it has too many levels. Returns
-    /// `None` if it cannot be opened.
-    async fn measure(&self) -> Option<u64> {
+    /// Measures the directory once. If it is too large, returns the reason for stopping `subject`.
+    pub async fn check(&self, subject: &str) -> Result<(), PodRefusal> {
         let (directory, minimum) = (self.directory.clone(), self.min_entry_bytes);
         let measure = move || ConfinedDir::open(&directory).map(|open| open.charged_bytes(minimum));
-        tokio::task::spawn_blocking(measure).await.ok()?.ok()
+        let cause = match tokio::task::spawn_blocking(measure).await {
+            Ok(Ok(u64::MAX)) => format!(
+                "a volume with a size limit has more than {MAX_MEASURED_LEVELS} levels of directories"
+            ),
+            Ok(Ok(bytes)) if bytes > self.bytes => self.message.clone(),
+            _ => return Ok(()),
+        };
+        let message = format!("the {subject} was stopped, because {cause}");
+        Err(PodRefusal { reason: EVICTION_REASON, message })
     }
 }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
@@ -86,14 +86,16 @@ async fn converse<C: InteractiveContainers>(
     code
 }
 
-/// Runs a shell, and disconnects it if a directory grows beyond its limit. A directory that is
-/// already too large may stay so, because the user may want to find out why.
+/// Runs a shell, and disconnects it if a directory exceeds its limit.
 async fn within_size_limits<F: Future<Output = Result<i32, Failure>>>(
     limits: &[SizeLimit],
     Streams { typed, shown: to_user }: Streams,
     run_shell: impl FnOnce(Streams) -> F,
 ) -> Result<i32, Failure> {
-    let limits = join_all(limits.iter().map(SizeLimit::allowing_current_size)).await;
+    // Otherwise, many short shells could each add files before the first periodic check.
+    for limit in limits {
+        limit.check("shell").await?;
+    }
     let mut exceeded: FuturesUnordered<_> =
         limits.iter().map(|limit| limit.wait_until_exceeded("shell")).collect();
     let (shown, mut from_shell) = mpsc::channel(1);

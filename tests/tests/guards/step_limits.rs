@@ -154,16 +154,16 @@ fn run_as_group_keeps_the_user_of_the_image_and_run_as_non_root_is_never_root() 
 }
 
 #[test]
-fn a_shell_is_stopped_if_it_fills_a_volume_but_can_inspect_a_full_one() {
+fn a_shell_cannot_fill_a_volume() {
     for (tenon, args) in [(Tenon::docker(), &["--keep"][..]), (Tenon::host(), &[])] {
         run(&tenon, "exit 1", &json!({"sizeLimit": "1Mi"}), &json!({}), args).expect(5);
         let shell = |script: &str| tenon.tenon(&["shell", "latest", "--", "sh", "-c", script]);
         let stopped = shell("head -c 20000000 /dev/urandom > /v/large; sleep 600");
-        let inspected = shell("sleep 3; ls /v");
+        let next = shell("true");
         tenon.tenon(&["runs", "prune", "--keep", "0"]).expect(0);
 
         let expected = "the shell was stopped, because the volume \"v\" has exceeded its sizeLimit";
         assert!(stopped.code != 0 && stopped.stderr.contains(expected), "{stopped:?}");
-        assert_eq!(inspected.expect(0).stdout.contains("large"), args == ["--keep"]);
+        assert_eq!(next.stderr.contains(expected), args == ["--keep"], "{next:?}");
     }
 }
