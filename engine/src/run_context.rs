@@ -98,6 +98,8 @@ impl Submission {
         let Some(mut context) = self.context.take() else { return };
         let (metadata, declared) = self.definition();
         let inherited = metadata.into_iter().flat_map(|metadata| &metadata.labels);
+        // Only the origin determines this label, and the run already has the correct value.
+        let inherited = inherited.filter(|(key, _)| *key != crate::origin::MAIN_BRANCH_LABEL);
         let labels: BTreeMap<_, _> = inherited.chain(&self.run.metadata().labels).collect();
         let defaults = declared.iter().filter_map(|it| Some((&it.name, it.default.as_ref()?)));
         let given = self.run.params().iter().map(|param| (&param.name, &param.value));
