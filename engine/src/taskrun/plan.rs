@@ -12,19 +12,22 @@ use super::{Context, TaskRunState};
 use crate::resolved::{self, ResolvedReference, step_action_reference};
 use crate::run::RunInputs;
 
-/// The maximum length of a sidecar's name in bytes. Each piece of its output repeats the name.
-const MAX_SIDECAR_NAME_BYTES: usize = 253;
+/// The maximum length of a sidecar's or claim's name in bytes. Each piece of a sidecar's output
+/// repeats its name, and the record of the run keeps the names of its claims.
+const MAX_NAME_BYTES: usize = 253;
 
 /// Creates the Pod specification for the next attempt of a TaskRun.
 pub(super) fn plan_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<Plan, Rejection> {
     let retry_count = task_run.retries_status.len();
     let plan = plan_of(&task_run.object, &task_run.resolved, retry_count, ctx.materials)?;
-    let mut names = plan.pod.sidecars.iter().map(|sidecar| &sidecar.name);
+    let sidecars = plan.pod.sidecars.iter().map(|sidecar| ("sidecar", &sidecar.name));
+    let claims =
+        plan.pod.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    let mut names = sidecars.chain(claims.map(|claim| ("claim", &claim.claim_name)));
     if ctx.header.has_generation_15_limits()
-        && names.any(|name| name.len() > MAX_SIDECAR_NAME_BYTES)
+        && let Some((kind, _)) = names.find(|(_, name)| name.len() > MAX_NAME_BYTES)
     {
-        let message =
-            format!("the name of a sidecar exceeds the limit of {MAX_SIDECAR_NAME_BYTES} bytes");
+        let message = format!("the name of a {kind} exceeds the limit of {MAX_NAME_BYTES} bytes");
         return Err(Rejection::new(LIMIT_EXCEEDED, message));
     }
     Ok(plan)

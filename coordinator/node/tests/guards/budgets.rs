@@ -386,6 +386,20 @@ async fn a_kubernetes_object_with_too_many_maps_is_refused_before_its_validation
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_a_claim_is_limited_after_substitution() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let task = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "$(params.a)"}}],
+        "steps": [{"name": "s", "image": "busybox", "script": "true"}],
+        "params": [{"name": "a", "default": "x".repeat(254)}]});
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun",
+        "metadata": {"name": "large"}, "spec": {"taskSpec": task}});
+    let started = node.post("/v1/runs", json!({"manifest": run.to_string()})).await.json();
+    let ended = node.wait_for_run_status(started["run"]["id"].as_str().unwrap(), "failed").await;
+    assert!(ended["message"].as_str().unwrap().contains("name of a claim"), "{ended:#}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_summary_of_an_ended_run_stays_small() {
     let mut node = cluster_with(1, with_key).await.remove(0);
     // The error message repeats the name, because both volumes have it after the substitution.

@@ -275,3 +275,17 @@ async fn the_name_of_a_branch_in_a_comment_on_a_pull_request_is_free_text() {
     }
     team.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_labels_do_not_suppress_the_commit_status_of_a_run() {
+    let team = Team::start().await;
+    // Both long and short labels are needed to use up the room exactly.
+    let labels = (0..1_000).map(|n| format!("a{n}: {}", "x".repeat(63)));
+    let labels: Vec<_> = labels.chain((0..100).map(|n| format!("b{n}: x"))).collect();
+    let run = team.propose(&build(&labels.join(", "), "")).await;
+    cancel(&team, &run).await;
+    let run = json!({"run": team.get(&run).await});
+    assert!(run["run"]["labels"]["a999"].is_null());
+    wait_until("the commit status", async || team.has_status_for(&run).then_some(())).await;
+    team.stop().await;
+}

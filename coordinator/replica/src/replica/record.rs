@@ -4,14 +4,27 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tenon_engine::origin::{MAIN_BRANCH_LABEL, REPOSITORY_LABEL};
 use tenon_engine::{Claim, RunId, Time, VerifiedOrigin};
 use tenon_history::{RunStatus, Summary};
 
 use super::children::Children;
 
-/// The maximum total length in bytes of the labels in a record. Lists of runs and retention read
+/// The maximum total size in bytes of the labels in a record. Lists of runs and retention read
 /// the records of all namespaces.
 const MAX_LABEL_BYTES: usize = 64 << 10;
+/// The size in bytes that each label counts besides its texts.
+const LABEL_OVERHEAD_BYTES: usize = 32;
+/// The labels that coordinators set and read again. Other labels must not displace them.
+const RESERVED_LABELS: [&str; 5] = [
+    "pipelinesascode.tekton.dev/sender",
+    "tenon.dev/delivery",
+    "tenon.dev/parent-run",
+    MAIN_BRANCH_LABEL,
+    REPOSITORY_LABEL,
+];
+/// The maximum length of a label's value in Kubernetes, in bytes.
+const MAX_VALUE_BYTES: usize = 63;
 
 /// The stored record of a run, without its events. Lists and searches use it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -86,7 +99,15 @@ impl RunRecord {
         }
         let mut room = MAX_LABEL_BYTES;
         self.labels.retain(|key, value| {
-            room.checked_sub(key.len() + value.len()).map(|rest| room = rest).is_some()
+            if RESERVED_LABELS.contains(&key.as_str()) && value.len() <= MAX_VALUE_BYTES {
+                return true;
+            }
+            let size = LABEL_OVERHEAD_BYTES + key.len() + value.len();
+            let fits = size <= room;
+            if fits {
+                room -= size;
+            }
+            fits
         });
     }
 
