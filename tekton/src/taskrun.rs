@@ -21,7 +21,7 @@ use crate::v1::{
     TimeoutFields, WorkspaceBinding,
 };
 
-pub use isolation::{ISOLATION_ANNOTATION, requested_isolation};
+pub use isolation::{ISOLATION_ANNOTATION, ignored_resources_warning, requested_isolation};
 pub use pod_template::merge_pod_templates;
 
 /// The input for creating the TaskRun, CustomRun or PipelineRun of a PipelineTask.

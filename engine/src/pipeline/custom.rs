@@ -6,7 +6,8 @@ use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::pipelinerun::is_custom_task;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::taskrun::{
-    ChildInput, ISOLATION_ANNOTATION, build_custom_run, requested_isolation,
+    ChildInput, ISOLATION_ANNOTATION, build_custom_run, ignored_resources_warning,
+    requested_isolation,
 };
 use tenon_tekton::v1::ParamValue;
 
@@ -53,7 +54,8 @@ impl Run {
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         TaskPosition::charge(self.position_of(index).as_ref(), budget)?;
         if self.header.has_generation_15_limits()
-            && let Some(isolation) = requested_isolation(&pipeline.object, &state.task.name)
+            && let Some(isolation) =
+                requested_isolation(&pipeline.object, &state.task.name, &object.spec.params, budget)
         {
             budget.charge(&isolation)?;
             let isolation = serde_json::json!(isolation).to_string();
@@ -63,9 +65,15 @@ impl Run {
         object.metadata.creation_timestamp = Some(now.to_seconds_string());
         object.metadata.generation = 1;
         let matrix = start.matrix_cell(&state.task.name, position);
+        let warning = ignored_resources_warning(&pipeline.object, &state.task.name);
         let child = self.custom_runs.len();
         self.custom_runs.push(CustomRunState::new(object, (self.level, index), matrix, now));
         self.push_custom_start(now, log, child);
+        if let Some(warning) = warning.filter(|_| self.header.has_generation_15_limits()) {
+            let mut event = self.custom_event(child, Kind::TaskMessage, now);
+            event.message = Some(warning.to_owned());
+            log.push(&mut self.header, event);
+        }
         self.add_child(index, Child::CustomRun(child));
         Ok(())
     }

@@ -14,7 +14,8 @@ use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::taskrun::{
-    ChildInput, build_pipeline_run, merge_pod_templates, requested_isolation,
+    ChildInput, build_pipeline_run, ignored_resources_warning, merge_pod_templates,
+    requested_isolation,
 };
 use tenon_tekton::v1::{Pipeline, PipelineRun, PipelineTask, Task, WorkspaceBinding};
 
@@ -215,7 +216,8 @@ impl Run {
         let budget = &self.materials.budget;
         budget.charge(&display_name(task, &object.spec.params, budget))?;
         if self.header.has_generation_15_limits()
-            && let Some(isolation) = requested_isolation(&pipeline.object, &task.name)
+            && let Some(isolation) =
+                requested_isolation(&pipeline.object, &task.name, &object.spec.params, budget)
         {
             budget.charge(&isolation)?;
             let template = &mut object.spec.task_run_template.pod_template;
@@ -230,6 +232,12 @@ impl Run {
         let mut event = self.child_event(index, name, Kind::TaskStart, now);
         event.message = Some("started as a child PipelineRun".to_owned());
         log.push(&mut self.header, event);
+        let warning = ignored_resources_warning(&pipeline.object, &task.name);
+        if let Some(warning) = warning.filter(|_| self.header.has_generation_15_limits()) {
+            let mut event = self.child_event(index, name, Kind::TaskMessage, now);
+            event.message = Some(warning.to_owned());
+            log.push(&mut self.header, event);
+        }
         let mut state = new_pipeline_state(object);
         let mut found = self.resolve_child_pipeline(&mut state);
         if found.is_ok() && self.header.is_described() {

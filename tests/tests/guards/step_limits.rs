@@ -93,40 +93,58 @@ fn isolation_that_the_backend_cannot_provide_is_refused() {
     }
 }
 
+/// Returns two PipelineRuns with this `spec`, one for each way in which a task can run a Pipeline.
+fn nested_runs(spec: &Value) -> [String; 2] {
+    let steps = json!([{"image": "busybox", "script": "true"}]);
+    let inner = json!({
+        "params": [{"name": "class", "type": "string"}], "tasks": [{"name": "inner", "taskSpec": {"steps": steps}}],
+    });
+    let run = json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": {"pipelineSpec": inner}});
+    [("taskSpec", run), ("pipelineSpec", inner)].map(|(field, value)| {
+        let params = [json!({"name": "class", "value": "gvisor"})];
+        let mut spec = spec.clone();
+        spec["pipelineSpec"] = json!({"tasks": [{"name": "outer", "params": params, field: value}]});
+        json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": {"name": "test"}, "spec": spec})
+            .to_string()
+    })
+}
+
+const ALPHA: [&str; 2] = ["--feature-flag", "enable-api-fields=alpha"];
+
 #[test]
 fn nested_pipelines_inherit_a_request_for_isolation() {
-    let steps = json!([{"image": "busybox", "script": "echo started"}]);
-    let inner = json!({"tasks": [{"name": "inner", "taskSpec": {"steps": steps}}]});
-    let nested_run =
-        json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": {"pipelineSpec": inner}});
     let for_all = json!({"taskRunTemplate": {"podTemplate": {"hostUsers": false}}});
     let for_one = json!({"taskRunSpecs": [
-        {"pipelineTaskName": "outer", "podTemplate": {"runtimeClassName": "gvisor"}},
+        {"pipelineTaskName": "outer", "podTemplate": {"runtimeClassName": "$(params.class)"}},
     ]});
-    for task in [
-        json!({"name": "outer", "taskSpec": nested_run}),
-        json!({"name": "outer", "pipelineSpec": inner}),
-    ] {
-        for (mut spec, field) in
-            [(for_all.clone(), "hostUsers"), (for_one.clone(), "runtimeClassName")]
-        {
-            spec["pipelineSpec"] = json!({"tasks": [task]});
-            let run = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun",
-                "metadata": {"name": "test"}, "spec": spec});
-            let args = ["-o", "json", "--feature-flag", "enable-api-fields=alpha"];
+    for (spec, expected) in [(for_all, "hostUsers"), (for_one, "gvisor")] {
+        for run in nested_runs(&spec) {
             let tenon = Tenon::docker();
-            tenon.run(&run.to_string(), &args).expect(5);
+            tenon.run(&run, &ALPHA).expect(5);
             // A nested run starts after its parent, so it is the first in the list.
             let runs = tenon.tenon(&["runs", "list", "-o", "json"]).expect(0).stdout;
             let runs: Value = serde_json::from_str(&runs).unwrap();
-            let id = runs[0]["id"].as_str().unwrap();
-            let objects = tenon.tenon(&["runs", "show", id, "-o", "yaml"]).expect(0).stdout;
-            let is_refusal = |line: &str| line.contains("message:") && line.contains(field);
+            let events =
+                tenon.tenon(&["logs", runs[0]["id"].as_str().unwrap(), "-o", "json"]).events();
+            let mut refusals =
+                events.iter().filter(|event| event["reason"] == "PodAdmissionFailed");
             assert!(
-                objects.contains("PodAdmissionFailed") && objects.lines().any(is_refusal),
-                "{objects}"
+                refusals.any(|event| event["message"].to_string().contains(expected)),
+                "{events:?}"
             );
         }
+    }
+}
+
+#[test]
+fn resources_for_a_nested_pipeline_cause_a_warning() {
+    let resources = json!({"limits": {"memory": "64Mi"}});
+    let spec =
+        json!({"taskRunSpecs": [{"pipelineTaskName": "outer", "computeResources": resources}]});
+    for run in nested_runs(&spec) {
+        let output = Tenon::host().run(&run, &ALPHA).expect(0);
+        let text = format!("{}{}", output.stdout, output.stderr);
+        assert!(text.contains("computeResources in taskRunSpecs have no effect"), "{text}");
     }
 }
 
