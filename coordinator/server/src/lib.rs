@@ -80,6 +80,9 @@ pub struct Limits {
     pub idle_interval: Duration,
     /// Maximum number of concurrent connections. Further connections are closed immediately.
     pub connections: usize,
+    /// The maximum number of connections that have not sent their first request. Each can hold 64 KiB
+    /// of a TLS handshake. A further connection closes the oldest.
+    pub handshakes: usize,
     /// Timeout for the TLS handshake, and for the first bytes that the client sends after it.
     pub handshake_timeout: Duration,
     /// The timeout for the hello message that an agent or executor must send after opening a
@@ -115,6 +118,7 @@ impl Default for Limits {
             max_event_streams: 10_000,
             idle_interval: Duration::from_secs(15),
             connections: 20_000,
+            handshakes: 2_048,
             handshake_timeout: Duration::from_secs(10),
             hello_timeout: Duration::from_secs(10),
             agent_certificate_validity: Duration::from_secs(30 * 24 * 3600),

@@ -529,6 +529,18 @@ async fn certificates_of_other_authorities_are_rejected() {
 }
 
 #[tokio::test]
+async fn silent_connections_do_not_lock_out_other_clients() {
+    let handshake_timeout = Duration::from_secs(600);
+    let server =
+        Server::start(Limits { handshakes: 3, handshake_timeout, ..Limits::default() }).await;
+    let silent: Vec<_> =
+        (0..10).map(|_| std::net::TcpStream::connect(server.address).unwrap()).collect();
+    assert_eq!(server.get("/healthz").await.status, 200);
+    drop(silent);
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn slow_handshakes_are_aborted() {
     let limits = Limits { handshake_timeout: Duration::from_secs(3), ..Limits::default() };
     let secured = Secured::start(limits).await;

@@ -4,6 +4,7 @@
 //! bytes. Slow clients are disconnected after a timeout. The total number of connections is
 //! limited, so that slow clients cannot exhaust the server.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -18,7 +19,7 @@ use tenon_trust::{Certificate, PublicCertificate, SharedIdentity, tls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -36,9 +37,6 @@ use crate::Limits;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Maximum number of accepted connections queued for the HTTP server.
 pub const QUEUE_CAPACITY: usize = 64;
-/// Maximum number of connections that have not finished the TLS handshake. Further connections are
-/// closed immediately.
-const MAX_HANDSHAKES: usize = 4096;
 /// Minimum interval between two log messages about too many connections. It prevents a flood of
 /// messages.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -97,12 +95,20 @@ pub async fn listen(
         None => None,
     };
     let mut handshakes = JoinSet::new();
+    // The unfinished handshakes by the number of their connection, so that the oldest comes first.
+    let mut pending: BTreeMap<u64, AbortHandle> = BTreeMap::new();
+    let mut number = 0_u64;
     let room = Arc::new(Semaphore::new(limits.connections.min(Semaphore::MAX_PERMITS)));
     let mut warned_at: Option<Instant> = None;
     loop {
         let accepted = tokio::select! {
             accepted = incoming.next() => accepted,
-            Some(_) = handshakes.join_next() => continue,
+            Some(ended) = handshakes.join_next() => {
+                if let Ok(number) = ended {
+                    pending.remove(&number);
+                }
+                continue;
+            }
             () = ready.http2.closed() => None,
         };
         let stream = match accepted {
@@ -115,8 +121,13 @@ pub async fn listen(
             }
             None => return Ok(()),
         };
-        let permit = Arc::clone(&room).try_acquire_owned().ok();
-        let Some(permit) = permit.filter(|_| handshakes.len() < MAX_HANDSHAKES) else {
+        // Refusing the new connection instead would let idle connections lock out all clients.
+        if pending.len() >= limits.handshakes
+            && let Some((_, oldest)) = pending.pop_first()
+        {
+            oldest.abort();
+        }
+        let Ok(permit) = Arc::clone(&room).try_acquire_owned() else {
             if warned_at.is_none_or(|time| time.elapsed() > WARNING_INTERVAL) {
                 warned_at = Some(Instant::now());
                 let open = limits.connections - room.available_permits();
@@ -128,8 +139,9 @@ pub async fn listen(
             continue;
         };
         let (acceptor, audit, ready) = (acceptor.clone(), audit.clone(), ready.clone());
-        handshakes.spawn(async move {
-            let Ok(from) = stream.peer_addr() else { return };
+        number += 1;
+        let handshake = handshakes.spawn(async move {
+            let Ok(from) = stream.peer_addr() else { return number };
             match start_connection(stream, from, acceptor, limits, permit).await {
                 Ok(io) if io.first_bytes == HTTP2_PREFACE => drop(ready.http2.send(Ok(io)).await),
                 Ok(io) => drop(ready.http1.send(io).await),
@@ -140,7 +152,9 @@ pub async fn listen(
                 }
                 Err(None) => {}
             }
+            number
         });
+        pending.insert(number, handshake);
     }
 }
 
