@@ -54,10 +54,13 @@ impl Run {
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         TaskPosition::charge(self.position_of(index).as_ref(), budget)?;
         if self.header.has_generation_15_limits()
-            && let Some(isolation) =
-                requested_isolation(&pipeline.object, &state.task.name, &object.spec.params, budget)
+            && let Some(isolation) = requested_isolation(
+                &pipeline.object,
+                &state.task.name,
+                &object.spec.params,
+                budget,
+            )?
         {
-            budget.charge(&isolation)?;
             let isolation = serde_json::json!(isolation).to_string();
             object.metadata.annotations.insert(ISOLATION_ANNOTATION.to_owned(), isolation);
         }

@@ -217,9 +217,8 @@ impl Run {
         budget.charge(&display_name(task, &object.spec.params, budget))?;
         if self.header.has_generation_15_limits()
             && let Some(isolation) =
-                requested_isolation(&pipeline.object, &task.name, &object.spec.params, budget)
+                requested_isolation(&pipeline.object, &task.name, &object.spec.params, budget)?
         {
-            budget.charge(&isolation)?;
             let template = &mut object.spec.task_run_template.pod_template;
             *template = merge_pod_templates(Some(isolation), template.take());
         }
