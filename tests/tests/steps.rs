@@ -269,7 +269,7 @@ fn try_between_scripts(before: &str, native: &serde_json::Value, after: &str) ->
         json!({"image": "x", "workingDir": "/workspace", "script": format!("{git}\n{script}"),
                "name": name, "results": [{"name": "own"}]})
     };
-    let env = json!([{"name": "HOME", "value": "/workspace"}, {"name": "PATH", "value": "/workspace/bin:/usr/bin:/bin"}]);
+    let env = json!([{"name": "HOME", "value": "/workspace"}, {"name": "PATH", "value": "/workspace/bin:/usr/bin:/bin"}, {"name": "GIT_PAGER", "value": "cat"}]);
     let task = json!({"results": [{"name": "out"}], "steps": [script("before", before), native, script("after", after)]});
     let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"},
                      "spec": {"taskSpec": task, "podTemplate": {"env": env}}});
@@ -293,7 +293,9 @@ fn a_clone_does_not_run_the_programs_of_an_earlier_step() {
     let before = "git init -q origin; git -C origin commit -q --allow-empty -m first
         mkdir bin; printf '#!/bin/sh\\nexit 1' > bin/git; chmod +x bin/git";
     let clone = json!({"url": "/workspace/origin", "path": "copy", "secret": "access"});
-    run_between_scripts(before, &step("clone", "git-clone", &clone), "test -d copy/.git");
+    let output =
+        run_between_scripts(before, &step("clone", "git-clone", &clone), "test -d copy/.git");
+    assert!(output.stderr.contains("ignores \"GIT_PAGER\""), "{}", output.stderr);
 }
 
 #[test]

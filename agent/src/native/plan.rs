@@ -9,12 +9,15 @@ use crate::pod::Env;
 
 /// The variables of a `podTemplate` that a native step with credentials gets, in upper or lower case.
 /// Many others, such as `PATH` or `LD_PRELOAD`, can make it run programs from a workspace.
-const ALLOWED_VARIABLES: [&str; 11] = [
+const ALLOWED_VARIABLES: [&str; 14] = [
     "ALL_PROXY",
     "HTTP_PROXY",
     "HTTPS_PROXY",
     "NO_PROXY",
     "GIT_SSL_CAINFO",
+    "GIT_SSL_CAPATH",
+    "GIT_SSL_CERT",
+    "GIT_SSL_KEY",
     "GIT_SSL_NO_VERIFY",
     "SSL_CERT_DIR",
     "SSL_CERT_FILE",
@@ -38,14 +41,29 @@ pub(crate) fn set_environment(env: &mut Env, step: &Step, index: usize) {
     if step.image != NATIVE_IMAGE {
         return;
     }
-    if sees_credentials(step) || !step.env_from.is_empty() {
-        env.0.retain(|(name, _)| {
-            OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-                || ALLOWED_VARIABLES.iter().any(|allowed| name.eq_ignore_ascii_case(allowed))
-        });
-    }
+    env.0.retain(|(name, _)| !is_ignored(step, name));
     let own = step.volume_mounts.iter().map(|mount| mount.mount_path.as_str());
     let roots: Vec<&str> = ["/workspace", "/tekton/results"].into_iter().chain(own).collect();
     env.set(ROOTS_VARIABLE, roots.join(":"));
     env.set(RESULTS_VARIABLE, format!("/tekton/run/{index}/status/results"));
+}
+
+/// Returns a warning for each native step that does not get a variable that configures Git.
+pub(crate) fn ignored_variable_warnings(steps: &[Step]) -> impl Iterator<Item = String> {
+    steps.iter().filter(|step| step.image == NATIVE_IMAGE).filter_map(|step| {
+        let mut names = step.env.iter().map(|variable| &variable.name);
+        let name = names.find(|name| name.starts_with("GIT_") && is_ignored(step, name))?;
+        Some(format!(
+            "the native step {:?} ignores {name:?} and most other variables, because they could \
+             expose its credentials; to use them, run Git in an ordinary step",
+            step.name
+        ))
+    })
+}
+
+/// Returns whether a native step must not get the variable with this name.
+fn is_ignored(step: &Step, name: &str) -> bool {
+    let is_allowed = OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || ALLOWED_VARIABLES.iter().any(|allowed| name.eq_ignore_ascii_case(allowed));
+    !is_allowed && (sees_credentials(step) || !step.env_from.is_empty())
 }

@@ -136,6 +136,7 @@ pub fn build(
     let (credential_files, credential_warnings) =
         credentials::credential_files(&pod.credential_secrets, &materials);
     warnings.extend(credential_warnings);
+    warnings.extend(crate::native::plan::ignored_variable_warnings(&pod.steps));
 
     let mut credential_dirs = Vec::new();
     for name in credentials::secrets_with_credentials(&pod.credential_secrets, &materials) {
