@@ -212,13 +212,14 @@ async fn a_web_socket_stays_charged_and_ends_with_a_large_message() {
 #[tokio::test]
 async fn a_page_of_large_runs_ends_early() {
     let server = Server::start(Limits::default()).await;
-    for name in ["a", "b", "c", "d"] {
-        let mut large = pending_run(name);
-        large["metadata"]["labels"] = json!({"large": "x".repeat(3 << 20)});
+    for number in 0..135 {
+        let mut large = pending_run(&format!("run-{number}"));
+        large["metadata"]["labels"] = json!({"large": "x".repeat(63 << 10)});
         server.submit("default", &large).await;
     }
-    let page = server.get("/v1/runs").await.json();
-    assert_eq!(page["runs"].as_array().unwrap().len(), 3);
+    // A page of 8 MiB has room for about 130 of these runs.
+    let page = server.get("/v1/runs?pageSize=200").await.json();
+    assert!((125..135).contains(&page["runs"].as_array().unwrap().len()));
     assert_ne!(page["nextPageToken"], "");
     server.stop().await;
 }
