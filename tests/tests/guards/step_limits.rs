@@ -140,8 +140,8 @@ fn nested_pipelines_inherit_a_request_for_isolation() {
 fn a_nested_pipeline_cannot_fill_in_the_runtime_class_itself() {
     let spec = json!({"taskRunTemplate": {"podTemplate": {"runtimeClassName": "$(params.other)"}}});
     for run in nested_runs(&spec) {
-        let output = Tenon::host().run(&run, &[&ALPHA[..], &["-o", "json"]].concat()).expect(5);
-        assert!(output.stdout.contains("contains an unknown variable"), "{output:?}");
+        let output = Tenon::host().run(&run, &[&ALPHA[..], &["-o", "json"]].concat()).expect(4);
+        assert!(output.stderr.contains("contains an unknown variable"), "{output:?}");
     }
 }
 
