@@ -18,17 +18,16 @@ impl Handle {
     }
 
     /// Calls `visit` for each run that is older than `before`, from the newest to the oldest, until
-    /// `visit` returns `Break`. If `before` is `None`, begins with the newest run. Blocks the
-    /// thread.
+    /// `visit` returns `Break`. If `before` is `None`, begins with the newest run. Only reads the
+    /// namespaces that `is_wanted` selects. Blocks the thread.
     pub fn visit_runs(
         &self,
+        is_wanted: &dyn Fn(&str) -> bool,
         before: Option<RunId>,
         visit: &mut dyn FnMut(Run) -> ControlFlow<()>,
     ) -> Result<()> {
-        Ok(self
-            .require_member()?
-            .index
-            .visit(before, &mut |record| visit(api_types::to_api_run(&record)))?)
+        let mut visit = |record| visit(api_types::to_api_run(&record));
+        Ok(self.require_member()?.index.visit_namespaces(is_wanted, before, &mut visit)?)
     }
 
     /// Returns a run together with the names of the TaskRuns and other objects that it has created.

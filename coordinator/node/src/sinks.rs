@@ -264,7 +264,7 @@ impl RunLookup for NodeRunLookup {
         let Ok(Some(own)) = self.handle.get_run(run) else { return false };
         let (key, mut is_overtaken) = (pipeline_key(&own), false);
         // If the runs cannot be read, the chat still gets its message.
-        let _ = self.handle.visit_runs(None, &mut |later| {
+        let _ = self.handle.visit_runs(&|it| it == own.namespace, None, &mut |later| {
             if later.id <= own.id {
                 return ControlFlow::Break(());
             }

@@ -231,7 +231,7 @@ async fn wait_for_other_leader(nodes: &[TestNode], old: usize) {
 fn count(handle: &Handle) -> usize {
     let mut count = 0;
     handle
-        .visit_runs(None, &mut |_| {
+        .visit_runs(&|_| true, None, &mut |_| {
             count += 1;
             std::ops::ControlFlow::Continue(())
         })

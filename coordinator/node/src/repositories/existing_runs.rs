@@ -17,7 +17,7 @@ use super::verified_origin::repository_path;
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::{Handle, blocking};
 
-/// The maximum number of runs that are searched, beginning with the latest.
+/// The maximum number of a namespace's runs that are searched, beginning with the latest.
 const MAX_SEARCHED_RUNS: usize = 20_000;
 
 /// A filter for the runs of a repository, according to their origins. Nested runs never match.
@@ -220,7 +220,7 @@ impl Handle {
         let handle = self.clone();
         let visit = move || {
             let (mut found, mut seen) = (Vec::new(), 0);
-            handle.visit_runs(None, &mut |run| {
+            handle.visit_runs(&|it| it == related_runs.namespace, None, &mut |run| {
                 seen += 1;
                 if run.id.parse().is_ok_and(|id| tenon_query::created(id) < since) {
                     return ControlFlow::Break(());

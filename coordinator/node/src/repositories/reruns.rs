@@ -62,7 +62,7 @@ impl RepositoryWorker {
                         found.extend(handle.get_run(run)?.and_then(if_rerun));
                     }
                 }
-                None => handle.visit_runs(None, &mut |run| {
+                None => handle.visit_runs(&|_| true, None, &mut |run| {
                     found.extend(if_rerun(run));
                     visited += 1;
                     let is_enough = visited >= LATEST_RUNS;

@@ -192,7 +192,7 @@ impl Server {
 
     fn count_runs(&self) -> usize {
         let mut count = 0;
-        let visited = self.handle().visit_runs(None, &mut |_| {
+        let visited = self.handle().visit_runs(&|_| true, None, &mut |_| {
             count += 1;
             ControlFlow::Continue(())
         });

@@ -144,13 +144,24 @@ impl RunIndex {
         before: Option<RunId>,
         visit: &mut dyn FnMut(RunRecord) -> ControlFlow<()>,
     ) -> Result<()> {
+        self.visit_namespaces(&|_| true, before, visit)
+    }
+
+    /// Like [`RunIndex::visit`], but only for the namespaces that `is_wanted` selects. The records of
+    /// other namespaces are not decoded, so their size does not slow down the caller.
+    pub fn visit_namespaces(
+        &self,
+        is_wanted: &dyn Fn(&str) -> bool,
+        before: Option<RunId>,
+        visit: &mut dyn FnMut(RunRecord) -> ControlFlow<()>,
+    ) -> Result<()> {
         let below = |run: &RunId| before.is_none_or(|before| *run < before);
         // Memory must be read before the store. A run that is persisted at the same moment is then
         // found twice instead of never.
         let mut recent: Vec<Arc<RunRecord>> = self
             .recent()
             .iter()
-            .filter(|(run, _)| below(run))
+            .filter(|(run, recent)| below(run) && is_wanted(&recent.record.summary.namespace))
             .map(|(_, recent)| Arc::clone(&recent.record))
             .collect();
         let forgotten = self.forgotten().in_range(..);
@@ -160,7 +171,8 @@ impl RunIndex {
         let mut stopped = false;
         self.store.scan(range, true, &mut |key, value| {
             let Some(run) = keys::parse(key, keys::RUN) else { return ControlFlow::Continue(()) };
-            if forgotten.contains_key(&run) {
+            let is_unwanted = peek_namespace(value).is_some_and(|namespace| !is_wanted(namespace));
+            if is_unwanted || forgotten.contains_key(&run) {
                 return ControlFlow::Continue(());
             }
             while recent.last().is_some_and(|record| record.summary.id > run) {
@@ -172,7 +184,8 @@ impl RunIndex {
             }
             let newer = recent.pop_if(|record| record.summary.id == run).map(Arc::unwrap_or_clone);
             let record = match newer.map_or_else(|| decode_record(value), Ok) {
-                Ok(record) => record,
+                Ok(record) if is_wanted(&record.summary.namespace) => record,
+                Ok(_) => return ControlFlow::Continue(()),
                 Err(error) => {
                     failure = Some(error);
                     return ControlFlow::Break(());
@@ -200,4 +213,14 @@ impl RunIndex {
 
 fn decode_record(bytes: &[u8]) -> Result<RunRecord> {
     serde_json::from_slice(bytes).map_err(|error| Error::Record(error.to_string()))
+}
+
+/// Reads the namespace from the beginning of a stored record, where all releases write it. Returns
+/// `None` if only decoding the record can tell.
+fn peek_namespace(record: &[u8]) -> Option<&str> {
+    let from_id = record.strip_prefix(br#"{"summary":{"id":""#)?;
+    let from_namespace = from_id.get(ulid::ULID_LEN..)?.strip_prefix(br#"","namespace":""#)?;
+    let end = from_namespace.iter().position(|byte| matches!(byte, b'"' | b'\\'))?;
+    let (namespace, rest) = from_namespace.split_at(end);
+    std::str::from_utf8(namespace).ok().filter(|_| rest.starts_with(b"\""))
 }

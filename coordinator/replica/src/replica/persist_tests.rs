@@ -5,9 +5,10 @@ use std::ops::{Bound, ControlFlow};
 
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Time};
-use tenon_store::{Store, StoreFault};
+use tenon_store::{Batch, Store, StoreFault};
 
 use super::forget_tests::{TestMember, id, submit};
+use super::record::{RunRecord, keys};
 use super::{ObjectKey, Reply};
 use crate::command::{Cancel, ChangeObject, Command, Forget, ObjectChange};
 
@@ -150,4 +151,32 @@ fn the_last_step_returns_the_error_of_a_failed_write() {
     member.store.set_fault(None);
     assert_eq!(member.replica.finish_persist().unwrap_err().code(), "store/no-space");
     assert_eq!(member.replica.persisted(), 0);
+}
+
+#[test]
+fn the_runs_of_other_namespaces_are_skipped_without_being_decoded() {
+    let mut member = TestMember::new();
+    let stored = member.add_finished_run(1, 10, None);
+    member.replica.persist().unwrap();
+    let recent = member.add_finished_run(2, 10, None);
+    let list = |member: &TestMember, wanted: &str| {
+        let mut runs = Vec::new();
+        let mut visit = |record: RunRecord| {
+            runs.push(record.summary.id);
+            ControlFlow::Continue(())
+        };
+        let index = member.replica.index();
+        index.visit_namespaces(&|namespace| namespace == wanted, None, &mut visit).map(|()| runs)
+    };
+    assert_eq!(list(&member, "team").unwrap(), [recent, stored]);
+    assert_eq!(list(&member, "tea").unwrap(), []);
+
+    // Only the record's own namespace notices that its end is missing.
+    let mut record = member.store.get(&keys::run(stored)).unwrap().unwrap();
+    record.pop();
+    let mut batch = Batch::default();
+    batch.put(keys::run(stored), record);
+    member.store.write(batch).unwrap();
+    assert!(list(&member, "team").is_err());
+    assert_eq!(list(&member, "other").unwrap(), []);
 }

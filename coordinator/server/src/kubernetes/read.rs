@@ -189,7 +189,7 @@ pub fn read_page(
     loop {
         let mut runs = Vec::new();
         let mut last = None;
-        node.visit_runs(before, &mut |run| {
+        node.visit_runs(&|it| list.includes_namespace(it), before, &mut |run| {
             last = run.id.parse::<RunId>().ok();
             if list.may_match(&run) {
                 runs.extend(last);
@@ -241,12 +241,14 @@ impl RunObjectList<'_> {
     /// Returns whether a run can have matching objects. This only checks the summary of the run,
     /// which is faster than reading the objects.
     fn may_match(&self, run: &tenon_proto::control::v1::Run) -> bool {
-        let namespace = &*self.wanted.namespace;
         let kind = self.wanted.kind.kind;
-        (namespace.is_empty() || run.namespace == namespace)
-            && self.wanted.caller.can_access(&run.namespace)
-            && (run.kind == "PipelineRun" || !["PipelineRun", "CustomRun"].contains(&kind))
+        (run.kind == "PipelineRun" || !["PipelineRun", "CustomRun"].contains(&kind))
             && (kind != "Event" || has_events(run.ended_at.as_deref(), self.now))
+    }
+
+    fn includes_namespace(&self, namespace: &str) -> bool {
+        (self.wanted.namespace.is_empty() || self.wanted.namespace == namespace)
+            && self.wanted.caller.can_access(namespace)
     }
 
     /// Adds the matching objects of a run to `items`.

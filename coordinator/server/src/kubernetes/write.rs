@@ -332,8 +332,8 @@ async fn delete_namespace_content(call: &KubernetesCall, at: &ObjectPath) -> Res
     let (node, name) = (api.node.clone(), at.name.clone());
     let runs = blocking(move || {
         let mut runs = Vec::new();
-        node.visit_runs(None, &mut |run| {
-            runs.extend(run.id.parse::<RunId>().ok().filter(|_| run.namespace == name));
+        node.visit_runs(&|it| it == name, None, &mut |run| {
+            runs.extend(run.id.parse::<RunId>().ok());
             ControlFlow::Continue(())
         })?;
         Ok(runs)

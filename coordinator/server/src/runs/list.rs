@@ -79,9 +79,11 @@ fn read_page(
         }
         ControlFlow::Continue(())
     };
+    let is_wanted =
+        |it: &str| query.namespace().is_none_or(|name| name == it) && caller.can_access(it);
     match query.repository() {
         Some(repository) => index.visit_repository(node, repository, query.before, &mut visit)?,
-        None => node.visit_runs(query.before, &mut visit)?,
+        None => node.visit_runs(&is_wanted, query.before, &mut visit)?,
     }
     node.mark_pending_approvals(&mut runs);
     let next_page_token = match last {

@@ -94,7 +94,7 @@ impl RunCache {
         } else {
             *self = RunCache::default();
             let mut is_late = false;
-            node.visit_runs(None, &mut |run| {
+            node.visit_runs(&|_| true, None, &mut |run| {
                 if let Ok(id) = run.id.parse() {
                     self.insert(id, run);
                 }
