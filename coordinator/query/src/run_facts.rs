@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tenon_engine::origin::DELIVERY_LABEL;
 use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_proto::control::v1::Run;
 use tenon_replica::replica::Children;
@@ -33,8 +34,6 @@ impl RecordRole {
 
 /// The label in which Tekton Triggers stores the ID of the event that started a run.
 const EVENT_ID_LABEL: &str = "triggers.tekton.dev/triggers-eventid";
-/// The label in which Tenon stores the ID of the webhook delivery that started a run.
-const DELIVERY_LABEL: &str = "tenon.dev/delivery";
 
 /// The estimated memory, in bytes, of a label without its key and value.
 const LABEL_OVERHEAD_BYTES: usize = 64;

@@ -1,12 +1,11 @@
 //! Selects runs by their repository, branch, commit and author, and by search words.
 
+use tenon_engine::origin::SENDER_LABEL;
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 
 /// The maximum length of a search text, in characters.
 const MAX_SEARCH_CHARS: usize = 300;
-/// The label with the login name of the user whose push or comment started a run.
-const SENDER_LABEL: &str = "pipelinesascode.tekton.dev/sender";
 
 /// The conditions of a request that refer to the Git origin of a run, and its search words. Empty
 /// conditions match all runs.

@@ -11,6 +11,12 @@ use super::{BRANCH_PREFIX, StarterKind, VerifiedOrigin};
 pub const MAIN_BRANCH_LABEL: &str = "tenon.dev/main-branch";
 /// The label that tells other programs the name of a run's repository.
 pub const REPOSITORY_LABEL: &str = "pipelinesascode.tekton.dev/repository";
+/// The label with the login name of the user whose push or comment started a run.
+pub const SENDER_LABEL: &str = "pipelinesascode.tekton.dev/sender";
+/// The label with the ID of the webhook delivery that started a run.
+pub const DELIVERY_LABEL: &str = "tenon.dev/delivery";
+/// The label of a child run with the ID of the run whose task started it.
+pub const PARENT_RUN_LABEL: &str = "tenon.dev/parent-run";
 
 const SOURCE_BRANCH_LABEL: &str = "pipelinesascode.tekton.dev/source-branch";
 const TARGET_BRANCH_LABEL: &str = "pipelinesascode.tekton.dev/branch";
@@ -18,7 +24,6 @@ const PULL_REQUEST_LABEL: &str = "pipelinesascode.tekton.dev/pull-request";
 const EVENT_TYPE_LABEL: &str = "pipelinesascode.tekton.dev/event-type";
 const ORIGINAL_NAME_LABEL: &str = "pipelinesascode.tekton.dev/original-prname";
 const COMMIT_LABEL: &str = "pipelinesascode.tekton.dev/sha";
-const SENDER_LABEL: &str = "pipelinesascode.tekton.dev/sender";
 
 impl VerifiedOrigin {
     /// Estimates the origin of a run from its labels.

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::RunId;
 
-pub use labels::{MAIN_BRANCH_LABEL, REPOSITORY_LABEL};
+pub use labels::{
+    DELIVERY_LABEL, MAIN_BRANCH_LABEL, PARENT_RUN_LABEL, REPOSITORY_LABEL, SENDER_LABEL,
+};
 pub use pool::{OriginClass, RunPool};
 pub(crate) use rights::ClaimAccess;
 

@@ -5,6 +5,7 @@
 //! Each step can be repeated by the same leader or by the next one. The files of a commit never
 //! change, and the idempotency keys prevent a run from starting twice.
 
+use tenon_engine::origin::DELIVERY_LABEL;
 use tenon_forge::{
     Admission, CommentCommand, Delivery, Event, EventKind, Forge, Repository, Review, Stage,
     StatusReport, TriggerResult, UserTrust, find_first_delivery, is_same_server,
@@ -30,7 +31,7 @@ use super::selection::{
 use super::start_statuses::{
     announce_later_start, create_failed_status, report_error, reports_errors, require_approval,
 };
-use super::submit::{DELIVERY_LABEL, RunTrigger, repository_urls, run_name_label, to_label_value};
+use super::submit::{RunTrigger, repository_urls, run_name_label, to_label_value};
 use super::verified_origin::is_main_branch;
 use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 use crate::cpu_budget;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tenon_engine::origin::DELIVERY_LABEL;
 use tenon_engine::{RunObject, VerifiedOrigin};
 use tenon_fault::{Fault, codes};
 use tenon_forge::{
@@ -44,9 +45,6 @@ use crate::{Handle, StartedRun, blocking, cpu_budget};
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
 /// repository. It must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a repository";
-
-/// The label with the ID of the delivery that started the run.
-pub const DELIVERY_LABEL: &str = "tenon.dev/delivery";
 
 /// The event that starts a run, with its repository, delivery and commit.
 pub struct RunTrigger<'a> {

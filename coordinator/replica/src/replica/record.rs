@@ -4,25 +4,22 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::origin::{MAIN_BRANCH_LABEL, REPOSITORY_LABEL};
+use tenon_engine::origin::{
+    DELIVERY_LABEL, MAIN_BRANCH_LABEL, PARENT_RUN_LABEL, REPOSITORY_LABEL, SENDER_LABEL,
+};
 use tenon_engine::{Claim, RunId, Time, VerifiedOrigin};
 use tenon_history::{RunStatus, Summary};
 
 use super::children::Children;
 
-/// The maximum total size in bytes of the labels in a record. Lists of runs and retention read
-/// the records of all namespaces.
+/// The maximum total size in bytes of the labels in a record. Retention reads the records of all
+/// namespaces.
 const MAX_LABEL_BYTES: usize = 64 << 10;
 /// The size in bytes that each label counts besides its texts.
 const LABEL_OVERHEAD_BYTES: usize = 32;
 /// The labels that coordinators set and read again. Other labels must not displace them.
-const RESERVED_LABELS: [&str; 5] = [
-    "pipelinesascode.tekton.dev/sender",
-    "tenon.dev/delivery",
-    "tenon.dev/parent-run",
-    MAIN_BRANCH_LABEL,
-    REPOSITORY_LABEL,
-];
+const RESERVED_LABELS: [&str; 5] =
+    [DELIVERY_LABEL, MAIN_BRANCH_LABEL, PARENT_RUN_LABEL, REPOSITORY_LABEL, SENDER_LABEL];
 /// The maximum length of a label's value in Kubernetes, in bytes.
 const MAX_VALUE_BYTES: usize = 63;
 
