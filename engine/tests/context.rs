@@ -2,13 +2,14 @@
 
 use serde_json::{Value, json};
 use tenon_engine::artifacts::SavedArtifact;
-use tenon_engine::origin::{Starter, StarterKind};
+use tenon_engine::origin::{MAIN_BRANCH_LABEL, Starter, StarterKind};
 use tenon_engine::report::{Outcome, Report};
 use tenon_engine::run_context::{CommitContext, RunContext};
 use tenon_engine::trace_state::continue_trace_with_state;
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{AttemptId, Command, Rerun, RunId, Submission, Time, VerifiedOrigin, Work};
 
+use super::origins;
 use super::sim::{RUN, Sim, fails, pipeline, pipeline_run, task, task_run};
 
 const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -245,4 +246,25 @@ fn the_end_of_a_task_sums_its_sidecars_and_artifacts() {
     assert_eq!(end.get("usage"), None);
     let upload = json!({"afterMs": 9300, "durationMs": 700, "files": 4, "bytes": 60});
     assert_eq!(end["artifactUpload"], upload);
+}
+
+#[test]
+fn no_object_inherits_a_forged_main_branch_label() {
+    let forged = json!({"name": "build", "labels": {MAIN_BRANCH_LABEL: "true"}});
+    let mut work = task("work", &[], json!({}));
+    work["taskSpec"]["metadata"] = json!({"labels": forged["labels"]});
+    let definition = json!({"metadata": forged, "spec": {"tasks": [work]}});
+    let by_name = json!({"name": "child", "pipelineRef": {"name": "build"}});
+    for mut submission in [
+        pipeline_run(json!({"pipelineRef": {"name": "build"}})),
+        pipeline(json!({"tasks": [by_name]})),
+    ] {
+        let definition = serde_json::from_value(definition.clone()).unwrap();
+        submission.pipelines.insert("build".to_owned(), definition);
+        submission.context.as_mut().unwrap().has_warm_caches = true;
+        let sim = finish(origins::with(origins::manual(), submission));
+        let objects = sim.engine.objects(RUN);
+        let labels = objects.iter().filter_map(|it| it.metadata()?.labels.get(MAIN_BRANCH_LABEL));
+        assert_eq!(labels.collect::<Vec<_>>(), ["false", "false"]);
+    }
 }

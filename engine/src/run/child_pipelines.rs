@@ -274,6 +274,7 @@ impl Run {
             &materials.resolved,
             &materials.budget,
         )?;
+        self.correct_main_branch_label(&mut state.object.metadata);
         if referenced.is_some() {
             self.check_cycle(&name)?;
         }

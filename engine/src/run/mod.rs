@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::k8s::ServiceAccount;
+use tenon_tekton::k8s::{ObjectMeta, ServiceAccount};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::trusted::VerificationResults;
 use tenon_tekton::v1::StepAction;
@@ -33,6 +33,7 @@ use crate::custom::CustomRunState;
 use crate::deadline_queue::DeadlineQueue;
 use crate::event::{Kind, Status};
 use crate::event_buffer::{EventBuffer, EventHeader};
+use crate::origin::MAIN_BRANCH_LABEL;
 use crate::outcome::RunOutcome;
 use crate::pipeline::{Child, PipelineState};
 use crate::policy::RunPolicy;
@@ -186,9 +187,21 @@ impl Run {
         self.outcome.is_some()
     }
 
+    /// Corrects the main-branch label that an object has inherited from a Pipeline or Task, before
+    /// steps and executors see it.
+    fn correct_main_branch_label(&self, metadata: &mut ObjectMeta) {
+        if let Some(origin) = &self.materials.origin
+            && let Some(label) = metadata.labels.get_mut(MAIN_BRANCH_LABEL)
+            && self.header.has_generation_15_limits()
+        {
+            *label = origin.is_main_branch.to_string();
+        }
+    }
+
     /// Adds a TaskRun to the run, and its first attempt to the queue. Returns the index of the
     /// TaskRun.
-    pub(crate) fn add_task_run(&mut self, task_run: TaskRunState) -> usize {
+    pub(crate) fn add_task_run(&mut self, mut task_run: TaskRunState) -> usize {
+        self.correct_main_branch_label(&mut task_run.object.metadata);
         let index = self.task_runs.len();
         self.by_name.insert(task_run.name().to_owned(), index);
         self.queue.push_back(index);

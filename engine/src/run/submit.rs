@@ -334,6 +334,7 @@ fn submit_pipeline_run(
     let RunInputs { resolved, budget, .. } = &run.materials;
     let outcome = match resolve_pipeline(&mut state.object, pipelines, resolved, budget) {
         Ok((name, referenced)) => {
+            run.correct_main_branch_label(&mut state.object.metadata);
             let runs = mode != Some(CancelMode::Cancelled) && !waits;
             let embedded = state.object.spec.pipeline_spec.take();
             let spec = referenced.or(embedded.as_ref());
