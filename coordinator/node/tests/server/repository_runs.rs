@@ -390,3 +390,29 @@ async fn an_approval_warns_people_who_cannot_unlock_the_secret_of_its_run() {
     assert_eq!(find_item('O').await.unwrap()["warning"], "");
     shop.secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_operators_change_the_labels_of_a_run_of_a_repository() {
+    let shop = Shop::start().await;
+    let (_, run) = shop.get('S', &format!("/v1/runs/{}", shop.start_run("app").await)).await;
+    let name = run["name"].as_str().unwrap();
+    let path = format!("/apis/tekton.dev/v1/namespaces/shop/pipelineruns/{name}");
+    for (client, field, expected) in
+        [('S', "labels", 403), ('S', "annotations", 200), ('O', "labels", 200)]
+    {
+        let update = async || {
+            let (_, mut object) = shop.get(client, &path).await;
+            object["metadata"][field]["release"] = "true".into();
+            shop.secured.send(&shop.secured.callers[&client], "PUT", &path, &object).await
+        };
+        let (mut status, mut response) = update().await;
+        // The run changes a few times while its task starts.
+        for _ in 0..20 {
+            if status == 409 {
+                (status, response) = update().await;
+            }
+        }
+        assert_eq!(status, expected, "{client}, {field}: {response}");
+    }
+    shop.secured.server.stop().await;
+}

@@ -144,11 +144,14 @@ pub async fn update(
     if was != is && (has_ended || run.ended_at.is_some()) {
         return Err(over());
     }
+    let metadata = change.metadata();
+    if is_own_object(&run, at) && !metadata.labels.is_empty() {
+        check_may_change_labels(call, at, &run)?;
+    }
     let _reservation = match run.ended_at {
         None => reserve_room_for_metadata(call, at, &run, change).await?,
         Some(_) => None,
     };
-    let metadata = change.metadata();
     if dry_run {
         let mut value = call.get(at).await?.value.clone();
         let version = value["metadata"]["resourceVersion"].take();
@@ -194,6 +197,20 @@ pub async fn update(
     }
     call.state.cache.catch_up().await?;
     Ok(call.get(at).await?.value.clone())
+}
+
+/// Fails unless the run is a manual run or the caller is an operator. The labels of a repository's
+/// run come from reviewed files, and select its retention rule and its sinks.
+fn check_may_change_labels(call: &KubernetesCall, at: &ObjectPath, run: &Run) -> Result<()> {
+    if run.repository.is_empty() || call.context.caller.is_operator_of(&run.namespace) {
+        return Ok(());
+    }
+    let message = format!(
+        "only an operator can change the labels of a run of the repository {}, because retention \
+         rules and sinks select runs by their labels; use an annotation, or ask an operator",
+        run.repository
+    );
+    Err(Status::refused(at.kind, &at.name, &message).into())
 }
 
 /// Fails if a change would let the metadata of active runs exceed the limits for stored objects.
