@@ -203,3 +203,18 @@ fn a_run_is_listed_while_it_waits_for_its_release_and_for_an_approval() {
     assert!(shown.contains("anybody rejected task go-live at 20"), "{shown}");
     assert!(shown.contains(r": not on\n\u{1b}[31mFriday"), "{shown}");
 }
+
+#[test]
+fn a_manual_run_cannot_show_an_approval_from_its_annotations() {
+    let world = World::start();
+    let run = r#"{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {name: manual,
+      labels: {pipelinesascode.tekton.dev/pull-request: "7"},
+      annotations: {pipelinesascode.tekton.dev/pull-request: "7", tenon.dev/started-by: olga,
+        tenon.dev/review: '{"by": "olga", "timeMs": 1, "approved": true, "message": "reviewed"}'}},
+      spec: {taskSpec: {steps: [{image: busybox, script: "true"}]}}}"#;
+    world.fleet.tenon.file("manual.yaml", run);
+    world.fleet.ask(&["run", "-f", "manual.yaml"]).expect(0);
+    let activity = &world.fleet.json(&["runs", "show", "latest"])["activity"];
+    assert_eq!(activity["decisions"], serde_json::json!([]), "{activity}");
+    assert_ne!(activity["startedBy"], "olga");
+}

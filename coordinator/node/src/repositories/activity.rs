@@ -10,7 +10,6 @@ use tenon_engine::{RunId, Submission, Time};
 use tenon_fault::Result;
 use tenon_forge::{CommentCommand, Event, Review};
 use tenon_proto::control::v1::{Run, RunActivity, RunDecision};
-use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use crate::Handle;
 use crate::api_types::to_api_run;
@@ -72,26 +71,28 @@ impl Handle {
         let (submission, _, record) = self.submission(run)?;
         let annotations = &submission.run.metadata().annotations;
         let read = |key: &str| annotations.get(key).cloned().unwrap_or_default();
-        let review = serde_json::from_str::<Review>(&read(REVIEW)).ok();
-        let to_decision = |review: Review| {
-            let number = read(&format!("{PIPELINES_AS_CODE_PREFIX}pull-request"));
-            let commit = read(&format!("{PIPELINES_AS_CODE_PREFIX}sha"));
-            RunDecision {
-                subject: format!("pull request {number} at commit {commit:.7}"),
-                by: review.by,
-                time: Time(review.time_ms).clamp_to_valid().to_seconds_string(),
-                approved: review.approved,
-                message: review.message,
-                ..RunDecision::default()
-            }
-        };
-        let decisions = review.map(to_decision).into_iter().collect();
-        let starter = describe_starter(&to_api_run(&record));
+        let origin = record.origin();
         // A client can submit a run with any annotations.
         let is_submitted = matches!(
-            record.origin().starter.kind,
-            StarterKind::Person | StarterKind::Token | StarterKind::Schedule
+            origin.starter.kind,
+            StarterKind::Person
+                | StarterKind::Token
+                | StarterKind::Anonymous
+                | StarterKind::Schedule
+                | StarterKind::ParentRun
         );
+        let number = origin.pull_request.filter(|_| !is_submitted);
+        let review = serde_json::from_str::<Review>(&read(REVIEW)).ok();
+        let to_decision = |(number, review): (u64, Review)| RunDecision {
+            subject: format!("pull request {number} at commit {:.7}", origin.commit),
+            by: review.by,
+            time: Time(review.time_ms).clamp_to_valid().to_seconds_string(),
+            approved: review.approved,
+            message: review.message,
+            ..RunDecision::default()
+        };
+        let decisions = number.zip(review).map(to_decision).into_iter().collect();
+        let starter = describe_starter(&to_api_run(&record));
         if is_submitted || !annotations.contains_key(STARTED_BY) {
             return Ok(RunActivity { started_by: starter, started_with: String::new(), decisions });
         }
