@@ -208,6 +208,8 @@ impl Api {
         let key = schedule_key(&schedule.namespace, &schedule.name);
         while let Some((mut current, version)) =
             self.read_stored::<StoredSchedule>(key.clone()).await?
+            // A schedule that has replaced this one must not cancel its run.
+            && current.created_ms == schedule.created_ms
         {
             current.run = Some(run.id.clone());
             current.message.clear();
