@@ -95,6 +95,16 @@ fn the_files_from_init_test_the_working_directory_here_and_the_commit_after_a_pu
     world.fleet.ask(&["repos", "add", &url, "--fork-token-file", "fork-token"]).expect(0);
     let again = app.said(2, "MEMBER", "/test", "created");
     assert_log(&world, runs(&again)[0].1, "succeeded", "testing later");
+
+    // A refused push proves nothing if the token cannot fetch either, and neither does an outage.
+    let is_refused = |file: &str| {
+        let error = world.fleet.ask(&["repos", "add", &url, "--fork-token-file", file]).stderr;
+        error.contains("invalid/fork-token") && error.contains("did not say")
+    };
+    world.fleet.tenon.file("unknown-token", "unknown");
+    assert!(is_refused("unknown-token"));
+    world.is_away("/o/app.git/info/refs");
+    assert!(is_refused("fork-token"));
 }
 
 #[test]

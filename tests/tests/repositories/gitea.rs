@@ -227,6 +227,15 @@ fn a_wrong_url_or_token_adds_nothing(company: &Company) {
         let error = company.fleet.ask(&add).expect(3).stderr;
         assert!(error.contains("was not added") && error.contains(reason), "{error}");
     }
+    // The token of a reader can write too, if it has the scope: it can push to `refs/for/main`.
+    for user in ["ann", "eve"] {
+        let token = company.gitea.create_token(user, &["write:repository", "read:user"]);
+        company.fleet.tenon.file("fork-token", &token);
+        let url = format!("{}/acme/app.git", company.gitea.url);
+        let error =
+            company.fleet.ask(&["repos", "add", &url, "--fork-token-file", "fork-token"]).stderr;
+        assert!(error.contains("invalid/fork-token"), "{user}: {error}");
+    }
     assert_eq!(company.fleet.json(&["repos", "list"]), json!([]));
 }
 
@@ -243,6 +252,7 @@ fn one_command_makes_the_main_branch_green(company: &Company) {
     let added = company.add_repository(&["write:repository", "read:organization"], &options);
     let report = added.expect(0).stderr;
     assert!(report.contains("gitea accepts the token"), "{report}");
+    assert!(report.contains("the token for forks cannot push"), "{report}");
     assert!(!report.contains("failed") && !report.contains("Create a webhook"), "{report}");
     company.wait_for(&commit, CI, "success");
 }

@@ -73,6 +73,7 @@ fn answer(known: &Known, moved: &Moved, root: &Path, question: &ReceivedRequest)
             true => shown == format!("Bearer {TOKEN}"),
             false => [TOKEN, FORK_TOKEN]
                 .iter()
+                .filter(|token| **token == TOKEN || !question.query.contains("git-receive-pack"))
                 .any(|token| login.ends_with(format!(":{token}").as_bytes())),
         };
         return match is_known {

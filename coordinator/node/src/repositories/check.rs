@@ -16,6 +16,7 @@ use super::checkout::{Checkout, Revision};
 use super::commit_parser::CommitParser;
 use super::forge_checks::{UNKNOWN_TOKEN, check_forge, is_token_rejected};
 use super::forge_requests::with_token;
+use super::fork_token::check_fork_token;
 use super::git_commands::run_with_credentials;
 use super::outcome::shorten;
 use super::secret_references::SecretReference;
@@ -182,6 +183,7 @@ impl Handle {
             }
         }
         inspection.checks.extend(check_forge(&client, repository, options.probes_statuses).await);
+        inspection.checks.extend(check_fork_token(&client, repository).await);
         let is_readable = inspection.checks.iter().any(|check| check.what == "git" && check.good);
         if is_readable && Url::parse(&repository.url).is_ok_and(|url| is_loopback(&url)) {
             inspection.checks.push(unchecked("clone", LOOPBACK_URL));

@@ -27,6 +27,7 @@ mod expansion;
 mod failures;
 mod forge_checks;
 mod forge_requests;
+mod fork_token;
 mod git_commands;
 pub mod keys;
 pub mod limited_secrets;

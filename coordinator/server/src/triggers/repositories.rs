@@ -129,6 +129,10 @@ impl Api {
         if request.require_access && (has_new_url || !has_same_access(&repository, &previous)) {
             self.check_access(&repository, (!is_new).then_some(&previous), &context).await?;
         }
+        if request.fork_token.is_some() || has_new_url {
+            let check = self.node.require_read_only_fork_token(&repository);
+            self.before_deadline(&context, check).await?;
+        }
         let mut secret = String::new();
         if repository.secret.is_empty() {
             let bytes: [u8; 20] = tenon_trust::random_bytes()?;
