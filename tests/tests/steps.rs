@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use tenon_tests::docker::Daemon;
-use tenon_tests::{CommandOutput, Tenon, wait_until};
+use tenon_tests::fleet::Fleet;
+use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
 
 use crate::resolvers::git::run as git;
 use crate::resolvers::server::{ReceivedRequest, Reply, Server, git as serve, reply};
@@ -296,6 +297,43 @@ fn a_clone_does_not_run_the_programs_of_an_earlier_step() {
     let output =
         run_between_scripts(before, &step("clone", "git-clone", &clone), "test -d copy/.git");
     assert!(output.stderr.contains("ignores \"GIT_PAGER\""), "{}", output.stderr);
+}
+
+#[test]
+fn a_native_step_with_credentials_waits_for_a_step_that_only_pretends_to_have_ended() {
+    let script = |name: &str, script: &str| json!({"name": name, "image": "alpine/git", "workingDir": "/workspace", "script": script});
+    // The step in between really ends, while the first one is still running.
+    let pretend = "touch /tekton/run/0/out /tekton/run/0.exited || true
+        until [ -e between ]; do sleep 0.1; done; sleep 1
+        git init -q app; git -C app -c user.name=ci -c user.email=ci@localhost commit -q --allow-empty -m first";
+    let steps = [
+        script("pretend", pretend),
+        script("between", "touch between"),
+        step("clone", "git-clone", &json!({"url": "/workspace/app", "path": "copy"})),
+    ];
+    let task = json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "t"}, "spec": {"steps": steps}});
+    for tenon in [Tenon::host(), Tenon::docker(), Tenon::containers()] {
+        tenon.run(&task.to_string(), &[]).expect(0);
+    }
+}
+
+#[test]
+fn a_clone_starts_after_a_restart_of_the_agent_during_an_earlier_step() {
+    let mut fleet = Fleet::start_on(Tenon::host().allowing_its_directory(), 1, &[]);
+    let gate = fleet.tenon.dir().join("gate");
+    let script = "git init -q app; git -C app -c user.name=ci -c user.email=ci@localhost commit -q --allow-empty -m first
+        touch /gate/waiting; until [ -e /gate/open ]; do sleep 0.1; done";
+    let steps = [
+        json!({"image": "x", "workingDir": "/workspace", "script": script, "volumeMounts": [{"name": "gate", "mountPath": "/gate"}]}),
+        step("clone", "git-clone", &json!({"url": "/workspace/app", "path": "copy"})),
+    ];
+    let spec = json!({"steps": steps, "volumes": [{"name": "gate", "hostPath": {"path": gate}}]});
+    let task = json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "t"}, "spec": spec});
+    let (child, _) = fleet.start_run(&task.to_string(), &[]);
+    wait_until("the first step to start", || gate.join("waiting").exists());
+    fleet.restart_agent();
+    std::fs::write(gate.join("open"), "").unwrap();
+    finish(child).expect(0);
 }
 
 #[test]

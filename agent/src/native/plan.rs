@@ -35,6 +35,11 @@ pub(crate) fn sees_credentials(step: &Step) -> bool {
     step.image != NATIVE_IMAGE || needs.is_some_and(|needs| needs.contains(&Need::GitCredentials))
 }
 
+/// Returns whether a step is a native step that gets a Secret or the ServiceAccount's credentials.
+pub(crate) fn can_have_credentials(step: &Step) -> bool {
+    step.image == NATIVE_IMAGE && (sees_credentials(step) || !step.env_from.is_empty())
+}
+
 /// Sets the environment variables that tell a native step which directories it can use, and where
 /// to write its results. If the step can have credentials, removes the variables that could expose them.
 pub(crate) fn set_environment(env: &mut Env, step: &Step, index: usize) {
@@ -65,5 +70,5 @@ pub(crate) fn ignored_variable_warnings(steps: &[Step]) -> impl Iterator<Item = 
 fn is_ignored(step: &Step, name: &str) -> bool {
     let is_allowed = OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         || ALLOWED_VARIABLES.iter().any(|allowed| name.eq_ignore_ascii_case(allowed));
-    !is_allowed && (sees_credentials(step) || !step.env_from.is_empty())
+    !is_allowed && can_have_credentials(step)
 }

@@ -15,6 +15,7 @@ use tenon_tekton::validate::has_artifact;
 
 use super::build::{BuildError, MachineContext, Volumes};
 use super::container_names::container_name;
+use super::dir::EXIT_MARKER_EXTENSION;
 use super::env::environment;
 use super::expand::expand;
 use super::generated_files::charge_path;
@@ -92,7 +93,13 @@ pub fn step_plan(
     let record = own_mounts(context, &mut mounts, &container)?;
     let working_dir = working_dir(context, &mounts, &step.working_dir)?;
     let run = format!("/tekton/run/{index}");
-    let mut wait_files = Vec::new();
+    // A command can create the post file of its own step and continue. It could then change the
+    // files that a native step is using, and get its credentials.
+    let awaited_steps = if native::can_have_credentials(step) { 0..index } else { 0..0 };
+    let mut wait_files: Vec<_> = awaited_steps
+        .map(|step| format!("/tekton/run/{step}.{EXIT_MARKER_EXTENSION}"))
+        .map(|path| WaitFile { path, with_content: false })
+        .collect();
     if index > 0 {
         wait_files
             .push(WaitFile { path: format!("/tekton/run/{}/out", index - 1), with_content: false });

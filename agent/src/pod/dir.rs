@@ -30,6 +30,8 @@ const ATTEMPTS_DIR: &str = "pods";
 const STARTED_FILE: &str = "begun";
 /// The text that the agent writes to the ready file, which signals the first step to start.
 pub(crate) const READY_CONTENT: &[u8] = b"READY";
+/// The extension of the files that [`PodDir::mark_as_exited`] creates.
+pub(super) const EXIT_MARKER_EXTENSION: &str = "exited";
 /// The name of the file that stores the state for resuming a task attempt after an agent restart.
 /// The file is private because it contains Secrets.
 const RESUME_FILE: &str = "adopt";
@@ -314,6 +316,17 @@ impl PodDir {
     #[expect(clippy::disallowed_methods, reason = "containers mount the file read-only")]
     pub fn open_gate(&self) -> io::Result<()> {
         fs::write(self.ready_file(), READY_CONTENT)
+    }
+
+    /// Returns the file that shows that no process of a step is left. No step can create it.
+    pub fn exit_marker(&self, step: usize) -> PathBuf {
+        self.run(step).with_extension(EXIT_MARKER_EXTENSION)
+    }
+
+    /// Creates the [`PodDir::exit_marker`] of a step.
+    #[expect(clippy::disallowed_methods, reason = "containers mount the directory read-only")]
+    pub fn mark_as_exited(&self, step: usize) -> io::Result<()> {
+        fs::write(self.exit_marker(step), b"")
     }
 
     /// Marks `step` as failed, which unblocks the next step. Does nothing if `step` has already

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tenon_confined::{ConfinedDir, Entry};
 use tenon_entrypoint::Spec;
 use tenon_tekton::k8s::{Lifecycle, Probe};
-use tenon_tekton::pod::Dns;
+use tenon_tekton::pod::{Dns, NATIVE_IMAGE};
 
 use super::{GroupedVolumes, SizeLimit, TokenFile};
 use crate::policy::Rights;
@@ -171,6 +171,12 @@ impl ContainerPlan {
             ContainerKind::Step { index } => Some(index),
             ContainerKind::Sidecar { .. } => None,
         }
+    }
+
+    /// Returns whether the container is a native step. Unlike its `spec`, this is still known after
+    /// a restart of the agent.
+    pub fn is_native(&self) -> bool {
+        self.image == NATIVE_IMAGE && !self.is_sidecar()
     }
 
     /// Returns whether the container is a sidecar.

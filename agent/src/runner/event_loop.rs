@@ -137,7 +137,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             plan.containers().zip(&records).zip(started).map(container).collect();
         let steps = plan.steps.len();
         // Sidecars wait for native steps, and the first step waits for both.
-        let native = (0..steps).filter(|&index| plan.steps[index].spec.is_native);
+        let native = (0..steps).filter(|&index| plan.steps[index].is_native());
         let order = backend.first_container().into_iter().chain(native);
         let order = order.chain(steps..containers.len()).chain(0..steps);
         let mut to_start = VecDeque::new();
@@ -232,7 +232,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let runs_immediately = index == 0 || index >= self.steps;
         let mut unmounted = self.to_start.iter().chain(&self.starting);
         !runs_immediately
-            || !unmounted.any(|&other| other != index && self.containers[other].plan.spec.is_native)
+            || !unmounted.any(|&other| other != index && self.containers[other].plan.is_native())
     }
 
     /// Waits for the next event of the attempt, and handles it.

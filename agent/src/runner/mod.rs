@@ -189,6 +189,10 @@ pub trait Containers: Send + Sync {
     fn open_gate(&self) -> io::Result<()> {
         self.attempt().dir.open_gate()
     }
+    /// Tells later native steps that no process of `step` is left.
+    fn mark_as_exited(&self, step: usize) -> io::Result<()> {
+        self.attempt().dir.mark_as_exited(step)
+    }
     /// Lets the next step start after `step` has exited. This is needed because a killed step
     /// cannot signal its successor itself.
     fn unblock_after(&self, step: usize) -> io::Result<()> {

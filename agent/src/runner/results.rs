@@ -127,6 +127,11 @@ impl<C: Containers> ContainerLoop<'_, C> {
         container.exit = Some(code);
         let is_step_over = container.end_reported && !container.plan.is_sidecar();
         self.follower.mark_dead(index);
+        let precedes_native_step =
+            self.containers[index + 1..].iter().any(|it| it.plan.is_native());
+        if precedes_native_step && !self.killing {
+            self.backend.mark_as_exited(index)?;
+        }
         if is_step_over { self.unblock_after(index) } else { Ok(()) }
     }
 

@@ -435,6 +435,15 @@ impl Containers for DockerContainers<'_> {
         })
     }
 
+    fn mark_as_exited(&self, step: usize) -> io::Result<()> {
+        self.attempt.dir.mark_as_exited(step)?;
+        self.send_order(&self.attempt.dir.exit_marker(step), |path| RelayRequest::File {
+            path,
+            mode: 0o644,
+            contents: Vec::new(),
+        })
+    }
+
     fn unblock_after(&self, step: usize) -> io::Result<()> {
         let run = self.attempt.dir.run(step);
         match &self.relay {

@@ -254,7 +254,7 @@ impl<'a> HostContainers<'a> {
                 name: plan.container.clone(),
                 spec: plan.spec_dir.join(SPEC_FILE),
             },
-            is_native: plan.spec.is_native,
+            is_native: plan.is_native(),
             oom_baseline: OomBaseline::now(),
             running: Mutex::default(),
         };

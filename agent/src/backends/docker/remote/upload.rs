@@ -33,7 +33,7 @@ pub fn upload_orders(
         copy(remote_files, root, root, &mut orders)?;
     }
     let runs = remote_files.data_dir.join("runs");
-    let has_native_steps = plan.steps.iter().any(|step| step.spec.is_native);
+    let has_native_steps = plan.steps.iter().any(ContainerPlan::is_native);
     for container in plan.steps.iter().chain(&plan.sidecars) {
         for bind in container.binds.iter().filter(|bind| bind.source.starts_with(&runs)) {
             for directory in used_directories(bind, container) {
