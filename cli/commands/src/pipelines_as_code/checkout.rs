@@ -50,8 +50,8 @@ pub struct UnknownProperties {
     pub problem: Option<String>,
 }
 
-/// Returns whether no link leads a path out of its project. Each path needs its own check, because a
-/// running step can replace a directory between two checks.
+/// Returns whether a path is still inside its project after its links are resolved. The result says
+/// nothing about its parent directory, which a running step can replace at any time.
 fn stays_in_project(path: &Path) -> bool {
     ResolvedPath::pinned(path).target_outside_project(&[]).is_none()
 }
@@ -321,7 +321,7 @@ impl Checkout {
     /// Describes a file by its path in the repository. If the repository has no remote, uses the name
     /// of this machine and the complete path.
     pub fn describe_file(&self, file: &Path) -> String {
-        let root = self.root.canonicalize().unwrap_or_default();
+        let root = ResolvedPath::pinned(&self.root).real;
         match (self.remote_url(self.remote.as_deref()), file.strip_prefix(root)) {
             (Some(url), Ok(below)) => format!("{url}: {}", below.display()),
             _ => format!("{}: {}", machine::name(), file.display()),
@@ -335,7 +335,7 @@ impl Checkout {
         if url.split('/').next().is_some_and(|start| start.contains(':')) {
             return Some(to_web_url(&url));
         }
-        Some(join_without_links(&self.root.canonicalize().ok()?, &url).display().to_string())
+        Some(join_without_links(&ResolvedPath::pinned(&self.root).real, &url).display().to_string())
     }
 }
 

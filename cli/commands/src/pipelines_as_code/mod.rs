@@ -229,7 +229,8 @@ fn condition(document: &Document) -> Option<String> {
 /// Describes where the pipeline files come from: the repository and path of the first file, or this
 /// machine and the path if there is no repository. Returns an empty text if there is no file.
 pub fn describe_origin(sources: &[Source]) -> String {
-    let file = sources.iter().find_map(|source| Path::new(&source.name).canonicalize().ok());
+    let file = sources.iter().map(|source| Path::new(&source.name)).find(|path| path.exists());
+    let file = file.map(|path| input::ResolvedPath::pinned(path).real);
     file.map(|file| Checkout::containing(sources).describe_file(&file)).unwrap_or_default()
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::git_copy::GitCopy;
 use super::git_process::{git_command, read_output, read_text};
-use crate::input::GitDirectories;
+use crate::input::{GitDirectories, ResolvedPath};
 use crate::run::next_commands::quote;
 
 /// The Git repository of a project.
@@ -20,9 +20,10 @@ pub struct ProjectGit {
 }
 
 impl ProjectGit {
-    /// Opens the repository whose working tree begins at `root`.
+    /// Opens the repository whose working tree begins at `root`. If this path was checked for links,
+    /// later links do not change its meaning.
     pub fn open(root: &Path) -> ProjectGit {
-        let root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
+        let root = ResolvedPath::pinned(root).real;
         let copy = find_directories(&root).map(|original| GitCopy::new(&original));
         ProjectGit { root, copy }
     }
@@ -108,6 +109,18 @@ mod tests {
 
     fn titles(dir: &Path) -> Option<String> {
         ProjectGit::open(dir).read_history(&["log", "--format=%s"])
+    }
+
+    #[test]
+    fn a_root_that_becomes_a_link_after_its_check_does_not_lead_to_another_repository() {
+        let directory = tempfile::tempdir().unwrap();
+        let [app, other] = ["app", "other"].map(|name| create_repository(directory.path(), name));
+        let root = app.join("ci");
+        fs::create_dir(&root).unwrap();
+        assert_eq!(ResolvedPath::pinned(&root).target_outside_project(&[]), None);
+        fs::remove_dir(&root).unwrap();
+        symlink(other, &root).unwrap();
+        assert_eq!(titles(&root), None);
     }
 
     #[test]
