@@ -5,20 +5,28 @@
 
 use std::collections::BTreeSet;
 
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
+pub use tenon_engine::origin::PARENT_RUN_LABEL as PARENT;
 use tenon_tekton::taskrun::ISOLATION_ANNOTATION;
 
 use crate::run_tree::{DEPTH, child_depth};
 
-/// The label that links a child run to its parent. Its value is the ID of the run whose task
-/// started the child.
-pub const PARENT: &str = "tenon.dev/parent-run";
 /// The annotation of a child run with the name of the PipelineTask that started it.
 pub const PARENT_TASK: &str = "tenon.dev/parent-task";
 /// The annotation of a child run with the name of the CustomRun that started it.
 pub const PARENT_CUSTOM_RUN: &str = "tenon.dev/parent-custom-run";
 /// The annotation of a child run with the number of the CustomRun's attempt that started it.
 pub const PARENT_ATTEMPT: &str = "tenon.dev/parent-attempt";
+
+/// The content of [`ISOLATION_ANNOTATION`]. A submitter can set this annotation too, and arbitrary
+/// JSON would need a hundred times the memory of its text.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Isolation {
+    host_users: Option<bool>,
+    runtime_class_name: Option<String>,
+}
 
 /// Creates the PipelineRun that a `Run` task starts. `name` is the name of the new run, and
 /// `parent` is the ID of the run that contains the task. `attempt` is the number of the task's
@@ -44,7 +52,7 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) 
     let metadata = &custom_run["metadata"];
     let isolation = metadata["annotations"][ISOLATION_ANNOTATION].as_str();
     if let Some(isolation) = isolation.and_then(|text| serde_json::from_str(text).ok()) {
-        inherit_isolation(&mut spec, &isolation);
+        inherit_isolation(&mut spec, isolation);
     }
     let labels = json!({PARENT: parent, DEPTH: child_depth(custom_run).to_string()});
     let annotations = json!({
@@ -67,7 +75,7 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) 
 
 /// Adds the isolation that the parent has requested to the `spec` of the nested run, unless the
 /// `spec` sets these fields itself.
-fn inherit_isolation(spec: &mut Map<String, Value>, isolation: &Value) {
+fn inherit_isolation(spec: &mut Map<String, Value>, isolation: Isolation) {
     let mut template = spec;
     for key in ["taskRunTemplate", "podTemplate"] {
         let value = template.entry(key).or_insert(Value::Null);
@@ -78,11 +86,14 @@ fn inherit_isolation(spec: &mut Map<String, Value>, isolation: &Value) {
         let Value::Object(inner) = value else { return };
         template = inner;
     }
-    for key in ["hostUsers", "runtimeClassName"] {
-        if let Some(value) = isolation.get(key)
+    for (key, value) in [
+        ("hostUsers", isolation.host_users.map(Value::from)),
+        ("runtimeClassName", isolation.runtime_class_name.map(Value::from)),
+    ] {
+        if let Some(value) = value
             && template.get(key).is_none_or(Value::is_null)
         {
-            template.insert(key.to_owned(), value.clone());
+            template.insert(key.to_owned(), value);
         }
     }
 }
@@ -100,6 +111,17 @@ mod tests {
         let spec = json!({"customSpec": {"spec": {"params": params(0)}}, "params": params(99_999)});
         let run = pipeline_run(&json!({"spec": spec}), "n", "01J", 1);
         assert_eq!(run["spec"]["params"].as_array().unwrap().len(), 199_999);
+    }
+
+    #[test]
+    fn only_a_well_formed_request_for_isolation_is_inherited() {
+        let template = |text: &str| {
+            let custom_run = json!({"metadata": {"annotations": {ISOLATION_ANNOTATION: text}}});
+            pipeline_run(&custom_run, "n", "01J", 1)["spec"]["taskRunTemplate"]["podTemplate"]
+                .take()
+        };
+        assert_eq!(template(r#"{"hostUsers": false, "other": [{}]}"#), json!({"hostUsers": false}));
+        assert_eq!(template(r#"{"hostUsers": [{}, {}]}"#), Value::Null);
     }
 
     #[test]

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_tekton::pipelinerun::display_name;
-use tenon_tekton::pipelinerun::is_custom_task;
+use tenon_tekton::pipelinerun::{TENON_API_VERSION, display_name, is_custom_task};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::taskrun::{
     ChildInput, ISOLATION_ANNOTATION, build_custom_run, ignored_resources_warning,
@@ -53,7 +52,10 @@ impl Run {
         let budget = &self.materials.budget;
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         TaskPosition::charge(self.position_of(index).as_ref(), budget)?;
-        if self.header.has_generation_15_limits()
+        let kind = CustomKind::of(&object);
+        let starts_pipeline = kind.api_version == TENON_API_VERSION && kind.kind == "Run";
+        if starts_pipeline
+            && self.header.has_generation_15_limits()
             && let Some(isolation) = requested_isolation(
                 &pipeline.object,
                 &state.task.name,

@@ -146,6 +146,14 @@ fn a_nested_pipeline_cannot_fill_in_the_runtime_class_itself() {
 }
 
 #[test]
+fn a_custom_task_without_a_pipeline_ignores_the_runtime_class() {
+    let wait = json!({"name": "wait", "taskRef": {"apiVersion": "tenon.dev/v1", "kind": "Wait"}, "params": [{"name": "until", "value": "1ms"}]});
+    let spec = json!({"taskRunTemplate": {"podTemplate": {"runtimeClassName": "$(params.other)"}}, "pipelineSpec": {"tasks": [wait]}});
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": {"name": "r"}, "spec": spec});
+    Tenon::host().run(&run.to_string(), &[]).expect(0);
+}
+
+#[test]
 fn resources_for_a_nested_pipeline_cause_a_warning() {
     let resources = json!({"limits": {"memory": "64Mi"}});
     let spec =
