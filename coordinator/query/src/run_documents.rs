@@ -13,6 +13,9 @@ use crate::run_facts::{LOG_TYPE, RunFacts, created, type_of};
 /// JSON object.
 const RESULT_ANNOTATIONS: &str = "results.tekton.dev/resultAnnotations";
 const SUMMARY_ANNOTATIONS: &str = "results.tekton.dev/recordSummaryAnnotations";
+/// The maximum size in bytes of each of these annotations. Parsed JSON can need a hundred times the
+/// memory of its text.
+const MAX_ANNOTATION_BYTES: usize = 16 << 10;
 
 /// A run with its stored objects.
 #[derive(Clone, Debug)]
@@ -65,7 +68,8 @@ impl RunDocuments {
     fn set_summary(&mut self) {
         let metadata = self.objects.first().map_or(&Json::Null, |object| &object["metadata"]);
         let parse_annotation = |key: &str| -> Map<String, Json> {
-            let text = metadata["annotations"][key].as_str().unwrap_or_default();
+            let text = metadata["annotations"][key].as_str();
+            let text = text.filter(|text| text.len() <= MAX_ANNOTATION_BYTES).unwrap_or_default();
             let found: Map<String, Json> = serde_json::from_str(text).unwrap_or_default();
             let text = |value: Json| match value {
                 Json::String(text) => text,

@@ -437,3 +437,14 @@ fn the_texts_of_replaced_labels_are_freed() {
     let (_, value) = index.rows[0].labels[0];
     assert_eq!(index.texts.get(value), (3 * MIN_NEW_TEXTS - 1).to_string());
 }
+
+#[test]
+fn a_large_annotation_for_results_is_not_parsed() {
+    let is_parsed = |bytes: usize| {
+        let text = json!({"note": "x".repeat(bytes)}).to_string();
+        let run =
+            json!({"metadata": {"annotations": {"results.tekton.dev/resultAnnotations": text}}});
+        crate::RunDocuments::new(facts(1), vec![run]).annotations.get("note").is_some()
+    };
+    assert!(is_parsed(16_000) && !is_parsed(17_000));
+}
