@@ -18,8 +18,8 @@ const SUFFIXES: &[(&str, i128)] = &[
     ("E", 1_000_000_000_000_000_000),
 ];
 const NANO: i128 = 1_000_000_000;
-/// Larger quantities count as this one, so that rounding and adding them cannot overflow. In bytes, it
-/// is a thousand times more than 64 bits can address.
+/// The largest parsed quantity, in billionths of its unit. Larger quantities are reduced to it, so
+/// that rounding and adding cannot overflow. It is far above any real amount of memory.
 const MAX_NANOS: i128 = 1 << 104;
 
 /// Parses a Kubernetes quantity into billionths of its base unit. Returns `None` if it is invalid
