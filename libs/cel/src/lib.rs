@@ -19,7 +19,8 @@ use cel::ParseErrors;
 
 pub use evaluate::{EvaluationError, Expression, Library, Predicate, Variable, with_expression};
 pub use meter::{CostBudget, Limit, MAX_COST, MAX_TOTAL_COST, MAX_VALUE_SIZE, Meter};
-pub use pattern::{MAX_PATTERN_BYTES, Pattern, PatternError};
+pub use pattern::{Pattern, PatternError};
+pub use tenon_regex_cost::MAX_PATTERN_BYTES;
 
 /// Maximum length of an expression, in bytes.
 pub const MAX_EXPRESSION_BYTES: usize = 4 << 10;

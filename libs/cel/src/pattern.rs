@@ -9,17 +9,14 @@ use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
+use tenon_regex_cost::class_operations;
 
 use crate::meter::{Limit, Meter};
 
-/// Maximum length of a regular expression, in bytes.
-pub const MAX_PATTERN_BYTES: usize = 4 << 10;
 /// Maximum size of a compiled regular expression and of its DFA, in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 /// The cost of parsing one byte of a pattern, which can name a large class of Unicode characters.
 const PARSE_COST: usize = 2_000;
-/// The cost of adding the other letter case to a class of characters.
-const CASE_FOLDING_COST: usize = 1_000_000;
 /// The cost of creating one byte of a compiled pattern or of its DFA.
 const BUILD_COST: usize = 16;
 /// The cost of one state of the NFA for one byte of the text.
@@ -62,11 +59,8 @@ pub struct Pattern {
 impl Pattern {
     /// Compiles a regular expression with the syntax of the crate `regex`.
     pub fn new(pattern: &str, meter: &Meter) -> Result<Pattern, PatternError> {
-        if pattern.len() > MAX_PATTERN_BYTES {
-            let why = format!("it is longer than the limit of {MAX_PATTERN_BYTES} bytes");
-            return Err(PatternError::Invalid(why));
-        }
-        meter.charge(PARSE_COST * (pattern.len() + 1) + case_folding_cost(pattern))?;
+        let classes = class_operations(pattern).map_err(|error| invalid(&error))?;
+        meter.charge(classes.saturating_add(PARSE_COST * (pattern.len() + 1)))?;
         let config = thompson::Config::new()
             .nfa_size_limit(Some(MAX_COMPILED_BYTES))
             .which_captures(WhichCaptures::Implicit);
@@ -146,18 +140,6 @@ impl Pattern {
     pub fn worst_cost(&self, text: &str) -> usize {
         (STATE_COST * self.nfa.get_nfa().states().len()).saturating_mul(text.len() + 1)
     }
-}
-
-/// Returns the cost of the classes in a pattern that ignores the case of letters.
-fn case_folding_cost(pattern: &str) -> usize {
-    let has_flag = |group: &str| {
-        group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-').any(|flag| flag == 'i')
-    };
-    if !pattern.split("(?").skip(1).any(has_flag) {
-        return 0;
-    }
-    let classes = ["[", "\\p", "\\P"].map(|start| pattern.matches(start).count());
-    CASE_FOLDING_COST * classes.iter().sum::<usize>()
 }
 
 fn invalid(error: &dyn std::error::Error) -> PatternError {

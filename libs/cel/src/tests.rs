@@ -65,7 +65,7 @@ fn expensive_expressions_exceed_a_limit() {
             Limit::Cost,
         ),
         (format!(r"{long}.map(x, ('é' + x).matches('\\b(a?){{2000}}b'))"), Limit::Cost),
-        (format!("'a'.matches('(?i){}')", "[a-z]".repeat(200)), Limit::Cost),
+        (format!("'a'.matches('(?i){}')", "[!-\u{10fffd}]".repeat(20)), Limit::Cost),
     ] {
         assert_eq!(evaluate(&text, &CostBudget::default()), Err(limit.into()), "{text}");
     }

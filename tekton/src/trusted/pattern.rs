@@ -2,6 +2,7 @@
 //! the compilation and the search are charged to its budget.
 
 use regex::{Regex, RegexBuilder};
+use tenon_regex_cost::{TooLong, class_operations};
 
 use crate::budget::{Budget, Exceeded};
 
@@ -10,8 +11,6 @@ use crate::budget::{Budget, Exceeded};
 const SIZE_LIMITS: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
 /// The operations to parse one byte of a pattern.
 const PARSE_OPERATIONS: usize = 500;
-/// The operations to add the other letter case to a class of characters.
-const CASE_FOLDING_OPERATIONS: usize = 1_000_000;
 /// A group costs as much as this many bytes of text, because a search stores it for each state.
 const BYTES_PER_GROUP: usize = 64;
 
@@ -20,6 +19,8 @@ const BYTES_PER_GROUP: usize = 64;
 pub(super) enum PatternError {
     #[error(transparent)]
     Invalid(#[from] regex::Error),
+    #[error(transparent)]
+    TooLong(#[from] TooLong),
     #[error(transparent)]
     Exceeded(#[from] Exceeded),
 }
@@ -31,9 +32,7 @@ pub(super) fn compile(
     text_length: usize,
     budget: &Budget,
 ) -> Result<Regex, PatternError> {
-    let has_flags = pattern.split("(?").skip(1).any(|group| !group.starts_with(':'));
-    let classes = if has_flags { pattern.matches(['[', '\\']).count() } else { 0 };
-    let parsing = PARSE_OPERATIONS * pattern.len() + CASE_FOLDING_OPERATIONS * classes;
+    let parsing = class_operations(pattern)?.saturating_add(PARSE_OPERATIONS * pattern.len());
     let input = text_length.saturating_add(BYTES_PER_GROUP * pattern.matches('(').count());
     let mut failure = regex::Error::CompiledTooBig(0);
     for size in SIZE_LIMITS {
@@ -51,6 +50,14 @@ pub(super) fn compile(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pattern_is_refused_before_its_classes_are_expanded() {
+        let compile = |pattern: &str| compile(pattern, 100, &Budget::new());
+        assert!(matches!(compile(&r"\W".repeat(250_000)), Err(PatternError::TooLong(_))));
+        let folded = format!("(?i)[{}]", ["!-\u{10fffd}"; 200].join("&&"));
+        assert!(matches!(compile(&folded), Err(PatternError::Exceeded(Exceeded::Operations))));
+    }
 
     #[test]
     fn the_groups_of_a_large_pattern_are_charged() {

@@ -1,0 +1,188 @@
+//! Estimates the work of expanding the character classes of a regular expression.
+//!
+//! The crate `regex` expands all classes before it applies its size limit. To ignore case, it visits
+//! every character of a class, so six bytes of a pattern can cost a million steps.
+
+#![forbid(unsafe_code)]
+
+use std::convert::Infallible;
+use std::fmt;
+
+use regex_syntax::ast::{
+    self, Ast, ClassPerlKind, ClassSet, ClassSetItem, ClassUnicode, ClassUnicodeKind, Flag, Flags,
+};
+use regex_syntax::hir::translate::Translator;
+use regex_syntax::hir::{Class, ClassUnicodeRange, HirKind};
+
+/// Maximum length of a regular expression, in bytes. One class such as `\W` needs 17 kB of memory.
+pub const MAX_PATTERN_BYTES: usize = 4 << 10;
+
+/// The number of Unicode code points, which is the assumed width of a class of unknown width.
+const ALL_CHARACTERS: usize = 0x11_0000;
+/// An upper bound for the number of characters in `\w`.
+const WORD_CHARACTERS: usize = 200_000;
+/// An upper bound for the number of characters in `\d`, `\s` and ASCII classes.
+const FEW_CHARACTERS: usize = 1_000;
+/// The operations to load the table of a named class, such as `\w` or `\p{Greek}`.
+const TABLE_OPERATIONS: usize = 20_000;
+/// The cost of a class with a value, in tables. `\p{age=16.0}` merges one for each Unicode version.
+const MAX_TABLES_PER_PROPERTY: usize = 100;
+/// The operations to add the other case of one character.
+const FOLDING_OPERATIONS: usize = 10;
+
+/// The error for a pattern that is longer than [`MAX_PATTERN_BYTES`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooLong;
+
+impl fmt::Display for TooLong {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "it is longer than the limit of {MAX_PATTERN_BYTES} bytes")
+    }
+}
+
+impl std::error::Error for TooLong {}
+
+/// Returns the operations that the classes of a pattern need. A pattern with invalid syntax needs
+/// none, because its compilation fails earlier.
+pub fn class_operations(pattern: &str) -> Result<usize, TooLong> {
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Err(TooLong);
+    }
+    let Ok(tree) = ast::parse::Parser::new().parse(pattern) else { return Ok(0) };
+    let Ok(operations) = ast::visit(&tree, Estimate::default());
+    Ok(operations)
+}
+
+#[derive(Default)]
+struct Estimate {
+    /// Whether a flag for ignoring case has appeared so far.
+    ignores_case: bool,
+    tables: usize,
+    /// The total width of all sets whose case may be folded.
+    folded_characters: usize,
+}
+
+impl Estimate {
+    fn add_flags(&mut self, flags: Option<&Flags>) {
+        let state = flags.and_then(|flags| flags.flag_state(Flag::CaseInsensitive));
+        self.ignores_case |= state == Some(true);
+    }
+
+    /// Counts a set whose case is folded as a whole, and returns an upper bound for its width. The
+    /// parser limits the depth of the recursion.
+    fn fold(&mut self, set: &ClassSet) -> usize {
+        let width = match set {
+            ClassSet::Item(item) => self.width(item),
+            ClassSet::BinaryOp(operation) => self.fold(&operation.lhs) + self.fold(&operation.rhs),
+        };
+        self.add_folded(width.min(ALL_CHARACTERS))
+    }
+
+    /// Like [`Estimate::fold`], for a class such as `\pL`. It is folded before it is negated.
+    fn fold_property(&mut self, class: &ClassUnicode) -> usize {
+        let has_value = matches!(class.kind, ClassUnicodeKind::NamedValue { .. });
+        self.tables += if has_value { MAX_TABLES_PER_PROPERTY } else { 1 };
+        let width = if self.ignores_case && !has_value { property_width(class) } else { None };
+        self.add_folded(width.unwrap_or(ALL_CHARACTERS))
+    }
+
+    fn add_folded(&mut self, width: usize) -> usize {
+        if self.ignores_case {
+            self.folded_characters = self.folded_characters.saturating_add(width);
+        }
+        width
+    }
+
+    /// Returns an upper bound for the width of a part of a set.
+    fn width(&mut self, item: &ClassSetItem) -> usize {
+        let (width, is_negated) = match item {
+            ClassSetItem::Empty(_) | ClassSetItem::Literal(_) => (1, false),
+            ClassSetItem::Range(range) => ((range.start.c..=range.end.c).size_hint().0, false),
+            ClassSetItem::Ascii(class) => (FEW_CHARACTERS, class.negated),
+            ClassSetItem::Perl(class) => {
+                self.tables += 1;
+                let is_word = class.kind == ClassPerlKind::Word;
+                (if is_word { WORD_CHARACTERS } else { FEW_CHARACTERS }, class.negated)
+            }
+            ClassSetItem::Unicode(class) => (self.fold_property(class), class.is_negated()),
+            ClassSetItem::Bracketed(class) => (self.fold(&class.kind), class.negated),
+            ClassSetItem::Union(union) => {
+                (union.items.iter().map(|it| self.width(it)).sum(), false)
+            }
+        };
+        if is_negated { ALL_CHARACTERS } else { width.min(ALL_CHARACTERS) }
+    }
+}
+
+/// Returns the number of characters that have a property, or `None` if it is unknown.
+fn property_width(class: &ClassUnicode) -> Option<usize> {
+    let class = Ast::class_unicode(ClassUnicode { negated: false, ..class.clone() });
+    let HirKind::Class(Class::Unicode(class)) =
+        Translator::new().translate("", &class).ok()?.into_kind()
+    else {
+        return None;
+    };
+    Some(class.ranges().iter().map(ClassUnicodeRange::len).sum())
+}
+
+impl ast::Visitor for Estimate {
+    type Output = usize;
+    type Err = Infallible;
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
+        match node {
+            Ast::Flags(set) => self.add_flags(Some(&set.flags)),
+            Ast::Group(group) => self.add_flags(group.flags()),
+            Ast::ClassPerl(_) => self.tables += 1,
+            Ast::ClassUnicode(class) => _ = self.fold_property(class),
+            Ast::ClassBracketed(class) => _ = self.fold(&class.kind),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<usize, Infallible> {
+        Ok(FOLDING_OPERATIONS
+            .saturating_mul(self.folded_characters)
+            .saturating_add(TABLE_OPERATIONS * self.tables))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_of_costly_class_is_charged() {
+        let one_fold = FOLDING_OPERATIONS * 1_000_000;
+        for (pattern, folds) in [
+            (r"(?i)[\S]", 1),
+            (r"(?x)( ?i)[\S]", 1),
+            (r"(?s-m)(?i:\p{Any}\P{Any}[\PL])", 3),
+            (r"\p{age=16.0}\p{Age:15.0}\p{age=14.0}\p{age=13.0}\p{age=12.0}\p{age=11.0}", 1),
+            (r"(?i)[[^a]b]", 1),
+            (r"(?i)[[:^alpha:]]", 1),
+            (r"(?i)[!-\x{10fffd}&&!-\x{10fffd}--\S~~\D]", 4),
+        ] {
+            assert!(class_operations(pattern).unwrap() > folds * one_fold, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn usual_patterns_are_cheap() {
+        for pattern in [r"(?i)^[a-z0-9-]+/[^/]+\.ya?ml$", r"^[\S]+\pL", r"(?-i)[\S]", "(?i)[("] {
+            assert!(class_operations(pattern).unwrap() < 100_000, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_property_is_charged_by_its_real_width() {
+        let operations = class_operations(r"(?i)^[\pL\pN_-]+/[\pL\pN_-]+/[\pL\pN_.-]+$").unwrap();
+        assert!((5_000_000..15_000_000).contains(&operations), "{operations}");
+    }
+
+    #[test]
+    fn a_long_pattern_is_refused() {
+        assert_eq!(class_operations(&r"\W".repeat(2_049)), Err(TooLong));
+    }
+}
