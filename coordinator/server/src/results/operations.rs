@@ -266,6 +266,11 @@ impl Api {
         Ok(ListRecordsResponse { records, next_page_token })
     }
 
+    /// Uses a separate thread, because the regular expressions of a filter can take long to compile.
+    async fn compile_filter(&self, text: String, context: &RequestContext) -> Result<Filter> {
+        self.before_deadline(context, blocking(move || read_filter(&text))).await
+    }
+
     async fn list<T: prost::Message + 'static>(
         &self,
         list: ListQuery,
@@ -274,8 +279,8 @@ impl Api {
     ) -> Result<(Vec<T>, String)> {
         let ListQuery { request, namespace, result, roles } = list;
         let ListRecordsRequest { parent, filter, page_size: size, page_token, order_by } = request;
-        let (read, order, most) =
-            (read_filter(&filter)?, parse_order(&order_by)?, check_page_size(size)?);
+        let read = self.compile_filter(filter.clone(), &context).await?;
+        let (order, most) = (parse_order(&order_by)?, check_page_size(size)?);
         let (caller, until) = (context.caller.clone(), search_deadline(&context));
         let answer = self.read_history(&context, move |node, search_index| {
             let list =
@@ -378,7 +383,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<RecordListSummary> {
         let parts = parse_name(&request.parent, ["results"])?;
-        let filter = read_filter(&request.filter)?;
+        let filter = self.compile_filter(request.filter.clone(), &context).await?;
         let summary = RecordStatistics::new(&request.summary, &request.group_by, &request.order_by);
         let mut summary = summary.map_err(|why| Fault::new(codes::INVALID_SUMMARY, why))?;
         let (caller, until) = (context.caller.clone(), search_deadline(&context));

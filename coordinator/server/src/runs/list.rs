@@ -27,7 +27,12 @@ impl Api {
         if !request.namespace.is_empty() {
             context.caller.check_namespace(&request.namespace)?;
         }
-        let query = RunQuery::new(request)?;
+        let query = if request.filter.is_empty() {
+            RunQuery::new(request)?
+        } else {
+            // The regular expressions of a filter can take long to compile.
+            self.before_deadline(&context, blocking(move || RunQuery::new(request))).await?
+        };
         if !query.filter().is_empty() {
             return self.list_filtered(query, context).await;
         }
