@@ -142,9 +142,9 @@ fn matching_policies<'p>(
     let mut matched = Vec::new();
     for policy in policies {
         for resource in &policy.spec.resources {
-            let pattern = pattern::compile(&match_whole_url(&resource.pattern), uri.len(), budget)
+            let is_match = pattern::is_match(&match_whole_url(&resource.pattern), uri, budget)
                 .map_err(|error| format!("regex failed to match: {error}"))?;
-            if pattern.is_match(uri) {
+            if is_match {
                 matched.push(policy);
                 break;
             }

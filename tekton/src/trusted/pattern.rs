@@ -1,70 +1,93 @@
 //! Compiles the regular expressions of VerificationPolicies. A run can bring its own policies, so
 //! the compilation and the search are charged to its budget.
+//!
+//! Each pattern searches one short URL. It therefore uses only an NFA, whose size shows its cost. The
+//! crate `regex` would also prepare faster searches, which can take much longer than they save.
 
-use regex::{Regex, RegexBuilder};
+use regex_automata::nfa::thompson::pikevm::PikeVM;
+use regex_automata::nfa::thompson::{BuildError, Config, NFA, State, WhichCaptures};
 use tenon_regex_cost::{TooLong, class_operations};
 
 use crate::budget::{Budget, Exceeded};
 
-/// The size limits in bytes with which a pattern is compiled, until one is sufficient. The library
-/// does not reveal the size in another way.
-const SIZE_LIMITS: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
+/// The maximum size of a compiled pattern, in bytes.
+const MAX_COMPILED_BYTES: usize = 1 << 20;
+/// The operations to set up the compiler.
+const SETUP_OPERATIONS: usize = 100_000;
 /// The operations to parse one byte of a pattern.
-const PARSE_OPERATIONS: usize = 500;
-/// A group costs as much as this many bytes of text, because a search stores it for each state.
-const BYTES_PER_GROUP: usize = 64;
+const PARSE_OPERATIONS: usize = 2_000;
+/// The operations to create one byte of a compiled pattern.
+const BUILD_OPERATIONS: usize = 16;
+/// The operations of one state of the NFA for one byte of the text.
+const STATE_OPERATIONS: usize = 8;
 
 /// The reason why a pattern cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PatternError {
-    #[error(transparent)]
-    Invalid(#[from] regex::Error),
+    #[error("{0}")]
+    Invalid(String),
     #[error(transparent)]
     TooLong(#[from] TooLong),
     #[error(transparent)]
     Exceeded(#[from] Exceeded),
 }
 
-/// Compiles a pattern, and charges one search in a text with `text_length` bytes.
-#[expect(clippy::disallowed_methods, reason = "each stage is charged before it runs")]
-pub(super) fn compile(
-    pattern: &str,
-    text_length: usize,
-    budget: &Budget,
-) -> Result<Regex, PatternError> {
-    let parsing = class_operations(pattern)?.saturating_add(PARSE_OPERATIONS * pattern.len());
-    let input = text_length.saturating_add(BYTES_PER_GROUP * pattern.matches('(').count());
-    let mut failure = regex::Error::CompiledTooBig(0);
-    for size in SIZE_LIMITS {
-        // Large patterns need a slower kind of search.
-        let operations_per_byte = if size == SIZE_LIMITS[0] { size / 64 } else { size / 8 };
-        budget.charge_operations(parsing + 4 * size + operations_per_byte.saturating_mul(input))?;
-        match RegexBuilder::new(pattern).size_limit(size).build() {
-            Err(error @ regex::Error::CompiledTooBig(_)) => failure = error,
-            compiled => return Ok(compiled?),
-        }
+impl From<BuildError> for PatternError {
+    fn from(error: BuildError) -> PatternError {
+        PatternError::Invalid(std::error::Error::source(&error).unwrap_or(&error).to_string())
     }
-    Err(failure.into())
+}
+
+/// Returns whether a pattern matches a part of the text.
+pub(super) fn is_match(pattern: &str, text: &str, budget: &Budget) -> Result<bool, PatternError> {
+    let classes = class_operations(pattern)?;
+    let parsing = SETUP_OPERATIONS + PARSE_OPERATIONS * pattern.len();
+    budget.charge_operations(classes.saturating_add(parsing))?;
+    let config = Config::new()
+        .nfa_size_limit(Some(MAX_COMPILED_BYTES))
+        .which_captures(WhichCaptures::Implicit);
+    let nfa = NFA::compiler().configure(config).build(pattern);
+    let size = match &nfa {
+        Ok(nfa) => nfa.states().iter().map(state_bytes).sum(),
+        Err(error) => error.size_limit().unwrap_or_default(),
+    };
+    budget.charge_operations(BUILD_OPERATIONS * size)?;
+    let nfa = nfa?;
+    let states = STATE_OPERATIONS * nfa.states().len();
+    budget.charge_operations(states.saturating_mul(text.len() + 1))?;
+    let search = PikeVM::new_from_nfa(nfa)?;
+    Ok(search.is_match(&mut search.create_cache(), text))
+}
+
+/// Returns the approximate size of a state. Unlike the real size, it is the same on all machines, so
+/// that all coordinators charge the same amount.
+fn state_bytes(state: &State) -> usize {
+    24 + match state {
+        State::Sparse(sparse) => 8 * sparse.transitions.len(),
+        State::Union { alternates } => 4 * alternates.len(),
+        _ => 0,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_pattern_is_refused_before_its_classes_are_expanded() {
-        let compile = |pattern: &str| compile(pattern, 100, &Budget::new());
-        assert!(matches!(compile(&r"\W".repeat(250_000)), Err(PatternError::TooLong(_))));
-        let folded = format!("(?i)[{}]", ["!-\u{10fffd}"; 200].join("&&"));
-        assert!(matches!(compile(&folded), Err(PatternError::Exceeded(Exceeded::Operations))));
+    fn search(pattern: &str, text: &str) -> Result<bool, PatternError> {
+        is_match(pattern, text, &Budget::new())
     }
 
     #[test]
-    fn the_groups_of_a_large_pattern_are_charged() {
-        let compile = |groups: usize| {
-            compile(&format!("(?:a?){{5000}}{}", "()".repeat(groups)), 100, &Budget::new())
-        };
-        assert!(compile(5).is_ok());
-        assert!(matches!(compile(100), Err(PatternError::Exceeded(Exceeded::Operations))));
+    fn a_pattern_is_refused_before_its_classes_are_expanded() {
+        assert!(matches!(search(&r"\W".repeat(250_000), ""), Err(PatternError::TooLong(_))));
+        let folded = format!("(?i)[{}]", ["!-\u{10fffd}"; 200].join("&&"));
+        assert!(matches!(search(&folded, ""), Err(PatternError::Exceeded(Exceeded::Operations))));
+    }
+
+    #[test]
+    fn the_search_with_a_large_pattern_is_charged() {
+        let search = |length: usize| search("(?:a?){5000}b", &"a".repeat(length));
+        assert!(matches!(search(10), Ok(false)));
+        assert!(matches!(search(100_000), Err(PatternError::Exceeded(Exceeded::Operations))));
     }
 }

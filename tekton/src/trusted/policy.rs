@@ -140,7 +140,7 @@ fn find_error(spec: &VerificationPolicySpec, budget: &Budget) -> Option<String> 
         .resources
         .iter()
         .map(|it| &it.pattern)
-        .find(|pattern| super::pattern::compile(pattern, 0, budget).is_err())
+        .find(|pattern| super::pattern::is_match(pattern, "", budget).is_err())
     {
         return Some(format!("invalid value: {pattern}: ResourcePattern"));
     }
