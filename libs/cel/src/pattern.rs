@@ -9,7 +9,7 @@ use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
-use tenon_regex_cost::class_operations;
+use tenon_regex_cost::expansion_operations;
 
 use crate::meter::{Limit, Meter};
 
@@ -59,8 +59,8 @@ pub struct Pattern {
 impl Pattern {
     /// Compiles a regular expression with the syntax of the crate `regex`.
     pub fn new(pattern: &str, meter: &Meter) -> Result<Pattern, PatternError> {
-        let classes = class_operations(pattern).map_err(|error| invalid(&error))?;
-        meter.charge(classes.saturating_add(PARSE_COST * (pattern.len() + 1)))?;
+        let expansion = expansion_operations(pattern).map_err(|error| invalid(&error))?;
+        meter.charge(expansion.saturating_add(PARSE_COST * (pattern.len() + 1)))?;
         let config = thompson::Config::new()
             .nfa_size_limit(Some(MAX_COMPILED_BYTES))
             .which_captures(WhichCaptures::Implicit);

@@ -1,7 +1,8 @@
-//! Estimates the work of expanding the character classes of a regular expression.
+//! Estimates the work of expanding the classes and repetitions of a regular expression.
 //!
 //! The crate `regex` expands all classes before it applies its size limit. To ignore case, it visits
-//! every character of a class, so six bytes of a pattern can cost a million steps.
+//! every character of a class, so six bytes of a pattern can cost a million steps. It also
+//! compiles a repeated part once for each copy, even if most of that work adds nothing to the size.
 
 #![forbid(unsafe_code)]
 
@@ -10,6 +11,7 @@ use std::fmt;
 
 use regex_syntax::ast::{
     self, Ast, ClassPerlKind, ClassSet, ClassSetItem, ClassUnicode, ClassUnicodeKind, Flag, Flags,
+    RepetitionKind, RepetitionRange,
 };
 use regex_syntax::hir::translate::Translator;
 use regex_syntax::hir::{Class, ClassUnicodeRange, HirKind};
@@ -29,6 +31,10 @@ const TABLE_OPERATIONS: usize = 20_000;
 const MAX_TABLES_PER_PROPERTY: usize = 100;
 /// The operations to add the other case of one character.
 const FOLDING_OPERATIONS: usize = 10;
+/// The operations to compile one copy of a node of the syntax tree.
+const NODE_OPERATIONS: usize = 10;
+/// With more copies of a repeated part, the compiler stops at its size limit of 1 MiB.
+const MAX_COPIES: usize = 50_000;
 
 /// The error for a pattern that is longer than [`MAX_PATTERN_BYTES`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,9 +48,9 @@ impl fmt::Display for TooLong {
 
 impl std::error::Error for TooLong {}
 
-/// Returns the operations that the classes of a pattern need. A pattern with invalid syntax needs
+/// Returns the operations that expanding a pattern needs. A pattern with invalid syntax needs
 /// none, because its compilation fails earlier.
-pub fn class_operations(pattern: &str) -> Result<usize, TooLong> {
+pub fn expansion_operations(pattern: &str) -> Result<usize, TooLong> {
     if pattern.len() > MAX_PATTERN_BYTES {
         return Err(TooLong);
     }
@@ -60,6 +66,10 @@ struct Estimate {
     tables: usize,
     /// The total width of all sets whose case may be folded.
     folded_characters: usize,
+    /// The number of copies inside of each repetition around the current node, outermost first.
+    copies: Vec<usize>,
+    /// The number of nodes with all their copies.
+    nodes: usize,
 }
 
 impl Estimate {
@@ -130,7 +140,13 @@ impl ast::Visitor for Estimate {
     type Err = Infallible;
 
     fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
+        let copies = self.copies.last().copied().unwrap_or(1);
+        self.nodes += copies;
         match node {
+            Ast::Repetition(repetition) => {
+                let copies = copies.saturating_mul(count_copies(&repetition.op.kind));
+                self.copies.push(copies.min(MAX_COPIES));
+            }
             Ast::Flags(set) => self.add_flags(Some(&set.flags)),
             Ast::Group(group) => self.add_flags(group.flags()),
             Ast::ClassPerl(_) => self.tables += 1,
@@ -141,11 +157,27 @@ impl ast::Visitor for Estimate {
         Ok(())
     }
 
-    fn finish(self) -> Result<usize, Infallible> {
-        Ok(FOLDING_OPERATIONS
-            .saturating_mul(self.folded_characters)
-            .saturating_add(TABLE_OPERATIONS * self.tables))
+    fn visit_post(&mut self, node: &Ast) -> Result<(), Infallible> {
+        if let Ast::Repetition(_) = node {
+            self.copies.pop();
+        }
+        Ok(())
     }
+
+    fn finish(self) -> Result<usize, Infallible> {
+        let folding = FOLDING_OPERATIONS.saturating_mul(self.folded_characters);
+        let nodes = NODE_OPERATIONS.saturating_mul(self.nodes);
+        Ok(folding.saturating_add(nodes).saturating_add(TABLE_OPERATIONS * self.tables))
+    }
+}
+
+/// Returns how often the compiler copies the part that an operator repeats.
+fn count_copies(kind: &RepetitionKind) -> usize {
+    let RepetitionKind::Range(range) = kind else { return 1 };
+    let (RepetitionRange::Exactly(count)
+    | RepetitionRange::AtLeast(count)
+    | RepetitionRange::Bounded(_, count)) = *range;
+    usize::try_from(count).unwrap_or(usize::MAX).max(1)
 }
 
 #[cfg(test)]
@@ -164,25 +196,36 @@ mod tests {
             (r"(?i)[[:^alpha:]]", 1),
             (r"(?i)[!-\x{10fffd}&&!-\x{10fffd}--\S~~\D]", 4),
         ] {
-            assert!(class_operations(pattern).unwrap() > folds * one_fold, "{pattern}");
+            assert!(expansion_operations(pattern).unwrap() > folds * one_fold, "{pattern}");
         }
     }
 
     #[test]
     fn usual_patterns_are_cheap() {
         for pattern in [r"(?i)^[a-z0-9-]+/[^/]+\.ya?ml$", r"^[\S]+\pL", r"(?-i)[\S]", "(?i)[("] {
-            assert!(class_operations(pattern).unwrap() < 100_000, "{pattern}");
+            assert!(expansion_operations(pattern).unwrap() < 100_000, "{pattern}");
         }
     }
 
     #[test]
     fn a_property_is_charged_by_its_real_width() {
-        let operations = class_operations(r"(?i)^[\pL\pN_-]+/[\pL\pN_-]+/[\pL\pN_.-]+$").unwrap();
+        let operations =
+            expansion_operations(r"(?i)^[\pL\pN_-]+/[\pL\pN_-]+/[\pL\pN_.-]+$").unwrap();
         assert!((5_000_000..15_000_000).contains(&operations), "{operations}");
     }
 
     #[test]
+    fn each_copy_of_a_repeated_part_is_charged() {
+        let alternatives = ["ab"; 1_000].join("|");
+        let operations = |pattern: String| expansion_operations(&pattern).unwrap();
+        for repetitions in ["{6000}", "{6000,}", "{1,6000}", "{60}{100}"] {
+            assert!(operations(format!("(?:{alternatives}){repetitions}")) > 100_000_000);
+        }
+        assert!(operations(format!("a{{6000}}(?:{alternatives})+")) < 100_000);
+    }
+
+    #[test]
     fn a_long_pattern_is_refused() {
-        assert_eq!(class_operations(&r"\W".repeat(2_049)), Err(TooLong));
+        assert_eq!(expansion_operations(&r"\W".repeat(2_049)), Err(TooLong));
     }
 }

@@ -6,7 +6,7 @@
 
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{BuildError, Config, NFA, State, WhichCaptures};
-use tenon_regex_cost::{TooLong, class_operations};
+use tenon_regex_cost::{TooLong, expansion_operations};
 
 use crate::budget::{Budget, Exceeded};
 
@@ -40,9 +40,9 @@ impl From<BuildError> for PatternError {
 
 /// Returns whether a pattern matches a part of the text.
 pub(super) fn is_match(pattern: &str, text: &str, budget: &Budget) -> Result<bool, PatternError> {
-    let classes = class_operations(pattern)?;
+    let expansion = expansion_operations(pattern)?;
     let parsing = SETUP_OPERATIONS + PARSE_OPERATIONS * pattern.len();
-    budget.charge_operations(classes.saturating_add(parsing))?;
+    budget.charge_operations(expansion.saturating_add(parsing))?;
     let config = Config::new()
         .nfa_size_limit(Some(MAX_COMPILED_BYTES))
         .which_captures(WhichCaptures::Implicit);
