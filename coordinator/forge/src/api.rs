@@ -208,7 +208,10 @@ pub fn interpret_response(
     now: u64,
 ) -> CallOutcome {
     let number = |name| header(name).and_then(|text| text.trim().parse::<u64>().ok());
-    let after = number("retry-after").or_else(|| {
+    // The header can also contain a date.
+    let requested = header("retry-after")
+        .map(|_| number("retry-after").unwrap_or(MIN_RATE_LIMIT_DELAY_SECONDS));
+    let after = requested.or_else(|| {
         let is_over = number("x-ratelimit-remaining") == Some(0);
         number("x-ratelimit-reset")
             .filter(|_| is_over)

@@ -147,6 +147,8 @@ fn responses_decide_about_retries() {
         CallOutcome::Done
     );
     assert_eq!(outcome(429, &[("retry-after", "30")], ""), CallOutcome::Later(Some(30)));
+    let date = [("retry-after", "Fri, 01 Jan 2100 00:00:00 GMT")];
+    assert_eq!(outcome(403, &date, ""), CallOutcome::Later(Some(60)));
     let over = [("x-ratelimit-remaining", "0"), ("x-ratelimit-reset", "1060")];
     assert_eq!(outcome(403, &over, ""), CallOutcome::Later(Some(60)));
     assert_eq!(outcome(502, &[], ""), CallOutcome::Later(None));
