@@ -33,6 +33,8 @@ const MAX_TABLES_PER_PROPERTY: usize = 100;
 const FOLDING_OPERATIONS: usize = 10;
 /// The operations to compile one copy of a node of the syntax tree.
 const NODE_OPERATIONS: usize = 10;
+/// The cost of one byte between brackets, in nodes. Each copy of a class visits all of its ranges.
+const NODES_PER_CLASS_BYTE: usize = 4;
 /// With more copies of a repeated part, the compiler stops at its size limit of 1 MiB.
 const MAX_COPIES: usize = 50_000;
 
@@ -141,7 +143,7 @@ impl ast::Visitor for Estimate {
 
     fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
         let copies = self.copies.last().copied().unwrap_or(1);
-        self.nodes += copies;
+        self.nodes = self.nodes.saturating_add(copies);
         match node {
             Ast::Repetition(repetition) => {
                 let copies = copies.saturating_mul(count_copies(&repetition.op.kind));
@@ -151,7 +153,11 @@ impl ast::Visitor for Estimate {
             Ast::Group(group) => self.add_flags(group.flags()),
             Ast::ClassPerl(_) => self.tables += 1,
             Ast::ClassUnicode(class) => _ = self.fold_property(class),
-            Ast::ClassBracketed(class) => _ = self.fold(&class.kind),
+            Ast::ClassBracketed(class) => {
+                let bytes = class.span.end.offset - class.span.start.offset;
+                self.nodes = self.nodes.saturating_add(copies * bytes * NODES_PER_CLASS_BYTE);
+                self.fold(&class.kind);
+            }
             _ => {}
         }
         Ok(())
@@ -221,6 +227,9 @@ mod tests {
         for repetitions in ["{6000}", "{6000,}", "{1,6000}", "{60}{100}"] {
             assert!(operations(format!("(?:{alternatives}){repetitions}")) > 100_000_000);
         }
+        let class: String = ('\u{1000}'..'\u{1800}').step_by(2).collect();
+        assert!(operations(format!("[{class}]{{2000}}")) > 200_000_000);
+        assert!(operations("[a-z0-9-]{1,63}".to_owned()) < 100_000);
         assert!(operations(format!("a{{6000}}(?:{alternatives})+")) < 100_000);
     }
 
