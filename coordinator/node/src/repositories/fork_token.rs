@@ -73,9 +73,16 @@ async fn can_push(client: &Client, repository: &Repository) -> Option<bool> {
     }
     // Servers also use these statuses for rate limits, and for credentials in the wrong form.
     let is_refused = matches!(push.status, 401 | 403)
-        && !matches!(read_outcome(&push), CallOutcome::Later(_))
+        && !is_rate_limited(&push)
         && begin(client, repository, "git-upload-pack").await?.status == 200;
     is_refused.then_some(false)
+}
+
+fn is_rate_limited(response: &HttpResponse) -> bool {
+    let remaining = ["x-ratelimit-remaining", "ratelimit-remaining"];
+    matches!(read_outcome(response), CallOutcome::Later(_))
+        || response.header("retry-after").is_some()
+        || remaining.iter().any(|name| response.header(name) == Some("0"))
 }
 
 /// Sends the first request of a push or a fetch, with the token for forks.
