@@ -268,6 +268,9 @@ impl Api {
 
     /// Uses a separate thread, because the regular expressions of a filter can take long to compile.
     async fn compile_filter(&self, text: String, context: &RequestContext) -> Result<Filter> {
+        if text.is_empty() {
+            return read_filter(&text);
+        }
         self.before_deadline(context, blocking(move || read_filter(&text))).await
     }
 
