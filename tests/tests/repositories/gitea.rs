@@ -289,7 +289,7 @@ fn a_push_and_a_tag_become_green(company: &Company) {
     assert!(tested.contains("has delivered events"), "{tested}");
     // Only the loopback address of this Gitea causes a warning.
     assert!(tested.contains("clone     unknown"), "{tested}");
-    assert_eq!(tested.matches("unknown").count(), 1, "{tested}");
+    assert_eq!(tested.matches(" unknown  ").count(), 1, "{tested}");
 }
 
 fn a_member_repeats_a_red_run_and_merges(company: &Company) {
