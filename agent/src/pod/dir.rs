@@ -318,7 +318,8 @@ impl PodDir {
         fs::write(self.ready_file(), READY_CONTENT)
     }
 
-    /// Returns the file that shows that no process of a step is left. No step can create it.
+    /// Returns the path of the file that the agent creates after a step's container has exited.
+    /// Its directory is read-only in containers, so steps cannot forge it.
     pub fn exit_marker(&self, step: usize) -> PathBuf {
         self.run(step).with_extension(EXIT_MARKER_EXTENSION)
     }

@@ -189,7 +189,8 @@ pub trait Containers: Send + Sync {
     fn open_gate(&self) -> io::Result<()> {
         self.attempt().dir.open_gate()
     }
-    /// Tells later native steps that no process of `step` is left.
+    /// Creates the exit marker of `step`. Native steps with credentials start only after all
+    /// earlier steps have one.
     fn mark_as_exited(&self, step: usize) -> io::Result<()> {
         self.attempt().dir.mark_as_exited(step)
     }

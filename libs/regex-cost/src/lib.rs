@@ -25,17 +25,20 @@ const ALL_CHARACTERS: usize = 0x11_0000;
 const WORD_CHARACTERS: usize = 200_000;
 /// An upper bound for the number of characters in `\d`, `\s` and ASCII classes.
 const FEW_CHARACTERS: usize = 1_000;
-/// The operations to load the table of a named class, such as `\w` or `\p{Greek}`.
+/// The number of operations charged per Unicode table. A class such as `\w` loads one table.
 const TABLE_OPERATIONS: usize = 20_000;
-/// The cost of a class with a value, in tables. `\p{age=16.0}` merges one for each Unicode version.
+/// The number of Unicode tables charged for a class of the form `\p{name=value}`. The costliest
+/// is `\p{age=16.0}`, which merges the tables of all Unicode versions.
 const MAX_TABLES_PER_PROPERTY: usize = 100;
-/// The operations to add the other case of one character.
+/// The number of operations charged per character of a case-insensitive class.
 const FOLDING_OPERATIONS: usize = 10;
-/// The operations to compile one copy of a node of the syntax tree.
+/// The number of operations charged per syntax node, and again for each repetition of the node.
 const NODE_OPERATIONS: usize = 10;
-/// The cost of one byte between brackets, in nodes. Each copy of a class visits all of its ranges.
+/// The number of syntax nodes charged per byte of a class such as `[a-z_]`. The compiler visits
+/// all ranges of the class again for each repetition.
 const NODES_PER_CLASS_BYTE: usize = 4;
-/// With more copies of a repeated part, the compiler stops at its size limit of 1 MiB.
+/// The maximum number of repetitions that are charged. The compiler reaches its size limit of
+/// 1 MiB before it makes more copies.
 const MAX_COPIES: usize = 50_000;
 
 /// The error for a pattern that is longer than [`MAX_PATTERN_BYTES`].
@@ -50,8 +53,8 @@ impl fmt::Display for TooLong {
 
 impl std::error::Error for TooLong {}
 
-/// Returns the operations that expanding a pattern needs. A pattern with invalid syntax needs
-/// none, because its compilation fails earlier.
+/// Estimates the number of operations needed to expand a pattern's classes and repetitions.
+/// Returns 0 for invalid syntax, because the compilation then fails before the expansion.
 pub fn expansion_operations(pattern: &str) -> Result<usize, TooLong> {
     if pattern.len() > MAX_PATTERN_BYTES {
         return Err(TooLong);

@@ -1,8 +1,8 @@
 //! Compiles the regular expressions of VerificationPolicies. A run can bring its own policies, so
 //! the compilation and the search are charged to its budget.
 //!
-//! Each pattern searches one short URL. It therefore uses only an NFA, whose size shows its cost. The
-//! crate `regex` would also prepare faster searches, which can take much longer than they save.
+//! Each pattern searches one short URL. It is therefore compiled only to an NFA. The crate `regex`
+//! would also build prefilters, whose cost the budget cannot measure.
 
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{BuildError, Config, NFA, State, WhichCaptures};
@@ -12,13 +12,13 @@ use crate::budget::{Budget, Exceeded};
 
 /// The maximum size of a compiled pattern, in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
-/// The operations to set up the compiler.
+/// The fixed cost of each compilation, in operations of the budget.
 const SETUP_OPERATIONS: usize = 100_000;
-/// The operations to parse one byte of a pattern.
+/// The number of operations charged per byte of a pattern's text.
 const PARSE_OPERATIONS: usize = 2_000;
-/// The operations to create one byte of a compiled pattern.
+/// The number of operations charged per byte of the compiled NFA.
 const BUILD_OPERATIONS: usize = 16;
-/// The operations of one state of the NFA for one byte of the text.
+/// The number of operations charged per state of the NFA and byte of the searched text.
 const STATE_OPERATIONS: usize = 8;
 
 /// The reason why a pattern cannot be used.
@@ -38,7 +38,8 @@ impl From<BuildError> for PatternError {
     }
 }
 
-/// Returns whether a pattern matches a part of the text.
+/// Compiles a regular expression, and returns whether it matches anywhere in `text`. Charges the
+/// compilation and the search to `budget`.
 pub(super) fn is_match(pattern: &str, text: &str, budget: &Budget) -> Result<bool, PatternError> {
     let expansion = expansion_operations(pattern)?;
     let parsing = SETUP_OPERATIONS + PARSE_OPERATIONS * pattern.len();

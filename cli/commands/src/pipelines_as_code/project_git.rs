@@ -20,8 +20,8 @@ pub struct ProjectGit {
 }
 
 impl ProjectGit {
-    /// Opens the repository whose working tree begins at `root`. If this path was checked for links,
-    /// later links do not change its meaning.
+    /// Opens the repository whose working tree begins at `root`. Resolves `root` only once per
+    /// command, so a step cannot redirect it with a link after it was checked.
     pub fn open(root: &Path) -> ProjectGit {
         let root = ResolvedPath::pinned(root).real;
         let copy = find_directories(&root).map(|original| GitCopy::new(&original));

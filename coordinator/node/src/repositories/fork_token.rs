@@ -47,8 +47,8 @@ impl Handle {
     }
 }
 
-/// Checks that the token for forks has not gained the right to push. Returns `None` if there is no
-/// such token.
+/// Reports for `tenon repos test` whether the stored token for forks can push. Returns `None` if
+/// the repository has no such token, or is a local directory.
 pub async fn check_fork_token(client: &Client, repository: &Repository) -> Option<RepositoryCheck> {
     http_url(repository)?;
     Some(match can_push(client, repository).await {
@@ -85,7 +85,8 @@ fn is_rate_limited(response: &HttpResponse) -> bool {
         || remaining.iter().any(|name| response.header(name) == Some("0"))
 }
 
-/// Sends the first request of a push or a fetch, with the token for forks.
+/// Sends Git's `info/refs` request with the token for forks. `service` is `git-receive-pack` for a
+/// push, or `git-upload-pack` for a fetch. Returns `None` if no response arrives.
 async fn begin(client: &Client, repository: &Repository, service: &str) -> Option<HttpResponse> {
     let (user, token) = repository.for_fork().git_credentials()?;
     let authorization = match repository.forge {

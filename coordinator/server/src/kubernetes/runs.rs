@@ -199,8 +199,8 @@ pub async fn update(
     Ok(call.get(at).await?.value.clone())
 }
 
-/// Fails unless the run is a manual run or the caller is an operator. The labels of a repository's
-/// run come from reviewed files, and select its retention rule and its sinks.
+/// Fails unless the run is a manual run or the caller is an operator. Retention rules and sinks
+/// select runs by their labels, so a submitter could otherwise delete a run or suppress its alerts.
 fn check_may_change_labels(call: &KubernetesCall, at: &ObjectPath, run: &Run) -> Result<()> {
     if run.repository.is_empty() || call.context.caller.is_operator_of(&run.namespace) {
         return Ok(());

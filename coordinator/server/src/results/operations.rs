@@ -266,7 +266,7 @@ impl Api {
         Ok(ListRecordsResponse { records, next_page_token })
     }
 
-    /// Uses a separate thread, because the regular expressions of a filter can take long to compile.
+    /// Compiles a CEL filter on a separate thread, because its regular expressions can take long.
     async fn compile_filter(&self, text: String, context: &RequestContext) -> Result<Filter> {
         if text.is_empty() {
             return read_filter(&text);
