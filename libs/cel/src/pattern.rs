@@ -9,7 +9,7 @@ use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
-use tenon_regex_cost::expansion_operations;
+use tenon_regex_cost::{expansion_operations, steps_per_byte};
 
 use crate::meter::{Limit, Meter};
 
@@ -19,8 +19,8 @@ const MAX_COMPILED_BYTES: usize = 1 << 20;
 const PARSE_COST: usize = 2_000;
 /// The cost of creating one byte of a compiled pattern or of its DFA.
 const BUILD_COST: usize = 16;
-/// The cost of one state of the NFA for one byte of the text.
-const STATE_COST: usize = 4;
+/// The cost of one step of a search with the NFA.
+const STEP_COST: usize = 4;
 
 /// The reason why a regular expression cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub struct Pattern {
     dfa: DFA,
     cache: Cache,
     nfa: PikeVM,
+    /// The cost of searching one byte with the NFA, in the worst case.
+    byte_cost: usize,
 }
 
 impl Pattern {
@@ -81,8 +83,9 @@ impl Pattern {
             .unicode_word_boundary(true);
         let dfa = DFA::builder().configure(config).build_from_nfa(nfa.clone());
         let dfa = dfa.map_err(|error| invalid(&error))?;
+        let byte_cost = STEP_COST * steps_per_byte(&nfa);
         let nfa = PikeVM::new_from_nfa(nfa).map_err(|error| invalid(&error))?;
-        Ok(Pattern { cache: dfa.create_cache(), dfa, nfa })
+        Ok(Pattern { cache: dfa.create_cache(), dfa, nfa, byte_cost })
     }
 
     /// Returns whether the pattern matches a part of the text.
@@ -138,7 +141,7 @@ impl Pattern {
 
     /// Returns the cost of searching the text with the NFA, in the worst case.
     pub fn worst_cost(&self, text: &str) -> usize {
-        (STATE_COST * self.nfa.get_nfa().states().len()).saturating_mul(text.len() + 1)
+        self.byte_cost.saturating_mul(text.len() + 1)
     }
 }
 
@@ -182,5 +185,14 @@ mod tests {
         assert_eq!(pattern.search(&"a".repeat(10_000), &meter_with_room(0)), Ok(false));
         let found = pattern.search(&letters.repeat(7), &meter_with_room(1_000_000));
         assert_eq!(found, Err(Limit::Cost));
+    }
+
+    #[test]
+    fn empty_alternatives_and_word_boundaries_cost_more_than_characters() {
+        let cost = |source: &str| {
+            Pattern::new(source, &CostBudget::default().meter()).unwrap().worst_cost("")
+        };
+        assert!(cost(&format!("(?:~{}){{26}}", "|".repeat(1_000))) > cost("a{20000}"));
+        assert!(cost(&r"\B".repeat(100)) > cost("a{500}"));
     }
 }

@@ -1,10 +1,12 @@
-//! Estimates the work of expanding the classes and repetitions of a regular expression.
+//! Estimates the work of compiling a regular expression, and of searching with it.
 //!
 //! The crate `regex` expands all classes before it applies its size limit. To ignore case, it visits
 //! every character of a class, so six bytes of a pattern can cost a million steps. It also
 //! compiles a repeated part once for each copy, even if most of that work adds nothing to the size.
 
 #![forbid(unsafe_code)]
+
+mod search;
 
 use std::convert::Infallible;
 use std::fmt;
@@ -15,6 +17,8 @@ use regex_syntax::ast::{
 };
 use regex_syntax::hir::translate::Translator;
 use regex_syntax::hir::{Class, ClassUnicodeRange, HirKind};
+
+pub use search::steps_per_byte;
 
 /// Maximum length of a regular expression, in bytes. One class such as `\W` needs 17 kB of memory.
 pub const MAX_PATTERN_BYTES: usize = 4 << 10;

@@ -6,7 +6,7 @@
 
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{BuildError, Config, NFA, State, WhichCaptures};
-use tenon_regex_cost::{TooLong, expansion_operations};
+use tenon_regex_cost::{TooLong, expansion_operations, steps_per_byte};
 
 use crate::budget::{Budget, Exceeded};
 
@@ -18,8 +18,8 @@ const SETUP_OPERATIONS: usize = 100_000;
 const PARSE_OPERATIONS: usize = 2_000;
 /// The number of operations charged per byte of the compiled NFA.
 const BUILD_OPERATIONS: usize = 16;
-/// The number of operations charged per state of the NFA and byte of the searched text.
-const STATE_OPERATIONS: usize = 8;
+/// The number of operations charged per step of a search.
+const STEP_OPERATIONS: usize = 8;
 
 /// The reason why a pattern cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -54,8 +54,8 @@ pub(super) fn is_match(pattern: &str, text: &str, budget: &Budget) -> Result<boo
     };
     budget.charge_operations(BUILD_OPERATIONS * size)?;
     let nfa = nfa?;
-    let states = STATE_OPERATIONS * nfa.states().len();
-    budget.charge_operations(states.saturating_mul(text.len() + 1))?;
+    let per_byte = STEP_OPERATIONS * steps_per_byte(&nfa);
+    budget.charge_operations(per_byte.saturating_mul(text.len() + 1))?;
     let search = PikeVM::new_from_nfa(nfa)?;
     Ok(search.is_match(&mut search.create_cache(), text))
 }
@@ -90,5 +90,11 @@ mod tests {
         let search = |length: usize| search("(?:a?){5000}b", &"a".repeat(length));
         assert!(matches!(search(10), Ok(false)));
         assert!(matches!(search(100_000), Err(PatternError::Exceeded(Exceeded::Operations))));
+    }
+
+    #[test]
+    fn empty_alternatives_are_charged_although_they_have_no_states() {
+        let found = search(&format!("(?:~{}){{26}}!", "|".repeat(1_000)), &"a".repeat(3_500));
+        assert!(matches!(found, Err(PatternError::Exceeded(Exceeded::Operations))));
     }
 }
