@@ -10,6 +10,9 @@ use crate::value::{Failure, Value};
 const SIZE_LIMITS: [usize; 5] = [1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10];
 /// The number of bytes of a compiled pattern that cost one step for each byte of the text.
 const BYTES_PER_STEP: usize = 256;
+/// The maximum length of a pattern in bytes. The library parses the whole pattern before it applies
+/// the size limit, and needs up to 200 bytes of memory for each byte.
+const MAX_PATTERN_BYTES: usize = 128 << 10;
 
 /// Returns whether a regular expression matches a part of the text. `charge` receives the cost of
 /// each stage before it runs.
@@ -18,6 +21,10 @@ pub fn matches(
     pattern: &str,
     mut charge: impl FnMut(usize) -> Result<(), PositionedError>,
 ) -> Result<Value, PositionedError> {
+    if pattern.len() > MAX_PATTERN_BYTES {
+        let why = format!("the regexp is longer than the limit of {MAX_PATTERN_BYTES} bytes");
+        return Ok(Value::Failed(Failure::Other(why)));
+    }
     let mut failure = String::new();
     for size in SIZE_LIMITS {
         charge(pattern.len() + size / 32)?;
@@ -32,4 +39,15 @@ pub fn matches(
         }
     }
     Ok(Value::Failed(Failure::Other(failure)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_pattern_is_refused_before_it_is_parsed() {
+        let result = matches("", &"|".repeat(200_000), |_| Ok(()));
+        assert!(matches!(result, Ok(Value::Failed(Failure::Other(why))) if why.contains("longer")));
+    }
 }
