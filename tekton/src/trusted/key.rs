@@ -6,6 +6,9 @@ use webpki::{RawPublicKeyEntity, ring};
 
 use super::policy::{Authority, KeyRef};
 
+/// The encoded size of an RSA key with 4,096 bits.
+const MAX_FAST_KEY_BYTES: usize = 550;
+
 /// A public key that a VerificationPolicy accepts, and the signature algorithms for this key.
 pub struct Key {
     der: SubjectPublicKeyInfoDer<'static>,
@@ -54,6 +57,14 @@ impl Key {
         let [first, second, third] = algorithms;
         // Ed25519 does not depend on the configured hash algorithm.
         Ok(Key { der, algorithms: [first, second, third, ring::ED25519] })
+    }
+
+    /// Returns whether this is a P-384 key, or an RSA key with more than 4,096 bits. Checking a
+    /// signature takes about ten times as long with these keys as with the others.
+    pub fn is_slow(&self) -> bool {
+        let p384 = ring::ECDSA_P384_SHA384.public_key_alg_id();
+        self.der.len() > MAX_FAST_KEY_BYTES
+            || self.der.windows(p384.len()).any(|bytes| bytes == &*p384)
     }
 
     /// Returns true if the signature of `message` was created with this key.

@@ -76,6 +76,8 @@ pub(crate) fn store_checksums(root: &Node, object: &mut Object) {
 
 /// The number of operations that reading a key or checking a signature is charged as.
 const SIGNATURE_OPERATIONS: usize = 200_000;
+/// The additional operations for checking a signature with a [slow](key::Key::is_slow) key.
+const SLOW_KEY_OPERATIONS: usize = 9 * SIGNATURE_OPERATIONS;
 
 /// Returns true for the annotation with checksums that the loader adds to signed objects.
 pub fn is_own_annotation(key: &str) -> bool {
@@ -188,7 +190,14 @@ fn verify_signature(
     for authority in &policy.spec.authorities {
         let key = key::Key::from_authority(authority)
             .map_err(|why| format!("failed to get verifiers from policy: {why}"))?;
-        fits |= sums.iter().any(|sum| key.verifies(sum, &signature));
+        if fits {
+            continue;
+        }
+        if key.is_slow() {
+            let operations = sums.len().saturating_mul(SLOW_KEY_OPERATIONS);
+            budget.charge_operations(operations).map_err(|exceeded| exceeded.to_string())?;
+        }
+        fits = sums.iter().any(|sum| key.verifies(sum, &signature));
     }
     fits.then_some(()).ok_or_else(|| {
         format!(

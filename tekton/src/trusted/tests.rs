@@ -162,3 +162,17 @@ fn policies_that_exceed_the_budget_fail_the_verification() {
     let verdict = verify(&task, HOME, "default", &flags, &Budget::new());
     assert!(matches!(verdict, Some(VerificationResult::Failed(why)) if why.contains("operations")));
 }
+
+#[test]
+fn a_slow_type_of_key_costs_more_operations() {
+    let p384 = "MHYwEAYHKoZIzj0CAQYFK4EEACIDYgAETaN711/smehUeN64ynjHkWe3SlClXfFw9Ay2CGlX471ogBmt3uAru4+XdOn7YwhmO6YiWIHqCqdnjX7fw0VnljHFXiQsjiNdxFuXUYIOVjQ4AR2NHrZTYST1EV9YmfxE";
+    let cost = |key: &str| {
+        let flags = flags(&policy(&data(key), ""), NoMatchPolicy::Ignore);
+        let budget = Budget::new();
+        verify(&metadata(&TASK.replace("SIGNATURE", KEYS[0].1)), HOME, "default", &flags, &budget);
+        budget.operations()
+    };
+    for (fast, _) in KEYS {
+        assert!(cost(p384) > cost(fast) + 5 * SIGNATURE_OPERATIONS, "{fast}");
+    }
+}
