@@ -109,6 +109,13 @@ pub struct Limits {
     pub failed_login_interval: Duration,
 }
 
+impl Limits {
+    /// Returns the connection limit divided by `parts`, but at least enough for a browser.
+    fn share_of_connections(&self, parts: usize) -> usize {
+        (self.connections / parts).max(8)
+    }
+}
+
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
@@ -209,7 +216,7 @@ pub async fn serve(
 ) -> Result<()> {
     let secured = options.identity.is_some();
     check_address(listener.local_addr().map_err(Fault::internal)?, options.insecure || secured)?;
-    let connections = Arc::new(ConnectionBudgets::default());
+    let connections = Arc::new(ConnectionBudgets::new(&options.limits));
     let authorization = Authorization {
         node: node.clone(),
         secured,

@@ -541,6 +541,24 @@ async fn silent_connections_do_not_lock_out_other_clients() {
 }
 
 #[tokio::test]
+async fn anonymous_clients_cannot_occupy_all_connections() {
+    let handshake_timeout = Duration::from_secs(600);
+    let secured =
+        Secured::start(Limits { connections: 64, handshake_timeout, ..Limits::default() }).await;
+    let mut idle = Vec::new();
+    for _ in 0..100 {
+        let silent = std::net::TcpStream::connect(secured.server.address).unwrap();
+        let channel = secured.dial(&secured.callers[&'0']).await.unwrap();
+        let request = Request::get("/healthz").body(Body::empty()).unwrap();
+        assert_eq!(channel.clone().oneshot(request).await.unwrap().status(), StatusCode::OK);
+        idle.push((silent, channel));
+    }
+    assert_eq!(secured.send(&secured.callers[&'V'], "GET", "/v1/runs", &Value::Null).await.0, 200);
+    drop(idle);
+    secured.server.stop().await;
+}
+
+#[tokio::test]
 async fn slow_handshakes_are_aborted() {
     let limits = Limits { handshake_timeout: Duration::from_secs(3), ..Limits::default() };
     let secured = Secured::start(limits).await;

@@ -11,6 +11,7 @@ use super::response_body::Payer;
 /// A budget for memory that the server can only free by closing a connection.
 pub struct ClosingBudget {
     max_bytes: usize,
+    max_charges: usize,
     queue: Mutex<Queue>,
 }
 
@@ -36,7 +37,12 @@ pub(super) struct Charge {
 
 impl ClosingBudget {
     pub fn new(max_bytes: usize) -> Arc<ClosingBudget> {
-        Arc::new(ClosingBudget { max_bytes, queue: Mutex::default() })
+        ClosingBudget::with_max_charges(max_bytes, usize::MAX)
+    }
+
+    /// Creates a budget that also limits the number of charges, however small they are.
+    pub(super) fn with_max_charges(max_bytes: usize, max_charges: usize) -> Arc<ClosingBudget> {
+        Arc::new(ClosingBudget { max_bytes, max_charges, queue: Mutex::default() })
     }
 
     /// Returns the access for the connection that `closing` closes.
@@ -54,7 +60,8 @@ impl Payer for ConnectionShare {
 
     fn charge(&self, bytes: usize) -> Charge {
         let mut queue = self.budget.queue();
-        while queue.bytes + bytes > self.budget.max_bytes
+        while (queue.bytes + bytes > self.budget.max_bytes
+            || queue.charges.len() >= self.budget.max_charges)
             && let Some((_, (freed, closing))) = queue.charges.pop_first()
         {
             queue.bytes -= freed;

@@ -1,4 +1,4 @@
-//! Limits the total memory of each user's connections, and of all anonymous ones.
+//! Limits the number and total memory of each user's connections, and of all anonymous ones.
 //!
 //! The HTTP/2 library keeps tables of frames and streams until a connection closes, and does not
 //! report their size. This module estimates the size from the received frames, and charges it to a
@@ -15,6 +15,7 @@ use super::frame_meter::FrameMeter;
 use super::http1::MAX_BUFFER_BYTES;
 use super::response_body::Payer;
 use super::{Caller, CallerIdentity, ConnectionInfo};
+use crate::Limits;
 
 /// The size in bytes at which the library's own limits end the growth of one connection.
 const MAX_BYTES: usize = 8 << 20;
@@ -28,6 +29,7 @@ pub struct ConnectionBudgets {
     anonymous: Arc<ClosingBudget>,
     /// The budgets by the names of the users. A budget ends with the user's last connection.
     users: Mutex<HashMap<String, Weak<ClosingBudget>>>,
+    connections_per_user: usize,
 }
 
 /// The charge of one connection.
@@ -45,18 +47,25 @@ struct State {
     charge: Option<Charge>,
 }
 
-impl Default for ConnectionBudgets {
-    fn default() -> ConnectionBudgets {
-        let anonymous = ClosingBudget::new(MAX_ANONYMOUS_BYTES);
-        ConnectionBudgets { anonymous, users: Mutex::default() }
-    }
-}
-
 impl ConnectionBudgets {
+    /// Creates budgets that give anonymous clients a quarter of the connections, and each user half.
+    pub fn new(limits: &Limits) -> ConnectionBudgets {
+        ConnectionBudgets {
+            anonymous: ClosingBudget::with_max_charges(
+                MAX_ANONYMOUS_BYTES,
+                limits.share_of_connections(4),
+            ),
+            users: Mutex::default(),
+            connections_per_user: limits.share_of_connections(2),
+        }
+    }
+
     /// Counts a new connection as anonymous, because the library also keeps memory for requests
     /// that it refuses itself.
     pub fn admit(&self, connection: &ConnectionInfo) {
-        lock(&connection.memory.0).share = Some(self.anonymous.share(&connection.closing));
+        let mut state = lock(&connection.memory.0);
+        state.share = Some(self.anonymous.share(&connection.closing));
+        state.renew_charge();
     }
 
     /// Like [`ConnectionBudgets::admit`], for an HTTP/1.1 connection.
@@ -83,7 +92,7 @@ impl ConnectionBudgets {
     fn budget_of(&self, user: &str) -> Arc<ClosingBudget> {
         let mut users = lock(&self.users);
         users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let budget = ClosingBudget::new(MAX_USER_BYTES);
+            let budget = ClosingBudget::with_max_charges(MAX_USER_BYTES, self.connections_per_user);
             users.retain(|_, budget| budget.strong_count() > 0);
             users.insert(user.to_owned(), Arc::downgrade(&budget));
             budget
@@ -109,7 +118,7 @@ impl State {
         self.charge = None;
         let bytes =
             self.buffer_bytes.unwrap_or_else(|| self.meter.estimated_bytes().min(MAX_BYTES));
-        self.charge = self.share.as_ref().filter(|_| bytes > 0).map(|share| share.charge(bytes));
+        self.charge = self.share.as_ref().map(|share| share.charge(bytes));
     }
 }
 
@@ -158,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_anonymous_connection_that_has_been_idle_longest_is_closed() {
-        let budgets = ConnectionBudgets::default();
+        let budgets = ConnectionBudgets::new(&Limits::default());
         let mut all = vec![connect(&budgets, &[user("ada"), anonymous()])];
         all.extend((0..16).map(|_| connect(&budgets, &[])));
         all[1].memory.add_received(&TINY_FRAME);
@@ -168,7 +177,7 @@ mod tests {
 
     #[test]
     fn unfinished_http1_headers_count_towards_the_anonymous_budget() {
-        let budgets = ConnectionBudgets::default();
+        let budgets = ConnectionBudgets::new(&Limits::default());
         let send = |_| {
             let connection = ConnectionInfo::new(([127, 0, 0, 1], 1).into());
             budgets.admit_http1(&connection);
@@ -181,7 +190,7 @@ mod tests {
 
     #[test]
     fn many_large_webhooks_can_arrive_at_once() {
-        let budgets = ConnectionBudgets::default();
+        let budgets = ConnectionBudgets::new(&Limits::default());
         let frame = [&[0, 64, 0, 0, 0, 0, 0, 0, 1][..], &[b'x'; 16_384]].concat();
         let all = [(); 100].map(|()| ConnectionInfo::new(([127, 0, 0, 1], 1).into()));
         for connection in &all {
@@ -193,9 +202,16 @@ mod tests {
 
     #[test]
     fn the_connections_of_a_user_only_displace_each_other() {
-        let budgets = ConnectionBudgets::default();
+        let budgets = ConnectionBudgets::new(&Limits::default());
         let mut all = vec![connect(&budgets, &[user("ada")]), connect(&budgets, &[anonymous()])];
         all.extend((0..34).map(|_| connect(&budgets, &[user("bob")])));
         assert_eq!(closed(&all), [2, 3]);
+    }
+
+    #[test]
+    fn a_user_gets_half_of_the_connections() {
+        let budgets = ConnectionBudgets::new(&Limits { connections: 40, ..Limits::default() });
+        let all: Vec<_> = (0..22).map(|_| connect(&budgets, &[user("bob")])).collect();
+        assert_eq!(closed(&all), [0, 1]);
     }
 }

@@ -122,7 +122,7 @@ pub async fn listen(
             None => return Ok(()),
         };
         // Refusing the new connection instead would let idle connections lock out all clients.
-        if pending.len() >= limits.handshakes
+        if pending.len() >= limits.handshakes.min(limits.share_of_connections(8))
             && let Some((_, oldest)) = pending.pop_first()
         {
             oldest.abort();
