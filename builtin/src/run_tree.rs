@@ -55,8 +55,7 @@ pub struct RunTrees {
     counters: Mutex<BTreeMap<String, Arc<AtomicUsize>>>,
 }
 
-/// The permission to start one run. If it is dropped without [`Reservation::confirm`], the run does
-/// not count.
+/// The permission to start one run. If it is dropped unused, the run does not count.
 #[derive(Debug)]
 pub struct Reservation<'a> {
     trees: &'a RunTrees,
@@ -85,6 +84,11 @@ impl RunTrees {
 }
 
 impl Reservation<'_> {
+    /// Counts a refused run, whose preparation can cost as much as that of a started run.
+    pub fn count_refusal(mut self) {
+        self.counter = None;
+    }
+
     /// Adds the started run to the tree of its parent.
     pub fn confirm(mut self, child: &str) {
         let Some(counter) = self.counter.take() else { return };
@@ -114,7 +118,8 @@ mod tests {
         let trees = RunTrees::default();
         drop(trees.reserve("root", 1).unwrap());
         trees.reserve("root", 1).unwrap().confirm("child");
-        for number in 1..MAX_DESCENDANTS {
+        trees.reserve("root", 1).unwrap().count_refusal();
+        for number in 2..MAX_DESCENDANTS {
             trees.reserve("child", 2).unwrap().confirm(&number.to_string());
         }
         for parent in ["root", "child", "7"] {

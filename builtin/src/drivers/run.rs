@@ -92,7 +92,10 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
                         reservation.confirm(&child.id);
                         child
                     }
-                    Err(why) => return Ok(Answer::failed_for_good(why).reason("RunRefused")),
+                    Err(why) => {
+                        reservation.count_refusal();
+                        return Ok(Answer::failed_for_good(why).reason("RunRefused"));
+                    }
                 }
             }
         };

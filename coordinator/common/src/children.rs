@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_builtin::drivers::ChildRunOutcome;
 use tenon_builtin::run::{PARENT_ATTEMPT, PARENT_CUSTOM_RUN, PARENT_TASK};
@@ -20,6 +20,7 @@ use tenon_intake::{
 };
 use tenon_replica::masking;
 use tenon_tekton::Object;
+use tenon_tekton::codes::TOO_LARGE_EXPANSION;
 use tenon_tekton::load::{Severity, Source};
 use tenon_tekton::names::child_name;
 use tenon_tekton::pipelinerun::TENON_API_VERSION;
@@ -41,15 +42,42 @@ fn has_run_task(spec: &PipelineSpec) -> bool {
     })
 }
 
+/// The reason why a child run cannot start.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ChildRefusal {
+    /// The message for users.
+    pub message: String,
+    /// Whether the preparation has used up the budget of the run.
+    pub is_oversized: bool,
+}
+
+impl From<String> for ChildRefusal {
+    fn from(message: String) -> ChildRefusal {
+        ChildRefusal { message, is_oversized: false }
+    }
+}
+
+impl From<intake::Error> for ChildRefusal {
+    fn from(error: intake::Error) -> ChildRefusal {
+        let is_oversized = match &error {
+            intake::Error::Documents(all) => {
+                all.iter().any(|found| found.code == TOO_LARGE_EXPANSION)
+            }
+            other => other.code() == TOO_LARGE_EXPANSION,
+        };
+        ChildRefusal { message: describe_error(&error), is_oversized }
+    }
+}
+
 /// Prepares a child run that a task starts. Returns its submission and a draft request for fetching
-/// any unresolved references. On failure, returns a message for users.
+/// any unresolved references.
 pub fn prepare(
     (parent, materials): (&Submission, &RunMaterials),
     run: &Value,
     front: RequestOrigin,
     now: Time,
     random: &mut dyn FnMut() -> u64,
-) -> Result<(RequestDraft, PreparedRun), String> {
+) -> Result<(RequestDraft, PreparedRun), ChildRefusal> {
     let text =
         reveal_compared_values(mark_private_claims(run, parent).to_string(), parent, materials)?;
     let has_placeholders = text.contains(HIDDEN_SECRET_MARK);
@@ -94,7 +122,7 @@ pub fn prepare(
         }
     }
     let prepared = draft.prepare(Some(&mut shelf), random, &mut |_| {});
-    let prepared = prepared.map_err(|error| describe_error(&error))?.into_iter().next();
+    let prepared = prepared?.into_iter().next();
     let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
     prepared.materials.limited.clone_from(&materials.limited);
     let task = annotation(PARENT_TASK);
@@ -110,7 +138,8 @@ pub fn prepare(
         if !prepared.submission.unresolved().is_empty() {
             return Err("a nested run with remote references cannot get a result that contains a \
                         Secret: let its tasks refer to the Secret instead"
-                .to_owned());
+                .to_owned()
+                .into());
         }
         prepared.materials.secrets.clone_from(&materials.secrets);
     }

@@ -108,6 +108,7 @@ impl ChildRunControl for LocalRuns {
             };
             let parent_data = (submission, materials);
             children::prepare(parent_data, &run, RequestOrigin::CommandLine, now(), &mut random)
+                .map_err(|refusal| refusal.message)
                 .and_then(check_resolved)
         };
         let prepared = match prepared {

@@ -1,10 +1,11 @@
 //! Runs that are started by the tasks of other runs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 use tenon_builtin::drivers::{ChildRun, ChildRunControl, ExecutorPermissions, executors};
-use tenon_common::children;
+use tenon_common::children::{self, ChildRefusal};
 use tenon_common::executor_link::{ExecutorLink, converse};
 use tenon_engine::command::CancelMode;
 use tenon_engine::origin::RunPool;
@@ -15,6 +16,7 @@ use tenon_intake::PreparedRun;
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
+use tenon_tekton::codes::TOO_LARGE_EXPANSION;
 use tenon_webclient::AllowedHosts;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,6 +24,7 @@ use super::Handle;
 use super::origins::trusted_origin;
 use crate::blocking;
 use crate::namespace_slots::NamespaceSlots;
+use crate::oversized_children::OversizedChildren;
 use crate::parser::{NoQuestion, PrepareNestedRun};
 
 /// The conflicts that another attempt to start a nested run would not resolve.
@@ -45,6 +48,7 @@ struct NodeRuns {
     handle: Handle,
     start_slots: NamespaceSlots<RunPool>,
     read_slots: NamespaceSlots<RunPool>,
+    oversized: Arc<OversizedChildren>,
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
@@ -108,7 +112,8 @@ impl Handle {
         self.executor(link);
         let surroundings = ExecutorPermissions { hosts, is_own_machine: false };
         let (start_slots, read_slots) = (NamespaceSlots::new(1), NamespaceSlots::new(1));
-        let runs = NodeRuns { handle: self.clone(), start_slots, read_slots };
+        let runs =
+            NodeRuns { handle: self.clone(), start_slots, read_slots, oversized: Arc::default() };
         self.shared.runtime.spawn(converse(executors(runs, surroundings), end));
     }
 }
@@ -155,7 +160,12 @@ impl ChildRunControl for NodeRuns {
         let key =
             IdempotencyKey { key: idempotency_key(name), request: IDEMPOTENCY_REQUEST.to_owned() };
         let handle = self.handle.clone();
+        let oversized = self.oversized.clone();
         let prepare = move || -> Result<Result<(PreparedRun, VerifiedOrigin), String>, Fault> {
+            let root = handle.find_root_run(parent)?;
+            if let Some(message) = oversized.find_refusal(root) {
+                return Ok(Err(message));
+            }
             let (submission, materials, record) = handle.submission(parent)?;
             let mut origin =
                 trusted_origin(&submission, &materials, &record).for_nested_run(parent);
@@ -165,11 +175,17 @@ impl ChildRunControl for NodeRuns {
             }
             let parent = PreparedRun { submission, materials };
             let job = PrepareNestedRun { parent, run, now: now() };
-            match handle.shared.parsers.run(&job, &mut NoQuestion::answer) {
-                Ok(prepared) => Ok(prepared.map(|prepared| (prepared, origin))),
-                Err(fault) if fault.code() == codes::UNAVAILABLE_PARSER => Err(fault),
-                Err(fault) => Ok(Err(fault.to_string())),
-            }
+            let refusal = match handle.shared.parsers.run(&job, &mut NoQuestion::answer) {
+                Ok(Ok(prepared)) => return Ok(Ok((prepared, origin))),
+                Ok(Err(refusal)) => refusal,
+                Err(fault) if fault.code() == codes::UNAVAILABLE_PARSER => return Err(fault),
+                Err(fault) => ChildRefusal {
+                    message: fault.to_string(),
+                    is_oversized: fault.code() == TOO_LARGE_EXPANSION,
+                },
+            };
+            oversized.record(root, &refusal);
+            Ok(Err(refusal.message))
         };
         // The deadline is before the end of the call, so that the run does not start after the call
         // has failed.

@@ -46,6 +46,7 @@ mod object_sizes;
 mod objects;
 mod options;
 pub mod origins;
+mod oversized_children;
 pub mod parser;
 mod peers;
 pub mod policies;

@@ -86,7 +86,7 @@ impl Job for PrepareDraft {
 impl Job for PrepareNestedRun {
     const NAME: &str = "prepare-nested";
     type Question = NoQuestion;
-    type Output = Result<PreparedRun, String>;
+    type Output = Result<PreparedRun, children::ChildRefusal>;
 
     #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
     fn execute(self, _: &Worker) -> Self::Output {

@@ -44,6 +44,29 @@ async fn the_errors_about_a_request_stay_small() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn after_two_oversized_nested_runs_the_others_are_not_prepared() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    node.handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
+    let object = |kind, spec| json!({"apiVersion": "tekton.dev/v1", "kind": kind, "metadata": {"name": "p"}, "spec": spec});
+    let step = json!({"image": "i", "script": "$(params.x)".repeat(7_000)});
+    let params = [json!({"name": "x", "default": "x".repeat(10_000)})];
+    let large = json!({"params": params, "tasks": [{"name": "t", "taskSpec": {"steps": [step]}}]});
+    let nested = json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "name": "p"});
+    let tasks = ["a", "b", "c"].map(|name| json!({"name": name, "taskRef": nested}));
+    let parent = object("PipelineRun", json!({"pipelineSpec": {"tasks": tasks}}));
+    let text = format!("{}\n---\n{parent}", object("Pipeline", large));
+    let run = node.post("/v1/runs", json!({"files": [{"name": "f", "text": text}]})).await.json();
+    let run = run["run"]["id"].as_str().unwrap();
+    node.wait_for_run_status(run, "failed").await;
+
+    let objects = node.get(&format!("/v1/runs/{run}/objects")).await;
+    for message in ["the size limit of 64 MiB", "the limit of 2 nested runs"] {
+        assert!(objects.text().contains(message), "{}", objects.text());
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn more_nested_runs_than_a_namespace_can_start_at_once_all_succeed() {
     let mut node = cluster_with(1, with_key).await.remove(0);
     node.handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
