@@ -75,7 +75,7 @@ pub fn record_failure(delivery: &mut Delivery, error: &StepError, now_ms: i64) {
         let wait = FORGE_BACKOFF.delay_ms(delivery.tries);
         let asked = match error {
             StepError::RateLimited(_, seconds) => {
-                i64::try_from(*seconds).unwrap_or_default() * 1000
+                i64::try_from(*seconds).unwrap_or(i64::MAX).saturating_mul(1000)
             }
             _ => 0,
         };
