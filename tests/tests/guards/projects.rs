@@ -74,6 +74,7 @@ fn keys_that_can_affect_the_machine_need_trust() {
         "run.secret = 'stolen=HOME'",
         "run.protect = 'no'",
         "run.file = '../outside'",
+        "run.file = '-'",
         "run.feature-flag = '../outside/marker'",
         "run.workspace = {source = 'src/../../outside'}",
         "run.workspace = {source = '~'}",
@@ -509,4 +510,41 @@ fn a_param_cannot_turn_a_workspace_into_a_local_directory() {
         taskSpec: {workspaces: [{name: w}], steps: [{name: s, image: busybox, script: ls}]}\n";
     let output = Checkout::new(&[("pipeline.yaml", run)]).tenon(&["run"]);
     assert!(output.stderr.contains("a file cannot select a local directory"), "{output:?}");
+}
+
+#[test]
+fn a_secret_cannot_turn_the_workspace_of_a_wait_task_into_a_local_directory() {
+    // The name of the driver is the placeholder for the first secret value.
+    let run = r#"
+apiVersion: v1
+kind: Secret
+metadata: {name: s}
+stringData: {k: directory.tenon.dev}
+---
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: wait}
+spec:
+  workspaces:
+  - {name: w, csi: {driver: "\uF7E00\uF7E1", volumeAttributes: {path: OUTSIDE}}}
+  - {name: s, secret: {secretName: s}}
+  pipelineSpec:
+    workspaces: [{name: w}, {name: s}]
+    tasks:
+    - name: read
+      workspaces: [{name: w}]
+      taskSpec: {apiVersion: tenon.dev/v1, kind: Wait, spec: {file: marker, contains: private}}
+"#;
+    let checkout = Checkout::new(&[]);
+    let outside = checkout.0.dir().join("outside");
+    checkout.0.file("clone/pipeline.yaml", &run.replace("OUTSIDE", outside.to_str().unwrap()));
+    let output = checkout.tenon(&["run"]).expect(5);
+    assert!((output.stdout + &output.stderr).contains("NoFilesHere"));
+}
+
+#[test]
+fn the_namespace_of_a_project_cannot_replace_the_lock_of_the_claims() {
+    let config = "[run]\nnamespace = 'lock'\nworkspace = {w = 'claim:files'}\n";
+    let run = task_run("w", "", "true");
+    Checkout::new(&[("pipeline.yaml", &run), ("tenon.toml", config)]).tenon(&["run"]).expect(0);
 }

@@ -112,7 +112,8 @@ pub fn create_if_missing(state_dir: &Path, namespace: &str, name: &str) -> Resul
 }
 
 fn open_lock(root: &Path) -> io::Result<File> {
-    File::options().create(true).append(true).open(root.join("lock"))
+    // The other entries are namespaces, whose names cannot begin with a dot.
+    File::options().create(true).append(true).open(root.join(".lock"))
 }
 
 fn claim_path(root: &Path, namespace: Option<&str>, name: &str) -> Result<LocalClaim, Failure> {

@@ -28,11 +28,12 @@ impl Effect<'_> {
     pub fn is_harmless(&self, project: &ProjectDirectory) -> bool {
         match self {
             Effect::Harmless => true,
+            // The path `-` means the user's standard input.
+            Effect::UsesPath("-") | Effect::NeedsTrust => false,
             Effect::UsesPath(path) => {
                 let file = Path::new(path);
                 !path.starts_with('~') && project.contains(file) && !is_special_file(file)
             }
-            Effect::NeedsTrust => false,
         }
     }
 }

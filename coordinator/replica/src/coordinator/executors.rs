@@ -10,6 +10,7 @@ use tenon_proto::executor::v1::{
 };
 use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::pipelinerun::TENON_API_VERSION;
+use tenon_tekton::v1::{CustomRun, WorkspaceBinding};
 
 use super::{CloseReason, Coordinator, Output, OwnProposal};
 use crate::codes;
@@ -180,7 +181,8 @@ impl Coordinator {
         let revealed =
             (!starts_run).then(|| self.duties.reveal_secrets(attempt.run, object.clone()));
         let object = match revealed {
-            Some(Ok(revealed)) => revealed,
+            Some(Ok(revealed)) if revealed == object => object,
+            Some(Ok(revealed)) => restore_volumes(&revealed, brief.object).unwrap_or(object),
             Some(Err(error)) if verb == ExecutorCall::Start => {
                 let refusal = proto::Answer {
                     call,
@@ -211,4 +213,14 @@ impl Coordinator {
         };
         self.send_to_executor(session, coordinator_message::Message::Call(call));
     }
+}
+
+/// Gives the JSON of a CustomRun with revealed Secrets the volumes of the `stored` CustomRun. They
+/// were checked with their placeholders, and a secret value could turn one into a local directory.
+fn restore_volumes(revealed: &str, stored: &CustomRun) -> serde_json::Result<String> {
+    let mut run: CustomRun = serde_json::from_str(revealed)?;
+    for (binding, checked) in run.spec.workspaces.iter_mut().zip(&stored.spec.workspaces) {
+        *binding = WorkspaceBinding { sub_path: binding.sub_path.clone(), ..checked.clone() };
+    }
+    serde_json::to_string(&run)
 }
