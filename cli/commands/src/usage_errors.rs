@@ -23,7 +23,9 @@ pub fn handle_parse_error(command: Command, mut error: clap::Error) -> Result<Ex
     // clap suggests to escape the flag as a file name, which is never the right solution here.
     error.remove(ContextKind::Suggested);
     if !error.use_stderr() {
-        error.exit();
+        // The help contains default values from config files, which must be escaped.
+        terminal::print(&render(&error, terminal::stdout_style().has_color()))?;
+        return Ok(Exit::Success);
     }
     let Some(hint) = suggest(&error) else { return Err(parse_failure(&error)) };
     // The hint is certain, while clap only guesses by similarity.
@@ -35,10 +37,12 @@ pub fn handle_parse_error(command: Command, mut error: clap::Error) -> Result<Ex
 
 /// Converts the error for an invalid command line to the failure of the command.
 pub fn parse_failure(error: &clap::Error) -> Failure {
+    Failure::located(Exit::Usage, render(error, terminal::stderr_style().has_color()).trim_end())
+}
+
+fn render(error: &clap::Error, has_color: bool) -> String {
     let text = error.render();
-    let has_color = terminal::stderr_style().has_color();
-    let text = if has_color { text.ansi().to_string() } else { text.to_string() };
-    Failure::located(Exit::Usage, text.trim_end())
+    if has_color { text.ansi().to_string() } else { text.to_string() }
 }
 
 /// Adds the files that the user has given without `-f` to those with `-f`. Files from a config file

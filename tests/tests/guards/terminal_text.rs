@@ -65,6 +65,15 @@ fn commands_escape_text_from_files_and_steps() {
     }
 }
 
+#[test]
+fn the_help_escapes_defaults_from_a_config_file() {
+    let tenon = Tenon::host().with_env("NO_COLOR", "").with_env("CLICOLOR_FORCE", "1");
+    tenon.file("tenon.toml", r#"run.task = "\u001b]0;marker\u0007""#);
+    tenon.tenon(&["trust"]).expect(0);
+    let command = ["run", "--help"];
+    assert_harmless(&command, &tenon.on_a_terminal(&command));
+}
+
 /// Returns the source files below a directory that access stdout or stderr themselves.
 fn find_direct_output(directory: &Path) -> Vec<String> {
     let mut found = Vec::new();
