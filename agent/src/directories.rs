@@ -40,13 +40,12 @@ pub(crate) fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
 
 /// Returns the directory for files that can contain Secrets, and whether it is in memory. Without a
 /// memory file system, it is in `data_dir`.
-#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 pub(crate) fn private_base(data_dir: &Path) -> (PathBuf, bool) {
     let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let uid = user();
     for base in [Some(PathBuf::from("/dev/shm")), runtime_dir].into_iter().flatten() {
         let dir = base.join(format!("tenon-{uid}"));
-        if base.is_dir() && make_dir(&dir, 0o700).is_ok() && owned_by(&dir, uid) {
+        if make_private_dir(&dir, uid) {
             return (dir, true);
         }
     }
@@ -66,12 +65,15 @@ pub(crate) fn unique_number() -> String {
     format!("{nanos}-{}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Returns whether a directory belongs to the given user. If not, another user may have created it
-/// in a world-writable location.
+/// Creates a directory that only this user can access, in a world-writable location. Returns false
+/// and changes nothing if the path is a link or belongs to another user.
 #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
-fn owned_by(dir: &Path, uid: u32) -> bool {
+fn make_private_dir(dir: &Path, uid: u32) -> bool {
     use std::os::unix::fs::MetadataExt;
+    // The next check also detects a failure.
+    let _ = fs::create_dir(dir);
     fs::symlink_metadata(dir).is_ok_and(|meta| meta.is_dir() && meta.uid() == uid)
+        && make_dir(dir, 0o700).is_ok()
 }
 
 /// Returns whether the file system of a directory allows the execution of programs.
@@ -130,5 +132,22 @@ pub(crate) fn check_mount_options(directory: &Path) -> Result<(), BackendError> 
         }),
         // If this is unknown, starting a program will show it.
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_in_place_of_the_private_directory_keeps_the_mode_of_its_target() {
+        let base = tempfile::tempdir().unwrap();
+        let [link, target, new] = ["link", "target", "new"].map(|name| base.path().join(name));
+        make_dir(&target, 0o755).unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        assert!(!make_private_dir(&link, user()) && make_private_dir(&new, user()));
+        let modes =
+            [target, new].map(|dir| fs::metadata(dir).unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [0o755, 0o700]);
     }
 }
