@@ -218,6 +218,29 @@ fn a_run_that_fails_or_is_cancelled_says_what_it_has_removed() {
 }
 
 #[test]
+fn a_second_mount_of_a_read_only_workspace_loses_no_file() {
+    let tenon = Tenon::host();
+    let readme = checkout(&tenon).join("README");
+    let run = |volume: &str, script: &str| {
+        let mount =
+            format!("image: x\n    volumeMounts: [{{name: {volume}, mountPath: /workspace/rw}}]");
+        let task = task(script).replace("{name: source}", "{name: source, readOnly: true}");
+        tenon.run(&task.replace("image: x", &mount), &["-w", "source=project"])
+    };
+    let variable = "$(workspaces.source.volume)";
+    let output =
+        run(variable, &format!("rm ../rw/README; echo volume={variable}")).expect(0).stdout;
+    assert!(!readme.exists());
+    tenon.tenon(&["runs", "restore"]).expect(0);
+
+    // Tenon does not recognise the generated name of the volume, so this run has no backup.
+    let name = output.split_once("volume=").unwrap().1.lines().next().unwrap();
+    let output = run(name, "rm ../rw/README").expect(5).stdout;
+    assert!(output.contains("Read-only file system"), "{output}");
+    assert_eq!(fs::read_to_string(readme).unwrap(), "of mine\n");
+}
+
+#[test]
 fn nothing_is_saved_of_what_no_step_may_change() {
     let tenon = Tenon::host();
     checkout(&tenon);

@@ -41,5 +41,6 @@ pub use store::{ProtectionStore, disk_usage};
 pub use workspace_files::{copies_directory, read_files};
 pub use workspaces::{
     Access, check_bound_directories, check_bound_directory, check_selected_directories,
-    find_uncopied_directory, uncopied_directories, workspace_access, writable_directories,
+    enforce_read_only, find_uncopied_directory, uncopied_directories, workspace_access,
+    writable_directories,
 };

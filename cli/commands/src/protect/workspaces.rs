@@ -7,6 +7,7 @@ use serde_json::Value;
 use tenon_engine::Submission;
 use tenon_engine::command::RunObject;
 use tenon_intake::{COPIED, directory};
+use tenon_tekton::k8s::CsiVolumeSource;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 use tenon_tekton::v1::{PipelineSpec, PipelineTask, TaskSpec, WorkspaceBinding};
 
@@ -58,7 +59,17 @@ pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
     bindings(&submission.run).iter().filter_map(directory).collect()
 }
 
-/// Returns whether any list of volumes in a JSON document names a directory of the machine.
+/// Binds the directories read-only that all tasks declare as `readOnly`. They have no backup, so no
+/// step may write to them, even in a way that [`bound_directories`] does not recognise.
+pub fn enforce_read_only(submission: &mut Submission) {
+    let bound = bound_directories(submission).into_iter();
+    for directory in bound.filter(|found| found.access == Access::Reads && !found.is_copied) {
+        volumes_of(submission, &directory.name).for_each(|csi| csi.read_only = Some(true));
+    }
+}
+
+/// Returns whether any list of volumes in a JSON document names a directory of the machine, or any
+/// text names the volume of a workspace, as `$(workspaces.NAME.volume)` does.
 fn has_path_volume(json: &Value) -> bool {
     let is_path = |volume: &Value| volume.get("hostPath").or(volume.get("csi")).is_some();
     match json {
@@ -67,6 +78,7 @@ fn has_path_volume(json: &Value) -> bool {
                 || fields.values().any(has_path_volume)
         }
         Value::Array(items) => items.iter().any(has_path_volume),
+        Value::String(text) => text.contains(".volume)"),
         _ => false,
     }
 }
@@ -134,15 +146,22 @@ pub fn find_uncopied_directory(submission: &Submission, workspace: &str) -> Opti
 /// Makes a run use the directory `path` for a workspace, instead of the directory that is bound to
 /// it.
 pub fn bind_workspace(submission: &mut Submission, workspace: &str, path: &Path) {
+    for csi in volumes_of(submission, workspace) {
+        csi.volume_attributes.remove(COPIED);
+        csi.volume_attributes.insert("path".to_owned(), path.to_string_lossy().into_owned());
+    }
+}
+
+fn volumes_of<'a>(
+    submission: &'a mut Submission,
+    workspace: &'a str,
+) -> impl Iterator<Item = &'a mut CsiVolumeSource> {
     let bindings = match &mut submission.run {
         RunObject::PipelineRun(run) => &mut run.spec.workspaces,
         RunObject::TaskRun(run) => &mut run.spec.workspaces,
     };
-    let binding = bindings.iter_mut().filter(|binding| binding.name == workspace);
-    for csi in binding.filter_map(|binding| binding.csi.as_mut()) {
-        csi.volume_attributes.remove(COPIED);
-        csi.volume_attributes.insert("path".to_owned(), path.to_string_lossy().into_owned());
-    }
+    let named = bindings.iter_mut().filter(move |binding| binding.name == workspace);
+    named.filter_map(|binding| binding.csi.as_mut())
 }
 
 fn bindings(run: &RunObject) -> &[WorkspaceBinding] {

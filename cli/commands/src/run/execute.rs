@@ -34,8 +34,8 @@ use crate::claims::claim_directories;
 use crate::exit::{Exit, Failure, state_directory_failure};
 use crate::policy::{add_workspaces, create_policy};
 use crate::protect::{
-    SavedState, clean_up_and_reclaim, find_uncopied_directory, reclaim_ownership, report_changes,
-    save_before, writable_directories,
+    SavedState, clean_up_and_reclaim, enforce_read_only, find_uncopied_directory,
+    reclaim_ownership, report_changes, save_before, writable_directories,
 };
 use crate::references::omit_reported_errors;
 use crate::runs::Project;
@@ -190,7 +190,8 @@ impl Session<'_> {
 
     /// Executes one run. Backs up the directories that its steps may change beforehand, and reports
     /// the changes afterwards.
-    async fn run(&mut self, run: PreparedRun, is_last: bool) -> Result<Exit, Failure> {
+    async fn run(&mut self, mut run: PreparedRun, is_last: bool) -> Result<Exit, Failure> {
+        enforce_read_only(&mut run.submission);
         let backend = Arc::clone(&self.backend);
         watch::report_run(run.submission.run_id, writable_directories(&run.submission));
         let mut before =
