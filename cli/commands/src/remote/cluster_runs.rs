@@ -285,6 +285,12 @@ impl RunSource for ClusterRuns {
 
     fn rerun(&self, run: &Run, args: &RunsRerunArgs) -> Result<Exit, Failure> {
         let named = parse_changes(args, &[])?.workspaces;
+        if !args.file.is_empty() || !args.secrets.secret.is_empty() {
+            terminal::remark(
+                "warning: a cluster ignores --file and --secret, and reuses the Secrets of the \
+                 original run; to use others, start a new run",
+            );
+        }
         self.print_workspace_origins(run, &named, args)?;
         let workspaces = self.ask(async {
             let mut signals = Signals::listen()?;
