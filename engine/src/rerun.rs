@@ -38,6 +38,9 @@ impl Event {
 pub struct Rerun {
     /// The ID of the earlier run.
     pub of: RunId,
+    /// The first run of the chain, if the earlier run is itself a rerun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first: Option<RunId>,
     /// The tasks that succeeded in the earlier run and do not run again, by name. Unknown names and
     /// names of `finally` tasks are ignored.
     #[serde(default)]
@@ -118,9 +121,14 @@ impl RerunError {
 }
 
 impl Rerun {
+    /// Returns the run with which this chain of reruns began. Its ID shows the age of the commit.
+    pub(crate) fn first_run(&self) -> RunId {
+        self.first.unwrap_or(self.of)
+    }
+
     /// Creates a rerun that repeats all tasks and starts with new PersistentVolumeClaims.
     pub fn whole(of: RunId) -> Rerun {
-        Rerun { of, keep: BTreeMap::new(), claims: None }
+        Rerun { of, first: None, keep: BTreeMap::new(), claims: None }
     }
 
     /// Creates a rerun of only the failed tasks and their dependents. `submission` and `objects`
@@ -151,9 +159,9 @@ impl Rerun {
                 return Err(RerunError::Cluster);
             }
             // The volumes on the Kubernetes cluster were deleted with the run.
-            return Ok(Rerun { of: submission.run_id, keep, claims: None });
+            return Ok(Rerun { of: submission.run_id, first: None, keep, claims: None });
         }
-        Ok(Rerun { of: submission.run_id, keep, claims: Some(claims) })
+        Ok(Rerun { of: submission.run_id, first: None, keep, claims: Some(claims) })
     }
 }
 
@@ -269,6 +277,9 @@ impl Submission {
     /// status and any cancellation request are removed. A run with `generateName` gets a new name.
     #[must_use]
     pub fn again(&self, run_id: RunId, rerun: Rerun) -> Submission {
+        // Older coordinators would store the submission without this field.
+        let earlier = self.rerun.as_ref().filter(|_| self.has_generation_15_limits());
+        let rerun = Rerun { first: earlier.map(Rerun::first_run), ..rerun };
         let mut new = Submission { run_id, rerun: Some(rerun), ..self.clone() };
         if let Some(context) = &mut new.context {
             context.parent = None;

@@ -667,7 +667,7 @@ fn definitions_and_earlier_results_count_even_before_a_task_uses_them() {
     let step_action = serde_json::from_value(step_action).unwrap();
     with_step_action.step_actions.insert("later".to_owned(), step_action);
     let kept = KeptTask { reason: text(30_000), ..KeptTask::default() };
-    rerun.rerun = Some(Rerun { of: RUN, keep: [("t".to_owned(), kept)].into(), claims: None });
+    rerun.rerun = Some(Rerun { keep: [("t".to_owned(), kept)].into(), ..Rerun::whole(RUN) });
     for mut run in [with_step_action, rerun] {
         run.context.get_or_insert_default().has_warm_caches = true;
         fails_alone(Sim::new(run), SIZE);

@@ -367,6 +367,19 @@ fn a_rerun_counts_but_does_not_cancel_another_pipeline_of_a_later_commit() {
 }
 
 #[test]
+fn the_rerun_of_a_rerun_has_the_age_of_the_first_run() {
+    let mut story = GroupTest::new();
+    story.submit_as(2, &[DEPLOY], run_of_main("", false));
+    let mut rerun = run_of_main("", false);
+    rerun.origin.as_mut().unwrap().commit = "older".into();
+    for (earlier, new) in [(1, 3), (3, 4), (4, 5)] {
+        rerun = rerun.again(id(new), tenon_engine::Rerun::whole(id(earlier)));
+    }
+    story.engine.mark_overtaken_rerun(&mut rerun);
+    assert!(rerun.origin.unwrap().is_overtaken);
+}
+
+#[test]
 fn runs_of_a_main_branch_are_replaced_last() {
     let mut story = GroupTest::new();
     let group = [DEPLOY, ("concurrency-policy", "cancel-running"), ("concurrency-limit", "2")];

@@ -1,6 +1,6 @@
 //! Recognises reruns that a run of a newer commit has overtaken on their way to the log.
 
-use crate::{Engine, Submission};
+use crate::{Engine, Rerun, Submission};
 
 impl Engine {
     /// Marks a rerun as overtaken if an active run has started for another commit since the original
@@ -14,8 +14,8 @@ impl Engine {
         let (mut is_overtaken, mut is_outdated) = (false, false);
         for run in self.unfinished_runs(&origin.namespace).filter_map(|run| self.runs.get(&run)) {
             let Some(other) = &run.materials.origin else { continue };
-            let original = run.materials.rerun.as_ref().map_or(run.id(), |rerun| rerun.of);
-            if original > rerun.of
+            let original = run.materials.rerun.as_ref().map_or(run.id(), Rerun::first_run);
+            if original > rerun.first_run()
                 && other.is_representative()
                 && other.has_same_source(origin)
                 && other.commit != origin.commit
