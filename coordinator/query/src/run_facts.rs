@@ -87,8 +87,6 @@ pub struct RunFacts {
     /// Whether the run's verified origin names a PipelineRun in the files of a repository. False for
     /// manual and nested runs, and if the repository is only known from labels.
     pub is_from_repository: bool,
-    /// Whether the run repeats another run.
-    pub is_rerun: bool,
     /// Whether the run repeats an older commit or has params from a submitter. Its result then does
     /// not count for the health of its branch.
     pub is_unrepresentative: bool,
@@ -147,7 +145,6 @@ impl RunFacts {
                 .origin
                 .as_ref()
                 .is_some_and(|origin| origin.kind != "unknown" && !origin.pipeline.is_empty()),
-            is_rerun: run.origin.as_ref().is_some_and(|origin| origin.kind == "rerun"),
             is_unrepresentative: crate::is_unrepresentative(run),
             status: status_number(&run.status),
             reason: reason.to_owned(),

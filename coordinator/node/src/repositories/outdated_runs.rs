@@ -51,8 +51,7 @@ impl Handle {
         };
         origin.is_outdated =
             (is_repeated && newer.has_moved) || newer.runs.iter().any(is_same_pipeline);
-        origin.is_overtaken =
-            newer.is_deleted || newer.runs.iter().any(|run| run.ended_at.is_none());
+        origin.is_overtaken = newer.is_deleted || !newer.runs.is_empty();
         Ok(())
     }
 

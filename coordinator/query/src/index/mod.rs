@@ -78,7 +78,6 @@ struct Row {
     is_pipeline_run: bool,
     is_main_branch: bool,
     is_from_repository: bool,
-    is_rerun: bool,
     is_unrepresentative: bool,
     is_removed: bool,
 }
@@ -168,7 +167,6 @@ impl Index {
             is_pipeline_run: facts.kind == "PipelineRun",
             is_main_branch: facts.is_main_branch,
             is_from_repository: facts.is_from_repository,
-            is_rerun: facts.is_rerun,
             is_unrepresentative: facts.is_unrepresentative,
             is_removed: false,
         }

@@ -159,7 +159,8 @@ impl Index {
 
     /// Returns the newest later run of the same pipeline and branch. For a run of the main branch,
     /// also returns the newest one of the main branch, which can be another branch by now.
-    /// Ignores reruns, outdated runs and runs with a submitter's params.
+    /// Ignores outdated runs and runs with a submitter's params. Reruns count, because their
+    /// original run may have been removed.
     pub fn newest_starts_after(&self, run: RunId) -> Vec<RunId> {
         let Some(earlier) = self.find(run).ok().and_then(|at| self.rows.get(at)) else {
             return Vec::new();
@@ -171,7 +172,7 @@ impl Index {
                 .filter_map(|run| self.rows.get(self.find(*run).ok()?))
                 // A nested run is only compared with other nested runs.
                 .filter(|row| row.is_from_repository == earlier.is_from_repository)
-                .filter(|row| !row.is_rerun && !row.is_unrepresentative)
+                .filter(|row| !row.is_unrepresentative)
                 .find(|row| row.namespace == earlier.namespace && is_wanted(row))
                 .map(|row| row.run)
         };
@@ -295,6 +296,16 @@ mod tests {
         put(&mut index, &nested(6, true));
         assert_eq!(index.newest_starts_after(id(1)), [id(3)]);
         assert_eq!(index.newest_starts_after(id(2)), [id(4)]);
+    }
+
+    #[test]
+    fn a_rerun_shows_a_newer_commit_whose_original_run_was_removed() {
+        let mut rerun = push(3, "failed");
+        rerun.origin.as_mut().unwrap().kind = "rerun".into();
+        let mut index = Index::default();
+        put(&mut index, &push(1, "succeeded"));
+        put(&mut index, &rerun);
+        assert_eq!(index.newest_starts_after(id(1)), [id(3)]);
     }
 
     #[test]

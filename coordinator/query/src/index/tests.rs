@@ -27,7 +27,6 @@ fn facts(number: u64) -> RunFacts {
         key: tenon_engine::PipelineKey::default(),
         is_main_branch: true,
         is_from_repository: false,
-        is_rerun: false,
         is_unrepresentative: false,
         agent_ms: None,
         run,
