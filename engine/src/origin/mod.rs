@@ -76,7 +76,7 @@ pub struct VerifiedOrigin {
     /// older push. Its result says nothing about the current state of the branch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
-    /// Whether any pipeline was running for a newer commit when this run started. Its result counts,
+    /// Whether any pipeline is known to have started for a newer commit. Its result counts,
     /// but it must not cancel current runs, or get them rejected.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_overtaken: bool,
@@ -132,6 +132,16 @@ pub enum StarterKind {
 }
 
 impl StarterKind {
+    /// The ways in which a submitter can start a run of a main branch. Limits on the number of a
+    /// pipeline's runs count these runs separately, so that they do not displace those of pushes.
+    pub const REQUESTED: [StarterKind; 5] = [
+        StarterKind::Schedule,
+        StarterKind::Person,
+        StarterKind::Token,
+        StarterKind::Anonymous,
+        StarterKind::Rerun,
+    ];
+
     /// Returns the name of this kind in the API, such as `pull-request`.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenon_engine::command::CancelMode;
+use tenon_engine::origin::StarterKind;
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Result, codes};
 use tenon_forge::{Event, EventKind, Repository};
@@ -136,8 +137,8 @@ impl RepositoryWorker {
         Ok(())
     }
 
-    /// Returns the [`run_name_label`] of each PipelineRun that has succeeded for a commit, in a run
-    /// that sets a commit status.
+    /// Returns the [`run_name_label`] of each PipelineRun that has succeeded for a commit, in its
+    /// latest ended run that sets a commit status.
     pub(super) async fn find_successful_runs(
         &self,
         related_runs: &RelatedRuns,
@@ -156,6 +157,8 @@ impl RepositoryWorker {
                 with_status.insert(&run.id);
                 if run.status == "succeeded" {
                     succeeded.insert(run_name_label(&origin.pipeline));
+                } else if run.ended_at.is_some() {
+                    succeeded.remove(&run_name_label(&origin.pipeline));
                 }
             }
         }
@@ -166,7 +169,8 @@ impl RepositoryWorker {
     ///
     /// A main branch limits its own runs and, separately, those of all other branches and pull
     /// requests. Reruns of older commits and runs with the params of a submitter count among the
-    /// latter. Other runs only limit their own branch or pull request.
+    /// latter. Its [requested](StarterKind::REQUESTED) runs form a third group. Other runs only limit
+    /// their own branch or pull request.
     pub(super) async fn delete_older_runs(
         &self,
         latest: RunId,
@@ -193,8 +197,15 @@ impl RepositoryWorker {
         let is_main = |run: &Run| run.main_branch && !tenon_query::is_unrepresentative(run);
         let (main, others): (Vec<Run>, Vec<Run>) =
             all.into_iter().filter(|run| run.ended_at.is_some()).partition(is_main);
-        let over = main.iter().skip(keep as usize).chain(others.iter().skip(keep as usize));
-        for run in over.filter_map(|run| run.id.parse::<RunId>().ok()) {
+        let is_requested = |run: &Run| {
+            let kinds = StarterKind::REQUESTED.map(StarterKind::as_str);
+            run.origin.as_ref().is_some_and(|origin| kinds.contains(&origin.kind.as_str()))
+        };
+        let (requested, pushed): (Vec<Run>, Vec<Run>) = main.into_iter().partition(is_requested);
+        let groups = [pushed, requested, others];
+        let over = groups.into_iter().flat_map(|group| group.into_iter().skip(keep as usize));
+        let over: Vec<RunId> = over.filter_map(|run| run.id.parse().ok()).collect();
+        for run in over {
             match self.handle.remove_run(run, true, change_deadline()).await {
                 // The run is still needed, or was already deleted.
                 Err(fault)

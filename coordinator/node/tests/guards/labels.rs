@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 
-use super::origins::{SPEC, Team, build};
+use super::origins::{SPEC, Team, build, next_start};
 use crate::repositories::{KEY, outcome, started};
+use crate::support::agent::{TestAgent, hello};
 use crate::support::forge::{comment, request, tell};
 use crate::support::http::ask;
 use crate::support::{text, wait_until};
@@ -67,6 +68,24 @@ async fn retest_only_skips_a_pipeline_whose_commit_status_shows_a_success() {
     rerun_successfully(&team, &proposed).await;
     let retest = comment(&proposed_commit, 7, "/retest", 5);
     assert_eq!(send_comment(&team, "third", retest).await, None);
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retest_repeats_a_pipeline_whose_success_a_rerun_has_replaced() {
+    let team = Team::start().await;
+    let mut agent = TestAgent::dial(&team.node().url, hello("a", "x")).await.unwrap();
+    let group = build("tenon.dev/concurrency-key: one", "");
+    let proposed = team.propose(&group).await;
+    let attempt = next_start(&mut agent).await.attempt.unwrap();
+    agent.succeed(&attempt).await;
+    let commit = text(&team.node().wait_for_run_status(&proposed, "succeeded").await["commit"]);
+
+    // The run of main occupies the group, so that the rerun is cancelled before it starts.
+    team.push("main", &group).await;
+    let rerun = team.node().post(&format!("/v1/runs/{proposed}/rerun"), json!({})).await.json();
+    cancel(&team, &text(&rerun["run"]["id"])).await;
+    assert!(send_comment(&team, "retest", comment(&commit, 7, "/retest", 5)).await.is_some());
     team.stop().await;
 }
 
@@ -226,6 +245,24 @@ async fn the_rerun_of_an_older_commit_does_not_apply_its_limit_of_kept_runs() {
     for run in &runs {
         assert_eq!(team.get(run).await["status"], "succeeded");
     }
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reruns_only_displace_each_other() {
+    let mut team = Team::start().await;
+    team.start_agent().await;
+    let pushed = team.push("main", &build("", &format!("{KEY}/max-keep-runs: '1'"))).await;
+    team.node().wait_for_run_status(&pushed, "succeeded").await;
+    let first = team.node().post(&format!("/v1/runs/{pushed}/rerun"), json!({})).await.json();
+    let first = text(&first["run"]["id"]);
+    team.node().wait_for_run_status(&first, "succeeded").await;
+    rerun_successfully(&team, &first).await;
+
+    let path = format!("/v1/runs/{first}");
+    wait_until("the deletion", async || (team.node().get(&path).await.status == 404).then_some(()))
+        .await;
+    assert_eq!(team.get(&pushed).await["status"], "succeeded");
     team.stop().await;
 }
 

@@ -38,7 +38,7 @@ fn build_with_secret(annotations: &Value, task_run_specs: &Value) -> String {
     build("", "").replace(SPEC, &format!("spec: {spec}"))
 }
 
-async fn next_start(agent: &mut TestAgent) -> TaskInvocation {
+pub async fn next_start(agent: &mut TestAgent) -> TaskInvocation {
     loop {
         if let Message::Start(start) = agent.hear().await.unwrap() {
             return start;

@@ -188,6 +188,23 @@ fn a_rerun_of_an_older_commit_does_not_displace_a_run_of_the_main_branch() {
 }
 
 #[test]
+fn runs_that_users_start_do_not_displace_the_run_of_a_push() {
+    use tenon_engine::origin::StarterKind::{Push, Rerun, Schedule};
+    let mut origin = VerifiedOrigin {
+        repository: "app".into(),
+        is_main_branch: true,
+        ..VerifiedOrigin::default()
+    };
+    let mut member = TestMember::new();
+    for (run, kind) in [(1, Push), (2, Rerun), (3, Schedule)] {
+        origin.starter.kind = kind;
+        member.add_run_from(run, &origin, [MAIN_BRANCH_LABEL, "true"]);
+    }
+    let removed = removed_runs(&mut member, &[Rule { keep: Some(1), ..Rule::default() }], 1000);
+    assert_eq!(Vec::from_iter(removed.into_iter().map(|(run, _)| run)), [2]);
+}
+
+#[test]
 fn other_origins_never_displace_a_run_of_the_main_branch() {
     let mut member = main_branch_and_imitators();
     let bytes = member.replica.index().get(id(1)).unwrap().unwrap().bytes;

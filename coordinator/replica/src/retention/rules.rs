@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_engine::origin::{MAIN_BRANCH_LABEL, StarterKind};
 use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_fault::{Fault, Result};
 use tenon_labels::LabelSelector;
@@ -284,6 +284,9 @@ fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
     }
     if counts_as_main_branch(run) && !properties.contains(&"branch") {
         group.push("main branch".to_owned());
+    }
+    if counts_as_main_branch(run) && StarterKind::REQUESTED.contains(&origin.starter.kind) {
+        group.push("not started by a push".to_owned());
     }
     group
 }
