@@ -26,7 +26,7 @@ const NO_ANSWER: &str = "the Git server did not say whether the token for forks 
 impl Handle {
     /// Fails unless the Git server refuses pushes with the repository's token for forks.
     pub async fn require_read_only_fork_token(&self, repository: &Repository) -> Result<()> {
-        if http_url(repository).is_none() {
+        if repository.fork_token.is_none() {
             return Ok(());
         }
         let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
@@ -39,7 +39,7 @@ impl Handle {
             Some(true) => (CAN_WRITE, "create a separate token that can only read the repository"),
             None => (
                 NO_ANSWER,
-                "check that the token can read the repository, and try again; to give forks a token without this \
+                "check that the token can read the repository over HTTP, and try again; to give forks a token without this \
                  check, store it in a Secret and use --allow-fork-secret",
             ),
         };
@@ -48,9 +48,9 @@ impl Handle {
 }
 
 /// Reports for `tenon repos test` whether the stored token for forks can push. Returns `None` if
-/// the repository has no such token, or is a local directory.
+/// the repository has no such token.
 pub async fn check_fork_token(client: &Client, repository: &Repository) -> Option<RepositoryCheck> {
-    http_url(repository)?;
+    repository.fork_token.as_ref()?;
     Some(match can_push(client, repository).await {
         Some(false) => check(
             "forks",
@@ -100,10 +100,8 @@ async fn begin(client: &Client, repository: &Repository, service: &str) -> Optio
     tokio::time::timeout(REQUEST_TIMEOUT, request).await.ok()?.ok()
 }
 
-/// Returns the URL at which the token for forks works. `None` if there is no such token, or if the
-/// repository is a directory.
+/// Returns the URL at which the token for forks works. `None` if the repository is a directory.
 fn http_url(repository: &Repository) -> Option<String> {
-    repository.fork_token.as_ref()?;
     if repository.url.starts_with("http") {
         return Some(repository.url.trim_end_matches('/').to_owned());
     }

@@ -100,6 +100,9 @@ impl Handle {
                 }
             }
         }
+        if origin.from_fork {
+            self.update_fork_credentials(materials, origin).await?;
+        }
         prepared.enforce_secret_limits(origin);
         Ok(())
     }

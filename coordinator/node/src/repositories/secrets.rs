@@ -6,8 +6,9 @@ use serde_json::{Value as Json, json};
 use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
 use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{Event, Repository};
+use tenon_forge::{Event, Repository, to_web_url};
 pub use tenon_intake::GIT_SECRET_NAME;
+use tenon_intake::as_code::access_to_git;
 use tenon_intake::{CHECKOUT_ANNOTATION, LimitedSecret, PreparedRun, RunMaterials, SecretAccess};
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::Secret;
@@ -101,6 +102,31 @@ impl Handle {
         })
     }
 
+    /// Gives a fork's new run the current token for forks, and removes the stored Secrets that forks
+    /// may no longer get. A rerun or nested run would otherwise keep the copies of an earlier run.
+    pub(super) async fn update_fork_credentials(
+        &self,
+        materials: &mut RunMaterials,
+        origin: &VerifiedOrigin,
+    ) -> Result<()> {
+        let access = self.current_secret_access(origin).await?;
+        // Stored Secrets have a UID, unlike those in the fork's own files.
+        materials
+            .secrets
+            .retain(|name, secret| secret.metadata.uid.is_empty() || access.allows(name));
+        materials.secret_access = access.intersect(materials.secret_access.clone());
+        if origin.has_repository()
+            && let Some(secret) = materials.secrets.get_mut(GIT_SECRET_NAME)
+            && let Some(repository) = self.find_repository_of(origin).await?
+        {
+            let current: Secret =
+                serde_json::from_str(&create_git_secret(&repository.for_fork()).text)
+                    .map_err(|_| Fault::internal("cannot create the Git credentials of a fork"))?;
+            *secret = Secret { metadata: secret.metadata.clone(), ..current };
+        }
+        Ok(())
+    }
+
     /// Returns whether a run has a copy of a repository's Secret or token. Blocks the thread.
     pub fn has_repository_secrets(&self, run: RunId) -> Result<bool> {
         Ok(has_protected_secret(&self.submission(run)?.1))
@@ -132,6 +158,13 @@ impl Handle {
         let job = FindMissingSecrets::new(files, &secrets);
         block_in_place(|| self.shared.parsers.run(&job, &mut NoQuestion::answer))
     }
+}
+
+/// Returns the document of the Secret with a repository's Git credentials.
+pub(super) fn create_git_secret(repository: &Repository) -> Source {
+    let login = repository.git_credentials();
+    let login = login.as_ref().map(|(user, password)| (&**user, &**password));
+    access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login)
 }
 
 /// Returns the Secrets of the namespace that the runs of an event can get.

@@ -9,7 +9,7 @@ use tenon_forge::{
     Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name, to_web_url,
 };
 use tenon_history::CommitDetails;
-use tenon_intake::as_code::{PlaceholderValues, access_to_git};
+use tenon_intake::as_code::PlaceholderValues;
 use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunRequest};
 use tenon_proto::control::v1::Detail;
 use tenon_replica::command::IdempotencyKey;
@@ -36,7 +36,9 @@ use super::pull_request_text::AUTHOR_NEEDS_WRITE_PERMISSION;
 use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secret_references::CanSelectToken;
-use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
+use super::secrets::{
+    GIT_SECRET_NAME, RunSecrets, check_no_placeholders, create_git_secret, is_of_repository,
+};
 use super::selection::SelectedRun;
 use super::verified_origin::verified_origin;
 use crate::parser::NoQuestion;
@@ -222,9 +224,7 @@ impl Handle {
             }
         };
         if uses_git_clone || expansion.placeholders.contains("git_auth_secret") {
-            let login = repository.git_credentials();
-            let login = login.as_ref().map(|(user, password)| (&**user, &**password));
-            sources.push(access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login));
+            sources.push(create_git_secret(repository));
         }
         Ok(Ok(RunFiles { sources, has_params_of_comment, has_unsafe_text }))
     }

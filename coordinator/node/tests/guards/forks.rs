@@ -199,12 +199,28 @@ async fn a_fork_gets_only_the_credentials_that_an_operator_allows() {
 
     let same = project.configure(json!({"forkToken": "token-of-the-forge"})).await;
     assert_eq!(same["code"], "invalid/fork-token");
-    let allowed = json!({"forkToken": "reading-token", "allowForkSecrets": ["deploy"]});
-    let shown = project.configure(allowed).await;
+    // No server can say whether a token can push, because this repository is a directory.
+    let untested = project.configure(json!({"forkToken": "reading-token"})).await;
+    assert_eq!(untested["code"], "invalid/fork-token");
+    project.set_field(repository_key("app"), "forkToken", "reading-token".into()).await;
+    let shown = project.configure(json!({"allowForkSecrets": ["deploy"]})).await;
     assert!(shown["repository"]["hasForkToken"] == true && !shown.to_string().contains("reading"));
-    project.deliver("test", maintainer_comment(&commit, "/test")).await;
+    let tested = project.deliver("test", maintainer_comment(&commit, "/test")).await;
     let (names, token) = next_credentials().await;
     assert_eq!([names, token], ["deploy pac-git-auth", "reading-token"]);
+
+    // A rerun keeps no credentials that the operator has replaced or withdrawn.
+    let run = &started(&tested)["check"];
+    project.node.wait_for_run_status(run, "succeeded").await;
+    let rerun = format!("/v1/runs/{run}/rerun");
+    project.set_field(repository_key("app"), "forkToken", "another-token".into()).await;
+    let second = project.node.post(&rerun, json!({})).await.json();
+    let (names, token) = next_credentials().await;
+    assert_eq!([names, token], ["deploy pac-git-auth", "another-token"]);
+    project.node.wait_for_run_status(&text(&second["run"]["id"]), "succeeded").await;
+    project.configure(json!({"forkToken": "", "denyForkSecrets": ["deploy"]})).await;
+    project.node.post(&rerun, json!({})).await;
+    assert_eq!(next_credentials().await, ("pac-git-auth".to_owned(), String::new()));
     project.node.stop().await;
 }
 
@@ -632,6 +648,55 @@ async fn placeholders_cannot_create_further_runs() {
     let commit = project.repository.commit(&[]);
     let delivery = project.deliver("push", push("refs/heads/main", "", &commit)).await;
     assert!(format!("{delivery:?}").contains("must not create further runs"), "{delivery:?}");
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_push_stays_overtaken_after_the_run_of_the_head_has_ended() {
+    let (build, lint) = (run("build", &ON_PUSH), run("lint", &ON_PUSH));
+    let files = [(".tekton/build.yaml", &*build), (".tekton/lint.yaml", &*lint)];
+    let mut project = Project::add(&files).await.process();
+    let [before, old, _] = ["a", "b", "c"].map(|text| project.repository.commit(&[("file", text)]));
+    let head = project.node.post("/v1/repositories/app/runs", json!({"pipeline": "build"})).await;
+    let head = text(&head.json()["id"]);
+    project.node.post(&format!("/v1/runs/{head}/cancel"), json!({})).await;
+    project.node.wait_for_run_status(&head, "cancelled").await;
+
+    let runs = started(&project.deliver("late", push("refs/heads/main", &before, &old)).await);
+    let origin = block_in_place(|| project.node.handle().run_origin(runs["lint"].parse().unwrap()));
+    assert!(origin.is_ok_and(|origin| origin.is_overtaken && !origin.is_outdated));
+    project.workers.shutdown().await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rerun_of_a_fork_with_other_files_keeps_only_the_secrets_of_its_own_files() {
+    let own =
+        "---\napiVersion: v1\nkind: Secret\nmetadata: {name: account}\nstringData: {key: own}\n";
+    let workspace =
+        "  workspaces: [{name: w, emptyDir: {}}]\n  pipelineSpec:\n    workspaces: [{name: w}]\n";
+    let file = WITH_SECRETS.replace("  pipelineSpec:\n", workspace) + own;
+    let mut project = Project::add(&[(".tekton/check.yaml", &file)]).await.process();
+    let secret = json!({"name": "registry", "key": "key", "value": "a-value"});
+    assert_eq!(project.node.post("/v1/secrets", secret).await.status, 200);
+    project.configure(json!({"allowForkSecrets": ["*"]})).await;
+    let mut agent = TestAgent::dial(&project.node.url, hello("a", "x")).await.unwrap();
+    let mut next_secrets = async || loop {
+        let Message::Start(start) = agent.hear().await.unwrap() else { continue };
+        agent.succeed(&start.attempt.unwrap()).await;
+        return ["account", "registry"].map(|name| start.secrets_json.concat().contains(name));
+    };
+    let commit = project.repository.commit(&[]);
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    let approved = project.deliver("approve", maintainer_comment(&commit, "/ok-to-test")).await;
+    assert_eq!(next_secrets().await, [true, true]);
+
+    let run = &started(&approved)["check"];
+    project.node.wait_for_run_status(run, "succeeded").await;
+    let rebind = json!({"workspaces": [{"name": "w", "source": "emptyDir"}]});
+    project.node.post(&format!("/v1/runs/{run}/rerun"), rebind).await;
+    assert_eq!(next_secrets().await, [true, false]);
     project.workers.shutdown().await;
     project.node.stop().await;
 }
