@@ -39,6 +39,7 @@ fn has_run_task(spec: &PipelineSpec) -> bool {
             |api_version: &str, kind: &str| api_version == TENON_API_VERSION && kind == "Run";
         task.task_ref.as_ref().is_some_and(|it| is_run(&it.api_version, &it.kind))
             || task.task_spec.as_ref().is_some_and(|it| is_run(&it.api_version, &it.kind))
+            || task.pipeline_spec.as_ref().is_some_and(has_run_task)
     })
 }
 
