@@ -440,7 +440,7 @@ fn working_dir(
         && let Ok(source) = bind.open_directory()
     {
         charge_path(context.file_budget, rest)?;
-        match source.find_or_create_shared(rest) {
+        match bind.find_or_create(&source, rest) {
             // The path contains a link that only the container can follow.
             Err(error) if error.kind() == std::io::ErrorKind::InvalidInput => {}
             created => _ = created.map_err(|error| path_error(&path, error))?,

@@ -310,6 +310,10 @@ pub struct Bind {
     /// itself. Steps of other runs can replace any directory inside the project with a link.
     #[serde(default)]
     pub project: Option<PathBuf>,
+    /// Whether the volume is a local directory that the whole run may only read. It has no backup,
+    /// so the agent must not create directories in it.
+    #[serde(default)]
+    pub is_immutable: bool,
 }
 
 /// The directory that the source of a mount must not leave.
@@ -333,6 +337,7 @@ impl Bind {
             size_limit: None,
             confinement: None,
             project: None,
+            is_immutable: false,
         }
     }
 
@@ -367,9 +372,19 @@ impl Bind {
         self.open_source()?.into_directory()
     }
 
+    /// Finds a path in a directory of the volume. Creates missing directories, unless the volume is
+    /// immutable.
+    pub(super) fn find_or_create(
+        &self,
+        directory: &ConfinedDir,
+        path: impl AsRef<Path>,
+    ) -> io::Result<Entry> {
+        if self.is_immutable { directory.find(path) } else { directory.find_or_create_shared(path) }
+    }
+
     /// Sets the source to `path` below the directory `root`, and creates missing directories.
     pub fn confine(&mut self, root: &Path, path: &Path) -> io::Result<()> {
-        let entry = self.open_root(root)?.find_or_create_shared(path)?;
+        let entry = self.find_or_create(&self.open_root(root)?, path)?;
         self.source = root.iter().chain(&entry.path).collect();
         let is_directory = entry.metadata.is_dir();
         self.confinement =

@@ -91,6 +91,7 @@ impl VolumeLocation {
             on_host: self.on_host,
             size_limit: self.size_limit,
             project: self.project.clone(),
+            is_immutable: self.read_only && self.project.is_some(),
             ..Bind::new(self.source.clone(), target, read_only || self.read_only)
         };
         let root = self.shared_parent.as_ref().unwrap_or(&self.source);

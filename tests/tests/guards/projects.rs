@@ -548,3 +548,56 @@ fn the_namespace_of_a_project_cannot_replace_the_lock_of_the_claims() {
     let run = task_run("w", "", "true");
     Checkout::new(&[("pipeline.yaml", &run), ("tenon.toml", config)]).tenon(&["run"]).expect(0);
 }
+
+#[test]
+fn no_directory_is_created_in_a_read_only_local_directory() {
+    for (sub_path, working_dir) in [("new", "''"), ("''", "/workspace/w/new")] {
+        let pipeline = format!(
+            "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  workspaces: [{{name: w}}]\n  \
+             tasks:\n  - name: t\n    workspaces: [{{name: w, subPath: {sub_path}}}]\n    taskSpec:\n      \
+             workspaces: [{{name: w, readOnly: true}}]\n      \
+             steps: [{{image: busybox, script: ls, workingDir: {working_dir}}}]\n"
+        );
+        let checkout = Checkout::new(&[("pipeline.yaml", &pipeline)]);
+        let output = checkout.tenon(&["run", "-w", "w=../outside"]);
+        assert!(output.stdout.contains("cannot use the path"), "{output:?}");
+        checkout.assert_outside_unchanged();
+    }
+}
+
+#[test]
+fn a_run_task_in_an_embedded_pipeline_starts_and_has_a_backup() {
+    let pipeline = "
+apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata: {name: p}
+spec:
+  workspaces: [{name: w}]
+  tasks:
+  - name: read
+    workspaces: [{name: w}]
+    taskSpec: {workspaces: [{name: w, readOnly: true}], steps: [{image: busybox, script: ls}]}
+  - name: embedded
+    pipelineSpec:
+      tasks:
+      - name: nested
+        taskSpec:
+          apiVersion: tenon.dev/v1
+          kind: Run
+          spec:
+            workspaces: [{name: x, csi: {driver: directory.tenon.dev, volumeAttributes: {path: SOURCE}}}]
+            pipelineSpec:
+              workspaces: [{name: x}]
+              tasks:
+              - name: write
+                workspaces: [{name: x}]
+                taskSpec: {workspaces: [{name: x}], steps: [{image: busybox, script: rm /workspace/x/marker}]}
+";
+    let checkout = Checkout::new(&[]);
+    let source = checkout.0.dir().join("clone/src");
+    checkout.0.file("clone/pipeline.yaml", &pipeline.replace("SOURCE", source.to_str().unwrap()));
+    checkout.tenon(&["run", "-w", "w=src", "--feature-flag", "enable-api-fields=alpha"]).expect(0);
+    assert!(!source.join("marker").exists());
+    checkout.tenon(&["runs", "restore"]).expect(0);
+    assert!(source.join("marker").exists());
+}
