@@ -16,6 +16,7 @@ use tenon_intake::PreparedRun;
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
+use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::codes::TOO_LARGE_EXPANSION;
 use tenon_webclient::AllowedHosts;
 use tokio::time::{Instant, timeout_at};
@@ -142,9 +143,15 @@ impl ChildRunControl for NodeRuns {
     async fn find(&self, task: &Task) -> Result<Option<ChildRun>, Trouble> {
         self.handle.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_trouble)?;
         let key = ObjectKey::new("PipelineRun", task.namespace(), &task.key);
-        self.read(task.run_id.parse()?, move |handle| match handle.find_started_run(&key)? {
-            Some(run) => handle.read_child_run(run),
-            None => Ok(None),
+        let oversized = self.oversized.clone();
+        self.read(task.run_id.parse()?, move |handle| {
+            let Some(run) = handle.find_started_run(&key)? else { return Ok(None) };
+            let child = handle.read_child_run(run)?;
+            let end = child.as_ref().and_then(|child| child.end.as_ref());
+            if end.is_some_and(|end| end.reason == LIMIT_EXCEEDED) {
+                oversized.record(handle.find_root_run(run)?, &key.name);
+            }
+            Ok(child)
         })
         .await
     }
@@ -155,14 +162,19 @@ impl ChildRunControl for NodeRuns {
         run: Value,
         within: Duration,
     ) -> Result<Result<ChildRun, String>, Trouble> {
+        // The deadline is before the end of the call, so that the run does not start after the call
+        // has failed.
+        let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
+        let deadline = Instant::now() + within;
         let parent: RunId = parent.parse()?;
-        let name = run["metadata"]["name"].as_str().unwrap_or_default();
+        let name = run["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let root = self.read(parent, move |handle| handle.find_root_run(parent)).await?;
         let key =
-            IdempotencyKey { key: idempotency_key(name), request: IDEMPOTENCY_REQUEST.to_owned() };
+            IdempotencyKey { key: idempotency_key(&name), request: IDEMPOTENCY_REQUEST.to_owned() };
         let handle = self.handle.clone();
         let oversized = self.oversized.clone();
+        let child_name = name.clone();
         let prepare = move || -> Result<Result<(PreparedRun, VerifiedOrigin), String>, Fault> {
-            let root = handle.find_root_run(parent)?;
             if let Some(message) = oversized.find_refusal(root) {
                 return Ok(Err(message));
             }
@@ -184,13 +196,11 @@ impl ChildRunControl for NodeRuns {
                     is_oversized: fault.code() == TOO_LARGE_EXPANSION,
                 },
             };
-            oversized.record(root, &refusal);
+            if refusal.is_oversized {
+                oversized.record(root, &child_name);
+            }
             Ok(Err(refusal.message))
         };
-        // The deadline is before the end of the call, so that the run does not start after the call
-        // has failed.
-        let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
-        let deadline = Instant::now() + within;
         let pool = self.pool_of(parent).await?;
         let slot = timeout_at(deadline, self.start_slots.acquire(&pool)).await;
         let slot = slot.map_err(|_| Trouble::new("other nested runs are being started"))?;
@@ -200,7 +210,15 @@ impl ChildRunControl for NodeRuns {
             Err(why) => return Ok(Err(why)),
         };
         let submit = self.handle.submit_run(Box::new(prepared), origin, Some(key), false, deadline);
-        match slot.run(submit).await {
+        let submitted = slot.run(submit).await;
+        let is_oversized = match &submitted {
+            Ok(started) => started.run.reason == LIMIT_EXCEEDED,
+            Err(fault) => fault.code().starts_with("too-large/"),
+        };
+        if is_oversized {
+            self.oversized.record(root, &name);
+        }
+        match submitted {
             Ok(started) => Ok(Ok(ChildRun { id: started.run.id, end: None })),
             Err(fault) if PERMANENT_CONFLICTS.contains(&fault.code()) => Ok(Err(fault.to_string())),
             Err(fault) => match fault.code().split('/').next() {

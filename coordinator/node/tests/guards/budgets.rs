@@ -43,19 +43,19 @@ async fn the_errors_about_a_request_stay_small() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn after_two_oversized_nested_runs_the_others_are_not_prepared() {
+/// Starts the Pipeline `large` as three nested runs, and checks that the third is refused.
+async fn assert_third_nested_run_is_refused(large: serde_json::Value) {
     let mut node = cluster_with(1, with_key).await.remove(0);
     node.handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
-    let object = |kind, spec| json!({"apiVersion": "tekton.dev/v1", "kind": kind, "metadata": {"name": "p"}, "spec": spec});
-    let step = json!({"image": "i", "script": "$(params.x)".repeat(7_000)});
-    let params = [json!({"name": "x", "default": "x".repeat(10_000)})];
-    let large = json!({"params": params, "tasks": [{"name": "t", "taskSpec": {"steps": [step]}}]});
+    let object = |kind, spec| {
+        let metadata = json!({"name": "p"});
+        json!({"apiVersion": "tekton.dev/v1", "kind": kind, "metadata": metadata, "spec": spec})
+    };
     let nested = json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "name": "p"});
-    let tasks = ["a", "b", "c"].map(|name| json!({"name": name, "taskRef": nested}));
-    let parent = object("PipelineRun", json!({"pipelineSpec": {"tasks": tasks}}));
+    let [a, b, c] = ["a", "b", "c"].map(|name| json!({"name": name, "taskRef": nested}));
+    let parent = object("PipelineRun", json!({"pipelineSpec": {"tasks": [a, b], "finally": [c]}}));
     let text = format!("{}\n---\n{parent}", object("Pipeline", large));
-    let run = node.post("/v1/runs", json!({"files": [{"name": "f", "text": text}]})).await.json();
+    let run = node.post("/v1/runs", json!({"manifest": text})).await.json();
     let run = run["run"]["id"].as_str().unwrap();
     node.wait_for_run_status(run, "failed").await;
 
@@ -64,6 +64,26 @@ async fn after_two_oversized_nested_runs_the_others_are_not_prepared() {
         assert!(objects.text().contains(message), "{}", objects.text());
     }
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_two_oversized_nested_runs_the_others_are_not_prepared() {
+    let step = json!({"image": "i", "script": "$(params.x)".repeat(7_000)});
+    let params = [json!({"name": "x", "default": "x".repeat(10_000)})];
+    let tasks = [json!({"name": "t", "taskSpec": {"steps": [step]}})];
+    assert_third_nested_run_is_refused(json!({"params": params, "tasks": tasks})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nested_runs_that_become_oversized_after_their_start_count_too() {
+    let wait = json!({"apiVersion": "tenon.dev/v1", "kind": "Wait", "spec": {"until": "1s"}});
+    let step = json!({"image": "i", "script": "$(params.x)".repeat(7_000)});
+    let task = json!({"params": [{"name": "x", "default": "x".repeat(10_000)}], "steps": [step]});
+    let tasks = json!([
+        {"name": "wait", "taskSpec": wait},
+        {"name": "t", "runAfter": ["wait"], "taskSpec": task},
+    ]);
+    assert_third_nested_run_is_refused(json!({"tasks": tasks})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
