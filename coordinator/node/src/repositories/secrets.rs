@@ -110,11 +110,13 @@ impl Handle {
         origin: &VerifiedOrigin,
     ) -> Result<()> {
         let access = self.current_secret_access(origin).await?;
-        // Stored Secrets have a UID, unlike those in the fork's own files.
-        materials
-            .secrets
-            .retain(|name, secret| secret.metadata.uid.is_empty() || access.allows(name));
-        materials.secret_access = access.intersect(materials.secret_access.clone());
+        let earlier = materials.secret_access.clone();
+        materials.secrets.retain(|name, secret| {
+            // Every stored Secret has a UID. The other Secrets come from the fork's own files.
+            let may_be_stored = earlier.allows(name) && !secret.metadata.uid.is_empty();
+            !may_be_stored || access.allows(name)
+        });
+        materials.secret_access = access.intersect(earlier);
         if origin.has_repository()
             && let Some(secret) = materials.secrets.get_mut(GIT_SECRET_NAME)
             && let Some(repository) = self.find_repository_of(origin).await?
