@@ -169,8 +169,10 @@ impl RepositoryWorker {
     ///
     /// A main branch limits its own runs and, separately, those of all other branches and pull
     /// requests. Reruns of older commits and runs with the params of a submitter count among the
-    /// latter. Its [requested](StarterKind::REQUESTED) runs form a third group. Other runs only limit
-    /// their own branch or pull request.
+    /// latter. Other runs only limit their own branch or pull request.
+    ///
+    /// A main branch's cancelled and [requested](StarterKind::REQUESTED) runs form two more groups,
+    /// so that a submitter can displace neither its latest result nor the runs of pushes.
     pub(super) async fn delete_older_runs(
         &self,
         latest: RunId,
@@ -201,8 +203,10 @@ impl RepositoryWorker {
             let kinds = StarterKind::REQUESTED.map(StarterKind::as_str);
             run.origin.as_ref().is_some_and(|origin| kinds.contains(&origin.kind.as_str()))
         };
+        let (cancelled, main): (Vec<Run>, Vec<Run>) =
+            main.into_iter().partition(|run| run.status == "cancelled");
         let (requested, pushed): (Vec<Run>, Vec<Run>) = main.into_iter().partition(is_requested);
-        let groups = [pushed, requested, others];
+        let groups = [pushed, requested, cancelled, others];
         let over = groups.into_iter().flat_map(|group| group.into_iter().skip(keep as usize));
         let over: Vec<RunId> = over.filter_map(|run| run.id.parse().ok()).collect();
         for run in over {

@@ -249,6 +249,28 @@ async fn the_rerun_of_an_older_commit_does_not_apply_its_limit_of_kept_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cancelled_runs_do_not_displace_the_latest_result() {
+    let team = Team::start().await;
+    let mut agent = TestAgent::dial(&team.node().url, hello("a", "x")).await.unwrap();
+    let file = build("", &format!("{KEY}/max-keep-runs: '1'"));
+    let succeeded = team.push("main", &file).await;
+    let attempt = next_start(&mut agent).await.attempt.unwrap();
+    agent.succeed(&attempt).await;
+    team.node().wait_for_run_status(&succeeded, "succeeded").await;
+
+    let pending =
+        file.replace("spec: {pipelineSpec", "spec: {status: PipelineRunPending, pipelineSpec");
+    let first = team.push("main", &pending).await;
+    cancel(&team, &first).await;
+    cancel(&team, &team.push("main", &pending).await).await;
+    let path = format!("/v1/runs/{first}");
+    wait_until("the deletion", async || (team.node().get(&path).await.status == 404).then_some(()))
+        .await;
+    assert_eq!(team.get(&succeeded).await["status"], "succeeded");
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reruns_only_displace_each_other() {
     let mut team = Team::start().await;
     team.start_agent().await;

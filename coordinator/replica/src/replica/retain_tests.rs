@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_engine::{Time, VerifiedOrigin};
+use tenon_history::RunStatus;
 
 use super::Reply;
 use super::forget_tests::{TestMember, id};
@@ -202,6 +203,19 @@ fn runs_that_users_start_do_not_displace_the_run_of_a_push() {
     }
     let removed = removed_runs(&mut member, &[Rule { keep: Some(1), ..Rule::default() }], 1000);
     assert_eq!(Vec::from_iter(removed.into_iter().map(|(run, _)| run)), [2]);
+}
+
+#[test]
+fn a_cancelled_run_does_not_displace_the_latest_result_of_the_main_branch() {
+    let ended = main_branch_and_imitators().replica.index().get(id(1)).unwrap().unwrap();
+    let (mut cancelled, mut failed) = (ended.clone(), ended);
+    cancelled.summary.status = RunStatus::Cancelled;
+    failed.summary.status = RunStatus::Failed;
+    let rules = [Rule { keep: Some(1), ..Rule::default() }];
+    let mut evaluator = RuleEvaluator::new(&rules, Time(20));
+    let kept = [&cancelled, &cancelled, &failed]
+        .map(|run| evaluator.evaluate(run) == RetentionDecision::Keep);
+    assert_eq!(kept, [true, false, true]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::origin::{MAIN_BRANCH_LABEL, StarterKind};
 use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_fault::{Fault, Result};
+use tenon_history::RunStatus;
 use tenon_labels::LabelSelector;
 
 use crate::archive::ArchiveFolder;
@@ -285,7 +286,10 @@ fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
     if counts_as_main_branch(run) && !properties.contains(&"branch") {
         group.push("main branch".to_owned());
     }
-    if counts_as_main_branch(run) && StarterKind::REQUESTED.contains(&origin.starter.kind) {
+    if counts_as_main_branch(run) && run.summary.status == RunStatus::Cancelled {
+        // A run without a result must not displace the latest result.
+        group.push("cancelled".to_owned());
+    } else if counts_as_main_branch(run) && StarterKind::REQUESTED.contains(&origin.starter.kind) {
         group.push("not started by a push".to_owned());
     }
     group
