@@ -183,6 +183,11 @@ impl MountPoints {
                 return Err(io::Error::other(limit));
             }
             let root = bind.open_directory()?;
+            // The last attempt removes a temporary mount point, but its new parents can stay.
+            let parent = Path::new(".").join(path.parent().unwrap_or(path));
+            if bind.is_immutable && root.find(parent).is_err() {
+                return Err(io::Error::other("its parent is missing in a read-only workspace"));
+            }
             let (directory, created) = create_directories(&root, path)?;
             #[expect(clippy::disallowed_methods, reason = "the path of an open descriptor")]
             let lock = File::open(descriptor_path(&directory))?;

@@ -601,3 +601,19 @@ spec:
     checkout.tenon(&["runs", "restore"]).expect(0);
     assert!(source.join("marker").exists());
 }
+
+#[test]
+fn a_cache_gets_no_new_parent_directories_in_a_read_only_local_directory() {
+    let tenon = Tenon::docker();
+    let source = tenon.file("source/marker", "public\n").parent().unwrap().to_owned();
+    for (path, is_refused) in [("target", false), ("new/target", true)] {
+        let metadata = format!(
+            "{{name: show, annotations: {{tenon.dev/cache-paths: /workspace/source/{path}}}}}"
+        );
+        let task = TASK.replace("{name: show}", &metadata).replace("optional", "readOnly");
+        let output = tenon.run(&task, &["-w", "source=source"]).expect(0);
+        let output = output.stdout + &output.stderr;
+        assert_eq!(output.contains("missing in a read-only workspace"), is_refused, "{output}");
+        assert_eq!(fs::read_dir(&source).unwrap().count(), 1);
+    }
+}
