@@ -1,6 +1,6 @@
 //! Existing runs of a repository: cancels them, deletes them, or returns the successful ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use tenon_engine::command::CancelMode;
@@ -170,9 +170,6 @@ impl RepositoryWorker {
     /// A main branch limits its own runs and, separately, those of all other branches and pull
     /// requests. Reruns of older commits and runs with the params of a submitter count among the
     /// latter. Other runs only limit their own branch or pull request.
-    ///
-    /// A main branch's cancelled and [requested](StarterKind::REQUESTED) runs form two more groups,
-    /// so that a submitter can displace neither its latest result nor the runs of pushes.
     pub(super) async fn delete_older_runs(
         &self,
         latest: RunId,
@@ -196,20 +193,7 @@ impl RepositoryWorker {
             source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
         };
         let all = self.handle.find_related_runs(related_runs, Time(0)).await?;
-        let is_main = |run: &Run| run.main_branch && !tenon_query::is_unrepresentative(run);
-        let (main, others): (Vec<Run>, Vec<Run>) =
-            all.into_iter().filter(|run| run.ended_at.is_some()).partition(is_main);
-        let is_requested = |run: &Run| {
-            let kinds = StarterKind::REQUESTED.map(StarterKind::as_str);
-            run.origin.as_ref().is_some_and(|origin| kinds.contains(&origin.kind.as_str()))
-        };
-        let (cancelled, main): (Vec<Run>, Vec<Run>) =
-            main.into_iter().partition(|run| run.status == "cancelled");
-        let (requested, pushed): (Vec<Run>, Vec<Run>) = main.into_iter().partition(is_requested);
-        let groups = [pushed, requested, cancelled, others];
-        let over = groups.into_iter().flat_map(|group| group.into_iter().skip(keep as usize));
-        let over: Vec<RunId> = over.filter_map(|run| run.id.parse().ok()).collect();
-        for run in over {
+        for run in find_surplus_runs(&all, keep) {
             match self.handle.remove_run(run, true, change_deadline()).await {
                 // The run is still needed, or was already deleted.
                 Err(fault)
@@ -222,6 +206,26 @@ impl RepositoryWorker {
         }
         Ok(())
     }
+}
+
+/// Returns the ended runs after the first `keep` of each group. `runs` begins with the newest run.
+///
+/// The runs of a main branch are grouped by whether they were requested, and by whether they were
+/// cancelled. A submitter can thus displace neither the runs of pushes nor the latest result.
+fn find_surplus_runs(runs: &[Run], keep: u32) -> Vec<RunId> {
+    let requested = StarterKind::REQUESTED.map(StarterKind::as_str);
+    let mut counts = BTreeMap::<Option<(bool, bool)>, u32>::new();
+    let is_surplus = |run: &&Run| {
+        let is_main = run.main_branch && !tenon_query::is_unrepresentative(run);
+        let is_requested =
+            run.origin.as_ref().is_some_and(|origin| requested.contains(&origin.kind.as_str()));
+        let group = is_main.then(|| (is_requested, run.status == "cancelled"));
+        let count = counts.entry(group).or_default();
+        *count += 1;
+        *count > keep
+    };
+    let ended = runs.iter().filter(|run| run.ended_at.is_some());
+    ended.filter(is_surplus).filter_map(|run| run.id.parse().ok()).collect()
 }
 
 impl Handle {

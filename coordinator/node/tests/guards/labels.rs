@@ -271,6 +271,23 @@ async fn cancelled_runs_do_not_displace_the_latest_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cancelled_reruns_do_not_displace_the_cancelled_run_of_a_push() {
+    let team = Team::start().await;
+    let mut runs = vec![team.push("main", &build("", &format!("{KEY}/max-keep-runs: '1'"))).await];
+    for earlier in 0..2 {
+        cancel(&team, &runs[earlier]).await;
+        let rerun = team.node().post(&format!("/v1/runs/{}/rerun", runs[earlier]), json!({})).await;
+        runs.push(text(&rerun.json()["run"]["id"]));
+    }
+    cancel(&team, &runs[2]).await;
+    let path = format!("/v1/runs/{}", runs[1]);
+    wait_until("the deletion", async || (team.node().get(&path).await.status == 404).then_some(()))
+        .await;
+    assert_eq!(team.get(&runs[0]).await["status"], "cancelled");
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reruns_only_displace_each_other() {
     let mut team = Team::start().await;
     team.start_agent().await;

@@ -289,7 +289,8 @@ fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
     if counts_as_main_branch(run) && run.summary.status == RunStatus::Cancelled {
         // A run without a result must not displace the latest result.
         group.push("cancelled".to_owned());
-    } else if counts_as_main_branch(run) && StarterKind::REQUESTED.contains(&origin.starter.kind) {
+    }
+    if counts_as_main_branch(run) && StarterKind::REQUESTED.contains(&origin.starter.kind) {
         group.push("not started by a push".to_owned());
     }
     group
