@@ -63,8 +63,7 @@ pub async fn save_before(
     super::check_bound_directories(submission)?;
     let (copied, mut written): (Vec<BoundDirectory>, Vec<BoundDirectory>) =
         bound_directories(submission).into_iter().partition(|it| it.is_copied);
-    // A workspace that looks unused is saved too, because nothing keeps steps from writing to it.
-    written.retain(|it| it.access != Access::Reads && it.path.is_dir());
+    written.retain(|it| it.access == Access::Writes && it.path.is_dir());
     if !settings.args.quiet {
         warn_about_state_directory(&written, &settings.state_dir);
     }
