@@ -99,7 +99,8 @@ fn each_repository_and_pull_request_keeps_its_own_runs() {
     for run in [run_of("shop", "7"), run_of("shop", ""), run_of("blog", "")] {
         assert_eq!(evaluator.evaluate(&run), RetentionDecision::Keep);
     }
-    let why = "there are newer runs of team / blog / hello / main, and rule 1 keeps only 1";
+    let why =
+        "there are newer runs of team / blog / hello / main / cancelled, and rule 1 keeps only 1";
     assert_eq!(evaluator.evaluate(&run_of("blog", "")), RetentionDecision::Remove(why.to_owned()));
 }
 
@@ -115,7 +116,7 @@ fn branches_and_pipelines_with_the_same_name_are_different_groups() {
     let mut evaluator = RuleEvaluator::new(&rules, Time(20));
     assert_eq!(evaluator.evaluate(&of_pipeline), RetentionDecision::Keep);
     assert_eq!(evaluator.evaluate(&of_branch), RetentionDecision::Keep);
-    let why = "there are newer runs of team / hello / main, and rule 1 keeps only 1";
+    let why = "there are newer runs of team / hello / main / cancelled, and rule 1 keeps only 1";
     assert_eq!(evaluator.evaluate(&of_branch), RetentionDecision::Remove(why.to_owned()));
     let unreadable = [Rule { labels: "a ~ b".to_owned(), keep: Some(0), ..Rule::default() }];
     assert_eq!(
