@@ -110,7 +110,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Returns the connection limit divided by `parts`, but at least enough for a browser.
+    /// Returns the connection limit divided by `parts`. The minimum of 8 suffices for one browser.
     fn share_of_connections(&self, parts: usize) -> usize {
         (self.connections / parts).max(8)
     }
