@@ -233,16 +233,10 @@ impl Tenon {
         found
     }
 
-    /// Returns the output of a command on a terminal with 80 columns. The output must fit on one
-    /// page.
+    /// Returns the output of a command on a terminal with 80 columns.
     pub fn on_a_terminal(&self, args: &[&str]) -> String {
-        let (ours, theirs) = terminal::open();
-        let child = self.command(args).stdout(theirs).spawn().unwrap();
-        finish(child).expect(0);
-        let mut text = Vec::new();
-        // Reading fails when the other end of the terminal is closed.
-        let _ = (&ours).read_to_end(&mut text);
-        String::from_utf8(text).unwrap().replace("\r\n", "\n")
+        let output = terminal::Terminal::start_for_stdout(self.command(args)).finish();
+        output.expect(0).stdout.replace("\r\n", "\n")
     }
 
     /// Runs `tenon` with these arguments, and waits until it ends.

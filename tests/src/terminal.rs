@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 
 use rustix::process::{ioctl_tiocsctty, setsid};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
@@ -13,7 +14,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use crate::{CommandOutput, KillOnPanic, finish, wait_until};
 
 /// Creates a terminal with 80 columns. Returns the end for the test, and the end for the program.
-pub(crate) fn open() -> (File, File) {
+fn open() -> (File, File) {
     // If a child inherited the end of the test, its terminal would never be closed.
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let ours = openpt(flags).unwrap();
@@ -28,8 +29,10 @@ pub struct Terminal {
     child: Child,
     _guard: KillOnPanic,
     ours: File,
-    seen: Arc<Mutex<String>>,
-    /// The position in `seen` up to which the test has read the output.
+    /// The output so far. It can end in the middle of a character.
+    seen: Arc<Mutex<Vec<u8>>>,
+    reader: JoinHandle<()>,
+    /// The position in the text of `seen` up to which the test has read the output.
     read: usize,
 }
 
@@ -47,18 +50,30 @@ impl Terminal {
         };
         // SAFETY: the child only makes two system calls.
         unsafe { command.pre_exec(control) };
+        Terminal::spawn(command, ours)
+    }
+
+    /// Starts a program that uses a new terminal only as its standard output.
+    pub(crate) fn start_for_stdout(mut command: Command) -> Terminal {
+        let (ours, theirs) = open();
+        command.stdout(theirs);
+        Terminal::spawn(command, ours)
+    }
+
+    /// Starts the program and a thread that reads its output, because a full terminal blocks it.
+    fn spawn(mut command: Command, ours: File) -> Terminal {
         let child = command.spawn().unwrap();
         drop(command);
-        let seen: Arc<Mutex<String>> = Arc::default();
+        let seen: Arc<Mutex<Vec<u8>>> = Arc::default();
         let (mut end, sees) = (ours.try_clone().unwrap(), Arc::clone(&seen));
-        std::thread::spawn(move || {
+        let reader = std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             // Reading fails when the other end of the terminal is closed.
             while let Ok(count @ 1..) = end.read(&mut buffer) {
-                sees.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
+                sees.lock().unwrap().extend_from_slice(&buffer[..count]);
             }
         });
-        Terminal { _guard: KillOnPanic(child.id()), child, ours, seen, read: 0 }
+        Terminal { _guard: KillOnPanic(child.id()), child, ours, seen, reader, read: 0 }
     }
 
     /// Types a text on the terminal.
@@ -70,25 +85,26 @@ impl Terminal {
     /// to and including the text.
     pub fn until(&mut self, text: &str) -> String {
         let mut found = None;
-        let (seen, read) = (&self.seen, self.read);
+        let read = self.read;
         wait_until(&format!("{text:?} on the terminal"), || {
-            found = seen.lock().unwrap()[read..].find(text);
+            found = self.seen()[read..].find(text);
             found.is_some()
         });
         let end = read + found.unwrap() + text.len();
         self.read = end;
-        seen.lock().unwrap()[read..end].to_owned()
+        self.seen()[read..end].to_owned()
     }
 
     /// Returns the complete output so far.
     pub fn seen(&self) -> String {
-        self.seen.lock().unwrap().clone()
+        String::from_utf8_lossy(&self.seen.lock().unwrap()).into_owned()
     }
 
     /// Waits until the program ends, and returns its exit code and complete output.
     pub fn finish(self) -> CommandOutput {
         let said = finish(self.child);
-        let stdout = self.seen.lock().unwrap().clone();
+        wait_until("the end of the output on the terminal", || self.reader.is_finished());
+        let stdout = String::from_utf8_lossy(&self.seen.lock().unwrap()).into_owned();
         CommandOutput { stdout, ..said }
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tenon_tests::Tenon;
+use tenon_tests::terminal::Terminal;
 
 /// Sets the title, clears the screen with a C1 control, hides text, and reverses its direction.
 const HOSTILE: &str = "x\x1b]0;title\x07\u{9b}2J\x1b[8m\u{202e}y";
@@ -71,7 +72,20 @@ fn the_help_escapes_defaults_from_a_config_file() {
     tenon.file("tenon.toml", r#"run.task = "\u001b]0;marker\u0007""#);
     tenon.tenon(&["trust"]).expect(0);
     let command = ["run", "--help"];
-    assert_harmless(&command, &tenon.on_a_terminal(&command));
+    let help = tenon.on_a_terminal(&command);
+    assert_harmless(&command, &help);
+    assert!(help.contains("]0;marker"), "{help}");
+}
+
+#[test]
+fn the_terminal_of_the_tests_returns_more_output_than_its_buffer_holds() {
+    let mut seq = Tenon::host();
+    seq.use_binary("seq".into());
+    let args = ["-f", "✓ %g", "100000"];
+    let expected = seq.tenon(&args).expect(0).stdout;
+    assert!(seq.on_a_terminal(&args) == expected);
+    let interactive = Terminal::start(seq.command(&args)).finish().expect(0);
+    assert!(interactive.stdout.replace("\r\n", "\n") == expected);
 }
 
 /// Returns the source files below a directory that access stdout or stderr themselves.
