@@ -130,9 +130,9 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             .transpose()?,
         require_access: false,
     };
-    let known = match args.namespace {
-        Some(_) => client.list_repositories(ListRepositoriesRequest::default()).await?.repositories,
-        None => Vec::new(),
+    let known = match args.namespace.is_some() || !args.deny_fork_secret.is_empty() {
+        true => client.list_repositories(ListRepositoriesRequest::default()).await?.repositories,
+        false => Vec::new(),
     };
     let added = if connect::requires_access(args) {
         access::add_accessible_repository(client, request).await?
@@ -147,14 +147,8 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         }
         terminal::print(&text)?;
     }
-    if let Some(before) = known.iter().find(|known| known.name == repository.name)
-        && before.namespace != repository.namespace
-    {
-        terminal::wrapped_note(&format!(
-            "the repository has moved from the namespace {}, where its runs, badges, claims and \
-             caches stay; its approvals, --public and the rights of its forks were reset",
-            before.namespace
-        ));
+    if let Some(before) = known.iter().find(|known| known.name == repository.name) {
+        print_update_notes(before, &repository, &args.deny_fork_secret);
     }
     let connected = connect::connect(client, &repository.name, args).await;
     let connection = connected.as_ref().ok();
@@ -187,6 +181,26 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             ));
             Ok(())
         }
+    }
+}
+
+/// Explains the results of updating a repository that the user may not expect.
+fn print_update_notes(before: &Repository, after: &Repository, denied_secrets: &[String]) {
+    if before.namespace != after.namespace {
+        terminal::wrapped_note(&format!(
+            "the repository has moved from the namespace {}, where its runs, badges, claims and \
+             caches stay; its approvals, --public and the rights of its forks were reset",
+            before.namespace
+        ));
+    }
+    if after.fork_secrets.is_empty() {
+        return;
+    }
+    for name in denied_secrets.iter().filter(|name| !before.fork_secrets.contains(name)) {
+        terminal::wrapped_note(&format!(
+            "--deny-fork-secret {name:?} matches no allowed name; forks still get {}",
+            after.fork_secrets.join(", ")
+        ));
     }
 }
 

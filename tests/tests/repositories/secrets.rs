@@ -179,6 +179,22 @@ fn remote_tasks_and_child_runs_of_a_fork_get_no_secrets() {
     assert_child_has_no_token(&world, rerun["run"]["id"].as_str().unwrap());
 }
 
+#[test]
+fn denying_a_misspelt_secret_says_what_forks_still_get() {
+    let world = World::start();
+    let options = ["--forge", "github", "--allow-fork-secret=npm", "--allow-fork-secret=deploy"];
+    world.repository("app", &options, &[("README.md", "app")]);
+    let url = format!("{}/o/app.git", world.forge.url);
+    let deny = |name| {
+        let output = world.fleet.ask(&["repos", "add", &url, "--deny-fork-secret", name]).expect(0);
+        output.stderr.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let notes = deny("depoly");
+    let expected = r#""depoly" matches no allowed name; forks still get deploy, npm"#;
+    assert!(notes.contains(expected), "{notes}");
+    assert!(!deny("deploy").contains("no allowed name"));
+}
+
 fn assert_child_has_no_token(world: &World, parent: &str) {
     assert_eq!(world.ended(parent)["status"], "succeeded");
     let log = world.log(world.fleet.json(&["runs", "list"])[0]["id"].as_str().unwrap());
