@@ -82,3 +82,17 @@ pub fn record_failure(delivery: &mut Delivery, error: &StepError, now_ms: i64) {
         delivery.next_ms = now_ms + wait.max(asked.min(MAX_REQUESTED_PAUSE_MS));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forge_can_delay_a_delivery_by_at_most_two_hours() {
+        for (seconds, pause_ms) in [(60, 60_000), (1 << 62, 7_200_000), (u64::MAX, 7_200_000)] {
+            let mut delivery = Delivery::default();
+            record_failure(&mut delivery, &StepError::RateLimited(String::new(), seconds), 1_000);
+            assert_eq!(delivery.next_ms, 1_000 + pause_ms);
+        }
+    }
+}
