@@ -241,6 +241,39 @@ fn a_second_mount_of_a_read_only_workspace_loses_no_file() {
 }
 
 #[test]
+fn a_workspace_that_only_params_name_loses_no_file() {
+    let tenon = Tenon::host();
+    let readme = checkout(&tenon).join("README");
+    let run = |directory: &str, default: &str, task_params: &str, args: &[&str]| {
+        let pipeline = format!(
+            "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  \
+             params: [{{name: dir, default: '{default}'}}]\n  workspaces: [{{name: source}}]\n  \
+             tasks:\n  - name: t\n    params: [{task_params}]\n    \
+             taskSpec: {{steps: [{{image: x, script: 'rm {directory}/README'}}]}}\n"
+        );
+        tenon.run(&pipeline, &[&["-w", "source=project"], args].concat())
+    };
+    for (default, task_params, args) in [
+        ("$(workspaces.source.path)", "", &[][..]),
+        ("other", "{name: dir, value: $(workspaces.source.path)}", &[]),
+        ("other", "", &["-p", "dir=$(workspaces.source.path)"]),
+    ] {
+        run("$(params.dir)", default, task_params, args).expect(0);
+        assert!(!readme.exists());
+        tenon.tenon(&["runs", "restore"]).expect(0);
+        assert!(readme.exists());
+    }
+
+    run("$(workspaces.$(params.dir).path)", "source", "", &[]).expect(0);
+    tenon.tenon(&["runs", "restore"]).expect(0);
+
+    // Tenon does not recognise a variable that is assembled from parts, so this run has no backup.
+    let output = run("$(params.dir)spaces.source.path)", "$(work", "", &[]).expect(5).stdout;
+    assert!(output.contains("Read-only file system"), "{output}");
+    assert_eq!(fs::read_to_string(readme).unwrap(), "of mine\n");
+}
+
+#[test]
 fn nothing_is_saved_of_what_no_step_may_change() {
     let tenon = Tenon::host();
     checkout(&tenon);

@@ -9,7 +9,7 @@ use tenon_engine::command::RunObject;
 use tenon_intake::{COPIED, directory};
 use tenon_tekton::k8s::CsiVolumeSource;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
-use tenon_tekton::v1::{PipelineSpec, PipelineTask, TaskSpec, WorkspaceBinding};
+use tenon_tekton::v1::{Param, PipelineSpec, PipelineTask, TaskSpec, WorkspaceBinding};
 
 use crate::codes;
 use crate::exit::{Exit, Failure};
@@ -59,11 +59,11 @@ pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
     bindings(&submission.run).iter().filter_map(directory).collect()
 }
 
-/// Binds the directories read-only that all tasks declare as `readOnly`. They have no backup, so no
-/// step may write to them, even in a way that [`bound_directories`] does not recognise.
+/// Binds the directories read-only that no task is known to change. They have no backup, so no step
+/// may write to them, even in a way that [`bound_directories`] does not recognise.
 pub fn enforce_read_only(submission: &mut Submission) {
     let bound = bound_directories(submission).into_iter();
-    for directory in bound.filter(|found| found.access == Access::Reads && !found.is_copied) {
+    for directory in bound.filter(|found| found.access != Access::Writes && !found.is_copied) {
         volumes_of(submission, &directory.name).for_each(|csi| csi.read_only = Some(true));
     }
 }
@@ -184,19 +184,33 @@ pub fn workspace_access(submission: &Submission, workspace: &str) -> Access {
             let by_name = run.spec.pipeline_ref.as_ref();
             let by_name = by_name.and_then(|it| submission.pipelines.get(&it.name));
             match run.spec.pipeline_spec.as_ref().or(by_name.map(|found| &found.spec)) {
-                Some(spec) => pipeline_access(submission, spec, workspace),
+                Some(spec) => pipeline_access(submission, spec, &run.spec.params, workspace),
                 None => Access::Writes,
             }
         }
     }
 }
 
-fn pipeline_access(submission: &Submission, spec: &PipelineSpec, workspace: &str) -> Access {
+fn pipeline_access(
+    submission: &Submission,
+    spec: &PipelineSpec,
+    params: &[Param],
+    workspace: &str,
+) -> Access {
+    let is_in_params = mentions(&(params, &spec.params), workspace);
     let tasks = spec.tasks.iter().chain(&spec.finally);
-    tasks.map(|task| task_access(submission, task, workspace)).max().unwrap_or(Access::Unused)
+    tasks
+        .map(|task| task_access(submission, task, workspace, is_in_params))
+        .max()
+        .unwrap_or(Access::Unused)
 }
 
-fn task_access(submission: &Submission, task: &PipelineTask, workspace: &str) -> Access {
+fn task_access(
+    submission: &Submission,
+    task: &PipelineTask,
+    workspace: &str,
+    is_in_params: bool,
+) -> Access {
     let embedded = task.task_spec.as_ref();
     let is_custom = embedded.is_some_and(|it| !it.api_version.is_empty());
     let by_name = task.task_ref.as_ref().and_then(|it| submission.tasks.get(&it.name));
@@ -208,9 +222,10 @@ fn task_access(submission: &Submission, task: &PipelineTask, workspace: &str) ->
     });
     let given =
         given.map(|given| declared_access(spec, &given.name)).max().unwrap_or(Access::Unused);
-    // An embedded task can also use a workspace by mentioning it in its text.
-    let mentioned = embedded.is_some_and(|it| mentions(&it.task_spec, workspace))
-        || task.pipeline_spec.as_ref().is_some_and(|it| mentions(it, workspace));
+    // An embedded task can also use a workspace by mentioning it in its text or in a param.
+    let texts = (embedded.map(|it| &it.task_spec), &task.pipeline_spec, &task.params);
+    let mentioned = (embedded.is_some() || task.pipeline_spec.is_some())
+        && (is_in_params || mentions(&texts, workspace));
     if mentioned { given.max(declared_access(spec, workspace)) } else { given }
 }
 
@@ -219,14 +234,15 @@ fn declared_access(spec: Option<&TaskSpec>, name: &str) -> Access {
     if declaration.is_some_and(|it| it.read_only) { Access::Reads } else { Access::Writes }
 }
 
-/// Returns whether a task specification mentions a workspace in any of its texts, such as
+/// Returns whether a specification mentions a workspace in any of its texts, such as
 /// `$(workspaces.NAME.path)`.
 fn mentions(spec: &impl serde::Serialize, workspace: &str) -> bool {
     // In JSON, a backslash precedes the quotes of `workspaces["NAME"]`.
-    let forms =
-        ["workspaces.", "workspaces['", "workspaces[\\\""].map(|it| it.to_owned() + workspace);
+    let forms = ["workspaces.", "workspaces['", "workspaces[\\\""];
     let text = serde_json::to_string(spec).unwrap_or_default();
-    forms.iter().any(|form| text.contains(form))
+    // A variable in the place of the name can select any workspace.
+    let names = [workspace, "$("];
+    forms.iter().any(|form| names.iter().any(|name| text.contains(&format!("{form}{name}"))))
 }
 
 #[cfg(test)]

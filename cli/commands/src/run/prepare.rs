@@ -95,7 +95,9 @@ pub fn check_inputs(
     // Workspaces from a config file may be meant for other pipelines.
     let bound = request.workspaces.iter().filter(|_| typed.workspaces);
     for (name, _) in bound.filter(|(name, _)| is_unused(name)) {
-        terminal::note(&format!("workspace {name} is bound, but no task uses it"));
+        terminal::note(&format!(
+            "workspace {name} is bound, but no task uses it; list it in a task's `workspaces`"
+        ));
     }
     for note in notes_about_commas(&request.params, prepared) {
         terminal::note(&note);
