@@ -379,7 +379,16 @@ impl Bind {
         directory: &ConfinedDir,
         path: impl AsRef<Path>,
     ) -> io::Result<Entry> {
-        if self.is_immutable { directory.find(path) } else { directory.find_or_create_shared(path) }
+        if !self.is_immutable {
+            return directory.find_or_create_shared(path);
+        }
+        directory.find(path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => io::Error::new(
+                io::ErrorKind::NotFound,
+                "it is missing in a read-only workspace; create it before the run",
+            ),
+            _ => error,
+        })
     }
 
     /// Sets the source to `path` below the directory `root`, and creates missing directories.

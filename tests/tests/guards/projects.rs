@@ -560,7 +560,7 @@ fn no_directory_is_created_in_a_read_only_local_directory() {
         );
         let checkout = Checkout::new(&[("pipeline.yaml", &pipeline)]);
         let output = checkout.tenon(&["run", "-w", "w=../outside"]);
-        assert!(output.stdout.contains("cannot use the path"), "{output:?}");
+        assert!(output.stdout.contains("missing in a read-only workspace"), "{output:?}");
         checkout.assert_outside_unchanged();
     }
 }
