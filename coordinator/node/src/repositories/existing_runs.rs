@@ -284,3 +284,33 @@ impl Handle {
         Ok(metadata.and_then(|it| it.annotations.get(&key)).is_some_and(|value| value == "true"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tenon_proto::control::v1::RunOrigin;
+
+    use super::*;
+
+    #[test]
+    fn a_run_only_displaces_runs_of_its_own_group() {
+        let groups = [
+            (true, "rerun", "cancelled"),
+            (true, "rerun", "succeeded"),
+            (true, "push", "cancelled"),
+            (true, "push", "failed"),
+            (false, "push", "failed"),
+        ];
+        let to_run = |(number, (main_branch, kind, status)): (usize, (bool, &str, &str))| Run {
+            id: format!("{number:026}"),
+            main_branch,
+            origin: Some(RunOrigin { kind: kind.to_owned(), ..RunOrigin::default() }),
+            status: status.to_owned(),
+            ended_at: Some(Time(0).to_string()),
+            ..Run::default()
+        };
+        let runs: Vec<Run> = groups.repeat(2).into_iter().enumerate().map(to_run).collect();
+        let older: Vec<RunId> = runs[5..].iter().map(|run| run.id.parse().unwrap()).collect();
+        assert_eq!(find_surplus_runs(&runs, 1), older);
+        assert_eq!(find_surplus_runs(&runs, 2), []);
+    }
+}
