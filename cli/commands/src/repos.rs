@@ -148,7 +148,7 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         terminal::print(&text)?;
     }
     if let Some(before) = known.iter().find(|known| known.name == repository.name) {
-        print_update_notes(before, &repository, &args.deny_fork_secret);
+        print_update_notes(before, &repository, args);
     }
     let connected = connect::connect(client, &repository.name, args).await;
     let connection = connected.as_ref().ok();
@@ -184,8 +184,8 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
     }
 }
 
-/// Explains the results of updating a repository that the user may not expect.
-fn print_update_notes(before: &Repository, after: &Repository, denied_secrets: &[String]) {
+/// Prints a note if a repository has changed its namespace, or if denying a Secret had no effect.
+fn print_update_notes(before: &Repository, after: &Repository, args: &ReposAddArgs) {
     if before.namespace != after.namespace {
         terminal::wrapped_note(&format!(
             "the repository has moved from the namespace {}, where its runs, badges, claims and \
@@ -196,7 +196,8 @@ fn print_update_notes(before: &Repository, after: &Repository, denied_secrets: &
     if after.fork_secrets.is_empty() {
         return;
     }
-    for name in denied_secrets.iter().filter(|name| !before.fork_secrets.contains(name)) {
+    let allowed = [&before.fork_secrets[..], &args.allow_fork_secret].concat();
+    for name in args.deny_fork_secret.iter().filter(|name| !allowed.contains(name)) {
         terminal::wrapped_note(&format!(
             "--deny-fork-secret {name:?} matches no allowed name; forks still get {}",
             after.fork_secrets.join(", ")

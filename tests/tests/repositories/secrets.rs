@@ -193,6 +193,9 @@ fn denying_a_misspelt_secret_says_what_forks_still_get() {
     let expected = r#""depoly" matches no allowed name; forks still get deploy, npm"#;
     assert!(notes.contains(expected), "{notes}");
     assert!(!deny("deploy").contains("no allowed name"));
+
+    let both = ["repos", "add", &url, "--allow-fork-secret=new", "--deny-fork-secret=new"];
+    assert!(!world.fleet.ask(&both).expect(0).stderr.contains("no allowed name"));
 }
 
 fn assert_child_has_no_token(world: &World, parent: &str) {
