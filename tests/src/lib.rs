@@ -233,7 +233,7 @@ impl Tenon {
         found
     }
 
-    /// Returns the output of a command on a terminal with 80 columns.
+    /// Runs `tenon` with an 80-column terminal as its stdout, and returns what it has printed.
     pub fn on_a_terminal(&self, args: &[&str]) -> String {
         let output = terminal::Terminal::start_for_stdout(self.command(args)).finish();
         output.expect(0).stdout.replace("\r\n", "\n")

@@ -29,11 +29,12 @@ pub struct Terminal {
     child: Child,
     _guard: KillOnPanic,
     ours: File,
-    /// The output so far. It can end in the middle of a character.
-    seen: Arc<Mutex<Vec<u8>>>,
+    /// The bytes that the program has printed. The last UTF-8 character can be incomplete.
+    output: Arc<Mutex<Vec<u8>>>,
+    /// The thread that appends to `output` until the terminal is closed.
     reader: JoinHandle<()>,
-    /// The position in the text of `seen` up to which the test has read the output.
-    read: usize,
+    /// The offset in the decoded output at which [`Terminal::until`] starts its next search.
+    search_start: usize,
 }
 
 impl Terminal {
@@ -60,20 +61,21 @@ impl Terminal {
         Terminal::spawn(command, ours)
     }
 
-    /// Starts the program and a thread that reads its output, because a full terminal blocks it.
+    /// Starts the program, and a thread that reads its output. Without this thread, the program
+    /// would block as soon as the terminal's buffer is full.
     fn spawn(mut command: Command, ours: File) -> Terminal {
         let child = command.spawn().unwrap();
         drop(command);
-        let seen: Arc<Mutex<Vec<u8>>> = Arc::default();
-        let (mut end, sees) = (ours.try_clone().unwrap(), Arc::clone(&seen));
+        let output: Arc<Mutex<Vec<u8>>> = Arc::default();
+        let (mut end, shared_output) = (ours.try_clone().unwrap(), Arc::clone(&output));
         let reader = std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             // Reading fails when the other end of the terminal is closed.
             while let Ok(count @ 1..) = end.read(&mut buffer) {
-                sees.lock().unwrap().extend_from_slice(&buffer[..count]);
+                shared_output.lock().unwrap().extend_from_slice(&buffer[..count]);
             }
         });
-        Terminal { _guard: KillOnPanic(child.id()), child, ours, seen, reader, read: 0 }
+        Terminal { _guard: KillOnPanic(child.id()), child, ours, output, reader, search_start: 0 }
     }
 
     /// Types a text on the terminal.
@@ -85,26 +87,26 @@ impl Terminal {
     /// to and including the text.
     pub fn until(&mut self, text: &str) -> String {
         let mut found = None;
-        let read = self.read;
+        let start = self.search_start;
         wait_until(&format!("{text:?} on the terminal"), || {
-            found = self.seen()[read..].find(text);
+            found = self.seen()[start..].find(text);
             found.is_some()
         });
-        let end = read + found.unwrap() + text.len();
-        self.read = end;
-        self.seen()[read..end].to_owned()
+        let end = start + found.unwrap() + text.len();
+        self.search_start = end;
+        self.seen()[start..end].to_owned()
     }
 
     /// Returns the complete output so far.
     pub fn seen(&self) -> String {
-        String::from_utf8_lossy(&self.seen.lock().unwrap()).into_owned()
+        String::from_utf8_lossy(&self.output.lock().unwrap()).into_owned()
     }
 
     /// Waits until the program ends, and returns its exit code and complete output.
     pub fn finish(self) -> CommandOutput {
         let said = finish(self.child);
         wait_until("the end of the output on the terminal", || self.reader.is_finished());
-        let stdout = String::from_utf8_lossy(&self.seen.lock().unwrap()).into_owned();
+        let stdout = String::from_utf8_lossy(&self.output.lock().unwrap()).into_owned();
         CommandOutput { stdout, ..said }
     }
 }

@@ -183,7 +183,7 @@ impl MountPoints {
                 return Err(io::Error::other(limit));
             }
             let root = bind.open_directory()?;
-            // The last attempt removes a temporary mount point, but its new parents can stay.
+            // New parent directories could remain in the workspace after the run.
             let parent = Path::new(".").join(path.parent().unwrap_or(path));
             if bind.is_immutable && root.find(parent).is_err() {
                 return Err(io::Error::other("its parent is missing in a read-only workspace"));

@@ -59,8 +59,8 @@ pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
     bindings(&submission.run).iter().filter_map(directory).collect()
 }
 
-/// Binds the directories read-only that no task is known to change. They have no backup, so no step
-/// may write to them, even in a way that [`bound_directories`] does not recognise.
+/// Makes each local directory read-only unless a task is known to write to it. These directories
+/// get no backup, so a write that Tenon has not predicted must fail.
 pub fn enforce_read_only(submission: &mut Submission) {
     let bound = bound_directories(submission).into_iter();
     for directory in bound.filter(|found| found.access != Access::Writes && !found.is_copied) {

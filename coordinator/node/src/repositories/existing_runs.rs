@@ -210,8 +210,9 @@ impl RepositoryWorker {
 
 /// Returns the ended runs after the first `keep` of each group. `runs` begins with the newest run.
 ///
-/// The runs of a main branch are grouped by whether they were requested, and by whether they were
-/// cancelled. A submitter can thus displace neither the runs of pushes nor the latest result.
+/// A main branch has four groups: runs of pushes, [requested](StarterKind::REQUESTED) runs such as
+/// reruns, and the cancelled runs of each kind. All other runs form a fifth group. A rerun therefore
+/// cannot displace the run of a push, and a cancelled run cannot displace the latest result.
 fn find_surplus_runs(runs: &[Run], keep: u32) -> Vec<RunId> {
     let requested = StarterKind::REQUESTED.map(StarterKind::as_str);
     let mut counts = BTreeMap::<Option<(bool, bool)>, u32>::new();
