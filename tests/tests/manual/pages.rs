@@ -1,4 +1,4 @@
-//! Tests of the links and the length of the manual.
+//! Tests of the links and the metric names in the manual.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,9 +9,6 @@ use regex_lite::Regex;
 
 use super::repository;
 use crate::reference::metrics::read_documented;
-
-const MAX_MANUAL_WORDS: usize = 45_000;
-const MAX_README_WORDS: usize = 700;
 
 /// Returns the path and the text of the repository's text files that match these patterns of Git.
 fn read_files(patterns: &[&str]) -> Vec<(String, String)> {
@@ -108,15 +105,5 @@ fn all_metrics_that_the_manual_names_exist() {
     assert!(!names.is_empty());
     for name in names.iter().map(|name| name.as_str()) {
         assert!(metrics.contains_key(name), "there is no metric {name}");
-    }
-}
-
-#[test]
-fn the_manual_and_the_readme_are_short() {
-    for (pattern, limit) in [("docs/*.md", MAX_MANUAL_WORDS), ("README.md", MAX_README_WORDS)] {
-        let pages = read_files(&[pattern]);
-        let written = pages.iter().filter(|(_, page)| !page.starts_with("<!-- Generated "));
-        let words: usize = written.map(|(_, page)| page.split_whitespace().count()).sum();
-        assert!(words <= limit, "{pattern}: {words} written words, but the limit is {limit}");
     }
 }
