@@ -309,6 +309,29 @@ fn on_a_terminal_only_a_repository_that_the_cluster_can_access_is_added() {
 }
 
 #[test]
+fn a_script_can_add_a_repository_while_its_server_is_unreachable() {
+    let fleet = Fleet::start(1);
+    // The socket reserves the port. It refuses connections, because it does not listen.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://{}/o/app.git", socket.local_addr().unwrap());
+    fleet.tenon.file("token", "admin");
+    let add = |options: &[&str]| {
+        fleet.ask(&[&["repos", "add", &url, "--token-file", "token"], options].concat())
+    };
+
+    for option in ["--webhook", "--start"] {
+        assert_contains(&add(&[option]).expect(3).stderr, &["was not added"]);
+    }
+    assert_eq!(fleet.json(&["repos", "list"]), json!([]));
+
+    for options in [&[][..], &["--no-webhook"], &["--public"], &["--private"]] {
+        assert_contains(&add(options).expect(0).stderr, &["was added, but does not work"]);
+        fleet.ask(&["repos", "remove", "app"]).expect(0);
+    }
+}
+
+#[test]
 fn the_check_of_the_files_refuses_what_a_start_refuses() {
     let fleet = Fleet::start(1);
     let forge = Forge::start(&fleet, GITHUB);

@@ -21,15 +21,10 @@ fn is_interactive(args: &ReposAddArgs) -> bool {
     terminal::can_ask() && args.output == Output::Pretty
 }
 
-/// Returns whether the command must fail if the cluster cannot access the repository. Scripts for
-/// earlier releases, which lack these options, may add a repository before it exists.
+/// Returns whether the command must fail if the cluster cannot access the repository. A script may
+/// add a repository before it exists or while its server is down, unless an option needs the server.
 pub fn requires_access(args: &ReposAddArgs) -> bool {
-    is_interactive(args)
-        || args.webhook
-        || args.no_webhook
-        || args.start
-        || args.public
-        || args.private
+    is_interactive(args) || args.webhook || args.start
 }
 
 /// Connects a repository that was just added, and describes the result.
