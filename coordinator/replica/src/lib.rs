@@ -30,6 +30,9 @@ pub mod retention;
 pub mod run_metrics;
 pub mod seal;
 mod search_allowance;
+#[cfg(test)]
+#[path = "../../../tests/stored-formats/check.rs"]
+mod stored_formats;
 pub mod threads;
 mod waiting;
 pub mod wall_clock;

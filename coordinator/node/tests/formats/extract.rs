@@ -17,6 +17,19 @@ use tenon_store::{SledStore, Store, prefix};
 /// The byte in front of the JSON text of an active run.
 pub const ENGINE_VERSION: u8 = 1;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// The kinds of values in the state that have no JSON fields: binary data, flags and numbers.
+const SKIPPED_KINDS: &[&str] = &[
+    "engine",
+    "events",
+    "has-run-context",
+    "has-warm-caches",
+    "materials",
+    "milestones",
+    "name",
+    "run-number",
+    "run-number-total",
+    "shortened",
+];
 
 /// The distinct records of each kind, in the order in which they were found.
 #[derive(Default)]
@@ -103,12 +116,10 @@ impl Records {
         if bytes.is_empty() {
             return;
         }
-        if let Some(run) = text("/Submit/submission/run_id") {
-            // The nonce consists of the first 12 bytes of the hash of the run ID.
-            let hash = Command::new("sh").args(["-c", "printf $0 | sha256sum", run]).output();
-            let mut sealed = String::from_utf8(hash.unwrap().stdout[..24].to_vec()).unwrap();
-            sealed.extend(bytes.iter().map(|byte| format!("{byte:02x}")));
-            self.add("materials", key.open_text(run, &sealed).unwrap().as_bytes());
+        let run = text("/Submit/submission/run_id")
+            .or_else(|| text("/SubmitNumbered/submit/submission/run_id"));
+        if let Some(run) = run {
+            self.add("materials", &key.open_bytes(run, bytes).unwrap());
         } else if matches!(kind, "Delivery" | "IdTokenIssuer" | "Repository" | "Schedule" | "Sink")
         {
             let name = format!("object/{kind}/{}/{}", part("namespace"), part("name"));
@@ -150,7 +161,7 @@ impl Records {
     fn add_state(&mut self, folder: &Path) {
         let mut add = |key: &[u8], value: &[u8]| {
             let kind = str::from_utf8(key).unwrap().split('/').next().unwrap();
-            if !matches!(kind, "engine" | "events" | "materials" | "milestones" | "name") {
+            if !SKIPPED_KINDS.contains(&kind) {
                 // The content of an object follows on a second line.
                 self.add(kind, value.split(|byte| *byte == b'\n').next().unwrap());
             }

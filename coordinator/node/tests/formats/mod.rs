@@ -71,6 +71,7 @@ const KINDS_OF_UNIT_TESTS: &[&str] = &[
     "local-saved-directories",
     "object-Backup",
     "object-Badge",
+    "run-number-scope",
     "token-uses",
 ];
 

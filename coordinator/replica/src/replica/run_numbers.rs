@@ -98,3 +98,13 @@ impl Replica {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::stored_formats::{assert_nothing_is_lost, rewrite};
+
+    #[test]
+    fn records_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("run-number-scope", rewrite::<super::CounterScope>)]);
+    }
+}
