@@ -8,6 +8,8 @@
 //! applying commands is not deterministic, and the coordinator stops (invariant 2).
 
 mod archived;
+#[cfg(test)]
+mod release_tests;
 mod removed;
 mod replay;
 

@@ -51,7 +51,7 @@ fn split_record(record: &[u8]) -> Option<(Vec<Value>, Vec<u8>)> {
     }
 }
 
-fn remove_messages(value: &mut Value) {
+pub(super) fn remove_messages(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.remove("message");
