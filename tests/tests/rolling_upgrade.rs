@@ -1,4 +1,7 @@
 //! Tests the upgrade of a running cluster from the previous release, one process at a time.
+//!
+//! The test does not depend on the differences between the two versions.
+//! `coordinator/node/tests/upgrade.rs` tests that new commands wait for all coordinators.
 
 use std::fs;
 use std::path::PathBuf;
@@ -47,6 +50,22 @@ spec:
 const SHORT_RUN: &str = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {generateName: t-}, \
     spec: {taskSpec: {steps: [{name: s, image: busybox, script: echo ok}]}}}";
 
+/// A TaskRun that appends a line to a file in a claim, prints the file, and saves it as an artifact.
+const FILES_RUN: &str = r#"
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: NAME, annotations: {tenon.dev/artifacts: "- {name: notes, path: notes.txt}"}}
+spec:
+  workspaces: [{name: w, persistentVolumeClaim: {claimName: data}}]
+  taskSpec:
+    workspaces: [{name: w}]
+    steps:
+    - name: append
+      image: busybox
+      workingDir: $(workspaces.w.path)
+      script: echo NAME >> notes.txt; cat notes.txt
+"#;
+
 #[test]
 #[ignore = "needs the previous release: `cargo xtask upgrade` builds it"]
 fn a_run_continues_while_each_process_is_upgraded() {
@@ -54,6 +73,8 @@ fn a_run_continues_while_each_process_is_upgraded() {
     let mut tenon = Tenon::host().allowing_its_directory();
     tenon.use_binary(PathBuf::from(&previous));
     let mut fleet = Fleet::start_on(tenon, 3, &[]);
+    fleet.ask(&["claims", "create", "data"]).expect(0);
+    assert_eq!(append_to_claim(&fleet, "before"), ["before"]);
     let gate = fleet.tenon.dir().join("gate");
     fs::create_dir(&gate).unwrap();
     let (follower, output) =
@@ -66,13 +87,6 @@ fn a_run_continues_while_each_process_is_upgraded() {
         fleet.restart(position);
         let (name, url) = (&fleet.coordinators[position].name, &fleet.coordinators[position].url);
         wait_until("the upgraded coordinator", || fleet.status(url)["ready"] == true);
-        // A new feature is refused until all coordinators support it.
-        let quota = fleet.tenon.tenon(&["quotas", "set", "web", "--tasks", "1", "--server", url]);
-        assert_eq!(quota.code == 0, position == 2, "{quota:?}");
-        assert!(
-            position == 2 || quota.stderr.contains(&fleet.coordinators[position + 1].name),
-            "{quota:?}"
-        );
         fleet.tenon.use_binary(PathBuf::from(&previous));
         fleet.run(SHORT_RUN, &[]).expect(0);
         fleet.ask(&["cluster", "transfer", name]).expect(0);
@@ -89,10 +103,35 @@ fn a_run_continues_while_each_process_is_upgraded() {
         fleet.tenon.tenon(&["events", "--kind", "run-end", "--server", url]).expect(0).events()
     };
     let expected = ended_runs(&fleet.coordinators[0].url);
-    assert_eq!(expected.len(), 8);
+    assert_eq!(expected.len(), 9);
     for coordinator in &fleet.coordinators {
         assert_eq!(ended_runs(&coordinator.url), expected, "{}", coordinator.name);
     }
+    assert_files_have_survived(&fleet);
+}
+
+/// Appends a line to the file in the claim, and returns all lines of the file.
+fn append_to_claim(fleet: &Fleet, name: &str) -> Vec<String> {
+    fleet.run(&FILES_RUN.replace("NAME", name), &["-o", "json"]).expect(0).log()
+}
+
+/// Checks the artifact and the claim that the previous release has saved.
+fn assert_files_have_survived(fleet: &Fleet) {
+    for coordinator in &fleet.coordinators {
+        let folder = format!("download-{}", coordinator.name);
+        let download =
+            ["artifacts", "download", "before", "--to", &folder, "--server", &coordinator.url];
+        fleet.tenon.tenon(&download).expect(0);
+        let file = fleet.tenon.dir().join(folder).join("notes/notes.txt");
+        assert_eq!(fs::read_to_string(file).unwrap(), "before\n", "{}", coordinator.name);
+    }
+
+    // A new agent has no copy of the claim, so it needs the files of the coordinators.
+    let _new_agent = fleet.agent("a2");
+    fleet.until_up("a2");
+    fleet.ask(&["agents", "cordon", "a1"]).expect(0);
+    assert_eq!(append_to_claim(fleet, "after"), ["before", "after"]);
+    assert_eq!(fleet.json(&["claims", "show", "data"])["agent"], "a2");
 }
 
 /// Checks that the events contain the lines `line 1`, `line 2` and so on, without gaps or repeats.
