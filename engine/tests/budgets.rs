@@ -52,6 +52,12 @@ fn growing_defaults(count: usize, copies: usize) -> Vec<Value> {
         .collect()
 }
 
+/// Leaves a run only an eighth of its size limit, by claiming that its Secrets use the rest.
+fn with_8_mib_left(run: Submission) -> Submission {
+    let run = super::origins::with(super::origins::manual(), run);
+    Submission { materials_size: Some(MAX_SIZE - (8 << 20)), ..run }
+}
+
 /// Asserts that the run fails with a message about `limit`, and that the next run succeeds.
 #[track_caller]
 fn fails_alone(mut sim: Sim, limit: &str) {
@@ -225,16 +231,18 @@ fn a_large_task_with_many_references() {
 #[test]
 fn matrices_count_together() {
     let matrixed = |name: &String| {
-        let matrix = json!({"params": [param("n", numbers(200))]});
+        let matrix = json!({"params": [param("n", numbers(25))]});
         task(&format!("t{name}x"), &[], json!({"matrix": matrix, "params": [param("p", text(20))]}))
     };
-    let tasks: Vec<Value> = numbers(100).iter().map(matrixed).collect();
-    fails_alone(Sim::new(pipeline(json!({"tasks": tasks}))), SIZE);
+    let tasks: Vec<Value> = numbers(20).iter().map(matrixed).collect();
+    let start = |tasks: &[Value]| Sim::new(with_8_mib_left(pipeline(json!({"tasks": tasks}))));
+    assert!(start(&tasks[..1]).engine.outcome(RUN).is_none());
+    fails_alone(start(&tasks), SIZE);
 }
 
 #[test]
 fn a_result_that_is_used_many_times() {
-    let uses = "$(tasks.a.results.r)".repeat(30_000);
+    let uses = "$(tasks.a.results.r)".repeat(3_750);
     let first = task("a", &["r"], json!({}));
     for spec in [
         json!({"tasks": [first, task("b", &[], json!({"params": [param("p", uses.clone())]}))]}),
@@ -243,7 +251,7 @@ fn a_result_that_is_used_many_times() {
         json!({"tasks": [first], "results": [param("all", uses)]}),
     ] {
         let writes_result = AgentBehavior::Succeeds(writes(&[("r", &text(3))]));
-        fails_alone(Sim::new(pipeline(spec)).does("a", &[writes_result]), SIZE);
+        fails_alone(Sim::new(with_8_mib_left(pipeline(spec))).does("a", &[writes_result]), SIZE);
     }
 }
 
@@ -251,7 +259,7 @@ fn a_result_that_is_used_many_times() {
 fn retries_of_a_task_that_can_never_start() {
     let without_image = json!({"steps": [{"name": "s", "script": text(100)}]});
     let tasks = [json!({"name": "t", "retries": 2_000_000_000, "taskSpec": without_image})];
-    fails_alone(Sim::new(pipeline(json!({"tasks": tasks}))), SIZE);
+    fails_alone(Sim::new(with_8_mib_left(pipeline(json!({"tasks": tasks})))), SIZE);
 }
 
 /// Creates Pipelines that each run the next one `width` times.
@@ -275,7 +283,7 @@ fn pipelines_that_multiply_each_other() {
     let remote = json!({"steps": [{"ref": {"resolver": "git"}}]});
     add_object(&mut submission.tasks, "unused", remote);
     assert_eq!(submission.unresolved(), []);
-    fails_alone(Sim::new(submission), SIZE);
+    fails_alone(Sim::new(with_8_mib_left(submission)), SIZE);
 }
 
 #[test]
@@ -371,6 +379,14 @@ fn a_concurrency_key_cannot_grow() {
 #[test]
 fn large_runs_of_a_namespace_share_a_limit_that_leaves_room_for_the_main_branch() {
     let mut engine = Engine::new();
+    // The Secrets of other runs use all but 9 MiB of the limits for forks and for manual runs.
+    let origins = [super::origins::fork(7), super::origins::manual()];
+    for (number, origin) in (100..110).zip(origins.into_iter().cycle()) {
+        let run = task_run(json!({"taskSpec": script("true")}));
+        let run = Submission { materials_size: Some(50 << 20), ..run };
+        let id = submit(&mut engine, number, origin, run);
+        assert!(engine.outcome(id).is_none());
+    }
     let mut submit = |number: u128, origin, copies: usize| {
         let steps = script(&"$(params.a)".repeat(copies));
         let run = task_run(json!({"params": [param("a", text(100))], "taskSpec": steps}));
@@ -379,11 +395,11 @@ fn large_runs_of_a_namespace_share_a_limit_that_leaves_room_for_the_main_branch(
         engine.apply(Command::Submit { time: Time(1), submission });
         engine.outcome(run_id).map(|outcome| outcome.message)
     };
-    let refusal = (1..40).find_map(|number| submit(number, super::origins::fork(7), 100));
+    let refusal = (1..40).find_map(|number| submit(number, super::origins::fork(7), 10));
     assert!(refusal.unwrap().contains("common size limit of 256 MiB"));
     assert_eq!(submit(40, super::origins::fork(7), 0), None);
-    assert!((50..90).any(|number| submit(number, super::origins::manual(), 100).is_some()));
-    assert_eq!(submit(41, super::origins::main_branch(), 100), None);
+    assert!((50..90).any(|number| submit(number, super::origins::manual(), 10).is_some()));
+    assert_eq!(submit(41, super::origins::main_branch(), 10), None);
 }
 
 #[test]
@@ -495,8 +511,8 @@ fn one_tick_starts_the_oversized_finally_tasks_of_only_one_run() {
 #[test]
 fn retries_of_a_task_with_a_long_description() {
     let spec = json!({"steps": [{"name": "s", "ref": {"name": "missing"}}]});
-    let tasks = [json!({"name": "t", "description": text(500), "retries": 200, "taskSpec": spec})];
-    let mut sim = Sim::new(pipeline(json!({"tasks": tasks})));
+    let tasks = [json!({"name": "t", "description": text(250), "retries": 50, "taskSpec": spec})];
+    let mut sim = Sim::new(with_8_mib_left(pipeline(json!({"tasks": tasks}))));
     assert_eq!(sim.finish().reason, "LimitExceeded");
 }
 
@@ -660,17 +676,17 @@ fn the_escapes_and_entries_of_results_count_towards_the_size_of_the_run() {
 
 #[test]
 fn definitions_and_earlier_results_count_even_before_a_task_uses_them() {
-    let large = vec!["a"; 2_100_000];
+    let large = vec!["a"; 262_500];
     let mut with_step_action = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
     let mut rerun = with_step_action.clone();
     let step_action = json!({"metadata": {"name": "later"}, "spec": {"image": "a", "args": large}});
     let step_action = serde_json::from_value(step_action).unwrap();
     with_step_action.step_actions.insert("later".to_owned(), step_action);
-    let kept = KeptTask { reason: text(30_000), ..KeptTask::default() };
+    let kept = KeptTask { reason: text(3_750), ..KeptTask::default() };
     rerun.rerun = Some(Rerun { keep: [("t".to_owned(), kept)].into(), ..Rerun::whole(RUN) });
     for mut run in [with_step_action, rerun] {
         run.context.get_or_insert_default().has_warm_caches = true;
-        fails_alone(Sim::new(run), SIZE);
+        fails_alone(Sim::new(with_8_mib_left(run)), SIZE);
     }
 }
 

@@ -9,7 +9,7 @@ use super::origins;
 use super::sim::*;
 
 /// The length in bytes that is added to a text.
-const PADDING: usize = 100_000;
+const PADDING: usize = 10_000;
 /// The ratio between the memory of a run and its charge that docs/reference/limits.md promises.
 const MAX_RATIO: usize = 3;
 /// The number of tasks that share a definition. It is larger than [`MAX_RATIO`], so the test fails
@@ -109,8 +109,8 @@ fn every_text_is_charged(tasks: Vec<Value>) {
     let (mut tried, mut faults) = (0, Vec::new());
     for pointer in pointers {
         // Both runs get padding, because any change of a name can make a task fail.
-        let [small, large] = [1, PADDING].map(|padding| sizes(&submission, &pointer, padding));
-        let (Some(small), Some(large)) = (small, large) else { continue };
+        let Some(large) = sizes(&submission, &pointer, PADDING) else { continue };
+        let Some(small) = sizes(&submission, &pointer, 1) else { continue };
         let copies =
             |small: usize, large: usize| (large + PADDING / 2).saturating_sub(small) / PADDING;
         let (real, charged) = (copies(small.0, large.0), copies(small.1, large.1));

@@ -139,17 +139,16 @@ fn stored(command: Command) -> Command {
     read
 }
 
-/// Several engines that receive the same commands and must always have the same state.
+/// Two engines that receive the same commands and must always have the same state.
 ///
-/// `twin` reads each command from its JSON. `moved` is regularly exported and imported. `pending`
+/// `twin` reads each command from its JSON, and is regularly exported and imported. `pending`
 /// caches the pending work, and only updates the runs that have changed.
 struct Replicas {
     engine: Engine,
     twin: Engine,
-    moved: Engine,
     pending: BTreeMap<RunId, Vec<Work>>,
     events: Vec<Event>,
-    /// The number of commands after which `moved` is exported and imported.
+    /// The number of commands after which `twin` is exported and imported.
     moves_every: usize,
     commands: usize,
     /// Whether two of three commands leave the progress of their runs to the next tick.
@@ -161,7 +160,6 @@ impl Replicas {
         Replicas {
             engine: Engine::new(),
             twin: Engine::new(),
-            moved: Engine::new(),
             pending: BTreeMap::new(),
             events: Vec::new(),
             moves_every,
@@ -176,24 +174,19 @@ impl Replicas {
             && !matches!(command, Command::Tick { .. });
         let apply = if is_delayed { Engine::apply_without_advancing } else { Engine::apply };
         let told = apply(&mut self.engine, command.clone());
-        assert_eq!(
-            told,
-            apply(&mut self.twin, stored(command.clone())),
-            "two engines say the same"
-        );
+        assert_eq!(told, apply(&mut self.twin, stored(command)), "two engines say the same");
         assert!(self.engine == self.twin, "two engines are the same");
-        assert_eq!(told, apply(&mut self.moved, command), "a moved engine goes on as the first");
         self.events.extend(told);
         self.commands += 1;
         if self.commands.is_multiple_of(self.moves_every) {
-            let mut moved = Engine::starting_at(self.moved.next_seq());
-            for run in self.moved.runs() {
-                let bytes = self.moved.export(run).expect("a run");
+            let mut moved = Engine::starting_at(self.twin.next_seq());
+            for run in self.twin.runs() {
+                let bytes = self.twin.export(run).expect("a run");
                 assert_eq!(moved.import(&bytes), Ok(run));
             }
-            self.moved = moved;
+            assert!(self.engine == moved, "a moved engine is the same");
+            self.twin = moved;
         }
-        assert!(self.engine == self.moved, "a moved engine is the same");
         for run in self.engine.take_changed() {
             self.pending.insert(run, self.engine.pending_work_of(run));
         }
@@ -374,9 +367,7 @@ fn random_schedules_keep_the_invariants() {
             }
         }
         for event in &events {
-            *kinds
-                .entry(short(event).split(' ').next().unwrap_or_default().to_owned())
-                .or_insert(0) += 1;
+            *kinds.entry(format!("{:?}", event.kind)).or_insert(0) += 1;
         }
     }
     println!("{kinds:?}, {kept} kept");

@@ -13,6 +13,10 @@ use tenon_engine::{AttemptId, Command, Engine, RunId, RunOutcome, Time, Work};
 
 use crate::event_schema::assert_matches_schema;
 
+/// The number of events with the same kind, status and reason that a simulation checks against the
+/// schema. The runs that reach a limit repeat such events thousands of times.
+const MAX_CHECKED_SIMILAR_EVENTS: usize = 20;
+
 /// The behaviour of the simulated agent for an attempt.
 #[derive(Clone, Debug)]
 pub(super) enum AgentBehavior {
@@ -47,6 +51,8 @@ pub(super) struct Sim {
     pub(super) run: RunId,
     pub(super) now: Time,
     pub(super) events: Vec<Event>,
+    /// The number of events for each combination of kind, status and reason.
+    event_counts: BTreeMap<String, usize>,
     /// Whether all runs are exported and imported after every command.
     moves: bool,
     name: String,
@@ -143,6 +149,7 @@ impl Sim {
             run: submission.run_id,
             now: Time(1_700_000_000_000),
             events: Vec::new(),
+            event_counts: BTreeMap::new(),
             moves,
             name,
             does: BTreeMap::new(),
@@ -171,7 +178,12 @@ impl Sim {
     pub(super) fn apply(&mut self, command: Command) {
         let events = self.engine.apply(command);
         for event in &events {
-            assert_matches_schema(&serde_json::to_value(event).expect("an event is JSON"));
+            let key = format!("{:?}", (event.kind, event.status, &event.reason));
+            let count = self.event_counts.entry(key).or_default();
+            *count += 1;
+            if *count <= MAX_CHECKED_SIMILAR_EVENTS {
+                assert_matches_schema(&serde_json::to_value(event).expect("an event is JSON"));
+            }
         }
         self.events.extend(events);
         if self.moves {

@@ -221,8 +221,8 @@ at line 7</error><system-out>noise</system-out></testcase>
 
     #[test]
     fn attributes_are_not_compared_with_each_other() {
-        // A check for repeated names would take hours here.
-        let others: String = (0..1_000_000).map(|number| format!("a{number}='' ")).collect();
+        // A check for repeated names would need 45 billion comparisons here.
+        let others: String = (0..300_000).map(|number| format!("a{number}='' ")).collect();
         let report =
             format!("<testsuite><testcase {others} name='a'><error/></testcase></testsuite>");
         assert_eq!(parse(&report).unwrap().failures[0].name, "a");

@@ -97,8 +97,8 @@ impl Cluster {
 
     pub fn has_ended(&self, attempt: &AttemptId) -> bool {
         self.reports.iter().any(|report| {
-            report.attempt.as_ref() == Some(attempt)
-                && matches!(report.what, Some(report::What::Ended(_)))
+            matches!(report.what, Some(report::What::Ended(_)))
+                && report.attempt.as_ref() == Some(attempt)
         })
     }
 

@@ -10,9 +10,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenon_blobs::ChunkId;
+use tenon_journal::output::{ChunkBuilder, Stream};
 use tenon_node::NodeOptions;
-use tenon_proto::agent::v1::coordinator_message::Message;
+use tenon_proto::agent::v1::Output;
+use tenon_proto::agent::v1::report::What;
 use tenon_replica::PersistPoints;
+use tenon_replica::archive::SEGMENT_BYTES;
 
 use crate::support::agent::{TestAgent, hello};
 use crate::support::{TestNode, cluster_with, stop, text, wait_until};
@@ -112,13 +115,14 @@ fn are_old_events_deleted(node: &TestNode) -> bool {
 
 /// Executes a run whose output fills more than two parts of the archive.
 async fn execute_run_with_output(node: &TestNode) -> String {
-    let run = node.submit().await;
     let mut agent = TestAgent::dial(&node.url, hello("a1", "x")).await.unwrap();
-    let attempt = loop {
-        if let Message::Start(start) = agent.hear().await.unwrap() {
-            break start.attempt.unwrap();
-        }
-    };
+    execute_run_on(node, &mut agent).await
+}
+
+/// Like [`execute_run_with_output`], with an agent that is already connected.
+async fn execute_run_on(node: &TestNode, agent: &mut TestAgent) -> String {
+    let run = node.submit().await;
+    let attempt = agent.next_attempt().await;
     agent.begin(&attempt).await;
     for number in 1..=OUTPUT_LINES {
         agent.print(&attempt, &format!("line {number}")).await;
@@ -166,7 +170,7 @@ async fn archived_events_can_be_read() {
     assert_eq!(refused, (503, "unavailable/archive".to_owned()));
     assert_eq!(node.get("/v1/cluster").await.status, 200);
     let other = node.submit().await;
-    node.post(&format!("/v1/runs/{other}/cancel"), serde_json::json!({})).await;
+    node.post(&format!("/v1/runs/{other}/cancel"), json!({})).await;
     node.wait_for_run_status(&other, "cancelled").await;
     fs::rename(&away, &shelf).unwrap();
     assert_eq!(line(node, &run, 7).await, Ok("line 7".to_owned()));
@@ -180,31 +184,48 @@ fn archived_names(node: &TestNode) -> Vec<String> {
     files.flatten().map(|file| file.file_name().into_string().unwrap()).collect()
 }
 
+/// Returns lines that cannot be compressed much, and a report that contains them.
+fn large_output() -> (Vec<String>, Output) {
+    let hashes: Vec<String> =
+        (0..16_000_u32).map(|at| ChunkId::of(&at.to_le_bytes()).to_string()).collect();
+    let texts: Vec<String> = hashes.chunks(16).map(<[String]>::concat).collect();
+    let mut chunk = ChunkBuilder::new();
+    for text in &texts {
+        chunk.push(1_000, Stream::Stdout, false, text).unwrap();
+    }
+    let (lines, chunk) = chunk.finish();
+    (texts, Output { container: "say".to_owned(), sidecar: false, lines, chunk })
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_part_is_archived_in_segments_and_deleted_with_them() {
     let mut nodes = cluster_with(1, short_intervals).await;
     let node = &nodes[0];
+    // Output is the cheapest way to fill segments, because the node stores it without parsing it.
+    let (texts, output) = large_output();
+    let reports_per_run = (SEGMENT_BYTES / 4).div_ceil(output.chunk.len());
+    let mut agent = TestAgent::dial(&node.url, hello("a1", "x")).await.unwrap();
     let mut runs = Vec::new();
-    for seed in 0..9_u8 {
-        // Hashes make a text that cannot be compressed much.
-        let hashes = (0..55_000_u32).map(|at| ChunkId::of(format!("{seed} {at}").as_bytes()));
-        let description: String = hashes.map(|hash| hash.to_string()).collect();
-        let task = json!({"name": "t", "when": [{"input": "a", "operator": "in", "values": ["b"]}],
-            "taskSpec": {"steps": [{"name": "s", "image": "a"}]}});
-        let manifest = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun",
-            "metadata": {"generateName": "large-"},
-            "spec": {"pipelineSpec": {"description": description, "tasks": [task]}}});
-        let submitted = node.post("/v1/runs", json!({"manifest": manifest.to_string()})).await;
-        let run = text(&submitted.json()["run"]["id"]);
+    for _ in 0..9 {
+        let run = node.submit().await;
+        let attempt = agent.next_attempt().await;
+        agent.begin(&attempt).await;
+        for _ in 0..reports_per_run {
+            agent.report(&attempt, What::Output(output.clone())).await;
+        }
+        agent.finish(&attempt, 0, Vec::new()).await;
         node.wait_for_run_status(&run, "succeeded").await;
-        runs.push((run, description));
+        let objects = node.get(&format!("/v1/runs/{run}/objects")).await;
+        assert_eq!(objects.status, 200);
+        runs.push((run, objects));
     }
-    let last = execute_run_with_output(node).await;
+    let last = execute_run_on(node, &mut agent).await;
     assert_events_readable(node, &last).await;
     let segments = || archived_names(node).into_iter().filter(|name| name.contains('.')).count();
     assert!(segments() >= 3, "{:?}", archived_names(node));
-    for (run, description) in &runs {
-        assert!(node.get(&format!("/v1/runs/{run}/objects")).await.text().contains(description));
+    for (run, objects) in &runs {
+        assert_eq!(node.get(&format!("/v1/runs/{run}/objects")).await.text(), objects.text());
+        assert_eq!(line(node, run, 7).await.as_ref(), Ok(&texts[6]));
     }
 
     for run in runs.iter().map(|(run, _)| run).chain([&last]) {

@@ -258,6 +258,7 @@ proptest! {
             make(dir, entries, &mut Vec::new());
         }
         let options = Options::default();
+        let expected = trees.each_ref().map(|dir| list_tree(dir));
         for store in [&local as &dyn ChunkStore, &objects] {
             let saved = trees.clone().map(|dir| save(&dir, store, None, &options).unwrap());
             let copy = home.path().join("copy");
@@ -267,14 +268,14 @@ proptest! {
             for (step, at) in [0, 1, 0, 0, 1, 1].into_iter().enumerate() {
                 let known = index.as_ref().filter(|_| step != 1);
                 let restored = restore(saved[at].id, &copy, store, known, &options).unwrap();
-                assert_same(&list_tree(&trees[at]), &list_tree(&copy));
+                assert_same(&expected[at], &list_tree(&copy));
                 let again = save(&copy, store, Some(&restored.index), &options).unwrap();
                 index = Some(again.index);
                 // The ID can differ, because the distribution of small files to chunks depends on
                 // earlier saves.
                 let third = home.path().join("third");
                 restore(again.id, &third, store, None, &options).unwrap();
-                assert_same(&list_tree(&trees[at]), &list_tree(&third));
+                assert_same(&expected[at], &list_tree(&third));
                 std::fs::remove_dir_all(third).unwrap();
             }
             std::fs::remove_dir_all(copy).unwrap();

@@ -13,6 +13,8 @@ use crate::users::Users;
 
 /// Timeout for requesting the status of a node.
 const ANSWER: Duration = Duration::from_millis(700);
+/// The pause between searches for the leader. Each search opens a connection to every node.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time within which the cluster must elect a leader after all faults were repaired.
 const RECOVERY: Duration = Duration::from_secs(60);
 /// Maximum time to wait for the end of a run before the next fault is injected.
@@ -103,7 +105,7 @@ pub async fn wait_for_leader(processes: &mut Processes) -> Result<usize, Failure
             let standings = standings(processes).await;
             return Err(format!("no leader within {} s: {standings:?}", RECOVERY.as_secs()));
         }
-        sleep(Duration::from_millis(20)).await;
+        sleep(LEADER_POLL_INTERVAL).await;
     }
 }
 
@@ -274,7 +276,7 @@ async fn wait_briefly(processes: &Processes) -> Option<usize> {
         if let Some(leader) = leader(processes).await {
             return Some(leader);
         }
-        sleep(Duration::from_millis(10)).await;
+        sleep(LEADER_POLL_INTERVAL).await;
     }
     None
 }

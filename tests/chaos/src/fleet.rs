@@ -23,6 +23,8 @@ use crate::{Backend, Failure, Options, Outcome, placements, receiver};
 pub const NODES: usize = 3;
 /// The time within which all runs must end after all faults were repaired.
 pub const HEALING: Duration = Duration::from_secs(240);
+/// The pause between requests for the state of an agent. Each request opens a connection.
+const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time within which all nodes must have the same number of events.
 const AGREEMENT: Duration = Duration::from_secs(60);
 
@@ -91,7 +93,7 @@ impl Fleet {
                 }
                 break;
             }
-            sleep(Duration::from_millis(50)).await;
+            sleep(AGENT_POLL_INTERVAL).await;
         }
         Err(format!("{name} is {last:?} and not {state} after {} s", AGREEMENT.as_secs()))
     }

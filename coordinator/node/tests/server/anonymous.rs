@@ -103,10 +103,11 @@ async fn a_connection_that_reads_no_responses_is_closed() {
     let server = Server::start(Limits::default()).await;
     let endpoint = tonic::transport::Endpoint::from_shared(server.node.url.clone()).unwrap();
     let channel = endpoint.initial_stream_window_size(1).connect().await.unwrap();
-    // Each error repeats the long name, so the responses together exceed the budget.
-    let path = format!("/healthz?{}", "a".repeat(15_000));
+    // Each error repeats the long name, so the responses together exceed the budget. The escapes
+    // of control characters make a response four times as large as its request.
+    let path = format!("/healthz?{}", "%11".repeat(5_000));
     let mut unread = Vec::new();
-    while unread.len() < 4_000 {
+    while unread.len() < 1_200 {
         let request = tonic::codegen::http::Request::get(&path).body(tonic::body::Body::empty());
         let Ok(response) = channel.clone().oneshot(request.unwrap()).await else { break };
         unread.push(response.into_body());

@@ -353,7 +353,7 @@ async fn a_watch_receives_the_changes_of_a_run() {
 }
 
 #[tokio::test]
-async fn the_events_of_a_run_are_still_listed_after_thousands_of_other_runs() {
+async fn old_events_and_cheap_filters_still_work_after_thousands_of_runs() {
     let server = Server::start(Limits::default()).await;
     let mut agent = server.connect_agent().await;
     server.execute_run(&mut agent, "early", 0).await;
@@ -368,6 +368,7 @@ async fn the_events_of_a_run_are_still_listed_after_thousands_of_other_runs() {
         uids.collect::<std::collections::BTreeSet<_>>()
     };
     assert_eq!(uids(&server.get(path).await.json()["items"]), uids(&before));
+    super::results::assert_only_expensive_filters_are_refused(&server, "other").await;
     server.stop().await;
 }
 

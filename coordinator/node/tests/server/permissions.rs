@@ -415,19 +415,19 @@ async fn each_client_can_only_call_permitted_methods() {
     // Two of the clients send an invalid token with each of their requests.
     let limits = Limits { failed_login_interval: Duration::ZERO, ..Limits::default() };
     let secured = Secured::start(limits).await;
+    let grpc = grpc_methods().into_iter().map(|name| ("POST", format!("/{name}"), name, true));
+    let http = routes().into_iter().map(|(method, path, rights)| {
+        let path = path.replace("{id}", "01JD3ZQ2T9F8V6K4M1N7P5R3S0");
+        let path = path.replace("{namespace}", "team");
+        (method, path.replace(['{', '}'], ""), rights.to_owned(), false)
+    });
+    let requests: Vec<_> = grpc.chain(http).collect();
     let check_client = async |(who, access): (&char, &Access)| {
         let mut wrong = Vec::new();
         let channel = secured.dial(access).await.unwrap();
-        let grpc = grpc_methods().into_iter().map(|name| ("POST", format!("/{name}"), name, true));
-        let http = routes().into_iter().map(|(method, path, rights)| {
-            let path = path.replace("{id}", "01JD3ZQ2T9F8V6K4M1N7P5R3S0");
-            let path = path.replace("{namespace}", "team");
-            (method, path.replace(['{', '}'], ""), rights.to_owned(), false)
-        });
-        for (method, path, name, is_grpc) in grpc.chain(http) {
-            let refusal = secured.refusal(&channel, access, method, &path, is_grpc).await;
-            if refusal.is_none() != permitted_clients(&name).contains(&*single_grant_clients(*who))
-            {
+        for (method, path, name, is_grpc) in &requests {
+            let refusal = secured.refusal(&channel, access, method, path, *is_grpc).await;
+            if refusal.is_none() != permitted_clients(name).contains(&*single_grant_clients(*who)) {
                 wrong.push(format!("{who}: {method} {path}: {refusal:?}"));
             }
         }

@@ -104,11 +104,11 @@ async fn runs_that_were_started_by_the_same_event_form_one_result() {
     server.stop().await;
 }
 
-#[tokio::test]
-async fn with_many_runs_only_filters_that_read_all_documents_are_refused() {
-    let server = Server::start(Limits::default()).await;
-    server.submit_many("default", 2100).await;
-    let ask = async |filter: &str| server.get(&format!("/v1/runs?filter={filter}")).await;
+/// Checks that only the filters that read all documents are refused, in a namespace with 2,100 runs.
+pub async fn assert_only_expensive_filters_are_refused(server: &Server, namespace: &str) {
+    let ask = async |filter: &str| {
+        server.get(&format!("/v1/runs?namespace={namespace}&filter={filter}")).await
+    };
     let refused = ask("data.spec.secret%20==%20'x'").await;
     assert_eq!(refused.fault(), (400, "invalid/filter-cost".to_owned()));
     let message = refused.json()["message"].as_str().unwrap().to_owned();
@@ -125,7 +125,8 @@ async fn with_many_runs_only_filters_that_read_all_documents_are_refused() {
     let oldest = ask("data.metadata.name%20==%20'run-0'").await.json();
     let id: tenon_engine::RunId = oldest["runs"][0]["id"].as_str().unwrap().parse().unwrap();
     let uid = id.object_uid("PipelineRun", "run-0");
-    let records = "/apis/results.tekton.dev/v1alpha2/parents/default/results/-/records";
+    let records =
+        format!("/apis/results.tekton.dev/v1alpha2/parents/{namespace}/results/-/records");
     for (filter, count) in [
         ("data.metadata.name=='run-0'".to_owned(), 1),
         (format!("data.metadata.uid=='{uid}'"), 1),
@@ -138,7 +139,6 @@ async fn with_many_runs_only_filters_that_read_all_documents_are_refused() {
     }
     let total = server.get(&format!("{records}/summary")).await.json();
     assert!(total["summary"][0]["total"].as_f64() >= Some(2100.0), "{total}");
-    server.stop().await;
 }
 
 #[test]

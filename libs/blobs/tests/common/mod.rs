@@ -28,7 +28,7 @@ pub struct EntryState {
 
 /// Returns the properties of all entries in a directory, including the directory itself.
 pub fn list_tree(dir: &Path) -> BTreeMap<PathBuf, EntryState> {
-    let mut seen = BTreeMap::new();
+    let mut seen = Vec::new();
     let mut inodes = BTreeMap::new();
     let mut rest = vec![PathBuf::new()];
     while let Some(path) = rest.pop() {
@@ -44,8 +44,9 @@ pub fn list_tree(dir: &Path) -> BTreeMap<PathBuf, EntryState> {
             names.reverse();
             rest.extend(names.iter().map(|name| path.join(name)));
         }
+        let has_content = kind.is_file() && meta.len() > 0;
         let content = match () {
-            () if kind.is_file() => std::fs::read(&whole).unwrap(),
+            () if has_content => std::fs::read(&whole).unwrap(),
             () if kind.is_symlink() => {
                 std::fs::read_link(&whole).unwrap().as_os_str().as_bytes().to_vec()
             }
@@ -65,12 +66,12 @@ pub fn list_tree(dir: &Path) -> BTreeMap<PathBuf, EntryState> {
             device: meta.rdev(),
             xattrs: if kind.is_symlink() { Vec::new() } else { xattrs(&whole) },
             content,
-            data: if kind.is_file() { data(&whole, meta.len()) } else { Vec::new() },
+            data: if has_content { data(&whole, meta.len()) } else { Vec::new() },
             same_as,
         };
-        seen.insert(path, one);
+        seen.push((path, one));
     }
-    seen
+    seen.into_iter().collect()
 }
 
 fn xattrs(path: &Path) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -106,6 +107,9 @@ fn data(path: &Path, size: u64) -> Vec<(u64, u64)> {
 /// Compares two trees. The message only contains the different entries, with hashes instead of
 /// their content.
 pub fn assert_same(one: &BTreeMap<PathBuf, EntryState>, other: &BTreeMap<PathBuf, EntryState>) {
+    if one == other {
+        return;
+    }
     for path in one.keys().chain(other.keys()).collect::<HashSet<_>>() {
         let (one, other) = (one.get(path), other.get(path));
         let short = |seen: Option<&EntryState>| {
