@@ -40,7 +40,7 @@ async function measureHeap(page) {
 }
 
 /** Opens a page that connects directly to the coordinator, without the proxy. */
-const openDirect = (world, address, options = {}) => world.open(address, { base: world.server, ...options });
+const openDirect = (world, address, options = {}) => world.open(address, { base: world.server, prefetch: true, ...options });
 
 const closePages = (world) => Promise.all(world.browser.contexts().map((context) => context.close()));
 

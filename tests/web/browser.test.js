@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import http from 'node:http';
 import path from 'node:path';
 import { after, afterEach, before, describe } from 'node:test';
 
 import { PAGE_MODULES } from '../../web/page/pages.js';
+import { findWcagViolations } from './accessibility.js';
 import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
 
 /** @type {World} */
@@ -176,7 +176,7 @@ describe('the web page', { concurrency: false }, () => {
   });
 
   browserTest('prefetches the other pages, so that navigation works while disconnected', async () => {
-    const page = await world.open('/runs', { expected: [/ERR_/] });
+    const page = await world.open('/runs', { expected: [/ERR_/], prefetch: true });
     // Each module is requested twice: once to download it, and once, from the cache, to import it.
     await waitUntil(page, (files) => files.every((file) => performance.getEntriesByType('resource')
       .some((entry) => entry.name.endsWith(`/${file}`) && entry.initiatorType !== 'fetch')), Object.values(PAGE_MODULES).flat());
@@ -194,7 +194,7 @@ describe('the web page', { concurrency: false }, () => {
     const unreachable = (route) => route.abort();
     const incompatible = (route) => route.fulfill({ contentType: 'text/javascript', body: "import { removed } from './base.js';" });
     for (const respond of [unreachable, incompatible]) {
-      const page = await world.open('/', { expected: [/ERR_/] });
+      const page = await world.open('/', { expected: [/ERR_/], prefetch: true });
       await page.route('**/page/*/queue.js', respond);
       await page.goto(`${world.relay.url}/queue`);
       await page.getByText('This page could not be loaded').waitFor();
@@ -343,24 +343,15 @@ spec:
   });
 
   browserTest('has no WCAG A or AA violations in a narrow light and a wide dark window', async () => {
-    const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core'), 'utf8');
     const violations = [];
     await Promise.all([[360, 'light'], [1440, 'dark']].map(async ([width, scheme]) => {
       const page = await world.open('/', { width, scheme });
-      const context = page.context();
       for (const address of ['/runs', `/runs/${runs.failed}`, `/runs/${runs.failed}/unit/test`, `/runs/${runs.failed}?view=graph`, '/queue', '/caches', '/agents', '/agents/a1', '/cluster', '/wall', '/tests', '/schedules', '/signin']) {
         await page.goto(world.relay.url + address);
         await page.locator('main h1, main h2').first().waitFor({ state: 'attached' });
         if (address.includes('/unit/')) await page.locator('.row').first().waitFor();
-        // The Content Security Policy blocks injected scripts, so axe is loaded through the DevTools protocol.
-        const session = await context.newCDPSession(page);
-        await session.send('Runtime.evaluate', { expression: axe });
-        const { result } = await session.send('Runtime.evaluate', {
-          expression: "axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'], resultTypes: ['violations'] }).then((it) => JSON.stringify(it.violations.map((one) => [one.id, one.nodes.slice(0, 3).map((node) => node.html.slice(0, 160) + ' ' + node.failureSummary.slice(0, 300))])))",
-          awaitPromise: true, returnByValue: true,
-        });
-        await session.detach();
-        for (const entry of JSON.parse(result.value)) violations.push([address, width, scheme, ...entry]);
+        await page.locator('.loading').first().waitFor({ state: 'detached' });
+        for (const violation of await findWcagViolations(page)) violations.push([address, width, scheme, violation]);
       }
     }));
     assert.deepEqual(violations, []);
@@ -386,7 +377,7 @@ describe('a secured cluster', { concurrency: false }, () => {
     const admin = readFileSync(path.join(dir, 'admin.token'), 'utf8').trim();
     const created = JSON.parse(await tenon(admin, 'tokens', 'create', 'ann', '--role', 'viewer', '-o', 'json'));
     await tenon(admin, 'run', '--detach', '-f', new URL('../../examples/hello.yaml', import.meta.url).pathname);
-    const page = await world.open('/', { base: server, expected: [/401/, /403/] });
+    const page = await world.open('/', { base: server, expected: [/401/, /403/], prefetch: true });
     await page.getByLabel('Token').fill(created.token);
     await page.keyboard.press('Enter');
     await page.locator('[data-run] > a').click();

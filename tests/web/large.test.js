@@ -153,7 +153,7 @@ describe('the web page under load', { concurrency: false }, () => {
     const id = await world.submitRun(pipelineRunYaml('watched', [['serve', [['print', feed.script]]]]));
     feed.printLines(1, 10);
     // The test controls the clock of the first tab.
-    const first = await world.open('/');
+    const first = await world.open('/', { prefetch: true });
     await first.clock.install();
     await first.goto(`${world.relay.url}/runs/${id}`);
     const tabs = [first, ...await Promise.all(Array.from({ length: 6 }, () => world.open(`/runs/${id}`, { beside: first })))];

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import path from 'node:path';
 import { after, afterEach, before, describe } from 'node:test';
 
+import { assertUsable } from './accessibility.js';
 import { TIMEOUT, World, browserTest, pipelineRunYaml } from './world.js';
 
 /** @type {World} */
@@ -55,9 +55,7 @@ describe('an operator on a phone', { concurrency: false }, () => {
     await page.getByText('Show the pipeline that it would write').click();
     await page.locator('pre').filter({ hasText: 'make test' }).waitFor();
     await page.getByText('Store the secret of the webhook now').waitFor();
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');
-    await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
-    assert.deepEqual(await page.evaluate(async () => (await globalThis.axe.run()).violations.map((violation) => `${violation.id}: ${violation.nodes[0].html}`)), []);
+    await assertUsable(page);
 
     await add(commitFile('.tekton/ci.yaml', runFor('release')));
     await page.getByText('ci: it waits for the branch release').first().waitFor();

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, afterEach, before, describe } from 'node:test';
 
+import { assertUsable } from './accessibility.js';
 import { TIMEOUT, World, browserTest } from './world.js';
 
 const PHONE = { width: 360 };
@@ -35,14 +35,6 @@ let world;
 let commit;
 
 const postJson = (url, body, headers = {}) => world.request(url, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
-
-/** Asserts that a page fits the screen, and has no accessibility problems. */
-async function assertUsable(page) {
-  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');
-  await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
-  const violations = await page.evaluate(async () => (await axe.run()).violations.map((violation) => `${violation.id}: ${violation.nodes[0].html}`));
-  assert.deepEqual(violations, []);
-}
 
 /** Fills in the open dialog and confirms it. */
 async function confirm(page, button, comment) {

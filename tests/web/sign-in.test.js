@@ -10,7 +10,7 @@ import { createInterface } from 'node:readline';
 import { after, afterEach, before, describe } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { TIMEOUT, World, browserTest, loadPage } from './world.js';
+import { TIMEOUT, World, browserTest, disablePrefetch, loadPage } from './world.js';
 
 const TENON = process.env.TENON ?? 'tenon';
 const CLIENT_SECRET = 'a secret with: special+characters';
@@ -124,6 +124,7 @@ providers:
   async signIn(name, url = this.url) {
     const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 390, height: 700 } });
     context.setDefaultTimeout(TIMEOUT);
+    await disablePrefetch(context);
     const page = await context.newPage();
     await loadPage(page, url);
     await page.getByRole('button', { name: 'Continue with Acme' }).click();

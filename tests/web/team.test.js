@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import path from 'node:path';
 import { after, afterEach, before, describe } from 'node:test';
 
+import { assertUsable } from './accessibility.js';
 import { TIMEOUT, World, browserTest, waitUntil } from './world.js';
 
 const HOSTILE_TITLE = '<img src=x onerror=alert(1)> Round prices';
@@ -14,14 +14,6 @@ const HOSTILE_TITLE = '<img src=x onerror=alert(1)> Round prices';
 let world;
 /** The runs of the repository `shop`. */
 const runs = {};
-
-/** Asserts that a page fits the screen, and has no accessibility problems. */
-async function assertUsable(page) {
-  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${page.url()} is wider than the screen`);
-  if (!await page.evaluate(() => 'axe' in globalThis)) await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
-  const violations = await page.evaluate(async () => (await globalThis.axe.run()).violations.map((violation) => `${violation.id}: ${violation.nodes[0].html}`));
-  assert.deepEqual(violations, [], page.url());
-}
 
 /** Waits until the rows with an attribute have exactly these values. */
 const waitForRows = (page, attribute, values) => waitUntil(

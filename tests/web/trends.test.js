@@ -2,10 +2,9 @@
 // same name.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { after, afterEach, before, describe } from 'node:test';
 
+import { findWcagViolations } from './accessibility.js';
 import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
 
 /** @type {World} */
@@ -19,15 +18,6 @@ const COMMIT_TITLE = '<b>fix</b> the basket';
 async function push(repository, branch, exitCode) {
   const title = exitCode ? COMMIT_TITLE : 'add a basket';
   return (await world.runCommit('ci', `exit ${exitCode}`, { repository, branch, title })).id;
-}
-
-/** Returns the IDs of the WCAG A and AA rules that a page violates. */
-async function findAccessibilityViolations(page) {
-  // The Content Security Policy blocks injected scripts, so axe is loaded through the DevTools protocol.
-  const session = await page.context().newCDPSession(page);
-  await session.send('Runtime.evaluate', { expression: readFileSync(createRequire(import.meta.url).resolve('axe-core'), 'utf8') });
-  const expression = "axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa'] }).then((result) => result.violations.map((it) => it.id))";
-  return (await session.send('Runtime.evaluate', { expression, awaitPromise: true, returnByValue: true })).result.value;
 }
 
 const fitsIntoWindow = (page) => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth);
@@ -68,7 +58,7 @@ describe('trends and comparisons', { concurrency: false }, () => {
     await page.getByText(/!\[Build status\]\(http.*status\.svg\)/).waitFor();
     await waitUntil(page, () => document.querySelector('main img')?.naturalWidth > 0);
     assert.ok(await fitsIntoWindow(page));
-    assert.deepEqual(await findAccessibilityViolations(page), []);
+    assert.deepEqual(await findWcagViolations(page), []);
     await page.getByRole('button', { name: 'Remove badge' }).click();
     await page.getByRole('button', { name: 'Remove', exact: true }).click();
     await page.getByRole('button', { name: 'Add badge' }).waitFor();
@@ -81,6 +71,6 @@ describe('trends and comparisons', { concurrency: false }, () => {
     await page.getByRole('cell', { name: COMMIT_TITLE }).waitFor();
     await page.getByRole('row', { name: /ci #1 .* ci #2/ }).waitFor();
     assert.ok(await fitsIntoWindow(page));
-    assert.deepEqual(await findAccessibilityViolations(page), []);
+    assert.deepEqual(await findWcagViolations(page), []);
   });
 });

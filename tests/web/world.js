@@ -128,7 +128,8 @@ export class World {
   }
 
   static async launchBrowser() {
-    const { stdout } = await execFileAsync('which', ['chromium']);
+    // The headless shell needs much less processor time than the full browser, but not every distribution has it.
+    const { stdout } = await execFileAsync('which', ['chromium-headless-shell']).catch(() => execFileAsync('which', ['chromium']));
     const flags = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
     // Chromium cannot use its sandbox when it runs as root.
     if (process.getuid() === 0) flags.push('--no-sandbox');
@@ -166,14 +167,16 @@ export class World {
 
   /**
    * Opens a URL in a new browser context, or in a new tab next to the page `beside`. Errors, warnings and requests to
-   * other origins fail the test unless they match a pattern in `expected`.
+   * other origins fail the test unless they match a pattern in `expected`. A new context prefetches the modules of other
+   * pages only if `prefetch` is set.
    */
-  async open(url = '/', { width = 1440, height = width < 500 ? 640 : 900, scheme = 'light', base = this.relay.url, expected = [], beside = undefined } = {}) {
+  async open(url = '/', { width = 1440, height = width < 500 ? 640 : 900, scheme = 'light', base = this.relay.url, expected = [], beside = undefined, prefetch = false } = {}) {
     const isPhone = width < 500;
     const context = beside?.context() ?? await this.browser.newContext({
       viewport: { width, height }, colorScheme: scheme, isMobile: isPhone, hasTouch: isPhone, ignoreHTTPSErrors: true, reducedMotion: 'reduce',
     });
     context.setDefaultTimeout(TIMEOUT);
+    if (!beside && !prefetch) await disablePrefetch(context);
     const page = await context.newPage();
     openPages.add(page);
     page.on('close', () => openPages.delete(page));
@@ -261,17 +264,35 @@ async function describeOpenPages() {
   return Promise.all([...openPages].map(async (page) => `${page.url()} shows:\n${(await text(page)).slice(0, 1000)}`));
 }
 
+/**
+ * Makes the pages of a context load their modules only on demand, by ignoring the timer for `prefetchPages` in
+ * `loader.js`. Prefetching all modules doubles the processor time for opening a page.
+ */
+export const disablePrefetch = (context) => context.addInitScript(() => {
+  const startTimer = globalThis.setTimeout;
+  globalThis.setTimeout = (callback, ...args) => (callback?.name === 'prefetchPages' ? 0 : startTimer(callback, ...args));
+});
+
 /** Opens a URL. Chromium aborts requests when the network of this machine changes, so this may reload the page. */
 export async function loadPage(page, url) {
   const goTo = (retries) => page.goto(url).catch((error) => {
     if (retries === 0 || !error.message.includes('ERR_NETWORK_CHANGED')) throw error;
     return goTo(retries - 1);
   });
+  let hasFailedRequest = false;
+  const recordFailure = () => { hasFailedRequest = true; };
+  page.on('requestfailed', recordFailure);
   await goTo(5);
   const isRendered = () => page.evaluate(() => Boolean(document.querySelector('#page > main')) || !document.querySelector('#page'));
-  for (let tries = 0; tries < 5 && !await isRendered(); tries += 1) {
-    await page.locator('#page > main').waitFor({ state: 'attached', timeout: 3000 }).catch(() => page.reload());
+  for (const deadline = Date.now() + TIMEOUT; Date.now() < deadline && !await isRendered();) {
+    await page.locator('#page > main').waitFor({ state: 'attached', timeout: 3000 }).catch(async () => {
+      // Without a failed request, the page is only slow, and a reload would delay it further.
+      if (!hasFailedRequest) return;
+      hasFailedRequest = false;
+      await page.reload();
+    });
   }
+  page.off('requestfailed', recordFailure);
 }
 
 /**
