@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tenon_consensus::Status;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
@@ -64,7 +65,14 @@ impl Handle {
 
     /// Sends a request to the node's apply thread and returns the response. Fails if no response
     /// arrives by `deadline`.
-    pub async fn request(&self, request: Request, deadline: Time) -> RequestResult {
+    ///
+    /// Almost every operation awaits this future. It is boxed, because the compiler would otherwise
+    /// examine its content again for each of them.
+    pub fn request(&self, request: Request, deadline: Time) -> BoxFuture<'_, RequestResult> {
+        Box::pin(self.check_and_send_request(request, deadline))
+    }
+
+    async fn check_and_send_request(&self, request: Request, deadline: Time) -> RequestResult {
         let Some(member) = self.member() else { return Err(RequestError::NoQuorum) };
         if member.standing.is_removed() {
             return Err(RequestError::Removed);

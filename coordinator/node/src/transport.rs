@@ -7,6 +7,7 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tenon_backoff::Backoff;
 use tenon_client::Access;
 use tenon_consensus::{NodeId, Outgoing};
@@ -307,7 +308,8 @@ pub(crate) async fn open_channel(
             .initial_connection_window_size(16 << 20)
     };
     let access = certificate.cloned().map(Access::of_machine).unwrap_or_default();
-    access.dial(url, expect, tune).await.map_err(|error| error.to_string())
+    // The box hides a large future, which the compiler would otherwise examine for each caller.
+    access.dial(url, expect, tune).boxed().await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

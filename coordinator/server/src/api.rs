@@ -380,7 +380,7 @@ impl Api {
         &self,
         protocol: &'static str,
         operation: &'static str,
-        answer: impl Future<Output = Result<T>> + Send,
+        answer: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let begun = Instant::now();
         let active_request = ActiveRequest::new(&self.active_requests);
@@ -453,7 +453,7 @@ impl Api {
     pub(super) async fn before_deadline<T>(
         &self,
         context: &RequestContext,
-        answer: impl Future<Output = Result<T>> + Send,
+        answer: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         if self.shutdown.is_cancelled() {
             return Err(stopping_error());

@@ -1,8 +1,34 @@
 //! Implements the gRPC services that their `.proto` files do not mark as handwritten.
 
+use futures_util::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
 use super::{ResponseStream, Service, request_context, streams};
+
+/// Implements an async method of a gRPC service, in place of `#[async_trait]`.
+///
+/// In a function with bounds between lifetimes, the compiler does not reuse its proofs that a type is
+/// `Send`, and examines all types of the coordinator again. This slows down the build, so
+/// the future is created in an inner function without such bounds.
+macro_rules! implement_method {
+    ($name:ident($service:ident, $request:ident: $message:ty) -> $response:ty $body:block) => {
+        fn $name<'service, 'future>(
+            &'service self,
+            request: Request<$message>,
+        ) -> BoxFuture<'future, Result<Response<$response>, Status>>
+        where
+            'service: 'future,
+        {
+            fn call(
+                $service: &Service,
+                $request: Request<$message>,
+            ) -> BoxFuture<'_, Result<Response<$response>, Status>> {
+                Box::pin(async move { $body })
+            }
+            call(self, request)
+        }
+    };
+}
 
 /// Implements a gRPC service. Each method calls the method of `Api` and records metrics, or calls
 /// the function in [`streams`] if its response is a stream.
@@ -17,29 +43,24 @@ macro_rules! implement_service {
                 $function:ident, $stream:ident;
         )*
     }) => {
-        #[tonic::async_trait]
         impl $service for Service {
-            $(async fn $rpc(
-                &self,
-                request: Request<$request>,
-            ) -> Result<Response<$response>, Status> {
+            $(implement_method!($rpc(service, request: $request) -> $response {
                 let answer = async {
                     let context = request_context(&request)?;
                     $(context.caller.add_audit_detail(format!("run {}", request.get_ref().$run));)?
-                    self.api.$name(request.into_inner(), context).await
+                    service.api.$name(request.into_inner(), context).await
                 };
-                Ok(Response::new(self.with_metrics($metric, answer).await?))
-            })*
+                Ok(Response::new(service.with_metrics($metric, answer).await?))
+            });)*
 
             $(
                 type $stream = ResponseStream<$item>;
 
-                async fn $stream_rpc(
-                    &self,
-                    request: Request<$stream_request>,
-                ) -> Result<Response<ResponseStream<$item>>, Status> {
-                    streams::$function(self, request).await
-                }
+                implement_method!(
+                    $stream_rpc(service, request: $stream_request) -> ResponseStream<$item> {
+                        streams::$function(service, request).await
+                    }
+                );
             )*
         }
     };

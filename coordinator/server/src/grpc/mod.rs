@@ -72,7 +72,7 @@ impl Service {
     async fn with_metrics<T>(
         &self,
         operation: &'static str,
-        answer: impl Future<Output = Result<T>> + Send,
+        answer: impl Future<Output = Result<T>>,
     ) -> Result<T, Status> {
         self.api.with_metrics("grpc", operation, answer).await.map_err(to_status)
     }

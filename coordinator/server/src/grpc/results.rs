@@ -28,7 +28,7 @@ impl Service {
         &self,
         operation: &'static str,
         mask: Mask,
-        answer: impl Future<Output = Result<T>> + Send,
+        answer: impl Future<Output = Result<T>>,
     ) -> Result<Response<T>, Status> {
         let mut answer = self.with_metrics(operation, answer).await?;
         answer.retain_fields(&mask);
