@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use tenon_client::connect::urls;
 use tenon_client::{Client, Options};
+use tenon_fault::codes;
 use tenon_proto::control::v1::{
-    AddMemberRequest, ClusterStatus, InitRequest, RemoveMemberRequest, TransferRequest,
+    AddMemberRequest, ClusterStatus, InitRequest, Member, RemoveMemberRequest, TransferRequest,
 };
 
 use crate::agents::format_labels;
@@ -18,6 +19,7 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::kubeconfig::kubeconfig;
 use crate::remote::{self, Remote};
+use crate::terminal;
 
 pub use backup_file::SECRETS_KEY_NOTE;
 pub use progress::ByteProgress;
@@ -25,6 +27,8 @@ pub use progress::ByteProgress;
 /// The timeout for fetching status details that only the leader knows. If it expires, the output
 /// omits those details.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval at which the progress of a removal is updated.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Executes a subcommand of `tenon cluster`.
 pub fn cluster(
@@ -81,7 +85,7 @@ async fn execute(remote: &Remote, command: &ClusterCommand) -> Result<Exit, Fail
         }
         ClusterCommand::Remove(args) => {
             let request = RemoveMemberRequest { member: args.member.clone(), force: args.force };
-            (client.remove(request).await?, args.output)
+            (remove_member(client, request).await?, args.output)
         }
         ClusterCommand::Transfer(args) => {
             let request = TransferRequest { to: args.to.clone().unwrap_or_default() };
@@ -102,6 +106,42 @@ async fn execute(remote: &Remote, command: &ClusterCommand) -> Result<Exit, Fail
     };
     print_output(output, &status, || format_status(&status))?;
     Ok(Exit::Success)
+}
+
+/// Removes a coordinator, and shows the progress while the others copy its files.
+async fn remove_member(
+    client: &Client,
+    request: RemoveMemberRequest,
+) -> Result<ClusterStatus, Failure> {
+    let progress = ByteProgress::new();
+    let mut activity = format!("checking that the others have the files of {}", request.member);
+    loop {
+        // The leader waits for several seconds before it reports the progress.
+        let mut removal = std::pin::pin!(client.remove(request.clone()));
+        let result = loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut removal).await {
+                Ok(result) => break result,
+                Err(_) => progress.show(&activity, 0),
+            }
+        };
+        match result {
+            Err(error) if error.code() == codes::CONFLICT_FILES_COPYING => {
+                activity = error.to_string();
+                if !terminal::stderr_is_live() {
+                    terminal::note(&activity);
+                }
+            }
+            Ok(status) if status.members.iter().all(|member| member.files.is_none()) => {
+                terminal::note(&format!(
+                    "the leader has an older release, and has not checked that the others have all \
+                     files; keep the directory blobs/ of {}",
+                    request.member
+                ));
+                return Ok(status);
+            }
+            result => return Ok(result?),
+        }
+    }
 }
 
 /// Creates the error for a failed leadership transfer. A timeout usually means that the target
@@ -171,28 +211,25 @@ fn format_status(status: &ClusterStatus) -> String {
         .members
         .iter()
         .map(|member| {
-            // Only the leader knows the progress of the other members.
-            let known = !member.progress.is_empty() || member.matched > 0;
-            let state = match (member.id == status.leader, known) {
-                (true, _) => "leads".to_owned(),
-                (false, true) if !member.active => "does not answer".to_owned(),
-                (false, true) if member.matched < status.commit => {
-                    format!("{} behind", status.commit - member.matched)
-                }
-                (false, true) => "up to date".to_owned(),
-                (false, false) => "-".to_owned(),
-            };
             [
                 member.id.to_string(),
                 member.name.clone(),
                 member.role.clone(),
-                state,
+                format_member_state(status, member),
                 member.url.clone(),
             ]
         })
         .collect();
     text.push('\n');
     text.push_str(&format_table(&["ID", "NODE", "ROLE", "STATE", "URL"], &members));
+    for member in &status.members {
+        if let Some(files) = member.files.as_ref().filter(|files| !files.problem.is_empty()) {
+            text.push_str(&format!(
+                "\n{} cannot store all files: {}\n",
+                member.name, files.problem
+            ));
+        }
+    }
     let agents: Vec<[String; 5]> = status
         .agents
         .iter()
@@ -219,10 +256,63 @@ fn format_status(status: &ClusterStatus) -> String {
     text
 }
 
+/// Describes whether a member has the log and the files of the cluster.
+fn format_member_state(status: &ClusterStatus, member: &Member) -> String {
+    let missing_files = member.files.as_ref().and_then(|files| match files.state.as_str() {
+        "complete" => None,
+        "copying" => {
+            let percent = files.copied_chunks.saturating_mul(100) / files.total_chunks.max(1);
+            Some(format!("copying files ({percent}%)"))
+        }
+        "failed" => Some("cannot store files".to_owned()),
+        _ => Some("checking files".to_owned()),
+    });
+    // Only the leader knows the progress of the other members.
+    let is_known = !member.progress.is_empty() || member.matched > 0;
+    match missing_files {
+        Some(files) if member.id == status.leader => format!("leads, {files}"),
+        None if member.id == status.leader => "leads".to_owned(),
+        _ if !is_known => "-".to_owned(),
+        _ if !member.active && member.files.is_none() => "does not answer".to_owned(),
+        _ if member.matched < status.commit => format!("{} behind", status.commit - member.matched),
+        Some(files) => files,
+        None if member.files.is_none() => "files unknown".to_owned(),
+        None => "up to date".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenon_proto::control::v1::Member;
+    use tenon_proto::control::v1::MemberFiles;
+
+    #[test]
+    fn a_member_is_only_up_to_date_with_all_files() {
+        let member = |id, state: Option<&str>| Member {
+            id,
+            matched: 10,
+            active: true,
+            files: state.map(|state| MemberFiles {
+                state: state.to_owned(),
+                copied_chunks: 1,
+                total_chunks: 4,
+                problem: String::new(),
+            }),
+            ..Member::default()
+        };
+        let members = vec![member(1, Some("copying"))];
+        let status = ClusterStatus { leader: 1, commit: 10, members, ..ClusterStatus::default() };
+        assert_eq!(format_member_state(&status, &status.members[0]), "leads, copying files (25%)");
+        for (files, expected) in [
+            (None, "files unknown"),
+            (Some("checking"), "checking files"),
+            (Some("copying"), "copying files (25%)"),
+            (Some("failed"), "cannot store files"),
+            (Some("complete"), "up to date"),
+        ] {
+            assert_eq!(format_member_state(&status, &member(2, files)), expected);
+        }
+    }
 
     #[test]
     fn a_status_fits_eighty_columns() {
@@ -235,6 +325,7 @@ mod tests {
             active: id != 3,
             progress: "replicate".into(),
             unreachable: id == 3,
+            files: None,
         };
         let status = ClusterStatus {
             cluster_id: "01JD0000000000000000000000".into(),

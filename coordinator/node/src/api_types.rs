@@ -118,5 +118,6 @@ pub(crate) fn to_api_member(
         active: peer.is_some_and(|peer| peer.recent_active || peer.id == status.id),
         progress: progress.to_owned(),
         unreachable,
+        files: None,
     }
 }

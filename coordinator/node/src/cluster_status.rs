@@ -56,12 +56,13 @@ impl Handle {
             tokio::time::timeout(AGENTS_TIMEOUT, look).await.ok().flatten().unwrap_or_default();
         let (raft, state) = (member.standing.raft(), member.standing.state());
         let members = member.members.borrow().clone();
-        let members: Vec<Member> = members
+        let mut members: Vec<Member> = members
             .into_iter()
             .map(|(id, known)| {
                 api_types::to_api_member(id, known, &raft, member.is_unreachable(id))
             })
             .collect();
+        self.add_member_files(&mut members, member.identity.node, raft.role == Role::Leader).await;
         ClusterStatus {
             cluster_id: member.identity.cluster.clone(),
             node: member.identity.node,

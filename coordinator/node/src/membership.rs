@@ -260,7 +260,7 @@ impl Handle {
 
     /// Removes a member, which is identified by its ID, name or URL.
     pub async fn remove_member(&self, which: &str, force: bool, deadline: Instant) -> Result<()> {
-        let _changing = self.shared.changing.lock().await;
+        let mut pending_removal = self.shared.changing.lock().await;
         let member = self.leading_member()?;
         let id = find_member(&member, which)?;
         let rest_has_majority = |status: &Status| {
@@ -284,6 +284,10 @@ impl Handle {
                 "too few of the other members respond, so the cluster would have no majority without this one",
             )
             .hint("start the other members first, or use --force"));
+        }
+        // This precedes the transfer, because a new leader with an older release would not wait.
+        if !force && voters.contains(&id) {
+            self.wait_for_copies(&mut pending_removal, id, voters, deadline).await?;
         }
         if id == status.id {
             self.transfer_locked("", deadline).await?;

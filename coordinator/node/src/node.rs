@@ -12,6 +12,7 @@
 //! | `state/` | replicated state at the last persist point |
 //! | `snapshots/`, `incoming/` | latest Raft snapshot of this node, and a snapshot that it receives |
 //! | `blobs/` | chunks of workspace snapshots ([`blobs`]) |
+//! | `object-stores` | URLs of the object stores that contain chunks of this cluster |
 //! | `reserve` | disk space for cancelling and deleting runs when the disk is full ([`disk`]) |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +52,7 @@ use crate::{
 };
 
 use crate::archive::EventArchive;
-use crate::blobs::Blobs;
+use crate::blobs::Stores;
 use crate::disk::DataDisk;
 use crate::identity::Identity;
 
@@ -88,7 +89,8 @@ pub(crate) struct Shared {
     pub(crate) member: RwLock<Option<Arc<MemberNode>>>,
     pub(crate) running: Mutex<Option<RunningThreads>>,
     pub(crate) became_member: watch::Sender<bool>,
-    pub(crate) changing: tokio::sync::Mutex<()>,
+    /// Locked during a change of the members. Contains the removal that waits for copies of files.
+    pub(crate) changing: tokio::sync::Mutex<Option<blobs::PendingRemoval>>,
     /// The known members of the cluster by their Raft ID.
     pub(crate) members: watch::Sender<BTreeMap<u64, Member>>,
     /// The node's own certificate. `None` if the cluster has no certificate authority.
@@ -99,6 +101,9 @@ pub(crate) struct Shared {
     /// cluster.
     pub(crate) empty_trust: TrustView,
     pub(crate) chunk_peers: blobs::PeerConnections,
+    pub(crate) copy_progress: blobs::CopyProgress,
+    /// Locked while the node copies missing chunks.
+    pub(crate) copying_chunks: tokio::sync::Mutex<()>,
     pub(crate) first_check: blobs::FirstCheck,
     pub(crate) storage_cache: quotas::StorageCache,
     pub(crate) object_room: crate::object_sizes::ClusterRoom,
@@ -155,7 +160,7 @@ pub struct MemberNode {
     pub(crate) unreachable: Mutex<std::collections::BTreeSet<u64>>,
     /// A lock that prevents records of the event log from being deleted while a backup copies them.
     pub(crate) copying: Arc<tokio::sync::RwLock<()>>,
-    pub(crate) blobs: Blobs,
+    pub(crate) blobs: Arc<Stores>,
     pub(crate) archive: Option<Arc<EventArchive>>,
     pub(crate) raft: std::sync::mpsc::Sender<RaftInput>,
     pub(crate) users: mpsc::Sender<ApplyInput>,
@@ -177,12 +182,14 @@ impl Node {
             member: RwLock::new(None),
             running: Mutex::new(None),
             became_member,
-            changing: tokio::sync::Mutex::new(()),
+            changing: tokio::sync::Mutex::new(None),
             members: watch::channel(BTreeMap::new()).0,
             certificate: RwLock::new(None),
             audit: OnceLock::new(),
             empty_trust: TrustView::default(),
             chunk_peers: blobs::PeerConnections::default(),
+            copy_progress: blobs::CopyProgress::default(),
+            copying_chunks: tokio::sync::Mutex::default(),
             first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),
             object_room: Default::default(),
@@ -236,7 +243,9 @@ impl Shared {
         let dir = &options.data_dir;
         let disk = self.disk.clone();
         self.data_disk.prepare_start();
-        let blobs = Blobs::open(options)?;
+        let blobs = Stores::open(options, disk.clone())
+            .map(Arc::new)
+            .map_err(|error| Error::Blobs { code: error.code(), message: error.to_string() })?;
         let archive = options.archive.as_deref().map(EventArchive::open).transpose()?.map(Arc::new);
         let store = Arc::new(SledStore::open(dir.join("state"))?);
         store.use_reserve(self.data_disk.reserve());
@@ -438,7 +447,7 @@ impl Shared {
 
 /// Returns a number that is very unlikely to repeat after a restart. It is used for request IDs and
 /// as a random seed.
-fn create_unique_number() -> u64 {
+pub(crate) fn create_unique_number() -> u64 {
     // Two starts of the node only use the same numbers if there are more than 2^20 requests per
     // millisecond.
     u64::try_from(tenon_replica::wall_clock::now().0).unwrap_or_default() << 20

@@ -5,6 +5,7 @@ mod artifacts;
 mod backups;
 mod directory_caches;
 mod lost_files;
+mod moves;
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -175,6 +176,16 @@ async fn start_two_tasks(
     (run, agent, second, snapshot)
 }
 
+/// Makes the chunks in an object store old enough for their deletion.
+fn make_chunks_old(store: &Path) {
+    let old = SystemTime::now() - Duration::from_secs(10 * 24 * 3600);
+    for prefix in fs::read_dir(store.join("chunks")).unwrap().flatten() {
+        for chunk in fs::read_dir(prefix.path()).unwrap().flatten() {
+            fs::File::open(chunk.path()).unwrap().set_modified(old).unwrap();
+        }
+    }
+}
+
 fn at_once(options: &mut NodeOptions) {
     options.unasked = Duration::ZERO;
 }
@@ -249,10 +260,8 @@ async fn a_node_fetches_lost_chunks_from_the_others() {
     nodes[other].stop().await;
     fs::remove_dir_all(nodes[other].dir.path().join("blobs")).unwrap();
     nodes[other].restart().await;
-    assert_eq!(chunks_on(&nodes[other]), 0);
     assert_restorable(&nodes[other], snapshot, dir.path()).await;
-    delete_unneeded_chunks(&nodes).await;
-    assert_eq!(chunks_on(&nodes[other]), needed);
+    wait_until("the copies", async || (chunks_on(&nodes[other]) == needed).then_some(())).await;
 
     // Changes bytes on the disk while the node is running.
     let packs = nodes[other].dir.path().join("blobs");
@@ -279,14 +288,8 @@ async fn old_chunks_in_a_shared_store_are_kept_as_long_as_a_run_needs_them() {
     let dir = workspace();
     let (_run, _agent, _second, snapshot) = start_two_tasks(&nodes, dir.path()).await;
     let dead = store_unneeded_chunks(&nodes[0], 1000).await;
-    // For chunks of this age, the object store would request another upload.
-    let old = SystemTime::now() - Duration::from_secs(10 * 24 * 3600);
-    let chunks = nodes[0].dir.path().join("shared/chunks");
-    for prefix in fs::read_dir(chunks).unwrap().flatten() {
-        for chunk in fs::read_dir(prefix.path()).unwrap().flatten() {
-            fs::File::open(chunk.path()).unwrap().set_modified(old).unwrap();
-        }
-    }
+    delete_unneeded_chunks(&nodes).await;
+    make_chunks_old(&nodes[0].dir.path().join("shared"));
     assert_restorable(&nodes[0], snapshot, dir.path()).await;
     delete_unneeded_chunks(&nodes).await;
     assert_restorable(&nodes[0], snapshot, dir.path()).await;

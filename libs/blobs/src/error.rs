@@ -136,6 +136,18 @@ impl Error {
         matches!(self, Error::Remote { .. } | Error::NoSpace { .. })
     }
 
+    /// Returns whether a snapshot is unreadable because of its own data, and not because of a
+    /// failure of the store.
+    pub fn is_broken_snapshot(&self) -> bool {
+        matches!(
+            self,
+            Error::Missing { .. }
+                | Error::Damaged { .. }
+                | Error::Manifest { .. }
+                | Error::TooLarge { .. }
+        )
+    }
+
     /// Converts an I/O error to an [`Error`], for use in `map_err`. A full disk becomes
     /// [`Error::NoSpace`].
     pub(crate) fn io<E: Into<io::Error>>(

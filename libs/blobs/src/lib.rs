@@ -44,7 +44,7 @@ pub use index::SnapshotIndex;
 pub use inventory::{EntryKind, Fingerprint, Inventory};
 pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
 #[cfg(feature = "object-store")]
-pub use object::ObjectStore;
+pub use object::{ObjectStore, Registration, SweepOutcome};
 pub use options::{Options, Progress};
 pub use remove::remove;
 pub use restore::{

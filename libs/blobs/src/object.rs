@@ -12,6 +12,8 @@
 mod connect;
 mod files;
 mod presence;
+mod registrations;
+mod sweep;
 
 use std::collections::HashSet;
 use std::future::Future;
@@ -27,6 +29,10 @@ use tokio::runtime::Runtime;
 use url::Url;
 
 use crate::{ChunkId, ChunkStore, EncodedChunk, Error, MAX_PACKED, Result};
+use sweep::DeletionLocks;
+
+pub use registrations::Registration;
+pub use sweep::SweepOutcome;
 
 /// The age at which a stored chunk is due for a refresh. Older chunks are reported as missing, so
 /// that a save uploads them again and age-based garbage collection spares them.
@@ -48,6 +54,7 @@ pub struct ObjectStore {
     /// The async runtime that executes requests. It is `None` only while the store is being
     /// dropped.
     runtime: Option<Runtime>,
+    deletion_locks: DeletionLocks,
 }
 
 impl ObjectStore {
@@ -85,6 +92,7 @@ impl ObjectStore {
             root,
             url: without_secrets(url),
             runtime: Some(runtime),
+            deletion_locks: DeletionLocks::new(),
         })
     }
 
@@ -96,39 +104,6 @@ impl ObjectStore {
             .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
             .filter(|(key, _)| is_ours(key))
             .collect()
-    }
-
-    /// Deletes unneeded objects older than `age`, and returns how many were deleted. `live` tells
-    /// whether a chunk is still needed.
-    ///
-    /// `age` must exceed one week plus the duration of a save. A save in progress may reuse chunks
-    /// that are up to a week old before `live` knows about them.
-    pub fn sweep(&self, live: &dyn Fn(&ChunkId) -> bool, age: Duration) -> Result<u64> {
-        let objects = self.objects.clone();
-        let chunks = self.root.clone().join("chunks");
-        let listed = self.wait("list the chunks", async move {
-            objects.list(Some(&chunks)).try_collect::<Vec<_>>().await
-        })?;
-        let now = now();
-        let dead: Vec<Path> = listed
-            .into_iter()
-            .filter(|object| now - object.last_modified.timestamp() >= age.as_secs() as i64)
-            .filter(|object| {
-                let id = object.location.filename().and_then(|name| name.parse().ok());
-                id.is_some_and(|id| !live(&id))
-            })
-            .map(|object| object.location)
-            .collect();
-        let count = dead.len() as u64;
-        let objects = self.objects.clone();
-        self.wait("delete unneeded chunks", async move {
-            let results = objects.delete_stream(stream::iter(dead.into_iter().map(Ok)).boxed());
-            results
-                .try_for_each(|_| std::future::ready(Ok(())))
-                .await
-                .or_else(|error| if is_not_found(&error) { Ok(()) } else { Err(error) })
-        })?;
-        Ok(count)
     }
 
     fn path(&self, id: &ChunkId) -> Path {
@@ -191,6 +166,7 @@ impl ChunkStore for ObjectStore {
     }
 
     fn put(&self, chunks: &[EncodedChunk]) -> Result<()> {
+        let _protected = self.deletion_locks.protect(chunks);
         let mut seen = HashSet::new();
         let puts: Vec<(Path, Bytes)> = chunks
             .iter()
@@ -316,9 +292,6 @@ mod tests {
             assert_eq!(store.get(&[two.id]).unwrap_err().code(), "blobs/missing-chunk");
             store.put(std::slice::from_ref(&two)).unwrap();
             assert_eq!(store.get(&[two.id, one.id]).unwrap(), [two.clone(), one.clone()]);
-            assert_eq!(store.sweep(&|_| false, Duration::from_secs(60)).unwrap(), 0);
-            assert_eq!(store.sweep(&|id| *id == one.id, Duration::ZERO).unwrap(), 1);
-            assert_eq!(store.missing(&[one.id, two.id]).unwrap(), [two.id]);
         }
     }
 

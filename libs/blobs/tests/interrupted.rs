@@ -107,7 +107,7 @@ fn unchanged_files_are_neither_read_nor_stored() {
     let mut live = HashSet::new();
     chunks_of(first.id, &store, &mut |id| assert!(live.insert(id))).unwrap();
     let lost = *live.iter().next().unwrap();
-    store.store.sweep(&|id| *id != lost, Duration::ZERO).unwrap();
+    store.store.remove_files(&[tenon_blobs::ObjectStore::chunk_file(&lost)]).unwrap();
     save(home.path(), &store, Some(&third.index), &options()).unwrap();
     let copy = tempfile::tempdir().unwrap();
     let fourth = save(home.path(), &store, Some(&third.index), &options()).unwrap();

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use axum::http::StatusCode;
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, Tenon, wait_until};
@@ -157,4 +158,37 @@ fn a_cached_task_without_its_files_runs_again() {
     restore(&mut fleet, "saved");
     assert_eq!(cache_status(&fleet), "stored");
     assert_eq!(cache_status(&fleet), "hit");
+}
+
+#[test]
+fn a_new_coordinator_takes_over_the_claims_and_artifacts_of_the_old_one() {
+    let mut fleet = start_with_claim(Tenon::host(), &[], "task-end");
+    fleet.coordinators.push(fleet.coordinator("c2", "127.0.0.1:0"));
+    fleet.ask(&["cluster", "add", &fleet.coordinators[1].url]).expect(0);
+    fleet.ask(&["cluster", "remove", "c1"]).expect(0);
+    fleet.coordinators.remove(0).kill();
+
+    fleet.ask(&["artifacts", "download", "one"]).expect(0);
+    replace_agent(&mut fleet, "a2");
+    assert_eq!(build(&fleet, "two"), ["builds one two"]);
+}
+
+#[test]
+fn credentials_that_cannot_list_the_bucket_are_reported_at_the_start() {
+    // Without the right to list, S3 accepts uploads, but denies requests for missing objects.
+    let s3 = axum::routing::put(async || [("etag", "1")]).fallback(async || StatusCode::FORBIDDEN);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let tenon = Tenon::host()
+        .with_env("AWS_ENDPOINT_URL", &format!("http://{}", listener.local_addr().unwrap()))
+        .with_env("AWS_ALLOW_HTTP", "true")
+        .with_env("AWS_ACCESS_KEY_ID", "id")
+        .with_env("AWS_SECRET_ACCESS_KEY", "secret");
+    runtime.spawn(axum::serve(listener, axum::Router::new().route("/{*key}", s3)).into_future());
+
+    let fleet = Fleet::start_on(tenon, 1, &["--blobs", "s3://bucket/tenon"]);
+    let advice = "check --blobs, and that its credentials can list";
+    wait_until("the warning", || fleet.said_by("c1").contains(advice));
+    let status = fleet.ask(&["cluster", "status"]).expect(0).stdout;
+    assert!(status.contains("cannot store files") && status.contains(advice), "{status}");
 }

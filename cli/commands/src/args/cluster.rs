@@ -130,8 +130,8 @@ pub struct KubeconfigArgs {
 
 /// Add a running coordinator to the cluster
 ///
-/// The coordinator must not belong to a cluster yet. It first copies all data, and can vote as soon
-/// as it is up to date.
+/// The coordinator must not belong to a cluster yet. It can vote as soon as it has copied the
+/// state and the events. `tenon cluster status` shows when it also has all files.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon cluster add http://c4:7070")]
 pub struct AddArgs {
@@ -153,6 +153,9 @@ pub struct AddArgs {
 }
 
 /// Remove a coordinator from the cluster
+///
+/// The command waits until a majority of the remaining coordinators has the files of all artifacts,
+/// claims, caches and workspaces. Keep the coordinator running until then.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon cluster remove c2")]
 pub struct RemoveArgs {
@@ -160,7 +163,8 @@ pub struct RemoveArgs {
     #[arg(value_name = "MEMBER")]
     pub member: String,
 
-    /// Remove the coordinator even if too few of the others respond for the cluster to keep working
+    /// Remove the coordinator even if too few of the others respond for the cluster to keep
+    /// working, and without waiting for copies; files that only this coordinator has are lost
     #[arg(long)]
     pub force: bool,
 

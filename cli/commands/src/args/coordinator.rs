@@ -205,7 +205,8 @@ pub struct CoordinatorArgs {
     ///
     /// The URL can start with s3://, gs://, az:// or file:///. Credentials and other settings come
     /// from the environment variables of the object store, which start with AWS_, GOOGLE_ or
-    /// AZURE_.
+    /// AZURE_. If you add, change or remove this option, the coordinator copies the existing files
+    /// to the new place.
     #[arg(long, value_name = "URL", help_heading = STORAGE)]
     pub blobs: Option<String>,
 

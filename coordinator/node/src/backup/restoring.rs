@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Mutex;
+use std::time::SystemTime;
 
 use serde::Serialize;
-use tenon_blobs::{ChunkId, ChunkStore, LocalStore, ObjectStore};
+use tenon_blobs::{ChunkId, ChunkStore, LocalStore, ObjectStore, Registration};
 use tenon_journal::disk;
 use tenon_proto::raft::v1::Chunk;
 use tenon_replica::Error;
@@ -66,7 +67,8 @@ pub struct RestoredBackup {
 pub fn restore(backup: &mut dyn Read, dir: &Path, name: &str, url: &str) -> Result<RestoredBackup> {
     let mut replica = install_state(StateFileReader::open(backup)?, dir, &|_, _| {})?;
     let target = RestoreTarget { dir, name, url, blobs: None };
-    let (cluster, url) = found_cluster(&mut replica, &target)?;
+    let cluster = new_cluster_id(&*disk::real());
+    let url = found_cluster(&mut replica, &cluster, &target)?;
     Ok(RestoredBackup { cluster, url, ..RestoredBackup::default() })
 }
 
@@ -86,6 +88,7 @@ pub fn restore_backup(
     let mut replica = install_state(backup.open_state(&source)?, target.dir, progress)?;
     let mut restored = RestoredBackup {
         backup: backup.name(),
+        cluster: new_cluster_id(&*disk::real()),
         includes_files: backup.manifest().is_some(),
         ..RestoredBackup::default()
     };
@@ -104,7 +107,7 @@ pub fn restore_backup(
         let members = replica.meta().members.values();
         restored.missing_audit_logs = members.map(|member| member.name.clone()).collect();
     }
-    (restored.cluster, restored.url) = found_cluster(&mut replica, target)?;
+    restored.url = found_cluster(&mut replica, &restored.cluster, target)?;
     Ok(restored)
 }
 
@@ -144,6 +147,7 @@ fn restore_files(
 ) -> Result<()> {
     let dir = target.dir.join("blobs");
     let has_local_files = restored.includes_files || dir.exists();
+    let cluster = restored.cluster.clone();
     let mut copy =
         |store: &dyn ChunkStore, had: &(dyn Fn(&ChunkId) -> bool + Sync)| -> Result<()> {
             let show_progress = |bytes: u64| progress("restoring files", bytes);
@@ -155,6 +159,12 @@ fn restore_files(
         };
     if let Some(url) = target.blobs {
         let store = ObjectStore::new(url, ObjectStore::options_of_environment())?;
+        // The original cluster may still be running, and must keep the files of this one.
+        store.register(&Registration {
+            cluster,
+            created: SystemTime::now(),
+            snapshots: owners.snapshots(),
+        })?;
         let existing = store.list_chunks()?;
         copy(&store, &|id: &ChunkId| existing.contains(id))
     } else if has_local_files {
@@ -169,8 +179,12 @@ fn restore_files(
     }
 }
 
-/// Makes the restored state a new cluster. Returns its ID, and the URL of its member.
-fn found_cluster(replica: &mut Replica, target: &RestoreTarget<'_>) -> Result<(String, String)> {
+/// Makes the restored state a new cluster. Returns the URL of its member.
+fn found_cluster(
+    replica: &mut Replica,
+    cluster: &str,
+    target: &RestoreTarget<'_>,
+) -> Result<String> {
     let disk = disk::real();
     let mut url = target.url.to_owned();
     if replica.trust().newest().authority.is_some() {
@@ -178,9 +192,8 @@ fn found_cluster(replica: &mut Replica, target: &RestoreTarget<'_>) -> Result<(S
         let tls = target.dir.join(TLS_DIR);
         disk.create_dir_all(&tls).map_err(Error::io("create", &tls))?;
     }
-    let cluster = new_cluster_id(&*disk);
     let member = Member { name: target.name.to_owned(), url: url.clone() };
-    let identity = create_single_member(replica, &cluster, member)?;
+    let identity = create_single_member(replica, cluster, member)?;
     identity.write(&*disk, target.dir)?;
-    Ok((cluster, url))
+    Ok(url)
 }

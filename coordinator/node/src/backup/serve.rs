@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use sha2::{Digest, Sha256};
-use tenon_blobs::{ChunkId, EncodedChunk};
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::raft::v1::fetch_request::What;
 use tenon_proto::raft::v1::{Chunk, FetchRequest, History, StateDump};
@@ -47,24 +46,6 @@ impl Handle {
             }
         });
         Ok(Box::pin(ReceiverStream::new(receiver)))
-    }
-
-    /// Returns the chunks with these IDs, except those that no coordinator has.
-    pub async fn get_existing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
-        let is_absent =
-            |fault: &Fault| matches!(fault.code(), codes::NOT_FOUND_CHUNK | codes::INVALID_CHUNK);
-        match self.get_chunks(ids.clone()).await {
-            Err(fault) if is_absent(&fault) => {}
-            result => return result,
-        }
-        let mut chunks = Vec::new();
-        for id in ids {
-            match self.get_chunks(vec![id]).await {
-                Err(fault) if is_absent(&fault) => {}
-                result => chunks.extend(result?),
-            }
-        }
-        Ok(chunks)
     }
 }
 

@@ -8,7 +8,6 @@ use tenon_fault::{Fault, codes};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::Blobs;
 use crate::chunks::to_fault;
 use crate::{Handle, blocking, with_permit};
 
@@ -89,7 +88,7 @@ impl Handle {
         if snapshots.is_empty() {
             return Ok(());
         }
-        let checks_content = matches!(self.require_member()?.blobs, Blobs::Own(_));
+        let checks_content = self.require_member()?.blobs.shared().is_none();
         let check = async {
             self.check_snapshot_owners(origin, &snapshots, deadline).await?;
             for id in snapshots {

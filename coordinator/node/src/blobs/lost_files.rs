@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Weak;
 use std::time::Duration;
 
-use tenon_blobs::ChunkId;
+use tenon_blobs::{ChunkId, SnapshotId};
 use tenon_consensus::Role;
 use tenon_fault::Result;
 use tenon_replica::Coordinator;
@@ -87,9 +87,6 @@ pub(crate) async fn watch_files(node: Weak<Shared>) {
 }
 
 async fn check_regularly(node: &Weak<Shared>) {
-    if let Some(shared) = node.upgrade() {
-        Handle { shared }.check_shared_store().await;
-    }
     while let Some(handle) = Handle::if_running(node).map(|(handle, _)| handle) {
         if handle.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.is_ok() {
             break;
@@ -147,6 +144,18 @@ impl Handle {
             let mut has_ended = self.shared.first_check.0.subscribe();
             _ = timeout(FIRST_CHECK_TIMEOUT, has_ended.wait_for(|ended| *ended)).await.is_ok();
         }
+    }
+
+    /// Returns the snapshots that are marked as lost.
+    pub(super) async fn list_lost_snapshots(&self) -> Result<BTreeSet<SnapshotId>> {
+        let mut snapshots = self.query(engine_snapshots).await.ok_or_else(stopping_error)?;
+        for artifact in self.artifacts()?.list(ArtifactFilter::default(), usize::MAX, &|_| true) {
+            if let Some(snapshot) = &artifact.saved.snapshot {
+                snapshots.add(snapshot, artifact.lost);
+            }
+        }
+        let lost = snapshots.0.into_iter().filter(|(_, marks)| !marks.has_intact);
+        Ok(lost.filter_map(|(id, _)| id.parse().ok()).collect())
     }
 
     async fn suspects(&self) -> Option<Suspects> {

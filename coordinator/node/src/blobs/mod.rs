@@ -3,17 +3,23 @@
 //!
 //! With local stores, a chunk counts as stored when a majority of the voters has it on disk. It
 //! counts as existing only if a majority confirms this, because a failed upload may have reached a
-//! single node. A chunk can be read from any node. Chunks are deleted when the replicated state no
-//! longer refers to them ([`chunk_cleanup`]).
+//! single node. A chunk can be read from any node. Each node copies the chunks that it lacks
+//! ([`copies`]), and deletes those to which the replicated state no longer refers
+//! ([`chunk_cleanup`]).
 
 mod artifacts;
 mod chunk_cleanup;
 mod cluster;
+mod copies;
+mod copy_progress;
 mod directory_caches;
 mod lost_files;
+mod member_files;
+mod needed;
 mod owners;
 mod presence;
 mod receipts;
+mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +27,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, ObjectStore};
+use tenon_blobs::{ChunkId, EncodedChunk, Error};
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::raft::v1::chunks_request::Ask;
@@ -30,19 +36,19 @@ use tenon_proto::raft::v1::{ChunksReply, ChunksRequest};
 use tokio::sync::{Mutex, Semaphore};
 use tonic::transport::Channel;
 
-use super::{Handle, NodeOptions, transport};
+use super::{Handle, transport};
 use crate::blocking;
 use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 
 pub(crate) use chunk_cleanup::maintain_chunks;
 pub use cluster::ClusterChunks;
+pub(crate) use copy_progress::CopyProgress;
 pub(crate) use lost_files::{FirstCheck, watch_files};
+pub(crate) use member_files::PendingRemoval;
 pub(crate) use owners::snapshots_of;
 pub use receipts::Holder;
+pub(crate) use stores::Stores;
 
-/// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not
-/// use it.
-const MIN_FREE_BYTES: u64 = 1 << 30;
 /// The timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of uploads to slow nodes that continue in the background after a majority has
@@ -53,15 +59,6 @@ const MAX_MANIFEST_READS: usize = 4;
 /// The maximum number of blocking threads that wait for chunks. Fetching a chunk needs another
 /// thread from tokio's pool of 512, so these must never fill the pool.
 const MAX_CHUNK_READS: usize = 128;
-
-/// A node's storage backend for workspace chunks.
-#[derive(Clone)]
-pub(crate) enum Blobs {
-    /// A local store in the data directory.
-    Own(Arc<LocalStore>),
-    /// An object store that all nodes share.
-    Shared(Arc<ObjectStore>),
-}
 
 /// The number of coordinators that must have a chunk.
 #[derive(Clone, Copy)]
@@ -91,44 +88,6 @@ impl Default for PeerConnections {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
-fn refused(error: Error) -> tenon_replica::Error {
-    tenon_replica::Error::Blobs { code: error.code(), message: error.to_string() }
-}
-
-impl Blobs {
-    pub fn open(options: &NodeOptions) -> tenon_replica::Result<Blobs> {
-        Ok(match &options.blobs {
-            Some(url) => {
-                let environment = ObjectStore::options_of_environment();
-                Blobs::Shared(Arc::new(ObjectStore::new(url, environment).map_err(refused)?))
-            }
-            None => {
-                let dir = options.data_dir.join("blobs");
-                Blobs::Own(Arc::new(LocalStore::open(&dir, MIN_FREE_BYTES).map_err(refused)?))
-            }
-        })
-    }
-
-    /// Returns the number of chunks on this node's disk, and their size in bytes.
-    pub fn size(&self) -> (u64, u64) {
-        match self {
-            Blobs::Own(store) => {
-                let size = store.size();
-                (size.chunks, size.bytes)
-            }
-            Blobs::Shared(_) => (0, 0),
-        }
-    }
-
-    fn store(&self) -> Arc<dyn ChunkStore> {
-        match self {
-            Blobs::Own(store) => store.clone(),
-            Blobs::Shared(store) => store.clone(),
-        }
-    }
-}
-
 impl Handle {
     /// Returns the IDs of the chunks that an agent still has to upload, because a majority of the
     /// coordinators does not have them yet.
@@ -138,9 +97,8 @@ impl Handle {
 
     /// Asks a majority of the coordinators, and returns the chunks that have too few copies there.
     async fn find_chunks_without(&self, copies: Copies, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
-        let blobs = self.require_member()?.blobs.clone();
-        if let Blobs::Shared(_) = blobs {
-            return self.with_store(&blobs, move |store| store.missing(&ids)).await;
+        if self.require_member()?.blobs.shared().is_some() {
+            return self.with_stores(move |stores| stores.current.chunks().missing(&ids)).await;
         }
         let (me, voters) = self.voters()?;
         let wire = ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() };
@@ -150,7 +108,7 @@ impl Handle {
                 match *voter == me {
                     true => {
                         let ids = ids.clone();
-                        self.with_store(&blobs, move |store| store.missing(&ids)).await
+                        self.with_stores(move |stores| stores.current.chunks().missing(&ids)).await
                     }
                     false => {
                         let reply = self.request_chunks(*voter, Ask::Missing(wire.clone())).await?;
@@ -191,19 +149,18 @@ impl Handle {
     /// Stores chunks on a majority of the coordinators. The caller must have checked that the
     /// chunks match their IDs.
     pub async fn put_chunks(&self, chunks: Vec<EncodedChunk>) -> Result<()> {
-        let blobs = self.require_member()?.blobs.clone();
-        if let Blobs::Shared(_) = blobs {
-            return self.with_store(&blobs, move |store| store.put(&chunks)).await;
+        if self.require_member()?.blobs.shared().is_some() {
+            return self.with_stores(move |stores| stores.current.chunks().put(&chunks)).await;
         }
         let (me, voters) = self.voters()?;
         let mut answers: FuturesUnordered<_> = voters
             .iter()
             .map(|voter| {
-                let (handle, blobs, voter) = (self.clone(), blobs.clone(), *voter);
+                let (handle, voter) = (self.clone(), *voter);
                 let chunks = chunks.clone();
                 async move {
                     if voter == me {
-                        handle.with_store(&blobs, move |store| store.put(&chunks)).await
+                        handle.with_stores(move |stores| stores.current.chunks().put(&chunks)).await
                     } else {
                         handle.request_chunks(voter, Ask::Put(to_wire(chunks))).await.map(|_| ())
                     }
@@ -219,7 +176,7 @@ impl Handle {
             }
             if kept >= needed {
                 // Slow nodes get the chunks in the background, or later from the other nodes
-                // ([`chunk_cleanup`]).
+                // ([`copies`]).
                 if let Ok(permit) =
                     self.shared.chunk_peers.background_uploads.clone().try_acquire_owned()
                 {
@@ -237,19 +194,36 @@ impl Handle {
     /// Returns the chunks with the given IDs, in the same order. Fails with `not-found/chunk` if
     /// one of them is not stored on any coordinator.
     pub async fn get_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
-        let member = self.require_member()?;
+        let (found, failure) = self.find_chunks(&ids).await?;
+        let chunk = |id: &ChunkId| {
+            // The chunk is only reported as missing if all nodes have responded.
+            let missing =
+                || failure.clone().unwrap_or_else(|| to_fault(&Error::Missing { id: *id }));
+            found.get(id).cloned().ok_or_else(missing)
+        };
+        ids.iter().map(chunk).collect()
+    }
+
+    /// Returns the chunks with these IDs, except those that no coordinator has.
+    pub async fn get_existing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
+        let (found, failure) = self.find_chunks(&ids).await?;
+        failure
+            .map_or_else(|| Ok(ids.iter().filter_map(|id| found.get(id).cloned()).collect()), Err)
+    }
+
+    /// Reads chunks from the stores of this node, and the rest from other nodes. If a chunk was not
+    /// found, and a store or node that may have it has failed, also returns that error.
+    async fn find_chunks(
+        &self,
+        ids: &[ChunkId],
+    ) -> Result<(BTreeMap<ChunkId, EncodedChunk>, Option<Fault>)> {
         let mut found: BTreeMap<ChunkId, EncodedChunk> = BTreeMap::new();
-        let wanted = ids.clone();
-        if let Blobs::Shared(_) = member.blobs {
-            // The object store reports old chunks as missing, so that they are uploaded again.
-            return self.with_store(&member.blobs, move |store| store.get(&wanted)).await;
-        }
-        let here =
-            self.with_store(&member.blobs, move |store| read_existing(store, &wanted)).await?;
+        let wanted = ids.to_vec();
+        let (here, failure) =
+            self.with_stores(move |stores| Ok(stores.read_existing(&wanted))).await?;
         found.extend(here.into_iter().map(|chunk| (chunk.id, chunk)));
-        let mut failure = None;
-        let others: Vec<u64> = member.members.borrow().keys().copied().collect();
-        for node in others.into_iter().filter(|node| *node != member.identity.node) {
+        let mut failure = failure.as_ref().map(to_fault);
+        for node in self.other_members()? {
             let left = ids.iter().filter(|id| !found.contains_key(id));
             let left: Vec<Vec<u8>> = left.map(|id| id.0.to_vec()).collect();
             if left.is_empty() {
@@ -261,39 +235,44 @@ impl Handle {
                     let chunks = blocking(move || verify_chunks(chunks?)).await?;
                     found.extend(chunks.into_iter().map(|chunk| (chunk.id, chunk)));
                 }
-                Err(fault) => failure = Some(fault),
+                Err(fault) => failure = failure.or(Some(fault)),
             }
         }
-        let chunk = |id: &ChunkId| {
-            // The chunk is only reported as missing if all nodes have responded.
-            let missing =
-                || failure.clone().unwrap_or_else(|| to_fault(&Error::Missing { id: *id }));
-            found.get(id).cloned().ok_or_else(missing)
-        };
-        ids.iter().map(chunk).collect()
+        let is_complete = ids.iter().all(|id| found.contains_key(id));
+        Ok((found, failure.filter(|_| !is_complete)))
     }
 
     /// Handles another coordinator's request for locally stored chunks. Clients outside the cluster
     /// get an error with a `peer/` code.
     pub async fn answer_chunk_request(&self, request: ChunksRequest) -> Result<ChunksReply> {
         self.check_header(&request.header.unwrap_or_default())?;
-        let blobs = self.require_member()?.blobs.clone();
+        if let Some(query) = request.files {
+            let files = self.shared.copy_progress.report(query.check);
+            return Ok(ChunksReply { files: Some(files), ..ChunksReply::default() });
+        }
         let mut reply = ChunksReply::default();
         match request.ask {
             Some(Ask::Missing(ids)) => {
                 let ids = ids_from_wire(ids)?;
-                let missing = self.with_store(&blobs, move |store| store.missing(&ids)).await?;
+                let missing = if request.only_unreadable {
+                    self.with_stores(move |stores| stores.filter_unreadable(&ids)).await?
+                } else {
+                    self.with_stores(move |stores| stores.current.chunks().missing(&ids)).await?
+                };
                 reply.missing = missing.iter().map(|id| id.0.to_vec().into()).collect();
             }
             Some(Ask::Put(chunks)) => {
                 let chunks = from_wire(chunks)?;
                 let chunks = blocking(move || verify_chunks(chunks)).await?;
-                self.with_store(&blobs, move |store| store.put(&chunks)).await?;
+                self.with_stores(move |stores| stores.current.chunks().put(&chunks)).await?;
             }
             Some(Ask::Get(ids)) => {
                 let ids = ids_from_wire(ids)?;
-                let chunks =
-                    self.with_store(&blobs, move |store| read_existing(store, &ids)).await?;
+                let (chunks, failure) =
+                    self.with_stores(move |stores| Ok(stores.read_existing(&ids))).await?;
+                if let Some(error) = failure {
+                    return Err(to_fault(&error));
+                }
                 reply.chunks = to_wire(chunks).chunks;
             }
             None => {
@@ -320,18 +299,31 @@ impl Handle {
         Ok((me, voters))
     }
 
-    /// Runs a chunk store operation on a blocking thread.
-    async fn with_store<T: Send + 'static>(
+    /// Returns the IDs of the other members. Those that seem to be down come last.
+    fn other_members(&self) -> Result<Vec<u64>> {
+        let member = self.require_member()?;
+        let mut others: Vec<u64> = member.members.borrow().keys().copied().collect();
+        others.retain(|node| *node != member.identity.node);
+        others.sort_by_cached_key(|node| member.is_unreachable(*node));
+        Ok(others)
+    }
+
+    /// Accesses the stores of this node on a blocking thread.
+    async fn with_stores<T: Send + 'static>(
         &self,
-        blobs: &Blobs,
-        work: impl FnOnce(&dyn ChunkStore) -> tenon_blobs::Result<T> + Send + 'static,
+        work: impl FnOnce(&Stores) -> tenon_blobs::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let store = blobs.store();
-        blocking(move || work(&*store).map_err(|error| to_fault(&error))).await
+        let stores = self.require_member()?.blobs.clone();
+        blocking(move || work(&stores).map_err(|error| to_fault(&error))).await
     }
 
     /// Sends a request for chunks to another node.
     async fn request_chunks(&self, node: u64, ask: Ask) -> Result<ChunksReply> {
+        self.send_chunk_request(node, ChunksRequest { ask: Some(ask), ..Default::default() }).await
+    }
+
+    /// Adds the header to a request, and sends it to another node.
+    async fn send_chunk_request(&self, node: u64, request: ChunksRequest) -> Result<ChunksReply> {
         let member = self.require_member()?;
         let url = member.members.borrow().get(&node).map(|member| member.url.clone());
         let unreachable = |why: String| {
@@ -357,7 +349,7 @@ impl Handle {
                 client
             }
         };
-        let request = ChunksRequest { header: self.header(node), ask: Some(ask) };
+        let request = ChunksRequest { header: self.header(node), ..request };
         match tokio::time::timeout(REQUEST_TIMEOUT, client.chunks(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => {
@@ -370,22 +362,6 @@ impl Handle {
                 Err(unreachable(status.message().to_owned()))
             }
             Err(_) => Err(unreachable("it does not respond".to_owned())),
-        }
-    }
-}
-
-/// Returns the requested chunks, except those that are missing or damaged in this store.
-fn read_existing(
-    store: &dyn ChunkStore,
-    ids: &[ChunkId],
-) -> tenon_blobs::Result<Vec<EncodedChunk>> {
-    let missing: BTreeSet<ChunkId> = store.missing(ids)?.into_iter().collect();
-    let mut there: Vec<ChunkId> = ids.iter().filter(|id| !missing.contains(id)).copied().collect();
-    loop {
-        match store.get(&there) {
-            // Another node may have an intact copy.
-            Err(Error::Damaged { id, .. } | Error::Missing { id }) => there.retain(|it| *it != id),
-            got => return got,
         }
     }
 }

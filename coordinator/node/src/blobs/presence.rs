@@ -1,19 +1,19 @@
 //! Determines whether the cluster still has all chunks of a snapshot.
 //!
-//! A chunk only counts as absent if the object store, or every single member, confirms this. If one
-//! of them does not respond, the result is an error.
+//! A chunk only counts as absent if every single member confirms that none of its stores has it. If
+//! a member or a store does not respond, the result is an error.
 
 use std::collections::{BTreeSet, HashSet};
-use std::sync::Arc;
 
-use tenon_blobs::{ChunkId, ChunkStore, Error, SnapshotId, sorted_chunks_of};
+use tenon_blobs::{ChunkId, ChunkStore, Error, ObjectStore, SnapshotId, sorted_chunks_of};
 use tenon_fault::Result;
 use tenon_proto::agent::v1::ChunkIds;
+use tenon_proto::raft::v1::ChunksRequest;
 use tenon_proto::raft::v1::chunks_request::Ask;
 
-use super::Blobs;
+use super::Stores;
+use crate::Handle;
 use crate::chunks::to_fault;
-use crate::{Handle, blocking};
 
 /// The maximum number of chunks that are looked up at once.
 const BATCH_SIZE: usize = 1024;
@@ -36,8 +36,8 @@ impl Handle {
             Err(Error::Manifest { .. } | Error::TooLarge { .. }) => false,
             Err(error) => return Err(to_fault(&error)),
         };
-        if is_lost && let Blobs::Shared(store) = self.require_member()?.blobs.clone() {
-            blocking(move || store.check_available().map_err(|error| to_fault(&error))).await?;
+        if is_lost {
+            self.with_stores(Stores::check_available).await?;
         }
         Ok(is_lost)
     }
@@ -45,46 +45,33 @@ impl Handle {
     /// Lists the chunks in the object store, which saves a request for each of them. The list is
     /// empty for a local store.
     pub(super) async fn list_shared_chunks(&self) -> Result<HashSet<ChunkId>> {
-        let Blobs::Shared(store) = self.require_member()?.blobs.clone() else {
-            return Ok(HashSet::new());
-        };
-        blocking(move || store.list_chunks().map_err(|error| to_fault(&error))).await
+        self.with_stores(|stores| {
+            stores.shared().map_or(Ok(HashSet::new()), ObjectStore::list_chunks)
+        })
+        .await
     }
 
     async fn is_any_chunk_absent(&self, chunks: &[ChunkId]) -> Result<bool> {
-        let blobs = self.require_member()?.blobs.clone();
         for batch in chunks.chunks(BATCH_SIZE) {
-            let ids = batch.to_vec();
-            let absent = match &blobs {
-                Blobs::Shared(store) => {
-                    let store = Arc::clone(store);
-                    blocking(move || store.absent_chunks(&ids).map_err(|error| to_fault(&error)))
-                        .await?
-                }
-                Blobs::Own(_) => {
-                    let absent = self.with_store(&blobs, move |store| store.missing(&ids)).await?;
-                    self.filter_absent_on_others(absent).await?
-                }
-            };
-            if !absent.is_empty() {
+            if !self.filter_absent(batch.to_vec()).await?.is_empty() {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Returns the chunks in `ids` that no other member has.
-    async fn filter_absent_on_others(&self, mut ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
-        let member = self.require_member()?;
-        let mut others: Vec<u64> = member.members.borrow().keys().copied().collect();
-        others.retain(|node| *node != member.identity.node);
+    /// Returns the chunks in `ids` that no member can read.
+    pub(super) async fn filter_absent(&self, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
+        let mut ids = self.with_stores(move |stores| stores.filter_unreadable(&ids)).await?;
         let mut failure = None;
-        for node in others {
+        for node in self.other_members()? {
             if ids.is_empty() {
                 break;
             }
-            let request = ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() };
-            match self.request_chunks(node, Ask::Missing(request)).await {
+            let ask = Ask::Missing(ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() });
+            let request =
+                ChunksRequest { ask: Some(ask), only_unreadable: true, ..Default::default() };
+            match self.send_chunk_request(node, request).await {
                 Ok(reply) => {
                     let missing: BTreeSet<ChunkId> =
                         reply.missing.iter().filter_map(|id| ChunkId::from_bytes(id)).collect();

@@ -6,10 +6,12 @@
 //! deleted by the garbage collection.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
 use tenon_fault::Result;
 use tenon_replica::wall_clock::now;
+use tokio::time::timeout;
 
 use super::Copies;
 use crate::Handle;
@@ -20,6 +22,8 @@ use crate::chunks::to_fault;
 const PERIOD_MS: i64 = 3_600_000;
 /// The number of past periods whose receipts still prove an upload.
 const RECENT_PERIODS: i64 = 24;
+/// The timeout for searching all stores of all members for one receipt.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The identity to which access to a workspace snapshot is granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +60,25 @@ impl Handle {
         snapshot: SnapshotId,
     ) -> Result<bool> {
         Ok(self.has_receipt(holder, snapshot).await?
-            || self.has_receipt_from(holder, snapshot, -RECENT_PERIODS..=-2).await?)
+            || self.has_receipt_from(holder, snapshot, -RECENT_PERIODS..=-2).await?
+            || self.has_receipt_in_any_store(holder, snapshot).await?)
+    }
+
+    /// Looks for a valid receipt in all stores of all members. While `--blobs` is being
+    /// changed, the issuing coordinator may have used another store than this one does.
+    async fn has_receipt_in_any_store(
+        &self,
+        holder: &Holder,
+        snapshot: SnapshotId,
+    ) -> Result<bool> {
+        for id in self.receipt_ids(holder, snapshot, -1..=0)? {
+            // A broken store or member must not block the reports of agents.
+            let absent = timeout(SEARCH_TIMEOUT, self.filter_absent(vec![id])).await;
+            if matches!(absent, Ok(Ok(absent)) if absent.is_empty()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether a receipt was issued in one of the `periods`, where 0 is the current one.
@@ -66,13 +88,22 @@ impl Handle {
         snapshot: SnapshotId,
         periods: RangeInclusive<i64>,
     ) -> Result<bool> {
-        let current = now().0 / PERIOD_MS;
-        let ids = periods
-            .map(|offset| Ok(self.create_receipt(holder, snapshot, current + offset)?.id))
-            .collect::<Result<Vec<_>>>()?;
+        let ids = self.receipt_ids(holder, snapshot, periods)?;
         let count = ids.len();
         // A coordinator that responds first may not have received the receipt.
         Ok(self.find_chunks_without(Copies::One, ids).await?.len() < count)
+    }
+
+    fn receipt_ids(
+        &self,
+        holder: &Holder,
+        snapshot: SnapshotId,
+        periods: RangeInclusive<i64>,
+    ) -> Result<Vec<ChunkId>> {
+        let current = now().0 / PERIOD_MS;
+        periods
+            .map(|offset| Ok(self.create_receipt(holder, snapshot, current + offset)?.id))
+            .collect()
     }
 
     fn create_receipt(

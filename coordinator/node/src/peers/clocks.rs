@@ -136,7 +136,8 @@ async fn measure_difference(
     };
     // The request asks for no chunks. Only the date of the response is used.
     let nothing = chunks_request::Ask::Missing(ChunkIds::default());
-    let request = ChunksRequest { header: handle.header(id), ask: Some(nothing) };
+    let request =
+        ChunksRequest { header: handle.header(id), ask: Some(nothing), ..Default::default() };
     let (before, began) = (now(), Instant::now());
     let response = client.chunks(request).await.ok()?;
     let half = i64::try_from(began.elapsed().as_millis()).ok()? / 2;

@@ -35,7 +35,7 @@ fn assert_is_current(name: &str, text: &str) {
     assert!(
         std::fs::read_to_string(path).is_ok_and(|committed| committed == text),
         "docs/{name} is out of date: `cargo xtask fix` updates it, or \
-         {REWRITE_VARIABLE}=1 cargo test -p tenon-node --test whole openapi"
+         {REWRITE_VARIABLE}=1 cargo xtask test -p tenon-node openapi"
     );
 }
 

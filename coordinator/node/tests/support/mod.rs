@@ -44,6 +44,8 @@ pub struct TestNode {
     pub name: String,
     pub url: String,
     change: fn(&mut NodeOptions),
+    /// The value of `--blobs` for the next start.
+    pub blobs: Option<String>,
     /// Cancel this token to start the shutdown of the API server.
     pub shutdown: CancellationToken,
     serving: JoinSet<()>,
@@ -83,6 +85,7 @@ impl TestNode {
             name: name.to_owned(),
             url,
             change,
+            blobs: None,
             shutdown: CancellationToken::new(),
             serving: JoinSet::new(),
         };
@@ -92,6 +95,7 @@ impl TestNode {
 
     async fn start_node(&mut self) {
         let mut options = NodeOptions::new(self.dir.path().to_owned(), &self.name, &self.url);
+        options.blobs.clone_from(&self.blobs);
         (self.change)(&mut options);
         self.node = Some(start_when_unlocked(options).await);
     }
@@ -259,12 +263,13 @@ pub async fn find_leader(nodes: &[TestNode]) -> usize {
 /// Calls `look` repeatedly until it returns a value.
 pub async fn wait_until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TEST_TIMEOUT;
+    let mut pauses = tenon_backoff::Backoff::from_millis(10, 200).growing_by(25).delays();
     loop {
         if let Some(found) = look().await {
             return found;
         }
         assert!(Instant::now() < deadline, "timeout while waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::sleep(pauses.next_delay()).await;
     }
 }
 
