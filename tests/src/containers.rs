@@ -4,6 +4,7 @@
 use std::fs;
 use std::os::unix::fs::chown;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use crate::{Tenon, binary};
 
@@ -36,9 +37,13 @@ impl Mode {
 /// Stops the test unless Docker has the images of the tests. Tenon would otherwise look for them
 /// in a public registry.
 fn require_test_images() {
-    let found = Command::new("docker").args(["image", "inspect", "tenon-test/busybox"]).output();
+    static HAS_IMAGES: LazyLock<bool> = LazyLock::new(|| {
+        let found =
+            Command::new("docker").args(["image", "inspect", "tenon-test/busybox"]).output();
+        found.is_ok_and(|output| output.status.success())
+    });
     assert!(
-        found.is_ok_and(|output| output.status.success()),
+        *HAS_IMAGES,
         "Docker is not running, or does not have the images of the tests; use `cargo xtask test`"
     );
 }

@@ -26,6 +26,9 @@ use tempfile::TempDir;
 
 /// Timeout for each command in the tests.
 pub const LIMIT: Duration = Duration::from_secs(120);
+/// The shortest and the longest backoff of [`wait_until`].
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Runs the program `tenon` for a test, with a working directory and a state directory of its own.
 pub struct Tenon {
@@ -351,8 +354,8 @@ pub fn http_get(address: &str, path: &str) -> Option<String> {
     head.split(' ').nth(1).is_some_and(|code| code == "200").then(|| body.to_owned())
 }
 
-/// Calls `condition` until it returns `true`. Panics after [`LIMIT`]. Each pause is as long as the
-/// previous call, so that expensive conditions do not slow down the tested programs.
+/// Calls `condition` until it returns `true`. Panics after [`LIMIT`]. The pauses grow with the
+/// waiting time and the duration of a call, so that polling does not slow down the tested programs.
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     loop {
@@ -361,7 +364,8 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
             return;
         }
         assert!(start.elapsed() < LIMIT, "waited {LIMIT:?} for {what}");
-        std::thread::park_timeout(asked.elapsed().max(Duration::from_millis(10)));
+        let backoff = (start.elapsed() / 4).clamp(MIN_PAUSE, MAX_PAUSE);
+        std::thread::park_timeout(asked.elapsed() + backoff);
     }
 }
 
@@ -404,7 +408,7 @@ pub fn binary() -> PathBuf {
     let binary = profile.join("tenon");
     assert!(
         binary.exists(),
-        "{} is not built: run `cargo build -p tenon` first, or use `cargo xtask test`",
+        "{} is not built: run `cargo xtask build` first, or use `cargo xtask test`",
         binary.display()
     );
     binary

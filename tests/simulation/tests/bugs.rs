@@ -8,10 +8,20 @@ use tenon_simulation::{catch_panics, run};
 /// The maximum number of seeds in which a bug must be found.
 const SEEDS: u64 = 1000;
 
+/// Returns the seed with which the search begins. An outdated value only makes the test slower.
+fn last_successful_seed(bug: Bug) -> u64 {
+    match bug {
+        Bug::TrustKillResponse => 41,
+        Bug::StaleWorkspace | Bug::OldSnapshot => 9,
+        _ => 0,
+    }
+}
+
 fn is_caught(bug: Bug) {
     catch_panics();
     let _on = switch_on(bug);
-    for seed in 0..SEEDS {
+    let first = last_successful_seed(bug);
+    for seed in (first..SEEDS).chain(0..first) {
         if let Some(violation) = run(seed, &Choice::default(), TraceDetail::None).violation {
             println!("{bug:?} is caught at seed {seed}: {violation}");
             return;
