@@ -4,7 +4,7 @@
 default:
     @just --list
 
-# Run all tests, or the tests whose names contain one of the words
+# Run all tests, or the tests whose names contain one of the words; --changed tests only changed crates
 test *words:
     cargo xtask test {{words}}
 

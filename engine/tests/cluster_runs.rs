@@ -57,7 +57,7 @@ fn told(mut sim: Sim) -> Vec<Value> {
 
 #[test]
 fn the_single_object_is_valid_and_behaves_like_the_original_run() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let flags = FeatureFlags { enable_api_fields: ApiFields::Alpha, ..FeatureFlags::default() };
     let (mut same, mut impossible, mut wrong) = (0, Vec::new(), Vec::new());
     for folder in ["tests/conformance", "examples"] {

@@ -72,7 +72,7 @@ fn with_references(objects: &[&Object]) -> Submission {
 
 #[test]
 fn all_example_runs_can_be_serialized() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut runs = 0;
     for folder in ["tests/conformance", "examples"] {
         for entry in std::fs::read_dir(root.join(folder)).expect("a folder") {

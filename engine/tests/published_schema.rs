@@ -17,7 +17,7 @@ This page lists the content of [the JSON event stream](events.md). It is generat
 
 /// Fails unless the file `name` in `docs/` has this text. With `TENON_REWRITE=1`, writes it first.
 fn assert_is_current(name: &str, text: &str) {
-    let path = format!("{}/../docs/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../docs/{name}", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("TENON_REWRITE").is_some() {
         std::fs::write(&path, text).unwrap();
     }

@@ -1,7 +1,7 @@
 //! Simulations with random Pipelines, reports and cancellations. They check invariants 2, 3, 5 and
 //! 6.
 //!
-//! To repeat a simulation, run `SEED=n cargo test -p tenon-engine random`.
+//! To repeat a simulation, run `SEED=n cargo xtask test -p tenon-engine random`.
 
 use std::collections::BTreeMap;
 

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::command::{Result, cargo, command, read_output, run, target_dir};
+use crate::command::{Result, command, read_output, run, target_dir};
+use crate::features;
 use crate::timings::Step;
 
 /// How long to wait for a newly started server to accept connections.
@@ -62,7 +63,7 @@ const PHOENIX_PACKAGES: [&str; 4] = [
 /// back.
 pub fn test_traces() -> Result {
     let (dir, program) = install_python_packages(&PHOENIX_PACKAGES, "phoenix")?;
-    run(cargo(&["build", "--locked", "--package", "tenon"]))?;
+    features::build(&["tenon"])?;
     let (http_port, grpc_port) = (find_free_port()?, find_free_port()?);
     let data_dir = dir.join("work");
     std::fs::create_dir_all(&data_dir)
@@ -87,7 +88,7 @@ pub fn test_traces() -> Result {
 /// API.
 pub fn test_blobs() -> Result {
     let (_, program) = install_python_packages(&["moto[server]"], "moto_server")?;
-    run(cargo(&["build", "--locked", "--package", "tenon"]))?;
+    features::build(&["tenon"])?;
     let port = find_free_port()?;
     let mut moto = Command::new(program);
     moto.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
@@ -126,7 +127,9 @@ fn install_python_packages(packages: &[&str], name: &str) -> Result<(PathBuf, Pa
 /// Creates a command that runs a test which is normally skipped, because it has the attribute
 /// `#[ignore]`.
 pub fn create_ignored_test(package: &str, name: &str) -> Command {
-    cargo(&["test", "--locked", "--package", package, "--tests", "--", "--ignored", name])
+    let mut test = features::cargo_for(&["test"], &[package]);
+    test.args(["--tests", "--", "--ignored", name]);
+    test
 }
 
 /// Returns a port of the loopback interface that no program uses.

@@ -1,7 +1,7 @@
 //! `cargo xtask chaos`: builds Tenon and the program `tenon-chaos`, which runs the test.
 
-use crate::command::{Result, cargo, cargo_path, command, run, target_dir};
-use crate::{debian_packages, docker_daemon, images};
+use crate::command::{Result, cargo, command, run, target_dir};
+use crate::{debian_packages, docker_daemon, features, images};
 
 /// Options of `cargo xtask chaos` that are handled here, and not passed to the program
 /// `tenon-chaos`.
@@ -28,10 +28,12 @@ pub fn chaos(options: &[String], ask: bool) -> Result {
     };
     let has_option = |name: &str| options.iter().any(|option| option == name);
     let is_release = has_option("--release");
-    let mut build = cargo(&["build", "--locked", "--package", "tenon"]);
-    build.args(is_release.then_some("--release"));
-    run(build)?;
-    run(cargo(&["build", "--locked", "--package", "tenon-chaos"]))?;
+    if is_release {
+        run(cargo(&["build", "--locked", "--release", "--package", "tenon"]))?;
+    } else {
+        features::build(&["tenon"])?;
+    }
+    features::build(&["tenon-chaos"])?;
     let tenon = target_dir().join(if is_release { "release" } else { "debug" }).join("tenon");
     let program = target_dir().join("debug/tenon-chaos");
     let mut chaos = command(&program.display().to_string(), ["--tenon"]);
@@ -40,8 +42,9 @@ pub fn chaos(options: &[String], ask: bool) -> Result {
     if has_option("--conformance") {
         let test = if uses_host { "conformance::on_the_host" } else { "conformance::on_docker" };
         // The tests use the cluster whose address is in TENON_SERVER.
-        chaos.args(["--around", "--", &cargo_path(), "test", "--locked"]);
-        chaos.args(["--package", "tenon-tests", "--tests", "--", test, "--nocapture"]);
+        let tests = features::cargo_for(&["test"], &["tenon-tests"]);
+        chaos.args(["--around", "--"]).arg(tests.get_program()).args(tests.get_args());
+        chaos.args(["--tests", "--", test, "--nocapture"]);
     }
     run(chaos)
 }

@@ -68,6 +68,9 @@ fn create_apt_command(archives: &str, args: &[&str], packages: &[&str]) -> Resul
     let mut apt = command("apt-get", ["-y", "-q", "--no-install-recommends"]);
     apt.arg("-o").arg(format!("Dir::State::status={}", installed_packages.display()));
     apt.arg("-o").arg(format!("Dir::Cache::archives={}", archives.display()));
+    // Containers often disable this cache. Each command would then parse all package lists again.
+    apt.arg("-o")
+        .arg(format!("Dir::Cache::srcpkgcache={}", cache_dir().join("lists.bin").display()));
     apt.args(["-o", "Debug::NoLocking=1", "-o", "APT::Sandbox::User=root"]);
     if let Some(lists) = DOWNLOADED_LISTS.get() {
         apt.arg("-o").arg(format!("Dir::State::lists={}", lists.display()));

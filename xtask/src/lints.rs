@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::command::{Result, cargo, read_lines};
+use crate::command::{Result, read_lines};
+use crate::features::cargo_for;
 use crate::workspace::{Crate, Target};
 
 /// Minimum time between two progress messages while clippy compiles the dependencies.
@@ -17,8 +18,16 @@ const DEPENDENCY_INTERVAL: Duration = Duration::from_secs(30);
 pub fn check(crates: &[&Crate]) -> Result {
     let has_colors = std::io::stdout().is_terminal();
     let format = if has_colors { "json-diagnostic-rendered-ansi" } else { "json" };
-    let mut clippy = cargo(&["clippy", "--locked", "--all-targets", "--message-format", format]);
-    clippy.args(crates.iter().flat_map(|selected| ["--package", &selected.name]));
+    let names: Vec<&str> = crates.iter().map(|selected| selected.name.as_str()).collect();
+    let mut clippy = cargo_for(
+        &["clippy", "--bins", "--tests", "--examples", "--message-format", format],
+        &names,
+    );
+    // `--all-targets` would check a library twice even if it has no tests.
+    let mut targets = crates.iter().flat_map(|selected| &selected.targets);
+    clippy.args(targets.any(|target| target.kind == "lib").then_some("--lib"));
+    // Clippy creates no programs, so the agent's build script does not need to compile the entrypoint.
+    clippy.env("TENON_ENTRYPOINT", "/dev/null");
 
     let mut progress = Progress::new(crates);
     let start = Instant::now();
@@ -168,12 +177,12 @@ mod tests {
             id: format!("path+file:///{name}"),
             folder: name.into(),
             dependencies: Vec::new(),
-            is_pure: false,
             targets: vec![
                 target(name, "lib", true),
                 target("whole", "test", true),
                 target("build-script-build", "custom-build", false),
             ],
+            ..Crate::default()
         }
     }
 

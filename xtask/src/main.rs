@@ -13,6 +13,7 @@ mod command;
 mod debian_packages;
 mod dependencies;
 mod docker_daemon;
+mod features;
 mod files;
 mod gitea;
 mod images;
@@ -28,6 +29,7 @@ mod simulation;
 mod test;
 mod test_environment;
 mod test_results;
+mod test_selection;
 mod timings;
 mod upgrade;
 mod verify;
@@ -59,6 +61,7 @@ fn main() -> ExitCode {
     let result = match task {
         "test" => test::test(args, ask),
         "ci" => verify::verify(&[], ask).and_then(|()| test::test(args, ask)),
+        "build" => check_options(args, &[]).and_then(|()| features::build(&["tenon"])),
         "verify" => verify::verify(args, ask),
         "fix" => check_options(args, &[]).and_then(|()| verify::fix()),
         "images" => check_options(args, &["--force"])

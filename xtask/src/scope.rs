@@ -34,7 +34,7 @@ impl<'a> Scope<'a> {
 
     /// Selects the crates that changes in these files can affect.
     pub fn of_files(workspace: &'a Workspace, files: &[PathBuf]) -> Scope<'a> {
-        if files.iter().any(|file| SHARED_FILES.iter().any(|shared| file == Path::new(shared))) {
+        if files.iter().any(|file| affects_all_crates(file)) {
             return Scope::everything(workspace);
         }
         let (mut changed, mut has_new_interface) = (Vec::new(), Vec::new());
@@ -60,6 +60,11 @@ impl<'a> Scope<'a> {
                 .any(|file| has_name(file, "Cargo.toml") || has_name(file, "deny.toml")),
         }
     }
+}
+
+/// Returns true if this file contains settings of all crates.
+pub fn affects_all_crates(file: &Path) -> bool {
+    SHARED_FILES.iter().any(|shared| file == Path::new(shared))
 }
 
 /// Returns true if a change to this file can cause a compile error.
@@ -88,8 +93,7 @@ mod tests {
             id: name.to_owned(),
             folder: folder.into(),
             dependencies: dependencies.iter().map(|name| (*name).to_owned()).collect(),
-            targets: Vec::new(),
-            is_pure: false,
+            ..Crate::default()
         });
         Workspace { crates: crates.into() }
     }

@@ -1,8 +1,9 @@
 //! `cargo xtask simulate`: runs schedules of the simulated cluster.
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
-use crate::command::cargo;
+use crate::command::{run, target_dir};
+use crate::features::cargo_for;
 
 /// Tests a simulated cluster with the program `simulate`, and returns the exit code of this
 /// program.
@@ -10,18 +11,22 @@ use crate::command::cargo;
 /// `--optimised` compiles the workspace with optimisations. This build takes minutes, but more than
 /// doubles the number of schedules per second. Assertions remain enabled.
 pub fn simulate(args: &[String]) -> ExitCode {
-    let mut simulate = cargo(&["run", "--quiet", "--locked"]);
+    let mut build = cargo_for(&["build"], &["tenon-simulation"]);
     if args.iter().any(|arg| arg == "--optimised") {
-        simulate.args(["--config", "profile.dev.opt-level=2"]);
+        build.args(["--config", "profile.dev.opt-level=2"]);
     }
-    simulate.args(["--package", "tenon-simulation", "--bin", "simulate", "--"]);
+    if let Err(error) = run(build) {
+        eprintln!("xtask simulate: {error}");
+        return ExitCode::FAILURE;
+    }
+    let mut simulate = Command::new(target_dir().join("debug/simulate"));
     simulate.args(args.iter().filter(|arg| *arg != "--optimised"));
     match simulate.status() {
         Ok(status) => {
             ExitCode::from(status.code().and_then(|code| code.try_into().ok()).unwrap_or(1))
         }
         Err(error) => {
-            eprintln!("xtask simulate: cannot run cargo: {error}");
+            eprintln!("xtask simulate: cannot start the simulation: {error}");
             ExitCode::FAILURE
         }
     }

@@ -1,95 +1,96 @@
-//! `cargo xtask test`: prepares everything that the tests need, and runs them.
-//!
-//! To save time, a single build compiles the programs, the tests and the simulation, and reports
-//! the lints as well. The simulation runs in the background, while other tests wait for services.
+//! `cargo xtask test`: builds the selected tests, prepares everything that they need, and runs them.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-use crate::command::{Result, cargo, command, is_installed, read_output, run, target_dir};
-use crate::scope::Scope;
+use crate::changes::Changes;
+use crate::command::{Result, cargo, is_installed, read_output, repository, run};
+use crate::features::cargo_for;
 use crate::test_environment::TestEnvironment;
 use crate::test_results::{TestResults, TestRunner};
+use crate::test_selection::{Need, TestArguments, TestSelection};
 use crate::timings::{self, Step};
 use crate::workspace::{Workspace, crate_folder};
-use crate::{dependencies, lints, rules, verify, web};
+use crate::{python, web};
 
-/// The number of schedules that the simulation tries when all tests run.
-const SIMULATED_SCHEDULES: &str = "1000";
+/// The packages whose programs and examples are started by the tests of other crates.
+const PROGRAMS: [&str; 3] = ["tenon", "tenon-executor", "xtask"];
 
-/// Runs the tests whose names contain one of the `words`. Without words, runs all tests, and also
-/// checks the source code.
-pub fn test(words: &[String], ask: bool) -> Result {
-    let mut results = TestResults::default();
-    let runs_all = words.is_empty();
+/// Runs the tests that the arguments select.
+pub fn test(args: &[String], ask: bool) -> Result {
+    let arguments = TestArguments::parse(args)?;
     let workspace = Workspace::load()?;
-    let crates = Scope::everything(&workspace).changed;
-    if runs_all {
-        // These checks take seconds. Their errors should not appear after a long build.
-        results.run_check("formatting", || verify::check_formatting(&crates));
-        results.run_check("repository rules", || rules::check(&workspace, &crates));
-        results.run_check("dependencies", dependencies::check);
+    let changes =
+        arguments.only_changed.then(|| Changes::find(repository(), arguments.base.as_deref()));
+    let changes = changes.transpose()?;
+    let changed_files = changes.as_ref().map_or(&[][..], |changes| &changes.files);
+    let selection = TestSelection::new(&workspace, &arguments, changed_files)?;
+    if let Some(changes) = &changes {
+        print_selection(&selection, &changes.base);
     }
+    if selection.crates.is_empty() {
+        return Ok(());
+    }
+    let runner = find_test_runner();
     let environment = if ask {
         // The output of a parallel build would hide the questions.
-        let environment = TestEnvironment::prepare(&mut results, runs_all, ask)?;
-        build()?;
+        let environment = TestEnvironment::prepare(&selection.needs, ask)?;
+        build(&selection)?;
         environment
     } else {
-        prepare_during_build(&mut results, runs_all)?
+        prepare_during_build(&selection)?
     };
-    if runs_all {
-        results.run_check("lints", || lints::check(&crates));
+
+    let mut results = TestResults::default();
+    if selection.needs.contains(&Need::Python) {
+        results.run_check("Python package", python::check);
     }
-    let simulation = if runs_all { Some(Simulation::start()?) } else { None };
-    if runs_all {
+    if selection.needs.contains(&Need::Browser) {
         results.run_check("web page", web::check);
     }
-
     let step = Step::start("tests");
-    let (mut tests, runner) = create_test_command();
-    tests.arg("--no-fail-fast");
-    match runner {
-        TestRunner::Nextest => {
-            // Most tests spend their time waiting for services, so more tests than processors can
-            // run at once.
-            let processors = std::thread::available_parallelism().map_or(2, usize::from);
-            let threads = processors + processors.div_ceil(2);
-            tests.args(["--test-threads", &threads.to_string()]);
-        }
-        TestRunner::Cargo => drop(tests.arg("--")),
-    }
-    tests.args(words).envs(environment.variables());
+    let mut tests = create_test_command(runner, &selection);
+    tests.args(&arguments.words).envs(environment.variables.iter().cloned());
     results.run_tests("tests", tests, runner)?;
     step.finish();
+    drop(environment);
 
-    if let Some(mut simulation) = simulation {
-        let step = Step::start("remaining schedules of the simulation");
-        let status = simulation.0.wait().map_err(|error| format!("simulation: {error}"))?;
-        let name = format!("{SIMULATED_SCHEDULES} schedules of the simulation");
-        results.add_check(&name, status.success());
-        step.finish();
+    if args.is_empty() {
         if is_installed("cargo-fuzz") {
             results.run_check("fuzzing", fuzz);
         } else {
             println!("NOT RUN: fuzzing, because cargo-fuzz is not installed");
         }
-    }
-    drop(environment);
-    if runs_all {
         timings::print_summary(runner == TestRunner::Nextest);
     }
     for failure in &results.failures {
         println!("FAILED: {failure}");
     }
     println!("{} passed, {} failed", results.passed, results.failed);
-    if results.failed == 0 { Ok(()) } else { Err("some tests failed".to_owned()) }
+    match (results.passed, results.failed) {
+        (0, 0) => Err("no test matches the selection".to_owned()),
+        (_, 0) => Ok(()),
+        _ => Err("some tests failed".to_owned()),
+    }
+}
+
+fn print_selection(selection: &TestSelection<'_>, base: &str) {
+    if selection.crates.is_empty() {
+        println!(
+            "no crate differs from {base}, so no tests run; `--changed BASE` compares with another commit"
+        );
+    } else {
+        println!("crates to test for the changes since {base}: {}", selection.crates.join(", "));
+    }
+    for file in &selection.ignored_files {
+        println!("NOT TESTED: {}, because it belongs to no crate", file.display());
+    }
 }
 
 /// Builds the tests, and prepares the services that they need at the same time.
-fn prepare_during_build(results: &mut TestResults, runs_all: bool) -> Result<TestEnvironment> {
+fn prepare_during_build(selection: &TestSelection<'_>) -> Result<TestEnvironment> {
     std::thread::scope(|scope| {
-        let build = scope.spawn(build);
-        let environment = TestEnvironment::prepare(results, runs_all, false).map_err(|error| {
+        let build = scope.spawn(|| build(selection));
+        let environment = TestEnvironment::prepare(&selection.needs, false).map_err(|error| {
             // The build continues, because the next run can use its results.
             println!("    {error}");
             "cannot prepare the environment of the tests; see the message above".to_owned()
@@ -99,37 +100,16 @@ fn prepare_during_build(results: &mut TestResults, runs_all: bool) -> Result<Tes
     })
 }
 
-/// Builds all programs and tests.
-fn build() -> Result {
+/// Builds the selected tests, and the programs that they start.
+fn build(selection: &TestSelection<'_>) -> Result {
     let step = Step::start("build");
-    let (mut build, _) = create_test_command();
-    build.arg("--no-run");
-    run(build).map_err(|_| "cannot build the tests".to_owned())?;
+    run(cargo_for(&["build", "--tests"], &selection.crates))
+        .map_err(|_| "cannot build the tests")?;
+    if selection.needs.contains(&Need::Programs) {
+        run(cargo_for(&["build", "--bins", "--examples"], &PROGRAMS))?;
+    }
     step.finish();
     Ok(())
-}
-
-/// A simulation that runs in the background. It is killed when this value is dropped.
-struct Simulation(Child);
-
-impl Simulation {
-    /// Starts the simulation with the lowest priority, so that it does not delay other tests.
-    fn start() -> Result<Simulation> {
-        let simulate = target_dir().join("debug/simulate").display().to_string();
-        command("nice", ["-n", "19", &simulate, "--seeds", SIMULATED_SCHEDULES])
-            .stdin(Stdio::null())
-            .spawn()
-            .map(Simulation)
-            .map_err(|error| format!("cannot start the simulation: {error}"))
-    }
-}
-
-impl Drop for Simulation {
-    fn drop(&mut self) {
-        // Killing a process that has ended is an error, which does not matter here.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 /// Runs each fuzz target for a few seconds. This requires cargo-fuzz.
@@ -147,14 +127,22 @@ fn fuzz() -> Result {
     Ok(())
 }
 
-/// Returns the command that builds and runs all tests. It uses nextest if it is installed, and
-/// otherwise `cargo test`.
-fn create_test_command() -> (Command, TestRunner) {
+/// Returns nextest if it is installed, and otherwise `cargo test`.
+fn find_test_runner() -> TestRunner {
     let has_nextest =
         is_installed("cargo-nextest") && read_output(cargo(&["nextest", "--version"])).is_ok();
-    if has_nextest {
-        (cargo(&["nextest", "run", "--locked", "--workspace"]), TestRunner::Nextest)
-    } else {
-        (cargo(&["test", "--locked", "--workspace"]), TestRunner::Cargo)
+    if has_nextest { TestRunner::Nextest } else { TestRunner::Cargo }
+}
+
+/// Returns the command that runs the selected tests. Further arguments select tests by their names.
+fn create_test_command(runner: TestRunner, selection: &TestSelection<'_>) -> Command {
+    if runner == TestRunner::Cargo {
+        let mut tests = cargo_for(&["test", "--tests", "--no-fail-fast"], &selection.crates);
+        tests.arg("--");
+        return tests;
     }
+    // Many tests spend their time waiting for services, so more tests than processors run at once.
+    let processors = std::thread::available_parallelism().map_or(2, usize::from);
+    let threads = (processors * 2).to_string();
+    cargo_for(&["nextest", "run", "--tests", "--test-threads", &threads], &selection.crates)
 }

@@ -53,10 +53,7 @@ pub fn print_summary(used_nextest: bool) {
         println!("{:>9.1}  {name}", duration.as_secs_f64());
     }
     if let Some(seconds) = processor_seconds() {
-        // The server of sccache is not a child process of this program.
-        let exception =
-            if std::env::var_os("RUSTC_WRAPPER").is_some() { ", without sccache" } else { "" };
-        println!("{seconds:>9.1}  processor time{exception}");
+        println!("{seconds:>9.1}  processor time");
     }
     let report = std::fs::read_to_string(target_dir().join("nextest/default/junit.xml"));
     if let (true, Ok(report)) = (used_nextest, report) {

@@ -5,23 +5,33 @@ use std::path::PathBuf;
 
 use crate::backends::create_ignored_test;
 use crate::command::{Result, cargo, command, read_output, run, target_dir};
+use crate::features;
 use crate::timings::Step;
 
-/// The commit of the previous release.
-const PREVIOUS_RELEASE: &str = "e992198";
+/// The document whose table lists the format and the commit of each release.
+const RELEASES: &str = include_str!("../../tests/stored-formats/README.md");
 
-/// Tests the upgrade from the commit in `args`, or from the previous release.
+/// Tests the upgrade from the commit in `args`, or from the newest release.
 pub fn test_upgrade(args: &[String]) -> Result {
     let commit = match args {
-        [] => PREVIOUS_RELEASE,
+        [] => find_newest_release().ok_or("tests/stored-formats/README.md lists no release")?.1,
         [commit] if !commit.starts_with('-') => commit,
         _ => return Err("unknown arguments; usage: cargo xtask upgrade [COMMIT]".to_owned()),
     };
     let previous = build_commit(commit)?;
-    run(cargo(&["build", "--locked", "--package", "tenon"]))?;
+    features::build(&["tenon"])?;
     let mut test = create_ignored_test("tenon-tests", "rolling_upgrade::");
     test.env("TENON_PREVIOUS", previous);
     run(test)
+}
+
+/// Returns the format and the commit of the newest release.
+fn find_newest_release() -> Option<(u32, &'static str)> {
+    let releases = RELEASES.lines().filter_map(|row| {
+        let (format, rest) = row.strip_prefix("| `")?.split_once("` | Stored by commit ")?;
+        Some((format.parse().ok()?, rest.strip_suffix(" |")?))
+    });
+    releases.max()
 }
 
 /// Builds `tenon` from a commit of this repository, and returns the path of the program. The
@@ -48,4 +58,18 @@ fn build_commit(commit: &str) -> Result<PathBuf> {
     run(build)?;
     step.finish();
     Ok(program)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::find_newest_release;
+    use crate::command::repository;
+
+    #[test]
+    fn the_upgrade_starts_from_the_newest_stored_format() {
+        let (format, commit) = find_newest_release().unwrap();
+        let exists = |format| repository().join(format!("tests/stored-formats/{format}")).is_dir();
+        assert!(exists(format) && !exists(format + 1), "update the table of stored formats");
+        assert!(commit.chars().all(|digit| digit.is_ascii_hexdigit()), "{commit}");
+    }
 }

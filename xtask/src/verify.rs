@@ -8,14 +8,16 @@ use crate::command::{Result, cargo, repository, run};
 use crate::scope::Scope;
 use crate::test_results::TestResults;
 use crate::workspace::{Crate, Workspace};
-use crate::{dependencies, lints, rules, scripts};
+use crate::{dependencies, features, lints, rules, scripts};
 
 /// Checks the formatting, lints and other rules of the source code, without changing it.
 pub fn verify(args: &[String], ask: bool) -> Result {
     let selection = parse_arguments(args)?;
     let workspace = Workspace::load()?;
-    let (scope, changed_files) = match selection {
-        Selection::Everything => (Scope::everything(&workspace), None),
+    let (scope, changed_files) = match &selection {
+        Selection::Everything | Selection::WithoutAdvisories => {
+            (Scope::everything(&workspace), None)
+        }
         Selection::Changed { base } => {
             let changes = Changes::find(repository(), base.as_deref())?;
             let scope = Scope::of_files(&workspace, &changes.files);
@@ -37,8 +39,9 @@ pub fn verify(args: &[String], ask: bool) -> Result {
     }
     if scope.has_new_dependencies {
         results.run_check("dependencies", dependencies::check);
+        results.run_check("features", features::check);
     }
-    if changed_files.is_none() {
+    if selection == Selection::Everything {
         results
             .run_check("known vulnerabilities (needs github.com)", dependencies::check_advisories);
     }
@@ -66,6 +69,8 @@ pub fn verify(args: &[String], ask: bool) -> Result {
 #[derive(Debug, PartialEq)]
 enum Selection {
     Everything,
+    /// All crates, without the search for known vulnerabilities.
+    WithoutAdvisories,
     /// The crates that have changed since a commit. Without a commit, the branch `main` is used.
     Changed {
         base: Option<String>,
@@ -75,12 +80,13 @@ enum Selection {
 fn parse_arguments(args: &[String]) -> Result<Selection> {
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => Ok(Selection::Everything),
+        ["--no-advisories"] => Ok(Selection::WithoutAdvisories),
         ["--changed"] => Ok(Selection::Changed { base: None }),
         ["--changed", base] if !base.is_empty() && !base.starts_with('-') => {
             Ok(Selection::Changed { base: Some(base.to_owned()) })
         }
         _ => Err(format!(
-            "unexpected arguments \"{}\"; usage: cargo xtask verify [--changed [BASE]]",
+            "unexpected arguments \"{}\"; usage: cargo xtask verify [--changed [BASE] | --no-advisories]",
             args.join(" ")
         )),
     }
@@ -97,19 +103,19 @@ pub fn fix() -> Result {
     let clippy = ["clippy", "--workspace", "--all-targets", "--fix"];
     run(cargo(&[&clippy[..], &["--allow-dirty", "--allow-staged"]].concat()))?;
     let rewrite = |package, program, filter| {
-        let mut tests = cargo(&["test", "--package", package, "--test", program, filter]);
+        let mut tests = features::cargo_for(&["test", "--test", program, filter], &[package]);
         tests.env("TENON_REWRITE", "1");
         run(tests)
     };
-    rewrite("tenon-engine", "whole", "published_schema::")?;
+    rewrite("tenon-engine-tests", "whole", "published_schema::")?;
     rewrite("tenon-node", "whole", "openapi")?;
     // The tests that generate docs/reference run the program, which contains docs/openapi.json.
-    run(cargo(&["build", "--package", "tenon"]))?;
+    features::build(&["tenon"])?;
     rewrite("tenon-tests", "stories", "reference::")
 }
 
 /// Returns an error if a file of these crates is not formatted correctly.
-pub fn check_formatting(crates: &[&Crate]) -> Result {
+fn check_formatting(crates: &[&Crate]) -> Result {
     let mut fmt = cargo(&["fmt", "--check"]);
     fmt.args(crates.iter().flat_map(|checked| ["--package", &checked.name]));
     run(fmt).map_err(|_| "some files are not formatted; run `cargo fmt --all`".to_owned())

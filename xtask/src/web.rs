@@ -5,8 +5,9 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::command::{Result, cargo, command, read_output, repository, run, target_dir};
+use crate::command::{Result, command, is_installed, read_output, repository, run, target_dir};
 use crate::debian_packages;
+use crate::features;
 use crate::timings::Step;
 use crate::workspace::crate_folder;
 
@@ -25,7 +26,18 @@ pub fn create_test_command<const N: usize>(program: &str, args: [&str; N]) -> Re
 /// Installs the tools for testing the web page: Chromium, Node.js and npm packages. Installed tools
 /// are kept.
 pub fn install_test_tools(ask: bool) -> Result {
-    debian_packages::install_missing(ask, &[("chromium", "chromium")])?;
+    // The headless shell needs much less processor time than the full browser.
+    let shell = "chromium-headless-shell";
+    // If apt lacks the package, an installed full browser is used without another attempt.
+    let keeps_full_browser = !is_installed(shell)
+        && is_installed("chromium")
+        && read_output(command("apt-cache", ["show", shell])).is_err();
+    if !keeps_full_browser
+        && let Err(error) = debian_packages::install_missing(ask, &[(shell, shell)])
+    {
+        eprintln!("cannot install {shell}, so the tests use chromium: {error}");
+        debian_packages::install_missing(ask, &[("chromium", "chromium")])?;
+    }
     install_npm_packages(ask)
 }
 
@@ -81,7 +93,7 @@ pub fn web(args: &[String], ask: bool) -> Result {
         return Err("unknown arguments; usage: cargo xtask web check".to_owned());
     }
     install_test_tools(ask)?;
-    run(cargo(&["build", "--locked", "--package", "tenon"]))?;
+    features::build(&["tenon"])?;
     let step = Step::start("web page");
     check()?;
     step.finish();

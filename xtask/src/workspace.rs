@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::command::{Result, cargo, read_output, repository};
+use crate::features::FEATURES_PACKAGE;
 
 /// The crates of this repository.
 pub struct Workspace {
@@ -12,6 +13,7 @@ pub struct Workspace {
 }
 
 /// A crate of this repository.
+#[derive(Default)]
 pub struct Crate {
     pub name: String,
     /// The ID of the crate in cargo's output.
@@ -25,6 +27,10 @@ pub struct Crate {
     /// True if the crate must not use I/O, clocks or threads. Its `Cargo.toml` then has
     /// `metadata.pure = true`.
     pub is_pure: bool,
+    /// The services and programs that the crate's tests need, from `metadata.test-needs`.
+    pub test_needs: Vec<String>,
+    /// Another crate that contains tests of this one, from `metadata.tested-in`.
+    pub tested_in: Option<String>,
 }
 
 /// A library, program, test program or example that belongs to a crate.
@@ -49,6 +55,7 @@ impl Workspace {
     fn from_metadata(metadata: &Value) -> Option<Workspace> {
         let root = Path::new(metadata["workspace_root"].as_str()?);
         let crates = metadata["packages"].as_array()?.iter();
+        let crates = crates.filter(|package| package["name"] != FEATURES_PACKAGE);
         let crates = crates.map(|package| Crate::from_metadata(package, root));
         Some(Workspace { crates: crates.collect::<Option<_>>()? })
     }
@@ -74,6 +81,7 @@ impl Crate {
                 is_tested: target["test"].as_bool()?,
             })
         });
+        let needs = package["metadata"]["test-needs"].as_array().into_iter().flatten();
         Some(Crate {
             name: package["name"].as_str()?.to_owned(),
             id: package["id"].as_str()?.to_owned(),
@@ -81,6 +89,8 @@ impl Crate {
             dependencies: dependencies.map(str::to_owned).collect(),
             targets: targets.collect::<Option<_>>()?,
             is_pure: package["metadata"]["pure"] == true,
+            test_needs: needs.filter_map(Value::as_str).map(str::to_owned).collect(),
+            tested_in: package["metadata"]["tested-in"].as_str().map(str::to_owned),
         })
     }
 }

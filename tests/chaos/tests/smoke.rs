@@ -26,7 +26,7 @@ fn survive(work: Work, users: usize) {
         seed,
         backend: Backend::Host,
         users,
-        binary: binary.expect("tenon is built: `cargo build -p tenon`, or `cargo xtask test`"),
+        binary: binary.expect("tenon is built: `cargo xtask build`, or `cargo xtask test`"),
         keep: false,
     };
     let outcome = run(&options).expect("root, ip and iptables are there");

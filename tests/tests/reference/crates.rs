@@ -10,7 +10,7 @@ use super::{assert_page_is_current, repository};
 
 const INTRODUCTION: &str = "# Crates
 
-This page lists the crates of the repository. A *pure* crate uses no I/O, clocks or threads, which `cargo xtask test`
+This page lists the crates of the repository. A *pure* crate uses no I/O, clocks or threads, which `cargo xtask verify`
 checks. The last column lists the other crates that a crate uses outside of its tests. Their names are shown without the
 prefix `tenon-`.
 
@@ -21,7 +21,7 @@ prefix `tenon-`.
 /// Returns the first paragraph of the `//!` comment of a crate, without the brackets of links.
 fn read_description(folder: &Path) -> String {
     let read = |file| fs::read_to_string(folder.join(file));
-    let code = read("src/lib.rs").or_else(|_| read("src/main.rs")).unwrap();
+    let code = ["src/lib.rs", "src/main.rs", "main.rs"].into_iter().flat_map(read).next().unwrap();
     let lines: Vec<&str> = code.lines().map_while(|line| line.strip_prefix("//! ")).collect();
     lines.join(" ").replace("[`", "`").replace("`]", "`")
 }
