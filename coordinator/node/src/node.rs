@@ -276,7 +276,9 @@ impl Shared {
             core.vouch_for(*peer);
         }
 
-        let mut members = identity.peers.clone();
+        // The members from the time of joining may have been removed since.
+        let knows_members = meta.members.contains_key(&identity.node);
+        let mut members = if knows_members { BTreeMap::new() } else { identity.peers.clone() };
         members.extend(meta.members.clone());
         members.insert(identity.node, me);
         self.members.send_replace(members);
