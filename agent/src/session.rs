@@ -18,7 +18,7 @@ use tenon_proto::agent::v1::{
     AgentMessage, CoordinatorMessage, Goodbye, Heartbeat, Welcome, agent_message,
     coordinator_message,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use crate::clock::now_ms;
@@ -68,6 +68,9 @@ pub struct ServeOptions {
     /// The ID of the cluster that the agent is known to belong to. The agent does not work for
     /// older clusters.
     pub cluster: Option<String>,
+    /// The URL of the latest session's coordinator, or an empty text before the first session. It may
+    /// have replaced all `servers`. Clones of the options share this value.
+    pub session_url: watch::Sender<String>,
 }
 
 /// A change of the agent's connection to the cluster that the user should see.
@@ -132,6 +135,7 @@ pub(crate) async fn run_sessions(
         let next = route.next_try();
         tokio::time::sleep(next.pause).await;
         let mut welcomed = |welcome: &Welcome| {
+            options.session_url.send_replace(next.url.clone());
             on_change(ConnectionChange::Connected {
                 url: next.url.clone(),
                 node: welcome.node_name.clone(),

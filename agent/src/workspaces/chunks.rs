@@ -13,6 +13,7 @@ use tenon_client::{Access, Error as ClientError};
 use tenon_proto::agent::v1::blobs_client::BlobsClient;
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::codes;
@@ -34,6 +35,7 @@ pub(crate) struct CoordinatorChunks {
     access: Access,
     runtime: Handle,
     route: Mutex<Route>,
+    session_url: watch::Receiver<String>,
     /// The URL of the coordinator that has answered the last request, and the connection to it.
     client: Mutex<Option<(String, BlobsClient<Channel>)>>,
 }
@@ -46,6 +48,7 @@ impl CoordinatorChunks {
             access: options.access.clone(),
             runtime: Handle::current(),
             route: Mutex::new(Route::new(options.servers.clone(), random())),
+            session_url: options.session_url.subscribe(),
             client: Mutex::new(None),
         }
     }
@@ -59,6 +62,7 @@ impl CoordinatorChunks {
         ask: &impl AsyncFn(&mut BlobsClient<Channel>) -> std::result::Result<T, tonic::Status>,
     ) -> Result<T> {
         let remote = |reason: String| Error::Remote { action: action.to_owned(), reason };
+        lock(&self.route).learn([self.session_url.borrow().clone()]);
         self.runtime.block_on(async {
             let tries = lock(&self.route).urls().len().max(1) + 1;
             let mut last = ClientError::NoServer;

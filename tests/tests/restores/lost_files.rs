@@ -165,12 +165,22 @@ fn a_new_coordinator_takes_over_the_claims_and_artifacts_of_the_old_one() {
     let mut fleet = start_with_claim(Tenon::host(), &[], "task-end");
     fleet.coordinators.push(fleet.coordinator("c2", "127.0.0.1:0"));
     fleet.ask(&["cluster", "add", &fleet.coordinators[1].url]).expect(0);
+    fleet.ask(&["cluster", "transfer", "c2"]).expect(0);
+    wait_until("the agent to follow", || fleet.said_by("a1").contains(&fleet.coordinators[1].url));
     fleet.ask(&["cluster", "remove", "c1"]).expect(0);
     fleet.coordinators.remove(0).kill();
-
     fleet.ask(&["artifacts", "download", "one"]).expect(0);
-    replace_agent(&mut fleet, "a2");
+
+    // The agent was only started with the address of the old coordinator.
     assert_eq!(build(&fleet, "two"), ["builds one two"]);
+    fleet.ask(&["artifacts", "download", "two"]).expect(0);
+
+    fleet.agent = None;
+    fleet.coordinators[0].end(rustix::process::Signal::TERM);
+    start_again(&mut fleet);
+    assert_eq!(fleet.json(&["cluster", "status"])["members"].as_array().unwrap().len(), 1);
+    replace_agent(&mut fleet, "a2");
+    assert_eq!(build(&fleet, "three"), ["builds one two three"]);
 }
 
 #[test]
