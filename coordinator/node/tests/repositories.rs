@@ -278,10 +278,12 @@ async fn branches_are_compared_without_a_webhook() {
     let checks = nodes[0].post("/v1/repositories/app/test", Value::Null).await.json();
     assert!(checks["checks"].as_array().unwrap().iter().all(|it| it["good"] == true), "{checks}");
 
-    // The first comparison only stores a snapshot. The test cannot see when this happens, so it
-    // pushes repeatedly.
-    let run = wait_until("a push to start a run", async || {
-        repository.commit(&[]);
+    // The first comparison only stores the branches.
+    let handle = nodes[0].handle();
+    let stored_branches = || handle.stored_object(&branches_key("app")).unwrap();
+    wait_until("the first comparison", async || block_in_place(stored_branches)).await;
+    repository.commit(&[]);
+    let run = wait_until("the push to start a run", async || {
         nodes[0].get("/v1/runs").await.json()["runs"].as_array()?.first().cloned()
     })
     .await;
