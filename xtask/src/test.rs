@@ -143,6 +143,6 @@ fn create_test_command(runner: TestRunner, selection: &TestSelection<'_>) -> Com
     }
     // Many tests spend their time waiting for services, so more tests than processors run at once.
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
-    let threads = (processors * 2).to_string();
+    let threads = (processors + processors.div_ceil(2)).to_string();
     cargo_for(&["nextest", "run", "--tests", "--test-threads", &threads], &selection.crates)
 }
