@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use flate2::Compression;
-use flate2::write::GzEncoder;
+use flate2::write::DeflateEncoder;
 
 type Error = Box<dyn std::error::Error>;
 
@@ -41,8 +41,13 @@ fn main() -> Result<(), Error> {
         None => build(&out)?,
     };
     let program = fs::read(&built).map_err(|e| format!("cannot read {}: {e}", built.display()))?;
-    let file = File::create(out.join("tenon-entrypoint.gz"))?;
-    let mut encoder = GzEncoder::new(file, Compression::default());
+    let file = File::create(out.join("tenon-entrypoint.deflate"))?;
+    // Each test unpacks the program again, so only release builds trade time for size.
+    let level = match &*variable("PROFILE")? {
+        "release" => Compression::default(),
+        _ => Compression::none(),
+    };
+    let mut encoder = DeflateEncoder::new(file, level);
     encoder.write_all(&program)?;
     encoder.finish()?;
     println!("cargo::rustc-env=TENON_ENTRYPOINT_HASH={:016x}", hash(&program));

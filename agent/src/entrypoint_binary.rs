@@ -9,11 +9,11 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use flate2::read::GzDecoder;
+use flate2::bufread::DeflateDecoder;
 
 use crate::directories::make_dir;
 
-static COMPRESSED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/tenon-entrypoint.gz"));
+static COMPRESSED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/tenon-entrypoint.deflate"));
 /// A hash that identifies this version of the entrypoint program.
 pub const ENTRYPOINT_HASH: &str = env!("TENON_ENTRYPOINT_HASH");
 
@@ -21,7 +21,7 @@ pub const ENTRYPOINT_HASH: &str = env!("TENON_ENTRYPOINT_HASH");
 /// container.
 pub fn executable() -> io::Result<Vec<u8>> {
     let mut program = Vec::new();
-    GzDecoder::new(COMPRESSED).read_to_end(&mut program)?;
+    DeflateDecoder::new(COMPRESSED).read_to_end(&mut program)?;
     Ok(program)
 }
 
@@ -42,7 +42,7 @@ pub fn place(data_dir: &Path) -> io::Result<PathBuf> {
         // The file is renamed after it is complete, so that other agents never see an incomplete
         // one.
         let draft = dir.join(format!("draft-{}", std::process::id()));
-        fs::write(&draft, executable()?)?;
+        io::copy(&mut DeflateDecoder::new(COMPRESSED), &mut fs::File::create(&draft)?)?;
         fs::set_permissions(&draft, fs::Permissions::from_mode(0o755))?;
         fs::rename(&draft, &program)?;
     }

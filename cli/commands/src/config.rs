@@ -14,6 +14,8 @@ mod project_trust;
 mod validation;
 mod values;
 
+use std::ffi::OsStr;
+
 use clap::{Arg, ArgAction, Command};
 use toml::de::DeTable;
 
@@ -75,21 +77,55 @@ Trust
 /// Returns `command` with new defaults for its flags, taken from environment variables and config
 /// files. Keys that need the user's trust have no effect without it.
 pub fn apply_config(command: Command, files: &[ConfigFile]) -> Result<Command, Failure> {
+    let tables = read_tables(&command, files)?;
+    Ok(set_defaults(command, &[], &tables.iter().collect::<Vec<_>>()))
+}
+
+/// Applies the configuration to a copy of `tenon`. If `name` is a subcommand, the copy omits the
+/// flags of all other subcommands, which shortens the start. Their keys in the files are still checked.
+pub fn configure_subcommand(
+    tenon: &mut Command,
+    name: &OsStr,
+    files: &[ConfigFile],
+) -> Result<Command, Failure> {
+    if tenon.get_subcommands().all(|subcommand| name != subcommand.get_name()) {
+        return apply_config(tenon.clone(), files);
+    }
+    let tables = read_tables(tenon, files)?;
+    // clap cannot copy a command without its subcommands, so they are moved out temporarily.
+    let is_other = |subcommand: &&mut Command| name != subcommand.get_name();
+    let mut others = Vec::new();
+    for other in tenon.get_subcommands_mut().filter(is_other) {
+        let empty = Command::new(other.get_name().to_owned());
+        others.push(std::mem::replace(other, empty));
+    }
+    let copy = tenon.clone();
+    for (empty, other) in tenon.get_subcommands_mut().filter(is_other).zip(others) {
+        *empty = other;
+    }
+    Ok(set_defaults(copy, &[], &tables.iter().collect::<Vec<_>>()))
+}
+
+/// Parses and checks the config files, and removes the keys that lack the user's trust.
+fn read_tables<'a>(
+    command: &Command,
+    files: &'a [ConfigFile],
+) -> Result<Vec<DeTable<'a>>, Failure> {
     let mut tables = Vec::new();
     for file in files {
-        let mut table = parse_file(&command, file)?;
-        let trust = ProjectTrust::of_file(&command, file)?;
+        let mut table = parse_file(command, file)?;
+        let trust = ProjectTrust::of_file(command, file)?;
         // Checking a value of this option reads the file that it names.
         if let Some(trust) = &trust {
             trust.remove_untrusted(&mut table, |name| name == "feature-flag");
         }
-        check_keys(&command, &table, &file.source)?;
+        check_keys(command, &table, &file.source)?;
         if let Some(trust) = &trust {
             trust.remove_untrusted(&mut table, |_| true);
         }
         tables.push(table);
     }
-    Ok(set_defaults(command, &[], &tables.iter().collect::<Vec<_>>()))
+    Ok(tables)
 }
 
 /// Parses a config file, and makes its paths valid in the working directory.

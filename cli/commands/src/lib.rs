@@ -107,18 +107,19 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         std::process::exit(tenon_images::run_helper().into());
     }
     // `tenon native-step` is hidden, because only containers of native steps use it.
-    if first.is_some_and(|first| first == "native-step")
+    if first.as_ref().is_some_and(|first| first == "native-step")
         && let Some(name) = arguments.next()
     {
         return steps::run_native_step(&name.to_string_lossy());
     }
     let files = config::read_config_files()?;
-    let command = args::group_commands(Cli::command());
-    config::require_trust(&command, &files)?;
-    let command = config::apply_config(command, &files)?;
+    let mut all_commands = args::group_commands(Cli::command());
+    config::require_trust(&all_commands, &files)?;
+    let command =
+        config::configure_subcommand(&mut all_commands, &first.unwrap_or_default(), &files)?;
     let unread = input::feature_flags::without_reading_files(command.clone()).try_get_matches();
     if let Ok(matches) = &unread {
-        config::check_linked_paths(&command, matches, &files)?;
+        config::check_linked_paths(&all_commands, matches, &files)?;
     }
     let matches = match unread.and_then(|_| command.clone().try_get_matches()) {
         Ok(matches) => matches,
@@ -162,7 +163,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
             run::execute_command(*args, server, state_dir)
         }
         Command::Init(args) => project::init(&args),
-        Command::Trust(args) => config::execute_trust(&args, &command, &files),
+        Command::Trust(args) => config::execute_trust(&args, &all_commands, &files),
         Command::Validate(mut args) => {
             // Resolver commands from a config file are ignored, because validating untrusted files
             // must not execute their commands.
@@ -229,7 +230,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Schema(args) => project::schema(&args),
         Command::Version(args) => inspect::version(&args),
         Command::Completions(args) => pages::completions(&args),
-        Command::Man(args) => pages::man(&command, &args),
+        Command::Man(args) => pages::man(&all_commands, &args),
         Command::HelpConfig => terminal::print(config::HELP).map(|()| Exit::Success),
     }
 }

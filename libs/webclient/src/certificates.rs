@@ -4,9 +4,10 @@
 //! The files are read once in each process. Only their certificates are kept, so a private key in
 //! the same file is never passed on.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, OnceLock};
 
@@ -72,9 +73,12 @@ impl MachineCertificates {
     }
 
     fn read(root: &Path, file: Option<&Path>, directories: &[PathBuf]) -> MachineCertificates {
-        let mut bundles = SYSTEM_BUNDLES.iter().map(|path| read_certificates(&root.join(path)));
-        let system = bundles.find(|bundle| !bundle.is_empty()).unwrap_or_default();
-        let mut configured = file.map(read_certificates).unwrap_or_default();
+        let paths = SYSTEM_BUNDLES.iter().map(|path| root.join(path));
+        let mut bundles = paths.map(|path| (read_certificates(&path), path));
+        let (system, store) = bundles.find(|(bundle, _)| !bundle.is_empty()).unwrap_or_default();
+        let read =
+            |file: &Path| if file == store { system.clone() } else { read_certificates(file) };
+        let mut configured = file.map(read).unwrap_or_default();
         if let Some(file) = file.filter(|_| configured.is_empty()) {
             let file = file.display();
             tracing::warn!("SSL_CERT_FILE is ignored, because {file} has no readable certificate");
@@ -85,10 +89,10 @@ impl MachineCertificates {
         }
         // `SSL_CERT_FILE` and `SSL_CERT_DIR` often name the system's store, or a copy of it with
         // further certificates. In that case, only the further certificates count as configured.
-        let listed: HashSet<&Certificate> = configured.iter().collect();
-        if system.iter().all(|certificate| listed.contains(certificate)) {
-            let known: HashSet<&Certificate> = system.iter().collect();
-            configured.retain(|certificate| !known.contains(certificate));
+        let listed: BTreeSet<&[u8]> = configured.iter().map(AsRef::as_ref).collect();
+        if system.iter().all(|certificate| listed.contains(&certificate[..])) {
+            let known: BTreeSet<&[u8]> = system.iter().map(AsRef::as_ref).collect();
+            configured.retain(|certificate| !known.contains(&certificate[..]));
         }
         let configured = keep_usable(configured);
         MachineCertificates { root: root.to_owned(), system, configured, all: OnceLock::new() }
@@ -133,9 +137,9 @@ impl MachineCertificates {
 /// Removes duplicates and malformed certificates. OpenSSL rejects a whole file if one of its
 /// certificates is malformed.
 fn keep_usable(certificates: impl IntoIterator<Item = Certificate>) -> Vec<Certificate> {
-    let mut seen = HashSet::new();
+    let mut seen = BTreeSet::new();
     let is_usable = |certificate: &Certificate| {
-        seen.insert(certificate.clone()) && RootCertStore::empty().add(certificate.clone()).is_ok()
+        seen.insert(certificate.to_vec()) && RootCertStore::empty().add(certificate.clone()).is_ok()
     };
     certificates.into_iter().filter(is_usable).collect()
 }
@@ -145,6 +149,11 @@ fn read_directory(directory: &Path, depth: usize) -> Vec<Certificate> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     paths.sort();
+    // The system's directory has two links to each certificate.
+    let mut seen = BTreeSet::new();
+    paths.retain(|path| {
+        path.metadata().is_ok_and(|file| file.is_dir() || seen.insert((file.dev(), file.ino())))
+    });
     let mut found = Vec::new();
     for path in paths {
         if !path.is_dir() {
