@@ -6,6 +6,7 @@
 //! Secret.
 
 use std::collections::VecDeque;
+use std::io::BufRead as _;
 
 use super::mark::IncompleteLine;
 use crate::mask::Masker;
@@ -169,7 +170,7 @@ impl LineSplitter {
         let masked = std::mem::take(&mut self.masked);
         let text = masked.strip_suffix(b"\n").unwrap_or(&masked);
         let mut time = self.pending_since;
-        for one in text.split(|&byte| byte == b'\n') {
+        for one in split_lines(text) {
             let mut rest = one;
             while rest.len() > LONGEST_LINE {
                 let (part, after) = rest.split_at(char_boundary(rest, LONGEST_LINE));
@@ -202,6 +203,19 @@ impl LineSplitter {
             self.continued = true;
         }
     }
+}
+
+/// Splits a text at its newlines. Unlike `split`, `skip_until` compares many bytes at once.
+fn split_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut unread = Some(text);
+    std::iter::from_fn(move || {
+        let text = unread?;
+        let mut rest = text;
+        let length = rest.skip_until(b'\n').ok()?;
+        let line = text[..length].strip_suffix(b"\n");
+        unread = line.and(Some(rest));
+        line.or(Some(text))
+    })
 }
 
 /// Returns the last position at or before `at` at which the text can be split without dividing a

@@ -182,6 +182,9 @@ impl RecordTail {
     /// Reads more data from the record file, but not more than the buffer can contain. Returns
     /// false at the current end of the file.
     pub fn read(&mut self) -> io::Result<bool> {
+        if self.buffer.is_empty() {
+            self.buffer = vec![0; MAX_READ_BYTES];
+        }
         if self.buffer.len() < self.unread + MAX_READ_BYTES {
             self.buffer.resize(self.unread + MAX_READ_BYTES, 0);
         }

@@ -220,7 +220,10 @@ impl RecordCursor {
             return Ok(FillResult::End { left });
         }
         let wanted = left.min(missing.max(READ_SIZE) as u64) as usize;
-        self.buffer.resize(start + wanted, 0);
+        // In development builds, `resize` would write each zero separately.
+        let mut grown = vec![0; start + wanted];
+        grown[..start].copy_from_slice(&self.buffer);
+        self.buffer = grown;
         let have = self
             .file
             .read_full_at(&mut self.buffer[start..], self.file_offset)
