@@ -323,11 +323,11 @@ fn a_step_that_finds_no_room_for_its_output_is_given_up() {
 fn a_step_may_print_more_than_the_disk_holds() {
     for tenon in [Tenon::host(), Tenon::docker()] {
         let mount = with_little_room(&tenon, "12m");
-        let script = "yes 0123456789012345678901234567890 | head -n 600000";
-        let said = tenon.run(&step(script), &["-o", "json"]).expect(0);
+        let script = format!("yes {} | head -n 20000", "0123456789".repeat(96));
+        let said = tenon.run(&step(&script), &["-o", "json"]).expect(0);
         // The lines are not parsed as JSON, because that would take most of the test's time.
         let lines = said.stdout.lines().filter(|line| line.contains(r#""kind":"step-log""#));
-        assert_eq!(lines.count(), 600_000);
+        assert_eq!(lines.count(), 20_000);
         drop(mount);
     }
 }

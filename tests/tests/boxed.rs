@@ -57,7 +57,8 @@ impl Drop for Made {
     }
 }
 
-/// An image with the built `tenon`, and the libraries that a development build needs.
+/// Creates an image with the libraries that `tenon` needs. The program itself is mounted, because
+/// importing a development build is slow.
 fn image(name: &str) {
     let root = TempDir::new().unwrap();
     let place = |from: &str, to: &str| {
@@ -65,11 +66,7 @@ fn image(name: &str) {
         fs::create_dir_all(to.parent().unwrap()).unwrap();
         fs::copy(from, to).unwrap();
     };
-    let tenon = binary();
-    let stripped = root.path().join("tenon");
-    let mut strip = Command::new("strip");
-    assert!(strip.arg("-o").arg(&stripped).arg(&tenon).status().unwrap().success());
-    let libraries = Command::new("ldd").arg(&tenon).output().unwrap();
+    let libraries = Command::new("ldd").arg(binary()).output().unwrap();
     for word in String::from_utf8(libraries.stdout).unwrap().split_whitespace() {
         if word.starts_with('/') {
             place(word, word);
@@ -123,12 +120,14 @@ fn an_agent_in_a_container_finds_its_directory_and_goes_on_after_it_was_killed()
         data: format!("/{unique}"),
     };
     image(&made.image);
+    let program = format!("--volume={}:/tenon:ro", binary().display());
     let data = &made.data;
     let volume = format!("{unique}:{data}");
     let shared = ["-v", &volume, "-v", "/dev/shm:/dev/shm"];
     let start = |kind: &str, name: &str, more: &[&str]| {
         let mut run = vec!["run", "-d", "--name", name, "--network", "host"];
         run.extend(["-v", "/var/run/docker.sock:/var/run/docker.sock"]);
+        run.push(&program);
         run.extend(more);
         let (servers, label) = (fleet.servers(), format!("box={kind}"));
         run.extend([&made.image, "agent", "--server", &servers, "--name", kind]);
@@ -154,6 +153,7 @@ fn an_agent_in_a_container_finds_its_directory_and_goes_on_after_it_was_killed()
     assert_eq!(said.events().iter().filter(|event| event["kind"] == "task-start").count(), 1);
     let doctor = |more: &[&str]| {
         let mut run = vec!["run", "--rm", "-v", "/var/run/docker.sock:/var/run/docker.sock"];
+        run.push(&program);
         run.extend(more);
         let state_dir = format!("TENON_STATE_DIR={data}");
         run.extend(["-e", &state_dir, &made.image, "doctor", "--resolve", "127.0.0.1"]);

@@ -48,37 +48,72 @@ fn log(events: &[Value], step: &str) -> Vec<String> {
     of_step.map(|event| event["line"].as_str().unwrap().to_owned()).collect()
 }
 
+/// How the first step of [`COUNTING`] prints its lines: in bursts of 40, with pauses between them.
+#[derive(Clone, Copy)]
+struct Pace {
+    lines: usize,
+    pause_seconds: f32,
+}
+
+/// Prints almost continuously for five seconds.
+const DENSE: Pace = Pace { lines: 4000, pause_seconds: 0.05 };
+/// Prints for five seconds, which is longer than a [`SHORT`] lease.
+const SPARSE: Pace = Pace { lines: 400, pause_seconds: 0.5 };
+/// For tests that do not interrupt the output.
+const BRIEF: Pace = Pace { lines: 120, pause_seconds: 0.1 };
+
+/// A TaskRun whose first step prints numbered lines, and then waits for [`open_gate`].
 const COUNTING: &str = r#"apiVersion: tekton.dev/v1
 kind: TaskRun
 metadata: {name: counting}
 spec:
   taskSpec:
     results: [{name: kept}]
+    volumes: [{name: gate, hostPath: {path: GATE}}]
     sidecars:
     - name: side
       image: busybox
-      script: "trap 'echo side ends; exit 0' TERM; echo side begins; while :; do sleep 0.1; done"
+      script: "trap 'echo side ends; exit 0' TERM; echo side begins; while :; do sleep 1 & wait $!; done"
     steps:
     - name: count
       image: busybox
+      volumeMounts: [{name: gate, mountPath: /gate}]
       script: |
         #!/bin/sh
         i=0
-        while [ $i -lt 4000 ]; do
+        while [ $i -lt LINES ]; do
           printf 'line '
           echo "$i"
           i=$((i+1))
-          [ $((i % 40)) = 0 ] && sleep 0.05
+          [ $((i % 40)) = 0 ] && sleep PAUSE
         done
+        while [ -e /gate/closed ]; do sleep 0.2; done
         printf 'of the first' > $(results.kept.path)
     - name: after
       image: busybox
       script: "echo begins; sleep 2; printf 'no newline'"
 "#;
 
-fn assert_counted(events: &[Value]) {
-    let counted: Vec<String> = (0..4000).map(|number| format!("line {number}")).collect();
-    assert_eq!(log(events, "count"), counted);
+/// Closes the gate, and starts a run of [`COUNTING`].
+fn submit_counting(fleet: &Fleet, pace: Pace) -> (Child, PathBuf) {
+    let closed = fleet.tenon.file("gate/closed", "");
+    let yaml = COUNTING
+        .replace("LINES", &pace.lines.to_string())
+        .replace("PAUSE", &pace.pause_seconds.to_string())
+        .replace("GATE", closed.parent().unwrap().to_str().unwrap());
+    fleet.start_run(&yaml, &[])
+}
+
+fn open_gate(fleet: &Fleet) {
+    fs::remove_file(fleet.tenon.dir().join("gate/closed")).unwrap();
+}
+
+fn expected_lines(pace: Pace) -> Vec<String> {
+    (0..pace.lines).map(|number| format!("line {number}")).collect()
+}
+
+fn assert_counted(events: &[Value], pace: Pace) {
+    assert_eq!(log(events, "count"), expected_lines(pace));
     assert_eq!(log(events, "after"), ["begins", "no newline"]);
     assert_eq!(kinds(events, "step-start").len(), 2);
     assert_eq!(kinds(events, "step-end").len(), 2);
@@ -88,10 +123,10 @@ fn assert_counted(events: &[Value]) {
 }
 
 /// Starts a run of [`COUNTING`], and waits until it has printed some of its lines.
-fn start_counting(fleet: &Fleet) -> (Child, PathBuf, KillOnPanic) {
-    let (child, out) = fleet.start_run(COUNTING, &[]);
+fn start_counting(fleet: &Fleet, pace: Pace) -> (Child, PathBuf, KillOnPanic) {
+    let (child, out) = submit_counting(fleet, pace);
     let guard = KillOnPanic(child.id());
-    wait_until("lines", || lines_of(&out) > 200);
+    wait_until("lines", || lines_of(&out) > 20);
     (child, out, guard)
 }
 
@@ -103,20 +138,21 @@ fn wait_until_frozen(fleet: &Fleet) {
 #[test]
 fn an_agent_that_is_killed_goes_on_with_its_containers_and_no_line_is_lost_or_doubled() {
     on_both(|tenon| {
-        let mut fleet = Fleet::start_on(tenon, 1, &[]);
-        let (child, out) = fleet.start_run(COUNTING, &[]);
+        let mut fleet = Fleet::start_on(tenon.allowing_its_directory(), 1, &[]);
+        let (child, out) = submit_counting(&fleet, DENSE);
         let _guard = KillOnPanic(child.id());
         // Kill the agent during the first step, between steps, and at the end of the task.
         for lines in [300, 1500, 3000] {
             wait_until("more lines", || lines_of(&out) > lines);
             fleet.restart_agent();
         }
+        open_gate(&fleet);
         wait_until("the second step", || saw(&out, "begins\""));
         fleet.restart_agent();
         wait_until("the sidecar's end, or the task's", || saw(&out, "-end\""));
         fleet.restart_agent();
         let events = end(child, &out, 0);
-        assert_counted(&events);
+        assert_counted(&events, DENSE);
         assert_eq!(kinds(&events, "task-lost").len(), 0);
         wait_until("nothing to be left", || fleet.containers(None).is_empty());
     });
@@ -125,17 +161,17 @@ fn an_agent_that_is_killed_goes_on_with_its_containers_and_no_line_is_lost_or_do
 #[test]
 fn an_agent_that_is_killed_before_a_step_has_begun_leaves_no_task_behind() {
     on_both(|tenon| {
-        let mut fleet = Fleet::start_on(tenon, 1, &[]);
+        let mut fleet = Fleet::start_on(tenon.allowing_its_directory(), 1, &[]);
         for moment in ["run-start", "task-start", "sidecar-start"] {
-            let (child, out) = fleet.start_run(COUNTING, &[]);
+            let (child, out) = submit_counting(&fleet, BRIEF);
             let _guard = KillOnPanic(child.id());
             wait_until(moment, || saw(&out, &format!("\"kind\":\"{moment}\"")));
             fleet.restart_agent();
+            open_gate(&fleet);
             let events = end(child, &out, 0);
             let last = kinds(&events, "step-end").last().unwrap()["placement"].clone();
             let last: Vec<Value> = events.into_iter().filter(|e| e["placement"] == last).collect();
-            let counted: Vec<String> = (0..4000).map(|number| format!("line {number}")).collect();
-            assert_eq!(log(&last, "count"), counted);
+            assert_eq!(log(&last, "count"), expected_lines(BRIEF));
         }
         wait_until("nothing to be left", || fleet.containers(None).is_empty());
     });
@@ -177,8 +213,8 @@ spec:
 #[test]
 fn steps_are_frozen_while_nobody_answers_and_go_on_after() {
     on_both(|tenon| {
-        let mut fleet = Fleet::start_on(tenon, 1, &SHORT);
-        let (child, out, _guard) = start_counting(&fleet);
+        let mut fleet = Fleet::start_on(tenon.allowing_its_directory(), 1, &SHORT);
+        let (child, out, _guard) = start_counting(&fleet, SPARSE);
         // The only coordinator is down for longer than the lease.
         fleet.coordinators[0].kill();
         wait_until_frozen(&fleet);
@@ -190,8 +226,9 @@ fn steps_are_frozen_while_nobody_answers_and_go_on_after() {
         wait_until("the agent to try", || fleet.said_by("a1").len() > said.len());
         assert!(fleet.containers(Some("running")).is_empty(), "nothing acts without a lease");
         fleet.restart(0);
+        open_gate(&fleet);
         let events = end(child, &out, 0);
-        assert_counted(&events);
+        assert_counted(&events, SPARSE);
         assert_eq!(kinds(&events, "task-lost").len(), 0);
     });
 }
@@ -199,26 +236,28 @@ fn steps_are_frozen_while_nobody_answers_and_go_on_after() {
 #[test]
 fn what_a_dead_agent_ran_is_frozen_by_its_guard() {
     on_both(|tenon| {
-        let mut fleet = Fleet::start_on(tenon, 1, &SHORT);
-        let (child, out, _guard) = start_counting(&fleet);
+        let mut fleet = Fleet::start_on(tenon.allowing_its_directory(), 1, &SHORT);
+        let (child, out, _guard) = start_counting(&fleet, SPARSE);
         fleet.agent = None;
         wait_until_frozen(&fleet);
         fleet.agent = Some(fleet.agent("a1"));
+        open_gate(&fleet);
         let events = end(child, &out, 0);
-        assert_counted(&events);
+        assert_counted(&events, SPARSE);
     });
 }
 
 #[test]
 fn a_guard_that_is_killed_is_replaced_although_nobody_answers() {
     on_both(|tenon| {
-        let mut fleet = Fleet::start_on(tenon, 1, &SHORT);
-        let (child, out, _guard) = start_counting(&fleet);
+        let mut fleet = Fleet::start_on(tenon.allowing_its_directory(), 1, &SHORT);
+        let (child, out, _guard) = start_counting(&fleet, SPARSE);
         fleet.coordinators[0].kill();
         fleet.kill_guard("a1");
         wait_until_frozen(&fleet);
         fleet.restart(0);
-        assert_counted(&end(child, &out, 0));
+        open_gate(&fleet);
+        assert_counted(&end(child, &out, 0), SPARSE);
     });
 }
 
@@ -263,11 +302,13 @@ spec:
 fn what_an_agent_ran_that_is_gone_for_good_is_done_by_another_and_killed_where_it_was() {
     on_both(|tenon| {
         let args = ["--lease-ms", "2000", "--lease-margin-ms", "1000"];
-        let mut fleet = Fleet::start_on(tenon, 1, &args);
-        let (child, out, _guard) = start_counting(&fleet);
+        let mut fleet = Fleet::start_on(tenon.allowing_its_directory(), 1, &args);
+        let (child, out, _guard) = start_counting(&fleet, BRIEF);
         let before = fleet.containers(None);
         fleet.agent = None;
         let mut other = fleet.agent("a2");
+        wait_until("the loss of the task", || saw(&out, "task-lost"));
+        open_gate(&fleet);
         let events = end(child, &out, 0);
         let lost = kinds(&events, "task-lost");
         assert_eq!(lost.len(), 1);
@@ -285,12 +326,15 @@ fn what_an_agent_ran_that_is_gone_for_good_is_done_by_another_and_killed_where_i
 fn an_agent_that_is_told_to_stop_is_down_at_once() {
     on_both(|tenon| {
         // The lease is so long that it cannot expire during the test.
-        let mut fleet = Fleet::start_on(tenon, 1, &["--lease-ms", "600000"]);
-        let (child, out, _guard) = start_counting(&fleet);
+        let mut fleet =
+            Fleet::start_on(tenon.allowing_its_directory(), 1, &["--lease-ms", "600000"]);
+        let (child, out, _guard) = start_counting(&fleet, BRIEF);
         let mut first = fleet.agent.take().unwrap();
         fleet.agent = Some(fleet.agent("a2"));
         fleet.until_up("a2");
         signal(first.child.id(), Signal::TERM);
+        wait_until("the first agent to end", || first.ended().is_some());
+        open_gate(&fleet);
         let events = end(child, &out, 0);
         assert_eq!(kinds(&events, "task-end")[0]["agent"], "a2");
         assert_eq!(first.child.wait().unwrap().code(), Some(0), "{}", fleet.said_by("a1"));
