@@ -12,19 +12,19 @@ from typing import Any
 import httpx
 import jsonschema_rs
 from cluster import TIMEOUT_SECONDS, Cluster
+from openapi_python_client.cli import app as generator
 from openapi_python_client.strings import snake_case
 
 TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z")
 
 
-def generate_client(cluster: Cluster, document: Path) -> None:
+def generate_client(document: Path) -> None:
     """Generates the package `tenon_api` in the current directory."""
     # Formatting the code would take longer than generating it.
     Path("generator.yaml").write_text("post_hooks: []")
     options = ["--meta=none", "--config=generator.yaml", "--output-path=tenon_api"]
-    cluster.run(
-        sys.executable, "-m", "openapi_python_client", "generate", f"--path={document}", *options
-    )
+    exit_code = generator(["generate", f"--path={document}", *options], standalone_mode=False)
+    assert not exit_code, "cannot generate the client"
     sys.path.insert(0, str(Path.cwd()))
 
 
@@ -39,7 +39,7 @@ class CheckedClient:
         }
         self.succeeded: set[str] = set()
         self.validators: dict[str, Any] = {}
-        generate_client(cluster, document)
+        generate_client(document)
         self.generated = importlib.import_module("tenon_api").AuthenticatedClient(
             cluster.url, cluster.token, verify_ssl=cluster.tls, timeout=TIMEOUT_SECONDS
         )

@@ -288,10 +288,15 @@ impl Drop for KillOnPanic {
 /// Waits for a child process and returns its output. Kills the process after [`LIMIT`]. Panics
 /// if it has printed an event that does not match the schema.
 pub fn finish(child: Child) -> CommandOutput {
+    finish_within(child, LIMIT)
+}
+
+/// Waits for a child process like [`finish`], but with another timeout.
+pub fn finish_within(child: Child, timeout: Duration) -> CommandOutput {
     let pid = child.id();
     let (done, over) = std::sync::mpsc::channel();
     let watch = std::thread::spawn(move || {
-        if over.recv_timeout(LIMIT).is_err() {
+        if over.recv_timeout(timeout).is_err() {
             signal(pid, Signal::KILL);
         }
     });

@@ -3,8 +3,12 @@
 
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
-use tenon_tests::{Tenon, binary, finish};
+use tenon_tests::{Tenon, binary, finish_within};
+
+/// Timeout for a whole story. Each of its commands and requests has a shorter one.
+const STORY_TIMEOUT: Duration = Duration::from_secs(330);
 
 /// Runs a story with the Python environment that `cargo xtask test` creates.
 fn run_story(name: &str) {
@@ -14,7 +18,7 @@ fn run_story(name: &str) {
     python.current_dir(tenon.dir()).env("TENON", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
     // Requests to the cluster must not use the proxy of the developer.
     python.env("no_proxy", "127.0.0.1").stdout(Stdio::piped()).stderr(Stdio::piped());
-    finish(python.spawn().unwrap()).expect(0);
+    finish_within(python.spawn().unwrap(), STORY_TIMEOUT).expect(0);
 }
 
 #[test]
