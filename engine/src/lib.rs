@@ -22,6 +22,7 @@ mod event_buffer;
 mod event_context;
 pub mod event_schema;
 pub mod explain;
+pub mod failed_start;
 mod groups;
 mod growth;
 pub mod ids;

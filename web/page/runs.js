@@ -359,7 +359,7 @@ function RunRow({ run, wait, showsRepository }) {
     <span class=${isChanged ? 'flash is-changed' : 'flash'} key=${status}><${StatusBadge} status=${status} /></span>
     <span class="name">${runTitle(run)}</span>
     <${OriginLine} run=${run} showsRepository=${showsRepository} />
-    <span class="what muted">${run.failedTask && run.failedTask !== run.name ? html`<b>${sanitize(run.failedTask)} failed</b>` : waitReason || null}</span>
+    <span class="what muted">${run.failedTask && run.failedTask !== run.name ? html`<b>${sanitize(run.failedTask)} failed</b>` : run.reason === 'CouldntGetPipeline' ? html`<b>could not start</b>` : waitReason || null}</span>
     <span class="counts">${taskCounts.filter(([, taskCount]) => taskCount).map(([taskStatus, taskCount]) => html`<span><${StatusIcon} status=${taskStatus} />${taskCount}</span>`)}</span>
     <span class="took"><${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>
     <span class="when"><${RelativeTime} time=${run.createdAt} /></span>

@@ -5,6 +5,7 @@ use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ManifestFile,
     PauseScheduleRequest, RemoveScheduleRequest, Schedule, StartScheduleRequest,
 };
+use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{MissedChoice, OverlapChoice, SchedulesAddArgs, SchedulesCommand};
 use crate::exit::{Exit, Failure};
@@ -118,10 +119,11 @@ fn format_schedules(all: &[Schedule]) -> String {
             it.cron.clone(),
             it.zone.clone(),
             format_next_start(it),
+            escape_controls(it.message.lines().next().unwrap_or_default()).into_owned(),
         ]
     };
-    let rows: Vec<[String; 5]> = all.iter().map(row).collect();
-    format_table(&["NAMESPACE", "NAME", "CRON", "ZONE", "NEXT"], &rows)
+    let rows: Vec<[String; 6]> = all.iter().map(row).collect();
+    format_table(&["NAMESPACE", "NAME", "CRON", "ZONE", "NEXT", "PROBLEM"], &rows)
 }
 
 fn format_schedule(it: &Schedule) -> String {

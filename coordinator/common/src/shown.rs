@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use tenon_engine::failed_start::display_message;
 use tenon_engine::origin::StarterKind;
 use tenon_engine::task_cache::CachedResult;
 use tenon_engine::test_summary::{TestFailure, TestSummary};
@@ -37,7 +38,7 @@ pub fn summary_with_origin(
         pipeline: summary.pipeline.clone().unwrap_or_default(),
         status: summary.status.as_str().to_owned(),
         reason: summary.reason.clone().unwrap_or_default(),
-        message: summary.message.clone().unwrap_or_default(),
+        message: display_message(summary.message.as_deref().unwrap_or_default()).to_owned(),
         created_at: Time(created).to_string(),
         started_at: (summary.status != RunStatus::Pending).then(|| summary.started.to_string()),
         ended_at: summary.ended.map(|ended| ended.to_string()),

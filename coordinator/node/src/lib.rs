@@ -29,6 +29,7 @@ mod documents;
 mod event_delivery;
 mod event_source;
 mod executors;
+mod failed_starts;
 mod full_disks;
 mod handle;
 mod id_tokens;

@@ -1,7 +1,9 @@
 //! Starts scheduled runs if this node is the leader.
 //!
 //! The idempotency key of a run contains the planned time. If a new leader repeats a start, there
-//! is no second run.
+//! is no second run. A start that fails is recorded as a failed run with the same key.
+
+pub(crate) mod failures;
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -10,9 +12,9 @@ use std::time::Duration;
 use serde::Deserialize;
 use tenon_backoff::Backoff;
 use tenon_consensus::Role;
-use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
+use tenon_engine::{RunId, failed_start};
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::Repository;
 use tenon_intake::RunRequest;
@@ -111,6 +113,18 @@ impl BackgroundStarts {
         let key = (schedule.namespace.clone(), schedule.name.clone());
         self.by_schedule.entry(key).or_insert_with(|| self.tasks.spawn(start));
     }
+}
+
+/// Returns whether a later attempt can succeed without a change by a user.
+fn is_temporary(fault: &Fault) -> bool {
+    matches!(
+        fault.code().split('/').next(),
+        Some("unavailable" | "deadline" | "overloaded" | "internal")
+    )
+}
+
+fn shorten(message: &str) -> String {
+    message.chars().take(MAX_MESSAGE_CHARS).collect()
 }
 
 impl Handle {
@@ -252,17 +266,33 @@ impl Handle {
             tokio::time::sleep(FETCH_BACKOFF.delay(retry)).await;
             started = self.start_schedule(schedule, Some(key.clone())).await;
         }
-        match started {
-            Ok(started) => schedule.run = Some(started.run.id),
-            Err(fault) => match fault.code().split('/').next() {
-                Some("unavailable" | "deadline" | "overloaded" | "internal")
-                    if !is_unreadable(&fault) =>
-                {
-                    return Err(fault);
+        let run = match started {
+            Ok(started) => started.run,
+            Err(fault) if is_temporary(&fault) && !is_unreadable(&fault) => return Err(fault),
+            Err(fault) if fault.code() == codes::CONFLICT_RUN_ACTIVE => {
+                schedule.message = fault.0.message;
+                return Ok(());
+            }
+            Err(fault) => match self.record_schedule_failure(schedule, &fault, key).await {
+                Ok(recorded) => recorded.run,
+                Err(error) if is_temporary(&error) => return Err(error),
+                // For example, a quota refuses all runs.
+                Err(_) => {
+                    schedule.message =
+                        shorten(&format!("{}{}", failed_start::MESSAGE_PREFIX, fault.0.message));
+                    return Ok(());
                 }
-                _ => schedule.message = fault.0.message.chars().take(MAX_MESSAGE_CHARS).collect(),
             },
+        };
+        // The run decides, because it may come from an earlier leader with another result.
+        if run.message.starts_with(failed_start::MESSAGE_PREFIX) {
+            schedule.message = shorten(&run.message);
+            if self.find_active_run(schedule)?.is_some() {
+                // The next start must still notice the overlap.
+                return Ok(());
+            }
         }
+        schedule.run = Some(run.id);
         Ok(())
     }
 
@@ -300,11 +330,8 @@ impl Handle {
         namespace: &str,
         source: &RepositorySource,
     ) -> Result<RepositoryRevision> {
-        let stored =
-            stored::read::<Repository>(self.clone(), repository_key(&source.repository)).await?;
-        let repository = stored.and_then(|stored| stored.value);
         let repository =
-            repository.filter(|repository| repository.namespace == namespace).ok_or_else(|| {
+            self.find_source_repository(namespace, source).await?.ok_or_else(|| {
                 let message =
                     format!("the namespace {namespace} has no repository {}", source.repository);
                 Fault::new(codes::NOT_FOUND_REPOSITORY, message)
@@ -313,14 +340,28 @@ impl Handle {
         self.fetch_revision(&repository, &source.git_ref).await
     }
 
+    /// Returns the repository that a schedule follows, unless it has left the schedule's namespace.
+    async fn find_source_repository(
+        &self,
+        namespace: &str,
+        source: &RepositorySource,
+    ) -> Result<Option<Repository>> {
+        let stored =
+            stored::read::<Repository>(self.clone(), repository_key(&source.repository)).await?;
+        let repository = stored.and_then(|stored| stored.value);
+        Ok(repository.filter(|repository| repository.namespace == namespace))
+    }
+
+    /// Returns the previous run of a schedule if it is in progress.
+    fn find_active_run(&self, schedule: &Schedule) -> Result<Option<RunId>> {
+        let active = self.live_runs()?;
+        let previous = schedule.run.as_ref().and_then(|run| run.parse().ok());
+        Ok(previous.filter(|run| active.contains(run)))
+    }
+
     /// Fails or cancels the previous run of a schedule, if it is in progress and no overlap is allowed.
     async fn handle_overlap(&self, schedule: &Schedule) -> Result<()> {
-        let Some(last) = schedule.run.as_ref().and_then(|run| run.parse::<RunId>().ok()) else {
-            return Ok(());
-        };
-        if !self.live_runs()?.contains(&last) {
-            return Ok(());
-        }
+        let Some(last) = self.find_active_run(schedule)? else { return Ok(()) };
         match schedule.overlap {
             Overlap::Allow => Ok(()),
             Overlap::Replace => self.replace(last).await,

@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use serde_json::json;
 use tenon_node::object_keys::schedule_key;
-use tenon_node::{ObjectChange, stored};
+use tenon_node::{ObjectChange, RerunOptions, stored};
 use tenon_replica::command::LARGEST_OBJECT;
 use tenon_schedule::{Overlap, RepositorySource, Schedule};
 use tokio::task::JoinSet;
@@ -138,5 +138,76 @@ async fn a_planned_run_uses_the_latest_commit_of_the_repository() {
     })
     .await;
     assert_eq!([&run["repository"], &run["commit"]], ["app", &*commit]);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_that_cannot_start_records_a_failed_run() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let (node, handle) = (&nodes[0], nodes[0].handle());
+    let repository = Repository::new(&[(".tekton/run.yaml", TASK_RUN)]);
+    node.post("/v1/repositories", json!({"url": repository.url(), "name": "app", "poll": "0"}))
+        .await;
+    // The run of this schedule tells the cluster the name of the main branch.
+    node.post("/v1/schedules", json!({"name": "good", "cron": "0 0 29 2 *", "repository": "app"}))
+        .await;
+    let active = node.post("/v1/schedules/default/good/start", json!({})).await.json();
+    let active = active["id"].as_str().unwrap();
+    let variable = "$(context.pipelineRun.name)";
+    let cases = [
+        ("renamed", "app", "", "main", variable),
+        ("deleted", "app", "refs/heads/gone", "gone", "gone"),
+        ("removed", "other", "", "", "has no repository other"),
+        ("invalid", "", "", "", "run.yaml"),
+        ("busy-skipped", "app", "", "", "still in progress"),
+        ("busy-removed", "other", "", "", "has no repository other"),
+    ];
+    for (name, repository, git_ref, ..) in cases {
+        let source = RepositorySource {
+            repository: repository.to_owned(),
+            git_ref: git_ref.to_owned(),
+            pipeline: variable.to_owned(),
+            is_from_operator: false,
+        };
+        let schedule = Schedule {
+            name: name.to_owned(),
+            namespace: "default".to_owned(),
+            cron: "0 0 1 1 *".to_owned(),
+            files: vec![("run.yaml".to_owned(), "kind: [".to_owned())],
+            source: (!repository.is_empty()).then_some(source),
+            run: name.starts_with("busy").then(|| active.to_owned()),
+            catches_up: true,
+            ..Schedule::default()
+        };
+        let change = stored::change(schedule_key("default", name), &schedule, 0).unwrap();
+        handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
+    }
+    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
+    for (name, _, _, branch, problem) in cases {
+        let schedule = wait_until("the problem of the schedule", async || {
+            let schedule = node.get(&format!("/v1/schedules/default/{name}")).await.json();
+            (schedule["message"] != "").then_some(schedule)
+        })
+        .await;
+        assert!(schedule["message"].as_str().unwrap().contains(problem), "{schedule}");
+        if name.starts_with("busy") {
+            assert_eq!(schedule["lastRun"], active);
+            continue;
+        }
+        let id = schedule["lastRun"].as_str().unwrap().parse().unwrap();
+        let mut runs = vec![handle.get_run(id).unwrap().unwrap()];
+        for from_failed in [false, true] {
+            let options = RerunOptions { from_failed, ..RerunOptions::default() };
+            let rerun = handle.rerun_run(id, options, None, Instant::now() + TEST_TIMEOUT);
+            runs.push(rerun.await.unwrap().run);
+        }
+        for run in runs {
+            assert_eq!([run.status, run.branch], ["failed", branch]);
+            assert_eq!(schedule["message"], run.message);
+        }
+    }
+    let runs = node.get("/v1/runs").await.json();
+    let mut runs = runs["runs"].as_array().unwrap().iter();
+    assert!(!runs.any(|run| run["origin"]["name"] == "busy-skipped"));
     stop(&mut nodes).await;
 }

@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 use tenon_engine::Event;
 use tenon_engine::event::Status;
+use tenon_engine::failed_start::display_message;
 use tenon_excerpt::FailureCause;
 
 use crate::message::Message;
@@ -54,7 +55,7 @@ impl ChatNotice {
             title: event.message.clone().filter(|_| is_broken).unwrap_or_default(),
             excerpt: Vec::new(),
         });
-        let first = title.lines().next().unwrap_or_default();
+        let first = display_message(&title).lines().next().unwrap_or_default();
         let mut rest = how.to_owned();
         if !first.is_empty() {
             rest.push_str(": ");

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tenon_backoff::Backoff;
 use tenon_engine::event::Status;
-use tenon_engine::{Event, Kind, PipelineKey, RunId, Time, VerifiedOrigin};
+use tenon_engine::origin::StarterKind;
+use tenon_engine::{Event, Kind, PipelineKey, RunId, Time, VerifiedOrigin, failed_start};
 use tenon_excerpt::FailureCause;
 
 use crate::chat::ChatNotice;
@@ -221,37 +222,57 @@ impl Delivery {
                 // A cancelled run does not show whether the pipeline works.
                 _ => continue,
             };
-            let Some(origin) = self.find_reported_origin(event, runs) else { continue };
-            let name = event.pipeline_name().unwrap_or_default();
-            let pipeline = PipelineKey::new(&origin, name).to_string();
-            if known.broken.contains(&pipeline) == is_broken
-                || event.run_id.is_some_and(|run| runs.is_overtaken(run, &self.sink.labels))
+            let Some(run) = event.run_id else { continue };
+            let Some(origin) = runs.origin(run) else { continue };
+            let (schedule, pipeline) = self.find_subjects(event, &origin);
+            // After the message about the schedule, a new leader must read the record again.
+            for (subject, suffix, next) in
+                [(schedule, "_schedule", *index), (pipeline, "", index + 1)]
             {
-                continue;
+                let Some(pipeline) = subject else { continue };
+                if known.broken.contains(&pipeline) == is_broken
+                    || runs.is_overtaken(run, &self.sink.labels)
+                {
+                    continue;
+                }
+                let cause = if is_broken { runs.failure_cause(run) } else { None };
+                let notice =
+                    ChatNotice::from_run_end(event, &pipeline, is_broken, cause, &self.base);
+                let id = format!("msg_{}_{}{suffix}", self.uid, id_number(event, *index));
+                let message = notice.message(chat, id);
+                let is_main_branch = origin.is_main_branch && suffix.is_empty();
+                let change = PipelineChange { pipeline, is_main_branch, is_broken };
+                known.record(change.clone());
+                messages.push((Outgoing { turn: Some(change), ..Outgoing::new(message) }, next));
             }
-            let cause = event.run_id.filter(|_| is_broken).and_then(|run| runs.failure_cause(run));
-            let notice = ChatNotice::from_run_end(event, &pipeline, is_broken, cause, &self.base);
-            let id = format!("msg_{}_{}", self.uid, id_number(event, *index));
-            let message = notice.message(chat, id);
-            let change =
-                PipelineChange { pipeline, is_main_branch: origin.is_main_branch, is_broken };
-            known.record(change.clone());
-            let turn = Some(change);
-            messages.push((Outgoing { turn, ..Outgoing::new(message) }, index + 1));
         }
         messages
     }
 
-    /// Returns the origin of an event's run. Returns `None` if the chat gets no messages about
-    /// the run's branch, if the run repeats an older commit or has the params of a submitter, or if
-    /// the run was deleted.
-    fn find_reported_origin(
+    /// Returns the names of the schedule and the pipeline whose state the end of a run shows. Each
+    /// is `None` if the run says nothing about it, or if the chat has not selected it.
+    ///
+    /// A schedule is broken from a failed start until its next successful run. No commit status
+    /// shows this, so chats report it for all branches by default.
+    fn find_subjects(
         &self,
-        event: &Event,
-        runs: &mut dyn RunLookup,
-    ) -> Option<VerifiedOrigin> {
-        let origin = runs.origin(event.run_id?)?;
-        (origin.is_representative() && self.sink.reports_origin(&origin)).then_some(origin)
+        end: &Event,
+        origin: &VerifiedOrigin,
+    ) -> (Option<String>, Option<String>) {
+        let is_selected = self.sink.reports_origin(origin);
+        let is_scheduled = origin.starter.kind == StarterKind::Schedule;
+        let breaks_schedule =
+            is_scheduled && end.message.as_deref().and_then(failed_start::parse_message).is_some();
+        let fixes_schedule = is_scheduled && end.status == Some(Status::Succeeded);
+        let reports_schedule =
+            fixes_schedule || (breaks_schedule && (is_selected || self.sink.branches.is_empty()));
+        let reports_pipeline = is_selected && origin.is_representative() && !breaks_schedule;
+        let pipeline = end.pipeline_name().unwrap_or_default();
+        (
+            reports_schedule
+                .then(|| format!("schedule {}/{}", origin.namespace, origin.starter.name)),
+            reports_pipeline.then(|| PipelineKey::new(origin, pipeline).to_string()),
+        )
     }
 
     /// Returns the next request to send, or `None` if no message is queued.

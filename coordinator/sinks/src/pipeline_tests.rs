@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tenon_engine::event::Status::{self, Failed, Succeeded};
+use tenon_engine::origin::{Starter, StarterKind};
 use tenon_engine::{Event, Kind, RunId, Time, VerifiedOrigin};
 
 use crate::{Delivery, Format, Progress, RunLookup, Sink, SinkResponse};
+
+const FAILED_START: &str = "Error retrieving pipeline for pipelinerun web/build: resolver failed \
+    to get Pipeline : error requesting remote resource: could not start: no such branch";
 
 /// The repository, branch, pull request and final status of a run of the pipeline `web/build`.
 type TestRun<'a> = (&'a str, &'a str, &'a str, Status);
@@ -22,11 +26,14 @@ impl RunLookup for StoredRuns<'_> {
     fn origin(&mut self, run: RunId) -> Option<VerifiedOrigin> {
         let (repository, branch, pull_request, _) = self.0[usize::try_from(run.0.0).unwrap()];
         let has_params_of_submitter = branch.ends_with(" with params");
-        let branch = branch.trim_end_matches(" with params").trim_end_matches(" overtaken");
+        let kind =
+            if branch.contains(" nightly") { StarterKind::Schedule } else { StarterKind::Push };
+        let starter = Starter::new(kind, "nightly");
+        let branch = branch.split(' ').next().unwrap();
         let labels = [("repository", repository), ("pull-request", pull_request)]
             .map(|(key, value)| (format!("pipelinesascode.tekton.dev/{key}"), value.to_owned()));
         let origin = VerifiedOrigin::estimate_from_labels("web", &labels.into(), Some(branch));
-        Some(VerifiedOrigin { has_params_of_submitter, ..origin })
+        Some(VerifiedOrigin { starter, has_params_of_submitter, ..origin })
     }
 
     fn is_overtaken(&mut self, run: RunId, _: &BTreeMap<String, String>) -> bool {
@@ -51,6 +58,7 @@ fn headlines(sink: Sink, runs: &[TestRun<'_>]) -> Vec<String> {
         event.namespace = Some("web".to_owned());
         event.pipeline_run = Some("build".to_owned());
         event.status = Some(run.3);
+        event.message = run.1.contains(" unstarted").then(|| FAILED_START.to_owned());
         (index, event)
     };
     let mut delivery = Delivery::new("uid", sink, Progress::from(0), "http://c1:7070");
@@ -111,4 +119,34 @@ fn invalid_branch_patterns_are_rejected() {
     for sink in [chat(&[""]), chat(&["*-stable"]), chat(&["a b"]), webhook] {
         assert_eq!(sink.check().unwrap_err().field, "branches");
     }
+}
+
+#[test]
+fn a_schedule_that_cannot_start_is_reported_once_for_any_branch() {
+    let runs = [
+        ("shop", "topic nightly unstarted", "", Failed),
+        ("shop", "topic", "", Succeeded),
+        ("shop", "topic nightly unstarted", "", Failed),
+        ("shop", "topic nightly", "", Succeeded),
+        ("shop", "topic nightly", "", Failed),
+    ];
+    let expected = ["schedule web/nightly is broken", "schedule web/nightly works again"];
+    assert_eq!(headlines(chat(&[]), &runs), expected);
+    assert!(headlines(chat(&["main"]), &runs).is_empty());
+}
+
+#[test]
+fn a_broken_pipeline_does_not_hide_a_schedule_that_cannot_start() {
+    let runs = [
+        ("shop", "main unstarted", "", Failed),
+        ("shop", "main nightly unstarted", "", Failed),
+        ("shop", "main nightly", "", Succeeded),
+    ];
+    let expected = [
+        "web/build (shop, main) is broken",
+        "schedule web/nightly is broken",
+        "schedule web/nightly works again",
+        "web/build (shop, main) works again",
+    ];
+    assert_eq!(headlines(chat(&[]), &runs), expected);
 }

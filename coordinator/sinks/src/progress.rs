@@ -68,7 +68,7 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 /// A change of a pipeline's state that a chat message announces: it is broken, or it works again.
 #[derive(Clone, Debug)]
 pub(crate) struct PipelineChange {
-    /// The text of the pipeline's key, which begins with `NAMESPACE/`.
+    /// The text of the pipeline's key, which begins with `NAMESPACE/`, or `schedule NAMESPACE/NAME`.
     pub pipeline: String,
     pub is_main_branch: bool,
     pub is_broken: bool,

@@ -47,6 +47,7 @@ pub fn write(
     // For a TaskRun without a Pipeline, the message is shown below.
     let is_told = |row: &TaskRow| row.explains_itself() && row.message == end.message;
     let message = end.message.as_deref().filter(|_| !tasks.rows().iter().any(is_told));
+    let message = message.map(tenon_engine::failed_start::display_message);
     let reason = [end.reason.as_deref(), message].into_iter().flatten();
     let reason = reason.filter(|_| end.status != Some(Status::Succeeded)).collect::<Vec<_>>();
     let line = [&[head.as_str()], &reason[..]].concat().join(": ");
