@@ -4,13 +4,15 @@
 //! These functions read the records of all runs, which can take long. They must not be called on
 //! the apply thread.
 
+pub mod group;
 pub mod rules;
 pub mod skipped;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use rules::{RetentionDecision, RetentionSettings, RuleEvaluator, counts_as_main_branch};
+use group::{RetentionGroup, SharedUsage};
+use rules::{RetentionDecision, RetentionSettings, RuleEvaluator};
 use skipped::AgeClock;
 use tenon_engine::RunId;
 
@@ -20,8 +22,8 @@ use crate::replica::RunIndex;
 /// The default retention limits (count and age) for finished runs that match no retention rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// The number of most recent finished runs to keep. A run of a main branch is only displaced by
-    /// newer runs of main branches.
+    /// The number of most recent finished runs to keep. A run is only displaced by newer runs of
+    /// the same or a greater [`RetentionGroup`].
     pub runs: usize,
     /// The time in milliseconds for which runs are kept after they have ended, or `None` for no
     /// limit.
@@ -95,7 +97,7 @@ pub fn find_removable_runs_by_rules(
     let clock = clock.into();
     let mut found = RemovableRuns { needed_from: next, ..RemovableRuns::default() };
     let mut evaluator = RuleEvaluator::new(&agreed.rules, clock.clone());
-    let (mut all_runs, mut main_runs) = (0, 0);
+    let mut usage = SharedUsage::default();
     index.visit(None, &mut |record| {
         found.runs += 1;
         found.needed_from = found.needed_from.min(record.submission);
@@ -106,12 +108,10 @@ pub fn find_removable_runs_by_rules(
         }
         let verdict = match evaluator.evaluate(&record) {
             RetentionDecision::NoRule => {
-                let is_main = counts_as_main_branch(&record);
-                all_runs += 1;
-                main_runs += usize::from(is_main);
-                let count = if is_main { main_runs } else { all_runs };
+                let count =
+                    usage.add(RetentionGroup::of(&record.origin(), record.summary.status), 1);
                 let old = policy.age_ms.is_some_and(|age| ended.plus_millis(age) < now);
-                match (count > policy.runs, old) {
+                match (count > policy.runs as u64, old) {
                     (true, _) => RetentionDecision::Remove(format!(
                         "only the latest {} runs are kept",
                         policy.runs

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use tenon_engine::command::CancelMode;
-use tenon_engine::origin::StarterKind;
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Result, codes};
 use tenon_forge::{Event, EventKind, Repository};
 use tenon_proto::control::v1::Run;
 use tenon_replica::command::Cancel;
+use tenon_replica::replica::RunIndex;
+use tenon_replica::retention::group::RetentionGroup;
 use tenon_replica::wall_clock::now;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
@@ -193,7 +194,8 @@ impl RepositoryWorker {
             source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
         };
         let all = self.handle.find_related_runs(related_runs, Time(0)).await?;
-        for run in find_surplus_runs(&all, keep) {
+        let index = self.handle.require_member()?.index.clone();
+        for run in blocking(move || find_surplus_runs(&index, &all, keep)).await? {
             match self.handle.remove_run(run, true, change_deadline()).await {
                 // The run is still needed, or was already deleted.
                 Err(fault)
@@ -208,25 +210,22 @@ impl RepositoryWorker {
     }
 }
 
-/// Returns the ended runs after the first `keep` of each group. `runs` begins with the newest run.
-///
-/// A main branch has four groups: runs of pushes, [requested](StarterKind::REQUESTED) runs such as
-/// reruns, and the cancelled runs of each kind. All other runs form a fifth group. A rerun therefore
-/// cannot displace the run of a push, and a cancelled run cannot displace the latest result.
-fn find_surplus_runs(runs: &[Run], keep: u32) -> Vec<RunId> {
-    let requested = StarterKind::REQUESTED.map(StarterKind::as_str);
-    let mut counts = BTreeMap::<Option<(bool, bool)>, u32>::new();
-    let is_surplus = |run: &&Run| {
-        let is_main = run.main_branch && !tenon_query::is_unrepresentative(run);
-        let is_requested =
-            run.origin.as_ref().is_some_and(|origin| requested.contains(&origin.kind.as_str()));
-        let group = is_main.then(|| (is_requested, run.status == "cancelled"));
+/// Returns the ended runs after the first `keep` of each [`RetentionGroup`]. `runs` begins with the
+/// newest run. Blocks the thread.
+fn find_surplus_runs(index: &RunIndex, runs: &[Run], keep: u32) -> Result<Vec<RunId>> {
+    let mut counts = BTreeMap::<RetentionGroup, u32>::new();
+    let mut surplus = Vec::new();
+    let ended = runs.iter().filter(|run| run.ended_at.is_some());
+    for id in ended.filter_map(|run| run.id.parse().ok()) {
+        let Some(record) = index.get(id)? else { continue };
+        let group = RetentionGroup::of(&record.origin(), record.summary.status);
         let count = counts.entry(group).or_default();
         *count += 1;
-        *count > keep
-    };
-    let ended = runs.iter().filter(|run| run.ended_at.is_some());
-    ended.filter(is_surplus).filter_map(|run| run.id.parse().ok()).collect()
+        if *count > keep {
+            surplus.push(id);
+        }
+    }
+    Ok(surplus)
 }
 
 impl Handle {
@@ -283,35 +282,5 @@ impl Handle {
         let metadata = found.objects.first().and_then(tenon_tekton::Object::metadata);
         let key = format!("{PIPELINES_AS_CODE_PREFIX}cancel-in-progress");
         Ok(metadata.and_then(|it| it.annotations.get(&key)).is_some_and(|value| value == "true"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tenon_proto::control::v1::RunOrigin;
-
-    use super::*;
-
-    #[test]
-    fn a_run_only_displaces_runs_of_its_own_group() {
-        let groups = [
-            (true, "rerun", "cancelled"),
-            (true, "rerun", "succeeded"),
-            (true, "push", "cancelled"),
-            (true, "push", "failed"),
-            (false, "push", "failed"),
-        ];
-        let to_run = |(number, (main_branch, kind, status)): (usize, (bool, &str, &str))| Run {
-            id: format!("{number:026}"),
-            main_branch,
-            origin: Some(RunOrigin { kind: kind.to_owned(), ..RunOrigin::default() }),
-            status: status.to_owned(),
-            ended_at: Some(Time(0).to_string()),
-            ..Run::default()
-        };
-        let runs: Vec<Run> = groups.repeat(2).into_iter().enumerate().map(to_run).collect();
-        let older: Vec<RunId> = runs[5..].iter().map(|run| run.id.parse().unwrap()).collect();
-        assert_eq!(find_surplus_runs(&runs, 1), older);
-        assert_eq!(find_surplus_runs(&runs, 2), []);
     }
 }

@@ -202,8 +202,15 @@ fn runs_that_users_start_do_not_displace_the_run_of_a_push() {
         origin.starter.kind = kind;
         member.add_run_from(run, &origin, [MAIN_BRANCH_LABEL, "true"]);
     }
-    let removed = removed_runs(&mut member, &[Rule { keep: Some(1), ..Rule::default() }], 1000);
-    assert_eq!(Vec::from_iter(removed.into_iter().map(|(run, _)| run)), [2]);
+    let bytes = member.replica.index().get(id(1)).unwrap().unwrap().bytes;
+    for rules in [
+        vec![],
+        vec![Rule { keep: Some(1), ..Rule::default() }],
+        vec![Rule { bytes: Some(bytes * 3 / 2), ..Rule::default() }],
+    ] {
+        let removed = removed_runs(&mut member, &rules, 1000);
+        assert_eq!(Vec::from_iter(removed.into_iter().map(|(run, _)| run)), [2], "{rules:?}");
+    }
 }
 
 #[test]

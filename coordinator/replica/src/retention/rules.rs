@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::origin::{MAIN_BRANCH_LABEL, StarterKind};
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_fault::{Fault, Result};
-use tenon_history::RunStatus;
 use tenon_labels::LabelSelector;
 
 use crate::archive::ArchiveFolder;
 use crate::codes;
 use crate::replica::RunRecord;
+use crate::retention::group::{RetentionGroup, SharedUsage};
 use crate::retention::skipped::AgeClock;
 
 /// Maximum number of retention rules in a cluster.
@@ -148,12 +148,10 @@ pub struct RuleEvaluator<'a> {
     /// The rules with their parsed label selectors. The selectors are `None` if this release cannot
     /// parse them.
     rules: Vec<(&'a Rule, Option<LabelSelector>)>,
-    /// The number of runs seen so far, keyed by rule index, [`counts_as_main_branch`] and group.
-    groups: HashMap<(usize, bool, Vec<String>), u64>,
+    /// The number of runs seen so far, keyed by rule index, retention group and [`group_key`].
+    groups: HashMap<(usize, RetentionGroup, Vec<String>), u64>,
     /// For each rule, the total size of the runs that were evaluated so far.
-    bytes: Vec<u64>,
-    /// Like `bytes`, but only for main branches, whose runs other runs must not displace.
-    bytes_of_main: Vec<u64>,
+    bytes: Vec<SharedUsage>,
     clock: AgeClock,
 }
 
@@ -175,8 +173,7 @@ impl<'a> RuleEvaluator<'a> {
         RuleEvaluator {
             rules: rules.iter().map(parsed).collect(),
             groups: HashMap::new(),
-            bytes: vec![0; rules.len()],
-            bytes_of_main: vec![0; rules.len()],
+            bytes: vec![SharedUsage::default(); rules.len()],
             clock: clock.into(),
         }
     }
@@ -202,18 +199,14 @@ impl<'a> RuleEvaluator<'a> {
         };
         // Each limit counts all runs to which the rule applies, even if another limit removes some
         // of them.
-        let (group, is_main) = (group_key(rule, run), counts_as_main_branch(run));
-        let count = self.groups.entry((at, is_main, group.clone())).or_default();
+        let group = RetentionGroup::of(&run.origin(), run.summary.status);
+        let key = group_key(rule, run, group);
+        let count = self.groups.entry((at, group, key.clone())).or_default();
         *count += 1;
         let count = *count;
-        self.bytes[at] = self.bytes[at].saturating_add(run.bytes);
-        let mut bytes = self.bytes[at];
-        if is_main {
-            bytes = self.bytes_of_main[at].saturating_add(run.bytes);
-            self.bytes_of_main[at] = bytes;
-        }
+        let bytes = self.bytes[at].add(group, run.bytes);
         if let Some(keep) = rule.keep.filter(|keep| count > *keep) {
-            let of: Vec<String> = group.into_iter().filter(|part| !part.is_empty()).collect();
+            let of: Vec<String> = key.into_iter().filter(|part| !part.is_empty()).collect();
             let of = of.join(" / ");
             return RetentionDecision::Remove(format!(
                 "there are newer runs of {of}, and {name} keeps only {keep}"
@@ -255,15 +248,9 @@ fn label_value<'a>(run: &'a RunRecord, key: &str) -> Option<&'a str> {
     run.labels.get(key).map(String::as_str)
 }
 
-/// Returns whether a run belongs to a main branch, whose runs other runs must not displace.
-pub(super) fn counts_as_main_branch(run: &RunRecord) -> bool {
-    let origin = run.origin();
-    origin.is_main_branch && origin.is_representative()
-}
-
 /// Returns the values that identify the group in which a rule counts a run. Pipelines and branches
 /// of different repositories are always in different groups, even if they have the same name.
-fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
+fn group_key(rule: &Rule, run: &RunRecord, retention_group: RetentionGroup) -> Vec<String> {
     let origin = run.origin();
     let key = PipelineKey::new(&origin, run.summary.pipeline_name());
     let part = |per: &str| match per {
@@ -283,15 +270,9 @@ fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
     if let Some(at) = properties.iter().position(|per| matches!(*per, "pipeline" | "branch")) {
         group.insert(at, key.repository.clone());
     }
-    if counts_as_main_branch(run) && !properties.contains(&"branch") {
+    if retention_group != RetentionGroup::Other && !properties.contains(&"branch") {
         group.push("main branch".to_owned());
     }
-    if counts_as_main_branch(run) && run.summary.status == RunStatus::Cancelled {
-        // A run without a result must not displace the latest result.
-        group.push("cancelled".to_owned());
-    }
-    if counts_as_main_branch(run) && StarterKind::REQUESTED.contains(&origin.starter.kind) {
-        group.push("not started by a push".to_owned());
-    }
+    group.extend(retention_group.qualifiers().map(str::to_owned));
     group
 }
