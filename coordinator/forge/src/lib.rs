@@ -35,6 +35,7 @@ mod registration;
 mod repository;
 mod review;
 mod status;
+pub mod status_rights;
 #[cfg(test)]
 mod tests;
 mod webhook;

@@ -426,3 +426,20 @@ async fn a_pull_request_is_counted_while_it_waits_and_is_listed_once_it_has_a_ru
     assert_eq!(count().await["count"], 0);
     stop(&mut nodes).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_test_of_a_repository_names_a_schedule_whose_pipeline_was_renamed() {
+    let repository = Repository::new(&[(".tekton/push.yaml", &run("build", &ON_PUSH))]);
+    let mut nodes = cluster_with(1, with_key).await;
+    nodes[0].post("/v1/repositories", json!({"url": repository.url(), "poll": "0"})).await;
+    nodes[0].post("/v1/schedules", json!({"cron": "0 3 * * *", "repository": "app"})).await;
+    for (pipeline, is_good) in [("build", true), ("renamed", false)] {
+        repository.commit(&[(".tekton/push.yaml", &run(pipeline, &ON_PUSH))]);
+        let tested = nodes[0].post("/v1/repositories/app/test", Value::Null).await.json();
+        let mut checks = tested["checks"].as_array().unwrap().iter();
+        let check = checks.find(|check| check["what"] == "schedule").unwrap();
+        assert_eq!(check["good"], is_good, "{check}");
+        assert!(text(&check["message"]).starts_with("app-build "), "{check}");
+    }
+    stop(&mut nodes).await;
+}

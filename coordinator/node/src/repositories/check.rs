@@ -2,10 +2,14 @@
 //! and whether its files start runs.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
-use tenon_fault::Result;
+use tenon_engine::failed_start;
+use tenon_engine::origin::Starter;
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, EventKind, Repository, compare_refs, parse_ref_name};
 use tenon_proto::control::v1::RepositoryCheck;
+use tenon_schedule::Schedule;
 use tenon_tekton::codes::TOO_LARGE_EXPANSION;
 use tenon_tekton::load::Source;
 use tenon_webclient::{Url, is_loopback};
@@ -18,11 +22,14 @@ use super::forge_checks::{UNKNOWN_TOKEN, check_forge, is_token_rejected};
 use super::forge_requests::with_token;
 use super::fork_token::check_fork_token;
 use super::git_commands::run_with_credentials;
+use super::manual_start::StartRequest;
 use super::outcome::shorten;
 use super::secret_references::SecretReference;
 use super::selection::{NO_TRIGGERS, RunFilter, SelectRuns};
 use super::suggested_pipeline::suggest_pipeline;
-use crate::Handle;
+use crate::object_keys::SCHEDULE;
+use crate::schedules::failures::describe_problem;
+use crate::{Handle, stored};
 
 /// The message for a repository without pipeline files.
 const NO_PIPELINE_FILES: &str = "the default branch has no directory .tekton, which must contain \
@@ -39,6 +46,10 @@ const LOOPBACK_URL: &str = "the URL has a loopback address, so a task in a conta
 
 /// The maximum number of missing Secrets and keys that are reported.
 const MAX_MISSING_SECRETS: usize = 100;
+/// The maximum number of a repository's schedules that are checked.
+const MAX_CHECKED_SCHEDULES: usize = 50;
+/// The time after which no further schedule is checked.
+const SCHEDULES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The optional parts of an inspection.
 #[derive(Clone, Copy)]
@@ -135,7 +146,7 @@ impl Handle {
         repository: &Repository,
         options: InspectionOptions,
     ) -> Result<Inspection> {
-        let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
+        let slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
         let mut inspection = Inspection::default();
         let client = self.create_forge_client(repository)?;
         let repository = &match with_token(&client, repository).await {
@@ -188,7 +199,67 @@ impl Handle {
         if is_readable && Url::parse(&repository.url).is_ok_and(|url| is_loopback(&url)) {
             inspection.checks.push(unchecked("clone", LOOPBACK_URL));
         }
+        // Each branch of a schedule is fetched with a slot of its own.
+        drop(slot);
+        inspection.checks.extend(self.check_schedules(repository, is_readable).await?);
         Ok(inspection)
+    }
+
+    /// Checks whether the schedules that follow a repository still find their branch and pipeline,
+    /// and have valid params. Paused schedules are ignored.
+    async fn check_schedules(
+        &self,
+        repository: &Repository,
+        is_readable: bool,
+    ) -> Result<Vec<RepositoryCheck>> {
+        let namespace = Some(repository.namespace.clone());
+        let mut checks = Vec::new();
+        let deadline = Instant::now() + SCHEDULES_TIMEOUT;
+        for schedule in stored::all::<Schedule>(self.clone(), SCHEDULE, namespace).await? {
+            let Schedule { name, params, message, source: Some(source), paused: false, .. } =
+                schedule
+            else {
+                continue;
+            };
+            if source.repository != repository.name {
+                continue;
+            }
+            if checks.len() == MAX_CHECKED_SCHEDULES || Instant::now() > deadline {
+                let message = "more schedules exist; `tenon schedules list` shows their problems";
+                checks.push(unchecked("schedule", message));
+                break;
+            }
+            let request = StartRequest {
+                pipeline: source.pipeline,
+                params,
+                is_operator: source.is_from_operator,
+                starter: Starter::default(),
+                key: None,
+            };
+            let find_pipeline = async {
+                if !is_readable {
+                    let message = "the repository cannot be read";
+                    return Err(Fault::new(codes::UNAVAILABLE_REPOSITORY, message));
+                }
+                let revision = self.fetch_revision(repository, &source.git_ref).await?;
+                self.check_params_of_submitter(&revision, &request).await?;
+                revision.check_request(&request)
+            };
+            checks.push(match find_pipeline.await {
+                Err(fault) => {
+                    let message = format!("{name} cannot start: {}", describe_problem(&fault));
+                    check("schedule", false, shorten(&message))
+                }
+                // Only a start shows whether other problems are repaired.
+                Ok(_) if message.starts_with(failed_start::MESSAGE_PREFIX) => {
+                    unchecked("schedule", format!("at its last scheduled time, {name} {message}"))
+                }
+                Ok(pipeline) => {
+                    check("schedule", true, format!("{name} finds the pipeline {pipeline}"))
+                }
+            });
+        }
+        Ok(checks)
     }
 
     /// Returns the reason why the cluster cannot access a repository with its URL and credentials, or

@@ -1,13 +1,16 @@
 //! Detects the type of a repository's forge, and checks the rights of the token on it.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use tenon_fault::Result;
+use tenon_forge::status_rights::{
+    StatusRight, build_main_branch_calls, parse_app_right, parse_gitlab_right,
+};
 use tenon_forge::{
     ApiCall, CallOutcome, Forge, Repository, RepositoryApi, build_detection_calls,
-    build_status_probe_call, build_team_members_call, build_token_rights_call,
-    find_missing_token_rights, is_response_of, lacks_write_access,
+    build_installation_call, build_status_probe_call, build_team_members_call,
+    build_token_rights_call, find_missing_token_rights, is_response_of, lacks_write_access,
 };
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_webclient::Client;
@@ -22,6 +25,12 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The message for a token with which the forge refuses to authenticate the cluster.
 pub const UNKNOWN_TOKEN: &str =
     "the forge does not accept the token; it may be mistyped or expired";
+/// The advice for a GitHub App that cannot create check runs.
+const APP_REQUIREMENT: &str =
+    "the App needs the permission \"Checks: read and write\", and its installation must accept it";
+/// The advice for a GitLab token that cannot set the statuses of a protected branch.
+const GITLAB_REQUIREMENT: &str = "the token must be allowed to push or merge to a protected \
+    branch, which by default needs the role Maintainer";
 
 impl Handle {
     /// Returns the stored type of a repository's forge, or else asks the server. `None` if the server
@@ -93,7 +102,14 @@ pub async fn check_forge(
         }
         Err(error) => return vec![check("forge", false, error.to_string())],
     };
-    let Some(call) = build_token_rights_call(&api) else { return vec![statuses] };
+    let has_write_access = statuses.good;
+    let mut checks = vec![statuses];
+    if has_write_access {
+        let checked = check_main_branch_right(client, repository, &api, &description.text()).await;
+        checks
+            .extend(checked.unwrap_or_else(|error| Some(unchecked("statuses", error.to_string()))));
+    }
+    let Some(call) = build_token_rights_call(&api) else { return checks };
     let comments = match find_missing_rights(client, &api, call).await {
         Ok(None) => check("comments", true, "the token can read the permissions of users"),
         Ok(Some(why)) => {
@@ -105,7 +121,46 @@ pub async fn check_forge(
         }
         Err(error) => unchecked("comments", error.to_string()),
     };
-    vec![statuses, comments]
+    checks.push(comments);
+    checks
+}
+
+/// Checks that the credentials can report the results of the main branch. Returns `None` if write
+/// access to the repository is sufficient. `description` is the forge's description of it.
+async fn check_main_branch_right(
+    client: &Client,
+    repository: &Repository,
+    api: &RepositoryApi<'_>,
+    description: &str,
+) -> Result<Option<RepositoryCheck>, StepError> {
+    let (right, requirement) = if let Some(app) = &repository.app {
+        let seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let token = Some(app.create_jwt(seconds).map_err(StepError::Permanent)?);
+        let as_app = Repository { token, ..repository.clone() };
+        let Some(api) = as_app.forge_api(None) else { return Ok(None) };
+        let installation = send_query(client, build_installation_call(&api)).await?;
+        (parse_app_right(&installation.text()), APP_REQUIREMENT)
+    } else if api.forge == Forge::GitLab
+        && let Some([branch, protection]) = build_main_branch_calls(api, description)
+    {
+        let branch = send_query(client, branch).await?;
+        let protection = send_query(client, protection).await?;
+        (parse_gitlab_right(description, &branch.text(), &protection.text()), GITLAB_REQUIREMENT)
+    } else {
+        return Ok(None);
+    };
+    let subject = "the results of the main branch";
+    Ok(Some(match right {
+        StatusRight::Granted => check("statuses", true, format!("{subject} can be reported")),
+        StatusRight::Missing => {
+            check("statuses", false, format!("{subject} cannot be reported; {requirement}"))
+        }
+        StatusRight::Unknown => {
+            let message =
+                format!("the forge does not tell whether it accepts {subject}; {requirement}");
+            unchecked("statuses", message)
+        }
+    }))
 }
 
 /// Returns whether the token can set commit statuses. `description` is the forge's description of
