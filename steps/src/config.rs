@@ -40,6 +40,12 @@ configs! {
         /// Branch, tag, ref such as refs/pull/7/head, or full commit ID [default: the default branch of the repository]
         #[serde(default)]
         revision: String,
+        /// Branch or other revision into which the revision is merged; the step checks out the merge commit [default: no merge]
+        #[serde(default)]
+        merge_into: String,
+        /// URL of the repository that contains mergeInto, if url is a fork of it [default: url]
+        #[serde(default)]
+        merge_url: String,
         /// Number of commits to fetch; 0 fetches the whole history [default: 1]
         #[serde(default)]
         depth: Option<Count>,

@@ -290,6 +290,23 @@ fn earlier_steps_do_not_get_the_secret_of_a_clone_through_their_home_or_a_result
 }
 
 #[test]
+fn a_clone_merges_with_a_distant_base_and_names_conflicting_files() {
+    // The target is in another repository, and its first fetch does not reach the merge base.
+    let before = "git init -q -b main app; cd app; echo 1 >old; git add .; git commit -qm first
+        git clone -q . ../fork; git mv old new
+        for i in `seq 20`; do git commit -q --allow-empty -m $i; done
+        cd ../fork; echo 2 >old; git commit -qam change";
+    let clone = json!({"url": "/workspace/fork", "path": "copy", "mergeInto": "main", "mergeUrl": "/workspace/app"});
+    let clone = step("clone", "git-clone", &clone);
+    let after = "cd copy; grep 2 new; test ! -e old; git log -1 --format=%s HEAD^2 | grep change";
+    run_between_scripts(before, &clone, after);
+
+    let conflicting = before.replace("git mv old new", "echo 3 >old; git add .");
+    let events = try_between_scripts(&conflicting, &clone, "true").expect(5).stdout;
+    assert!(events.contains("merge conflict in old;"), "{events}");
+}
+
+#[test]
 fn a_clone_does_not_run_the_programs_of_an_earlier_step() {
     let before = "git init -q origin; git -C origin commit -q --allow-empty -m first
         mkdir bin; printf '#!/bin/sh\\nexit 1' > bin/git; chmod +x bin/git";

@@ -17,6 +17,7 @@ use tenon_steps::{Error, Outcome, Result, TaskDirectories};
 use tenon_webclient::{Url, is_loopback};
 
 use super::PRIVATE_DIR;
+use super::git_merge::MergeTarget;
 use super::git_remote::remote_git;
 use super::git_revision::{Revision, find, is_commit_id};
 use super::mirror::{self, Mirror};
@@ -28,6 +29,9 @@ use crate::codes;
 const MAX_PUSHES: u32 = 10;
 /// The maximum size of a Git command's output, in bytes.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
+/// The depth with which Git requests the whole history. Without a depth, Git would not request a
+/// commit that it already has, so the server could not refuse it.
+pub(super) const WHOLE_HISTORY: u32 = 0x7fff_ffff;
 
 /// Returns a path to an open directory that stays valid even if the directory is renamed or
 /// symbolic links change.
@@ -79,7 +83,7 @@ pub(super) async fn run_checked(git: &GitConfig, dir: &Path, args: &[&str]) -> R
 
 /// Converts the output of a failed Git command to an error. The step can be retried if the error is
 /// a temporary network error.
-fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Error {
+pub(super) fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Error {
     let url = tenon_resolve::redact(&git.url);
     let why = tenon_resolve::redact(&said.why());
     if git.url.is_empty() {
@@ -112,8 +116,18 @@ pub(super) async fn clone(
     config: GitClone,
     is_again: bool,
 ) -> Result<Outcome> {
-    let GitClone { url, path: to, revision, depth, create, delete_existing, submodules, secret } =
-        config;
+    let merge_target = MergeTarget::from_params(&config)?;
+    let GitClone {
+        url,
+        path: to,
+        revision,
+        depth,
+        create,
+        delete_existing,
+        submodules,
+        secret,
+        ..
+    } = config;
     let remote = remote_git(&url, &secret)?;
     let directory = place.empty_directory(&to, delete_existing.0 || is_again)?;
     set_umask(&directory);
@@ -123,7 +137,7 @@ pub(super) async fn clone(
     let target = if is_commit_id(&revision) && mirror.as_ref().is_some_and(Mirror::has_objects) {
         Revision::Other(revision.clone())
     } else {
-        find(&remote, &revision, create.0).await?
+        find(&remote, &revision, create.0 && merge_target.is_none()).await?
     };
     let depth = depth.map_or(1, |depth| depth.0);
     let refspec = target.refspec();
@@ -164,15 +178,20 @@ pub(super) async fn clone(
     }
     let remark = fetched.and_then(|mut fetched| fetched.remark.take());
     run_checked(&local_git(), dir, &texts(&checkout)).await?;
-    let commit = run_checked(&local_git(), dir, &["rev-parse", "HEAD"]).await?;
+    let mut commit = run_checked(&local_git(), dir, &["rev-parse", "HEAD"]).await?;
+    let shown = if branch.is_empty() { revision } else { branch.clone() };
+    let mut output =
+        vec![format!("checked out {shown} of {} in {to} ({commit})", tenon_resolve::redact(&url))];
+    if let Some(target) = merge_target {
+        commit = target.merge(&remote, dir, &commit, depth).await?;
+        branch.clear();
+        output.push(format!("merged it into {} ({commit})", target.revision));
+    }
     let submodules = match submodules.is_none_or(|it| it.0) {
         true => Submodules { place, secret: &secret, depth }.fetch(&to, &url).await?,
         false => 0,
     };
     place.restore_owner(&directory);
-    let shown = if branch.is_empty() { revision } else { branch.clone() };
-    let mut output =
-        vec![format!("checked out {shown} of {} in {to} ({commit})", tenon_resolve::redact(&url))];
     output.extend((submodules > 0).then(|| format!("fetched the submodules: {submodules}")));
     output.extend(remark);
     Ok(Outcome {
@@ -245,7 +264,7 @@ fn set_umask(directory: &OwnedFd) {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(mask));
 }
 
-fn author(author: &Texts) -> Vec<(String, String)> {
+pub(super) fn author(author: &Texts) -> Vec<(String, String)> {
     let of = |key: &str, otherwise: &str| {
         author.get(key).filter(|it| !it.is_empty()).map_or(otherwise, String::as_str).to_owned()
     };

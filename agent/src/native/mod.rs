@@ -4,6 +4,7 @@
 //! This module reads the params, executes the step with retries, and writes the results.
 
 mod git;
+mod git_merge;
 mod git_remote;
 mod git_revision;
 mod http;

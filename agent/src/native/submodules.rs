@@ -167,7 +167,7 @@ fn resolve(parent: &str, url: &str) -> Option<String> {
 
 /// Returns whether a submodule's URL is on the server of the main repository. An HTTP URL is parsed
 /// completely, because `https://a.example?@b.example/` refers to the server `a.example`.
-fn is_on_server_of(url: &str, main_url: &str) -> bool {
+pub(super) fn is_on_server_of(url: &str, main_url: &str) -> bool {
     let is_http = |url: &str| url.starts_with("http://") || url.starts_with("https://");
     if !is_http(url) {
         // Git decodes `%`, and takes the host from brackets, even if they are in the path.

@@ -15,14 +15,11 @@ use super::{
     URL_HASH_VARIABLE, hash,
 };
 use crate::codes;
-use crate::native::git::{fetch_revision, local_git, run_checked};
+use crate::native::git::{WHOLE_HISTORY, fetch_revision, local_git, run_checked};
 use crate::native::git_revision::list_refs;
 
 /// The number of packs or revisions at which a mirror is reduced to the latest revision.
 const MAX_FETCHES: usize = 64;
-/// The depth with which Git requests the whole history. Without a depth, Git would not request a
-/// commit that it already has, so the server could not refuse it.
-const WHOLE_HISTORY: u32 = 0x7fff_ffff;
 const WANTED_REF: &str = "refs/mirror/wanted";
 
 /// The mirror that the agent has offered to this step.
