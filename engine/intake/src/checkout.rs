@@ -11,13 +11,14 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_engine::{RunObject, Submission};
+use tenon_steps::Flag;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, Severity, Source, Span, parse_embedded_tree};
 use tenon_tekton::object::Object;
 use tenon_tekton::v1::{PipelineRun, PipelineSpec, PipelineTask};
 
 use super::error::{Error, Result};
-use super::{RunRequest, documents};
+use super::{GIT_SECRET_NAME, RunRequest, documents};
 use crate::codes;
 
 /// The annotation of a PipelineRun that names the workspace for the commit of a Git event.
@@ -35,11 +36,26 @@ pub struct RunRepository {
     pub url: String,
     /// The complete commit ID.
     pub commit: String,
+    /// The target of the pull request. `None` for other events, or if the run requests no merge.
+    pub merge_target: Option<MergeTarget>,
+}
+
+/// The latest commit of a pull request's target branch when a run is submitted. It becomes part of
+/// the run, so that retries and reruns test the same merge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergeTarget {
+    /// The URL of the repository that contains the branch, without credentials.
+    pub url: String,
+    /// The complete commit ID.
+    pub commit: String,
 }
 
 /// The parsed value of the annotation.
+#[derive(Default)]
 struct Checkout {
     workspace: String,
+    /// Whether a pull request is merged into its target.
+    merges: bool,
     /// The names and values of further params for `git-clone`.
     options: Vec<(String, String)>,
 }
@@ -58,21 +74,40 @@ impl Checkout {
             Value::Object(entries) => entries.into_iter().collect(),
             name => vec![("workspace".to_owned(), name)],
         };
-        let mut checkout = Checkout { workspace: String::new(), options: Vec::new() };
+        let mut checkout = Checkout::default();
         for (key, value) in entries {
             let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             if key == "workspace" {
                 checkout.workspace = value;
+            } else if key == "merge" {
+                checkout.merges = Flag::parse(&value).map_err(|why| invalid_annotation(&why))?.0;
             } else if OPTIONS.contains(&key.as_str()) {
                 checkout.options.push((key, value));
             } else {
                 let known = OPTIONS.join(", ");
                 return Err(invalid_annotation(&format!(
-                    "unknown key {key:?}; use workspace, {known}"
+                    "unknown key {key:?}; use workspace, merge, {known}"
                 )));
             }
         }
         Ok(Some(checkout))
+    }
+
+    /// Returns the params of `git-clone` for the merge of a pull request. An agent that cannot merge
+    /// refuses them as unknown, so it never tests only the head.
+    fn merge_params<'a>(&self, repository: &'a RunRepository) -> Vec<(&'a str, &'a str)> {
+        let Some(target) = repository.merge_target.as_ref().filter(|_| self.merges) else {
+            return Vec::new();
+        };
+        let mut params = vec![("mergeInto", target.commit.as_str())];
+        if target.url != repository.url {
+            params.push(("mergeUrl", &target.url));
+            // Without a Secret, the step only has the token for the URL that it clones.
+            if self.options.iter().all(|(name, _)| name != "secret") {
+                params.push(("secret", GIT_SECRET_NAME));
+            }
+        }
+        params
     }
 
     /// Creates the task that clones the commit into the workspace.
@@ -83,7 +118,7 @@ impl Checkout {
             ("path", "$(workspaces.source.path)"),
         ];
         let options = self.options.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let params = required.into_iter().chain(options);
+        let params = required.into_iter().chain(options).chain(self.merge_params(repository));
         let params: Vec<Value> =
             params.map(|(name, value)| json!({"name": name, "value": value})).collect();
         let reference = json!({
@@ -133,6 +168,12 @@ fn annotation_path() -> String {
 pub fn has_checkout(document: &Document) -> bool {
     matches!(&document.object,
         Object::PipelineRun(run) if run.metadata.annotations.contains_key(CHECKOUT_ANNOTATION))
+}
+
+/// Returns whether a document is a PipelineRun that checks out the merge of a pull request.
+pub fn requests_merge(document: &Document) -> bool {
+    let Object::PipelineRun(run) = &document.object else { return false };
+    matches!(Checkout::of_run(run), Ok(Some(checkout)) if checkout.merges)
 }
 
 /// Returns the name and the position of the Secret that the annotation of a document selects.
@@ -251,7 +292,8 @@ spec:
     #[test]
     fn all_tasks_of_a_git_event_wait_for_the_checkout() {
         let url = "https://git.test/app".to_owned();
-        let repository = Some(RunRepository { url, commit: "c0ffee".to_owned() });
+        let repository =
+            Some(RunRepository { url, commit: "c0ffee".to_owned(), merge_target: None });
         let request = RunRequest { repository, ..request("{workspace: code, depth: 0}") };
         let tasks = prepare_tasks(&request).unwrap();
         let order: Vec<_> =
@@ -261,6 +303,26 @@ spec:
         let params = &json!(tasks[0])["taskSpec"]["steps"][0]["params"];
         assert_eq!(params[1], json!({"name": "revision", "value": "c0ffee"}));
         assert_eq!(params[3], json!({"name": "depth", "value": "0"}));
+    }
+
+    #[test]
+    fn a_merge_needs_both_the_option_and_a_pull_request() {
+        for (merges, target_url, expected) in [
+            (true, Some("app"), "mergeInto"),
+            (false, Some("app"), ""),
+            (true, None, ""),
+            (true, Some("upstream"), "mergeInto mergeUrl secret"),
+        ] {
+            let merge_target =
+                target_url.map(|url| MergeTarget { url: url.into(), commit: "ba5e".into() });
+            let repository =
+                RunRepository { url: "app".into(), commit: "c0ffee".into(), merge_target };
+            let checkout = Checkout { workspace: "code".into(), merges, options: Vec::new() };
+            let spec = checkout.create_task(&repository).unwrap().task_spec.unwrap().task_spec;
+            let added: Vec<&str> =
+                spec.steps[0].params[3..].iter().map(|param| &*param.name).collect();
+            assert_eq!(added.join(" "), expected);
+        }
     }
 
     #[test]
@@ -276,6 +338,7 @@ spec:
         for (annotation, expected) in [
             ("source", "must bind the workspace \"source\""),
             ("{workspace: &a code, secret: *a}", "no YAML aliases"),
+            ("{workspace: code, merge: main}", "is not a boolean"),
             ("{workspace: code, url: x}", "unknown key \"url\""),
             ("{workspace: code, depth: all}", "\"all\" is not an integer"),
         ] {

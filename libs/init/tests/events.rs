@@ -33,6 +33,8 @@ fn variables_expressions_and_conditions_of_github_follow_the_event() {
         ("", "0 pull_request branch refs/pull/1/merge local review"),
         ("pull_request main fix/a", "0 pull_request branch refs/pull/7/merge fix/a review"),
         ("push fix/a", "0 push branch refs/heads/fix/a fix/a"),
+        ("schedule a", "0 schedule branch refs/heads/a a"),
+        ("manual a", "0 workflow_dispatch branch refs/heads/a a"),
         ("push refs/tags/v1", "0 push tag refs/tags/v1 v1"),
         ("push main", "1 push branch refs/heads/main main"),
     ] {
@@ -66,6 +68,8 @@ review: {extends: branch, rules: [{if: $CI}]}";
     for (task, event, expected) in [
         ("branch", "", "0 push local local -"),
         ("branch", "push main", "0 push main main -"),
+        ("branch", "schedule main", "0 schedule main main -"),
+        ("branch", "manual main", "0 web main main -"),
         ("branch", "push refs/tags/v1.0", "0 push v1-0 - v1.0"),
         ("branch", "pull_request main Fix/a", "0 push fix-a Fix/a -"),
         ("review", "pull_request main Fix/a", "0 merge_request_event fix-a - - 7"),

@@ -1,7 +1,7 @@
 //! Tests of the events that start the pipeline from `tenon init`. They evaluate the generated
 //! condition in the same way as a cluster.
 
-use tenon_intake::as_code::{TriggerDecision, TriggerEvent, TriggerKind, annotations, answer};
+use tenon_intake::as_code::{ChangedDefinitions, TriggerDecision, TriggerEvent, TriggerKind};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source};
 
@@ -30,7 +30,10 @@ fn assert_events(created: &Created, events: &[&str]) {
         let kind = if is_push { TriggerKind::Push } else { TriggerKind::PullRequest };
         let mut event = TriggerEvent::new(kind, words.next().unwrap());
         std::sync::Arc::make_mut(&mut event.files).modified = words.map(str::to_owned).collect();
-        let decision = answer(annotations(&loaded.bundle.documents[0]), &event).unwrap();
+        let documents = &loaded.bundle.documents;
+        let changed =
+            ChangedDefinitions::find(documents, &event, &|name| format!(".tekton/{name}"));
+        let decision = changed.decide(&documents[0]).unwrap();
         let starts = decision == TriggerDecision::Starts;
         assert_eq!(starts, is_expected, "{description}\n{}", plan.triggers);
     }
@@ -82,7 +85,12 @@ fn paths_are_filtered_as_on_github() {
     );
     assert_events(
         &workflow("{pull_request: {paths: ['**/*.jsx?', '!vendor/**']}}"),
-        &["pull main a.js", "pull main a/b.jsx", "no pull main vendor/a.js", "pull main .tekton/a"],
+        &[
+            "pull main a.js",
+            "pull main a/b.jsx",
+            "no pull main vendor/a.js",
+            "pull main .tekton/pipeline.yaml",
+        ],
     );
 }
 
@@ -147,4 +155,20 @@ fn omitted_jobs_and_pull_request_target_keep_their_events() {
     let shared = "on: {push: {branches: [next]}}\njobs: {test: {uses: a/b/c.yml@v1}}";
     let created = create(&[(".github/workflows/a.yml", &own), (".github/workflows/b.yml", shared)]);
     assert_events(&created, &["push main", "push next", "pull main", "no push topic"]);
+}
+
+#[test]
+fn pull_requests_are_merged_unless_all_checkouts_select_the_head() {
+    let head = "{ref: '${{ github.event.pull_request.head.sha }}'}";
+    let job = |inputs: &str| {
+        format!("{{steps: [{{uses: actions/checkout@v4, with: {inputs}}}, {{run: make}}]}}")
+    };
+    for (first, second, merges) in [("{}", "{}", true), (head, head, false), (head, "{}", true)] {
+        let text = format!("on: pull_request\njobs:\n  a: {}\n  b: {}", job(first), job(second));
+        let created = create(&[(".github/workflows/ci.yml", &text)]);
+        assert_eq!(created.plan.triggers.contains("merge: true"), merges, "{text}");
+        if first != second {
+            created.assert_note(".github/workflows/ci.yml:3", "instead of its head");
+        }
+    }
 }

@@ -16,7 +16,7 @@ jobs:
   test:
     steps:
     - uses: actions/checkout@v4
-    - run: echo \"testing $(cat version.txt)\"
+    - run: echo \"testing $(cat version*.txt)\"
 ";
 
 /// A run with a task for each way to clone the repository `app` or its neighbour `other`.
@@ -83,8 +83,17 @@ fn the_files_from_init_test_the_working_directory_here_and_the_commit_after_a_pu
     app.commit("topic-1", &[("version.txt", "proposed")], "Propose it");
     let latest = app.commit("topic-1", &[("README.md", "Read me again")], "Describe it");
     assert_eq!(runs(&app.tells("push", &app.push("topic-1", NO_COMMIT, &latest))).len(), 1);
-    let delivery = app.changed("opened", &app.request(1, "main", &[]));
-    assert_log(&world, &wait_for_run(&world, "app", &delivery), "succeeded", "testing proposed");
+
+    // A pull request is merged into the latest commit of its target, which the webhook does not name.
+    let request = app.request(1, "main", &[]);
+    app.commit("main", &[("version2.txt", " and merged")], "Move on");
+    let delivery = app.changed("opened", &request);
+    assert_log(
+        &world,
+        &wait_for_run(&world, "app", &delivery),
+        "succeeded",
+        "testing proposed and merged",
+    );
 
     // A fork can only clone with the token for forks.
     let (commit, held) = push_to_fork(&world, &app, 2, ("eve", 42));

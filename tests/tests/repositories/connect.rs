@@ -470,9 +470,9 @@ fn a_webhook_reveals_the_forge_and_path_filters_report_skipped_runs() {
     };
     assert!(forge_check().starts_with("forge     unknown"));
 
-    let skipped_runs = |number: u32, commit: &str| {
+    let skipped_runs = |number: u32, commit: &str, started: &[&str]| {
         let opened = app.changed("opened", &app.request(number, "main", &[]));
-        assert!(names(&opened).is_empty(), "{opened:#}");
+        assert_eq!(names(&opened), started, "{opened:#}");
         wait_until("all statuses to be sent", || {
             world.outcome("app", opened["id"].as_str().unwrap())["state"] == "done"
         });
@@ -485,16 +485,16 @@ fn a_webhook_reveals_the_forge_and_path_filters_report_skipped_runs() {
         skipped
     };
     let commit = app.commit("topic-1", &[("docs/a.md", "a")], "Explain it");
-    assert_eq!(skipped_runs(1, &commit), ["api", "code", "web"]);
+    assert_eq!(skipped_runs(1, &commit, &[]), ["api", "code", "web"]);
     assert_eq!(world.fleet.json(&["repos", "show", "app"])["forge"], "github");
 
-    // The ignored file prevents the run `code`, although the other file needs it.
+    // The ignored file does not prevent the run `code`, because the other file needs it.
     let commit = app.commit("topic-2", &[("docs/a.md", "a"), ("main.c", "b")], "Change both");
-    assert_eq!(skipped_runs(2, &commit), ["api", "web"]);
+    assert_eq!(skipped_runs(2, &commit, &["code"]), ["api", "web"]);
 
-    // The push that reverts a change starts `api`, whose result the pull request must not replace.
+    // The push that reverts a change starts runs, whose results the pull request must not replace.
     app.commit("topic-3", &[("api/a", "an endpoint")], "Add it");
-    assert_eq!(app.pushed("topic-3", &[("api/a", ""), ("docs/a.md", "a")]), ["api"]);
+    assert_eq!(app.pushed("topic-3", &[("api/a", ""), ("docs/a.md", "a")]), ["api", "code"]);
     let commit = git(&app.work, &["rev-parse", "HEAD"]);
-    assert_eq!(skipped_runs(3, &commit), ["code", "web"]);
+    assert_eq!(skipped_runs(3, &commit, &[]), ["web"]);
 }

@@ -3,7 +3,7 @@
 use super::git;
 use super::world::World;
 
-/// Returns a PipelineRun without triggers that prints its param, its commit and a word.
+/// Returns a PipelineRun without triggers that prints its param, its commit, its event and a word.
 fn greeting(name: &str, word: &str) -> String {
     format!(
         "apiVersion: tekton.dev/v1
@@ -14,7 +14,7 @@ spec:
     params: [{{name: stage, default: test}}]
     tasks:
     - name: t
-      taskSpec: {{steps: [{{image: busybox, script: 'echo {word} $(params.stage) {{{{ revision }}}}'}}]}}
+      taskSpec: {{steps: [{{image: busybox, script: 'echo {word} $(params.stage) {{{{ revision }}}} {{{{ event }}}} {{{{ event_type }}}}'}}]}}
 "
     )
 }
@@ -31,7 +31,7 @@ fn a_person_starts_a_pipeline_for_a_branch_or_a_tag() {
     let changed = app.commit("topic", &[(".tekton/ci.yaml", &greeting("ci", "trying"))], "Try it");
 
     for (args, branch, output) in [
-        (&["ci"][..], "main", format!("testing test {tagged}")),
+        (&["ci"][..], "main", format!("testing test {tagged} manual manual")),
         (&["ci", "--branch", "topic"], "topic", format!("trying test {changed}")),
         (
             &["release", "--tag", "v1", "-p", "stage=production"],
@@ -71,7 +71,7 @@ fn a_schedule_follows_a_branch_and_can_start_at_once() {
     let run = world.ended(id);
     assert_eq!([&run["origin"]["kind"], &run["origin"]["name"]], ["schedule", "app-nightly"]);
     assert_eq!([&run["repository"], &run["commit"]], ["app", &*commit]);
-    assert!(world.log(id).contains("new test"));
+    assert!(world.log(id).contains(&format!("new test {commit} schedule schedule")));
     assert!(
         world.fleet.ask(&["runs", "show", id]).stdout.contains("started by schedule app-nightly")
     );

@@ -187,7 +187,7 @@ fn changed_files(world: &World) {
         (&[("docs/a.md", "x")], &["docs"]),
         (&[("src/a.md", "x")], &["docs"]),
         (&[("docs/gen/x", "x")], &[]),
-        (&[("docs/a.md", "x"), ("docs/gen/x", "x")], &[]),
+        (&[("docs/a.md", "x"), ("docs/gen/x", "x")], &["docs"]),
     ];
     for (number, (files, starts)) in (1..).zip(cases) {
         it.commit(&format!("topic-{number}"), files, "Change it");

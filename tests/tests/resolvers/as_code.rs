@@ -186,6 +186,57 @@ fn runs_for_different_events_are_not_run_together() {
 }
 
 #[test]
+fn without_a_selection_only_the_runs_of_the_branch_start() {
+    let tenon = tenon();
+    let work = tenon.dir().join("work");
+    let add = |name: &str, event: &str, branch: &str| {
+        let text = format!(
+            "apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata: {{name: {name}}}
+spec:
+  workspaces: [{{name: source}}]
+  tasks: [{{name: t, taskSpec: {{steps: [{{image: busybox, script: echo {name}}}]}}}}]
+---
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: {name}
+  annotations:
+    pipelinesascode.tekton.dev/on-event: {event}
+    pipelinesascode.tekton.dev/on-target-branch: {branch}
+    pipelinesascode.tekton.dev/on-path-change: src/**
+    tenon.dev/checkout: source
+spec:
+  pipelineRef: {{name: {name}}}
+  workspaces: [{{name: source, volumeClaimTemplate: {{spec: {{}}}}}}]
+"
+        );
+        tenon.file(&format!("work/.tekton/{name}.yaml"), &text);
+        git(&work, &["init", "--quiet", "-b", "main", "."]);
+        git(&work, &["add", "."]);
+        git(&work, &["commit", "--quiet", "-m", name]);
+    };
+    let run = |args: &[&str]| {
+        tenon_in(&tenon, &work, &[&["run", "-o", "json", "-w", "source=emptyDir"], args].concat())
+    };
+    add("release", "push", "refs/tags/v*");
+    git(&work, &["checkout", "--quiet", "-b", "feature"]);
+    assert!(run(&[]).expect(2).stderr.contains("--run release"));
+    assert_eq!(run(&["-f", ".tekton/release.yaml"]).expect(0).log(), ["release"]);
+
+    add("test", "pull_request", "main");
+    add("deploy", "push", "main");
+    let output = run(&[]).expect(0);
+    assert_eq!(output.log(), ["test"]);
+    for note in ["release does not start", "deploy does not start"] {
+        assert!(output.stderr.contains(note), "{}", output.stderr);
+    }
+    // The branch changes nothing in `src`, but it changes the file of the run.
+    assert_eq!(run(&["--event", "pull_request"]).expect(0).log(), ["test"]);
+}
+
+#[test]
 fn tasks_that_annotations_name_count_more_than_those_of_the_files() {
     let tenon = tenon();
     let server = Server::start(hub);

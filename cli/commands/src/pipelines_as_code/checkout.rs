@@ -318,6 +318,14 @@ impl Checkout {
         "a clone of it does not contain uncommitted changes"
     }
 
+    /// Returns the path of a file relative to the top of the working tree. The path of a file outside
+    /// of the working tree is absolute.
+    pub fn path_in_repository(&self, file: &str) -> String {
+        let root = ResolvedPath::pinned(&self.root).real;
+        let file = ResolvedPath::pinned(Path::new(file)).real;
+        file.strip_prefix(root).unwrap_or(&file).display().to_string()
+    }
+
     /// Describes a file by its path in the repository. If the repository has no remote, uses the name
     /// of this machine and the complete path.
     pub fn describe_file(&self, file: &Path) -> String {

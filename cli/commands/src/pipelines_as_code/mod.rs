@@ -8,13 +8,13 @@
 mod assumed_payload;
 mod checkout;
 mod ci_environment;
+mod default_runs;
 mod git_copy;
 mod git_objects;
 mod git_process;
 mod local_library;
 mod project_git;
 mod select_runs;
-mod trigger_runs;
 mod undecided_runs;
 
 use std::collections::BTreeSet;
@@ -56,6 +56,8 @@ pub struct RunFiles {
     pub given: BTreeSet<String>,
     /// The errors in the files of runs that cannot start.
     pub failures: Vec<Failure>,
+    /// The Pipeline to start, as if the user had selected it with `--pipeline`.
+    pub pipeline: Option<String>,
 }
 
 /// The files that are needed to start one or several runs.
@@ -71,28 +73,32 @@ pub fn prepare_files(
     args: &RunArgs,
     flags: &FeatureFlags,
     state_dir: &Path,
-    sources: Vec<Source>,
+    mut sources: Vec<Source>,
 ) -> Result<RunFiles, Failure> {
-    let unchanged =
-        |sources| RunFiles { files: vec![RunGroup { sources, run: None }], ..RunFiles::default() };
+    let mut ready = RunFiles::default();
     let is_asked = args.event.run.is_some() || args.event.event.is_some();
-    let sources = if is_asked { sources } else { trigger_runs::omit_trigger_runs(sources, flags) };
-    if !is_asked && !is_for_pipelines_as_code(&sources) {
-        return Ok(unchanged(sources));
+    // Conditions can use all params, even those of runs that do not start.
+    if !args.param.is_empty() && is_for_pipelines_as_code(&sources) {
+        let conditions: Vec<String> =
+            load(&sources, flags).bundle.documents.iter().filter_map(condition).collect();
+        let names = args.param.iter().filter_map(|param| Some(param.split_once('=')?.0));
+        let used = names.filter(|name| conditions.iter().any(|text| text.contains(name)));
+        ready.given = used.map(str::to_owned).collect();
+    }
+    if !is_asked {
+        ready.pipeline = default_runs::keep_default_runs(args, flags, &mut sources)?;
+        if !is_for_pipelines_as_code(&sources) {
+            let files = vec![RunGroup { sources, run: None }];
+            return Ok(RunFiles { files, pipeline: ready.pipeline, ..RunFiles::default() });
+        }
     }
     let checkout = Checkout::containing(&sources);
     if is_for_pipelines_as_code(&sources) {
         checkout.warn_if_unreadable();
     }
-    let conditions: Vec<String> =
-        load(&sources, flags).bundle.documents.iter().filter_map(condition).collect();
     let SelectedRuns { files, event } = select_runs(args, flags, sources, &checkout)?;
     // With --event or --run, the other objects in the files may contain errors.
     let is_selected = is_asked && args.pipeline.is_none() && args.task.is_none();
-    let mut ready = RunFiles::default();
-    // Conditions can use all params, even those of runs that do not start.
-    let is_in_condition = |name: &&String| conditions.iter().any(|it| it.contains(name.as_str()));
-    ready.given = event.params.keys().filter(is_in_condition).cloned().collect();
     let mut notes = NotePrinter::default();
     for sources in files {
         if !is_for_pipelines_as_code(&sources) {

@@ -5,8 +5,8 @@ use std::io::{self, BufRead};
 use std::path::Path;
 
 use tenon_intake::as_code::{
-    RunPositions, TriggerDecision, TriggerEvent, TriggerKind, WebhookPayload, annotations, answer,
-    common, is_run, run_name as name, waits_for,
+    ChangedDefinitions, RunPositions, TriggerDecision, TriggerEvent, TriggerKind, WebhookPayload,
+    annotations, common, is_only_for_tags, is_run, run_name as name, waits_for,
 };
 use tenon_intake::did_you_mean;
 use tenon_reporter::pretty::truncate;
@@ -18,6 +18,9 @@ use super::{Checkout, undecided_runs};
 use crate::args::{EventChoice, RunArgs};
 use crate::exit::{Exit, Failure};
 use crate::{input, terminal};
+
+/// The reason for asking the user if the runs do not belong together.
+pub const DIFFERENT_EVENTS: &str = "the runs in the files are for different events";
 
 /// The runs that `tenon run` starts, and the event for which it starts them.
 pub struct SelectedRuns {
@@ -51,15 +54,7 @@ pub fn select_runs(
             Some(EventChoice::PullRequest) => TriggerKind::PullRequest,
             None => common_event_kind(runs).unwrap_or(TriggerKind::Push),
         };
-        let mut event = checkout.event(kind, args.event.branch.as_deref());
-        let labels = args.param.iter().filter_map(|it| it.strip_prefix("pull_request_labels="));
-        event.labels = labels.flat_map(|it| it.split(',')).map(str::to_owned).collect();
-        event.payload.clone_from(&payload);
-        let params = args.param.iter().filter_map(|param| param.split_once('='));
-        let params = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        event.params = params.collect();
-        event.assumed_payload = Some(checkout.assume_payload(&event));
-        event
+        simulate_event(args, checkout, kind, payload.as_ref())
     };
     let is_made = args.pipeline.is_some() || args.task.is_some();
     let asked = args.event.event.map(|_| event(&[]));
@@ -74,7 +69,9 @@ pub fn select_runs(
                 return Ok(SelectedRuns { files: Vec::new(), event: event.clone() });
             }
             let unknown = || checkout.unknown_properties(event.kind, args.event.branch.as_deref());
-            find_by_event(&runs, event, &unknown, &loaded)?
+            let to_path = |file: &str| checkout.path_in_repository(file);
+            let definitions = ChangedDefinitions::find(&loaded.bundle.documents, event, &to_path);
+            find_by_event(&runs, event, &definitions, &unknown, &loaded)?
         }
         _ => {
             let waiting: Vec<&Document> =
@@ -87,7 +84,7 @@ pub fn select_runs(
                 }
                 return Ok(SelectedRuns { files: files_of_runs(&sources, &loaded, &runs), event });
             }
-            ask_user(&runs)?
+            ask_user(DIFFERENT_EVENTS, &runs)?
         }
     };
     let event = asked.unwrap_or_else(|| event(&meant));
@@ -95,6 +92,24 @@ pub fn select_runs(
     let errors = loaded.diagnostics.iter().filter(|found| found.severity == Severity::Error);
     errors.for_each(print_diagnostic);
     Ok(SelectedRuns { files: files_of_runs(&sources, &loaded, &meant), event })
+}
+
+/// Simulates a push or pull request with the branch, labels and params from the command line.
+pub fn simulate_event(
+    args: &RunArgs,
+    checkout: &Checkout,
+    kind: TriggerKind,
+    payload: Option<&WebhookPayload>,
+) -> TriggerEvent {
+    let mut event = checkout.event(kind, args.event.branch.as_deref());
+    let labels = args.param.iter().filter_map(|param| param.strip_prefix("pull_request_labels="));
+    event.labels = labels.flat_map(|list| list.split(',')).map(str::to_owned).collect();
+    event.payload = payload.cloned();
+    let params = args.param.iter().filter_map(|param| param.split_once('='));
+    let params = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    event.params = params.collect();
+    event.assumed_payload = Some(checkout.assume_payload(&event));
+    event
 }
 
 /// Returns a copy of the files for each run, without the other runs and invalid documents.
@@ -153,6 +168,7 @@ fn find_by_name<'d>(
 fn find_by_event<'d>(
     runs: &[&'d Document],
     event: &TriggerEvent,
+    definitions: &ChangedDefinitions<'_>,
     unknown: &dyn Fn() -> UnknownProperties,
     loaded: &LoadResult,
 ) -> Result<Vec<&'d Document>, Failure> {
@@ -160,7 +176,7 @@ fn find_by_event<'d>(
     let mut others: Vec<(&Document, String)> = Vec::new();
     let mut faults = 0;
     for run in runs {
-        match answer(annotations(run), event) {
+        match definitions.decide(run) {
             Ok(TriggerDecision::Starts) => meant.push(*run),
             Ok(TriggerDecision::Lacks(key)) => {
                 terminal::note(&format!(
@@ -214,7 +230,7 @@ fn print_diagnostic(found: &Diagnostic) {
 }
 
 /// Prompts the user to choose a run. Without a terminal, fails with instructions for selecting one.
-fn ask_user<'d>(runs: &[&'d Document]) -> Result<Vec<&'d Document>, Failure> {
+pub fn ask_user<'d>(problem: &str, runs: &[&'d Document]) -> Result<Vec<&'d Document>, Failure> {
     let width = runs.iter().map(|run| name(run).chars().count()).max().unwrap_or_default();
     let room = terminal::stderr_columns().saturating_sub(width + 9).max(20);
     let line = |run: &&Document| {
@@ -223,14 +239,15 @@ fn ask_user<'d>(runs: &[&'d Document]) -> Result<Vec<&'d Document>, Failure> {
     };
     let lines: Vec<String> = runs.iter().map(line).collect();
     if !terminal::can_ask() {
-        let message =
-            format!("the runs in the files are for different events:\n  {}", lines.join("\n  "));
+        let example =
+            runs.iter().find(|run| !is_only_for_tags(annotations(run))).unwrap_or(&runs[0]);
+        let message = format!("{problem}:\n  {}", lines.join("\n  "));
         return Err(Failure::new(Exit::Usage, message).hint(format!(
             "select runs by event with --event push or --event pull_request, or by name with --run {}",
-            name(runs[0])
+            name(example)
         )));
     }
-    terminal::note("the runs in the files are for different events:");
+    terminal::note(&format!("{problem}:"));
     for (number, line) in lines.iter().enumerate() {
         terminal::remark(&format!("  {:>2}  {line}", number + 1));
     }

@@ -95,8 +95,9 @@ pub fn execute_command(
         });
     }
     let selected: BTreeSet<String> = sources.iter().map(|source| source.name.clone()).collect();
-    let RunFiles { files, given, mut failures } =
+    let RunFiles { files, given, mut failures, pipeline } =
         pipelines_as_code::prepare_files(&args, &flags, &state_dir, sources)?;
+    args.pipeline = args.pipeline.or(pipeline);
     if files.is_empty() && failures.is_empty() {
         return Ok(Exit::Success);
     }

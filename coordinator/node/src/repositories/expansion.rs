@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tenon_intake::as_code::{
     AnnotationResolver, FetchedSource, FileProvider, PlaceholderFiller, PlaceholderValues,
-    ResolverRequest, is_run,
+    ResolverRequest, is_run, requests_merge,
 };
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Bundle, Diagnostic, LoadResult, Source, load};
@@ -62,6 +62,8 @@ pub struct Expansion {
 pub struct ExpandedFiles {
     pub sources: Vec<Source>,
     pub uses_git_clone: bool,
+    /// Whether the run checks out the merge of a pull request.
+    pub requests_merge: bool,
     /// Whether the files contain text of a pull request that only a trusted author may supply.
     pub has_unsafe_text: bool,
 }
@@ -102,6 +104,7 @@ impl Job for ExpandRun {
             expander.add_referenced_files(&sources).map(|(sources, bundle)| ExpandedFiles {
                 sources,
                 uses_git_clone: bundle.documents.iter().any(tenon_intake::uses_git_clone),
+                requests_merge: bundle.documents.iter().any(requests_merge),
                 has_unsafe_text: has_unsafe_text(&commit.event, &expander.filler.computed.borrow()),
             });
         let yaml_bytes = expander.yaml_size.get() / YAML_SIZE_PER_BYTE;

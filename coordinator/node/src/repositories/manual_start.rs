@@ -1,14 +1,15 @@
 //! Starts a PipelineRun of a repository at the request of a person or a schedule.
 //!
-//! The run is prepared like that of a push of the latest commit. It sets no commit status, because its
-//! params could make a required check pass.
+//! The run is prepared like that of a push of the latest commit, but has its own event type. It sets
+//! no commit status, because its params could make a required check pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use tenon_engine::origin::Starter;
+use tenon_engine::origin::{Starter, StarterKind};
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Repository, compare_refs};
+use tenon_intake::as_code::{MANUAL_EVENT, SCHEDULE_EVENT};
 use tenon_intake::{SecretLimits, did_you_mean};
 use tenon_proto::control::v1::RepositoryPipeline;
 use tenon_replica::command::IdempotencyKey;
@@ -89,8 +90,16 @@ impl RepositoryRevision {
         self.push.full_ref()
     }
 
+    /// Returns the event that the run of a request sees.
+    fn to_event(&self, request: &StartRequest) -> Event {
+        let is_scheduled = request.starter.kind == StarterKind::Schedule;
+        let event_type = if is_scheduled { SCHEDULE_EVENT } else { MANUAL_EVENT };
+        Event { event_type: event_type.to_owned(), ..self.push.clone() }
+    }
+
     fn to_trigger<'a>(
         &'a self,
+        event: &'a Event,
         delivery: &'a Delivery,
         parser: &'a CommitParser,
         request: &'a StartRequest,
@@ -98,7 +107,7 @@ impl RepositoryRevision {
         RunTrigger {
             repository: &self.repository,
             delivery,
-            event: &self.push,
+            event,
             parser,
             checkout: &self.checkout,
             main_branch: self.main_branch.as_deref(),
@@ -273,7 +282,8 @@ impl Handle {
     ) -> Result<StartedRun> {
         let (selected, parser, files) = self.expand_revision(revision, request).await?;
         let delivery = Delivery::default();
-        let trigger = revision.to_trigger(&delivery, &parser, request);
+        let event = revision.to_event(request);
+        let trigger = revision.to_trigger(&event, &delivery, &parser, request);
         self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
     }
 
@@ -286,7 +296,8 @@ impl Handle {
         if request.has_params_of_submitter() {
             let (selected, parser, files) = self.expand_revision(revision, request).await?;
             let delivery = Delivery::default();
-            let trigger = revision.to_trigger(&delivery, &parser, request);
+            let event = revision.to_event(request);
+            let trigger = revision.to_trigger(&event, &delivery, &parser, request);
             self.prepare_files(&trigger, &selected, &files).await?;
         }
         Ok(())
@@ -326,11 +337,12 @@ impl Handle {
         request: &StartRequest,
     ) -> Result<(SelectedRun, CommitParser, RunFiles)> {
         let name = revision.check_request(request)?;
-        let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
+        let RepositoryRevision { repository, checkout, sources, .. } = revision;
+        let start = &revision.to_event(request);
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
         let invalid = |why: String| Fault::new(codes::INVALID_REPOSITORY_FILES, shorten(&why));
         let delivery = &Delivery::default();
-        let event = AnnotationEvent::complete(repository, delivery, event, sources, checkout).await;
+        let event = AnnotationEvent::complete(repository, delivery, start, sources, checkout).await;
         let event = event.map_err(&unreadable)?;
         let filter = RunFilter::Named(name.clone());
         let load = SelectRuns { sources: sources.clone(), event, filter };
@@ -338,7 +350,7 @@ impl Handle {
         let selected = selection.runs.pop();
         let selected =
             selected.ok_or_else(|| invalid(format!("the files define {name} several times")))?;
-        let trigger = revision.to_trigger(delivery, &parser, request);
+        let trigger = revision.to_trigger(start, delivery, &parser, request);
         let outcome = &mut DeliveryOutcome::default();
         let expand = async { self.expand_files(&trigger, &selected, FETCH_TIMEOUT, outcome) };
         let files = cpu_budget::scope(cpu_budget::TRUSTED, expand).await.map_err(&unreadable)?;

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use tenon_fault::codes;
 use tenon_forge::{Event, TriggerResult};
 use tenon_intake::as_code::{
-    self, RunPositions, TriggerDecision, TriggerEvent, annotations, answer, is_run, run_name,
-    waits_for,
+    self, ChangedDefinitions, RunPositions, TriggerDecision, TriggerEvent, annotations, answer,
+    is_run, run_name, waits_for,
 };
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
@@ -264,6 +264,7 @@ pub fn select_runs(
     }
     let has_trigger = |run: &Document| is_run(run) && waits_for(annotations(run)).is_some();
     selection.lacks_triggers = selection.findings.is_empty() && !documents.iter().any(has_trigger);
+    let definitions = ChangedDefinitions::find(documents, event, &str::to_owned);
     let mut path_filters = PathFilters::new(event);
     for (position, run) in documents.iter().enumerate().filter(|(_, run)| is_run(run)) {
         let name = run_name(run);
@@ -277,7 +278,7 @@ pub fn select_runs(
             ..TriggerResult::default()
         };
         let answer = match filter {
-            RunFilter::Matching => answer(annotations, event),
+            RunFilter::Matching => definitions.decide(run),
             RunFilter::Named(named) if named.trim_end_matches('-') != name => continue,
             RunFilter::Named(_) | RunFilter::All => Ok(TriggerDecision::Starts),
         };

@@ -74,6 +74,8 @@ pub(super) struct RunFiles {
     has_params_of_comment: bool,
     /// Whether the files contain text of a pull request that only a trusted author may supply.
     has_unsafe_text: bool,
+    /// Whether the run checks out the merge of a pull request.
+    requests_merge: bool,
 }
 
 impl Handle {
@@ -160,8 +162,8 @@ impl Handle {
         // A repository cannot set flags. This one only lets a file restrict the values of a param.
         let flags = FeatureFlags { enable_param_enum: true, ..FeatureFlags::default() };
         let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
-        let request =
-            RunRequest { repository: Some(run_repository(trigger)), params, flags, ..request };
+        let source = run_repository(trigger, files.requests_merge).await?;
+        let request = RunRequest { repository: Some(source), params, flags, ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let has_secrets = !secrets.of_repository.is_empty();
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
@@ -216,17 +218,18 @@ impl Handle {
         if has_params_of_comment && trigger.refuses_comment_text {
             return Ok(Err(vec![failed(NEEDS_WRITE_PERMISSION.to_owned())]));
         }
-        let ExpandedFiles { mut sources, uses_git_clone, has_unsafe_text } = match expansion.files {
-            Ok(files) => files,
-            Err(ExpansionError::Unavailable(why)) => return Err(StepError::Temporary(why)),
-            Err(ExpansionError::Invalid(reasons)) => {
-                return Ok(Err(reasons.into_iter().map(failed).collect()));
-            }
-        };
+        let ExpandedFiles { mut sources, uses_git_clone, has_unsafe_text, requests_merge } =
+            match expansion.files {
+                Ok(files) => files,
+                Err(ExpansionError::Unavailable(why)) => return Err(StepError::Temporary(why)),
+                Err(ExpansionError::Invalid(reasons)) => {
+                    return Ok(Err(reasons.into_iter().map(failed).collect()));
+                }
+            };
         if uses_git_clone || expansion.placeholders.contains("git_auth_secret") {
             sources.push(create_git_secret(repository));
         }
-        Ok(Ok(RunFiles { sources, has_params_of_comment, has_unsafe_text }))
+        Ok(Ok(RunFiles { sources, has_params_of_comment, has_unsafe_text, requests_merge }))
     }
 
     /// Prepares the only run of a request. Its remote references are resolved later, after the run

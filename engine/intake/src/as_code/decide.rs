@@ -1,12 +1,11 @@
 //! Decides from the annotations of a run whether an event starts it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use tenon_cel::{CostBudget, Limit, Meter, Pattern};
 
 use super::annotations::{AnnotationError, full_branch_name, get, parse_list, parse_patterns};
-use super::event::{ChangedFiles, TriggerEvent, TriggerKind};
+use super::event::{TriggerEvent, TriggerKind};
 use super::expression;
 use super::pattern::AnnotationPattern;
 
@@ -30,6 +29,22 @@ pub fn answer(
     annotations: &BTreeMap<String, String>,
     event: &TriggerEvent,
 ) -> Result<TriggerDecision, AnnotationError> {
+    decide(annotations, event, true)
+}
+
+/// Like [`answer`], but assumes that the changed files pass the path filters of the run.
+pub fn answer_for_any_files(
+    annotations: &BTreeMap<String, String>,
+    event: &TriggerEvent,
+) -> Result<TriggerDecision, AnnotationError> {
+    decide(annotations, event, false)
+}
+
+fn decide(
+    annotations: &BTreeMap<String, String>,
+    event: &TriggerEvent,
+    filters_paths: bool,
+) -> Result<TriggerDecision, AnnotationError> {
     let not_started = |reason: String| Ok(TriggerDecision::Waits(reason));
     if let Some(comment) = &event.comment {
         let Some(expected) = get(annotations, "on-comment") else {
@@ -43,12 +58,12 @@ pub fn answer(
         };
     }
     if let Some(text) = get(annotations, "on-cel-expression") {
-        return Ok(match expression::evaluate(text, event)? {
-            true => TriggerDecision::Starts,
-            false => TriggerDecision::Waits(
-                "its on-cel-expression is not true for this event".to_owned(),
-            ),
-        });
+        let evaluate =
+            if filters_paths { expression::evaluate } else { expression::evaluate_for_any_files };
+        if evaluate(text, event)? {
+            return Ok(TriggerDecision::Starts);
+        }
+        return not_started("its on-cel-expression is not true for this event".to_owned());
     }
     let labels = parse_list(annotations, "on-label")?;
     if event.is_label() && labels.is_none() {
@@ -68,7 +83,7 @@ pub fn answer(
         return not_started(format!("it waits for the branch {}", expected.join(", ")));
     }
     let changed = |name| match_patterns(annotations, name, event, &event.files.all());
-    if changed("on-path-change")? == Some(false) {
+    if filters_paths && changed("on-path-change")? == Some(false) {
         return not_started("none of the files that it waits for has changed".to_owned());
     }
     if let Some(labels) = labels
@@ -76,8 +91,8 @@ pub fn answer(
     {
         return not_started(format!("it waits for the label {}", labels.join(", ")));
     }
-    if changed("on-path-change-ignore")? == Some(true) {
-        return not_started("a changed file matches its on-path-change-ignore".to_owned());
+    if filters_paths && ignores_all_changes(annotations, event)? {
+        return not_started("its on-path-change-ignore excludes the changed files".to_owned());
     }
     Ok(match (events, branches) {
         (Some(_), Some(_)) => TriggerDecision::Starts,
@@ -115,25 +130,25 @@ fn matches_any<'a>(
     Ok(false)
 }
 
-/// Returns whether one of the `paths` matches the annotation `on-path-change` of a run, and not its
-/// `on-path-change-ignore`.
-pub fn needs_any_path<'a>(
+/// Returns whether `on-path-change-ignore` matches all changed files that pass `on-path-change`.
+fn ignores_all_changes(
     annotations: &BTreeMap<String, String>,
-    paths: impl Iterator<Item = &'a str>,
-    meter: &Meter,
+    event: &TriggerEvent,
 ) -> Result<bool, AnnotationError> {
+    let meter = &event.budget.meter();
+    let Some(ignored) = parse_patterns(annotations, "on-path-change-ignore", meter)? else {
+        return Ok(false);
+    };
     let wanted = parse_patterns(annotations, "on-path-change", meter)?;
-    let ignored = parse_patterns(annotations, "on-path-change-ignore", meter)?.unwrap_or_default();
-    for path in paths {
-        let matches = |patterns: &[AnnotationPattern]| {
-            matches_any(patterns, &std::iter::once(path), meter)
-                .map_err(|limit| AnnotationError::limit("on-path-change", limit))
-        };
-        if wanted.as_deref().map_or(Ok(true), matches)? && !matches(&ignored)? {
-            return Ok(true);
+    for path in event.files.all() {
+        let matches =
+            |patterns: &[AnnotationPattern]| matches_any(patterns, &std::iter::once(path), meter);
+        // A file counts as relevant if the cost limit prevents its comparison.
+        if wanted.as_deref().map(matches) != Some(Ok(false)) && matches(&ignored) != Ok(true) {
+            return Ok(false);
         }
     }
-    Ok(false)
+    Ok(event.files.all().next().is_some())
 }
 
 /// Parses the regular expression in the annotation `on-comment`.
@@ -147,31 +162,45 @@ pub(super) fn parse_comment_pattern(text: &str, meter: &Meter) -> Result<Pattern
 /// Conditions on changed files and labels are ignored, so runs that differ only in those conditions
 /// count as triggered together.
 pub fn common(runs: &[&BTreeMap<String, String>]) -> Option<TriggerKind> {
-    let mut branches = vec!["main".to_owned()];
-    let mut files = Vec::new();
+    find_common_kind(runs, &example_refs(runs))
+}
+
+/// Returns whether an event would start a run if it had the files and labels that the run needs.
+pub fn can_start(
+    annotations: &BTreeMap<String, String>,
+    event: &TriggerEvent,
+) -> Result<bool, AnnotationError> {
+    let labels = parse_list(annotations, "on-label")?.unwrap_or_default();
+    let decision = answer_for_any_files(annotations, &TriggerEvent { labels, ..event.clone() })?;
+    Ok(!matches!(decision, TriggerDecision::Waits(_)))
+}
+
+/// Returns whether the conditions of a run name tags, and accept neither `main` nor any branch that
+/// they name.
+pub fn is_only_for_tags(annotations: &BTreeMap<String, String>) -> bool {
+    let (tags, branches): (Vec<String>, Vec<String>) = example_refs(&[annotations])
+        .into_iter()
+        .partition(|name| name.contains("tags/") || name.ends_with("/tags"));
+    !tags.is_empty() && find_common_kind(&[annotations], &branches).is_none()
+}
+
+/// Returns the names of branches and tags that the conditions of the runs may accept.
+fn example_refs(runs: &[&BTreeMap<String, String>]) -> Vec<String> {
+    let mut names = vec!["main".to_owned()];
     for &annotations in runs {
-        for name in ["on-target-branch", "on-path-change"] {
-            let items = parse_list(annotations, name).ok().flatten().unwrap_or_default();
-            let examples = items.iter().map(|item| item.replace(['*', '?'], "x"));
-            if name == "on-path-change" { &mut files } else { &mut branches }.extend(examples);
-        }
+        let patterns = parse_list(annotations, "on-target-branch").ok().flatten();
+        names.extend(patterns.iter().flatten().map(|pattern| pattern.replace(['*', '?'], "x")));
         // The values that an expression uses in comparisons are in quotes.
         let expression = get(annotations, "on-cel-expression").unwrap_or_default();
-        let quoted = expression.split(['"', '\'']).skip(1).step_by(2);
-        for text in quoted {
-            branches.push(text.to_owned());
-            files.push(text.replace(['*', '?'], "x"));
-        }
+        names.extend(expression.split(['"', '\'']).skip(1).step_by(2).map(str::to_owned));
     }
-    let files = Arc::new(ChangedFiles { modified: files, ..ChangedFiles::default() });
-    let starts = |annotations: &BTreeMap<String, String>, event: &TriggerEvent| {
-        let labels = parse_list(annotations, "on-label").ok().flatten().unwrap_or_default();
-        let event = TriggerEvent { labels, ..event.clone() };
-        let is_relevant = |key: &String| !key.ends_with("/on-path-change-ignore");
-        let mut annotations = annotations.clone();
-        annotations.retain(|key, _| is_relevant(key));
-        !matches!(answer(&annotations, &event), Ok(TriggerDecision::Waits(_)) | Err(_))
-    };
+    names
+}
+
+fn find_common_kind(
+    runs: &[&BTreeMap<String, String>],
+    branches: &[String],
+) -> Option<TriggerKind> {
     let budget = CostBudget::default();
     let all = runs.iter().flat_map(|annotations| annotations.iter());
     let bytes: usize = all.map(|(key, value)| key.len() + value.len()).sum();
@@ -180,12 +209,8 @@ pub fn common(runs: &[&BTreeMap<String, String>]) -> Option<TriggerKind> {
     };
     [TriggerKind::Push, TriggerKind::PullRequest].into_iter().find(|kind| {
         branches.iter().take_while(is_affordable).any(|branch| {
-            let event = TriggerEvent {
-                files: files.clone(),
-                budget: budget.clone(),
-                ..TriggerEvent::new(*kind, branch)
-            };
-            runs.iter().all(|&annotations| starts(annotations, &event))
+            let event = TriggerEvent { budget: budget.clone(), ..TriggerEvent::new(*kind, branch) };
+            runs.iter().all(|&annotations| can_start(annotations, &event) == Ok(true))
         })
     })
 }

@@ -7,6 +7,11 @@ use tenon_cel::CostBudget;
 
 use super::payload::WebhookPayload;
 
+/// The event type of a run that a schedule starts from the files of a repository.
+pub const SCHEDULE_EVENT: &str = "schedule";
+/// The event type of a run that a person or a program starts from the files of a repository.
+pub const MANUAL_EVENT: &str = "manual";
+
 /// The kind of an event in a Git repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TriggerKind {
@@ -65,12 +70,11 @@ pub struct TriggerEvent {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangedFiles {
     pub added: Vec<String>,
+    /// The paths that no longer exist, including the old paths of renamed files.
     pub deleted: Vec<String>,
     pub modified: Vec<String>,
     /// The new paths of files that were renamed.
     pub renamed: Vec<String>,
-    /// The old paths of files that were renamed. As in Pipelines-as-Code, they start no runs.
-    pub renamed_from: Vec<String>,
 }
 
 impl ChangedFiles {
@@ -79,7 +83,7 @@ impl ChangedFiles {
         let mut files = ChangedFiles::default();
         let mut parts = text.split('\0');
         while let (Some(status), Some(path)) = (parts.next(), parts.next()) {
-            files.renamed_from.extend(status.starts_with('R').then(|| path.to_owned()));
+            files.deleted.extend(status.starts_with('R').then(|| path.to_owned()));
             let list = match status.as_bytes().first() {
                 Some(b'A') => &mut files.added,
                 Some(b'D') => &mut files.deleted,
@@ -137,6 +141,6 @@ mod tests {
     fn the_output_of_git_diff_is_parsed() {
         let found = ChangedFiles::of_diff("M\0a\0A\0b c\0R100\0old\0new\0D\0d\0");
         let all: Vec<&str> = found.all().collect();
-        assert_eq!(all, ["b c", "d", "a", "new"]);
+        assert_eq!(all, ["b c", "old", "d", "a", "new"]);
     }
 }

@@ -26,8 +26,34 @@ pub fn check(text: &str, meter: &Meter) -> Result<(), AnnotationError> {
         .map_err(|error| describe_error(&error, false))
 }
 
+/// The changed files that an expression sees.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FileView {
+    Actual,
+    /// `pathChanged()` is true for each pattern.
+    AllPathsChanged,
+    /// Each use of `files` or `pathChanged()` is an error. CEL ignores an error in an operand of `&&`
+    /// or `||` if the other operand decides. So the evaluation only fails if the files matter.
+    Unknown,
+}
+
 /// Returns whether an event meets the condition in an `on-cel-expression`.
 pub fn evaluate(text: &str, event: &TriggerEvent) -> Result<bool, AnnotationError> {
+    evaluate_with(text, event, FileView::Actual)
+}
+
+/// Returns whether an event meets the parts of a condition that do not concern the changed files.
+pub fn evaluate_for_any_files(text: &str, event: &TriggerEvent) -> Result<bool, AnnotationError> {
+    // The first evaluation reports the errors that are unrelated to the files.
+    Ok(evaluate_with(text, event, FileView::AllPathsChanged)?
+        || evaluate_with(text, event, FileView::Unknown)?)
+}
+
+fn evaluate_with(
+    text: &str,
+    event: &TriggerEvent,
+    view: FileView,
+) -> Result<bool, AnnotationError> {
     let meter = event.budget.meter();
     let result = with_expression(text, Library::Standard, &meter, |mut expression| {
         // A new label only starts runs whose expression uses labels or the type of the event.
@@ -35,11 +61,20 @@ pub fn evaluate(text: &str, event: &TriggerEvent) -> Result<bool, AnnotationErro
             return Ok(Ok(false));
         }
         define_variables(&mut expression, text, event)?;
+        if view != FileView::Unknown {
+            expression.define("files", || files_by_change(event))?;
+        }
+        if expression.uses_function(PATH_CHANGED) {
+            expression.define_predicate(PATH_CHANGED, path_changed(event, view));
+        }
         Ok(match expression.evaluate()? {
             Value::Bool(answer) => Ok(answer),
             other => Err(other.type_of()),
         })
     });
+    if view == FileView::Unknown && matches!(result, Err(EvaluationError::Failed(_))) {
+        return Ok(true);
+    }
     result.map_err(|error| describe_error(&error, event.payload.is_some()))?.map_err(|kind| {
         let message = format!("the result must be a boolean, not a {kind}");
         AnnotationError::new(ANNOTATION, message, "use a comparison, for example event == \"push\"")
@@ -98,30 +133,32 @@ fn define_variables(
     ] {
         expression.define(name, || value)?;
     }
-    expression.define("files", || files_by_change(event))?;
     if let Some(payload) = event.payload.as_ref().or(event.assumed_payload.as_ref()) {
         payload.define_variables(expression, str::to_ascii_lowercase)?;
-    }
-    if expression.uses_function(PATH_CHANGED) {
-        expression.define_predicate(PATH_CHANGED, path_changed(event));
     }
     Ok(())
 }
 
 /// Creates the function `"PATTERN".pathChanged()`.
-fn path_changed(event: &TriggerEvent) -> Predicate {
+fn path_changed(event: &TriggerEvent, view: FileView) -> Predicate {
     let files = event.files.clone();
     Box::new(move |pattern, meter| {
         let failed = |message: String| ExecutionError::function_error(PATH_CHANGED, message);
         let pattern =
             AnnotationPattern::new(pattern, meter).map_err(|error| failed(error.to_string()))?;
-        pattern.matches_any(files.all(), meter).map_err(|limit| failed(limit.to_string()))
+        match view {
+            FileView::Actual => {
+                pattern.matches_any(files.all(), meter).map_err(|limit| failed(limit.to_string()))
+            }
+            FileView::AllPathsChanged => Ok(true),
+            FileView::Unknown => Err(failed("the changed files are unknown".to_owned())),
+        }
     })
 }
 
 /// Returns the changed files, grouped by the type of the change, such as `added`.
 pub(super) fn files_by_change(event: &TriggerEvent) -> HashMap<String, Vec<String>> {
-    let ChangedFiles { added, deleted, modified, renamed, .. } = &*event.files;
+    let ChangedFiles { added, deleted, modified, renamed } = &*event.files;
     let all = event.files.all().map(str::to_owned).collect();
     let kinds =
         [("added", added), ("deleted", deleted), ("modified", modified), ("renamed", renamed)];

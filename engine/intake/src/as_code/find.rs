@@ -272,7 +272,7 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
 }
 
 /// Guesses the name of a Task or Pipeline from the name of its package or file.
-fn guess_name(text: &str) -> &str {
+pub(super) fn guess_name(text: &str) -> &str {
     let name = text.rsplit('/').next().unwrap_or(text);
     name.split([':', '.', '?']).next().unwrap_or(name)
 }

@@ -5,6 +5,7 @@
 //! not start. The caller creates the [`TriggerEvent`] and fetches the Tasks and Pipelines.
 
 mod annotations;
+mod changed_definitions;
 mod choose;
 mod decide;
 mod event;
@@ -18,10 +19,13 @@ mod payload;
 mod values;
 
 pub use annotations::{AnnotationError, check, find_unknown, key, waits_for};
+pub use changed_definitions::ChangedDefinitions;
 pub(super) use choose::allow_long_name;
 pub use choose::{RunPositions, annotations, is_run, run_name};
-pub use decide::{TriggerDecision, answer, common, needs_any_path};
-pub use event::{ChangedFiles, TriggerEvent, TriggerKind};
+pub use decide::{
+    TriggerDecision, answer, answer_for_any_files, can_start, common, is_only_for_tags,
+};
+pub use event::{ChangedFiles, MANUAL_EVENT, SCHEDULE_EVENT, TriggerEvent, TriggerKind};
 pub use fill::{PlaceholderFiller, access_to_git};
 pub use find::{
     AnnotationObjects, AnnotationResolver, ConflictingObjects, FetchedSource, FileProvider,
@@ -32,6 +36,8 @@ pub use owners::owners;
 pub(super) use pattern::AnnotationPattern;
 pub use payload::{WebhookPayload, compute};
 pub use values::{PlaceholderValues, UnsafeValue, check_value};
+
+pub use crate::checkout::{MergeTarget, requests_merge};
 
 #[cfg(test)]
 mod tests;

@@ -29,6 +29,11 @@ fn request(paths: &[&str]) -> TriggerEvent {
     }
 }
 
+fn moved(from: &str, to: &str) -> TriggerEvent {
+    let files = ChangedFiles::of_diff(&format!("R100\0{from}\0{to}\0")).into();
+    TriggerEvent { files, ..request(&[]) }
+}
+
 fn labeled(labels: &[&str], event_type: &str) -> TriggerEvent {
     let labels = labels.iter().map(|label| (*label).to_owned()).collect();
     TriggerEvent { labels, event_type: event_type.to_owned(), ..request(&[]) }
@@ -76,7 +81,12 @@ fn events_start_runs_with_matching_annotations() {
         (docs, request(&["docs/a.md"]), true),
         (docs, request(&["src/a.md"]), true),
         (docs, request(&["docs/gen/x"]), false),
-        (docs, request(&["docs/a.md", "docs/gen/x"]), false),
+        (docs, request(&["docs/a.md", "docs/gen/x"]), true),
+        (docs, request(&["src/a.rs", "docs/gen/x"]), false),
+        (docs, moved("docs/a", "old/a"), true),
+        (docs, moved("docs/a", "docs/gen/a"), true),
+        (api, moved("api/a", "old/a"), true),
+        (files, moved("a.go", "a.txt"), true),
         (docs, request(&["src/a.rs"]), false),
         (release, push("refs/tags/v1.2"), true),
         (release, push("refs/tags/x1"), false),
@@ -93,6 +103,104 @@ fn events_start_runs_with_matching_annotations() {
     ] {
         let answer = answer(&annotations(run), &event);
         assert_eq!(answer == Ok(TriggerDecision::Starts), starts, "{run:?} {event:?}: {answer:?}");
+    }
+}
+
+#[test]
+fn only_the_conditions_on_files_are_dropped_from_an_expression() {
+    for (expression, starts) in [
+        ("'api/**'.pathChanged() && event == 'pull_request'", true),
+        ("'api/**'.pathChanged() && event == 'push'", false),
+        ("'api/**'.pathChanged() && body.ref == 'main'", false),
+        ("!'docs/**'.pathChanged()", true),
+        ("files.all.exists(path, path.matches('[.]go$')) && target_branch == 'main'", true),
+        ("files.all.exists(path, path.matches('[.]go$')) && target_branch == 'next'", false),
+        ("event == 'push' && size(files.added) > 0", false),
+    ] {
+        let run = annotations(&[("on-cel-expression", expression)]);
+        let decision = answer_for_any_files(&run, &request(&["docs/a"]));
+        assert_eq!(decision == Ok(TriggerDecision::Starts), starts, "{expression}: {decision:?}");
+    }
+}
+
+#[test]
+fn a_changed_definition_passes_the_path_filters_of_its_runs() {
+    let file = |kind: &str, name: &str, own: &[(&str, &str)], spec: &str| {
+        let filters = [
+            ("on-event", "[push, pull_request]"),
+            ("on-target-branch", "main"),
+            ("on-path-change", "src/**"),
+        ];
+        let metadata = serde_json::json!({"name": name, "annotations": annotations(&[&filters, own].concat())});
+        let text =
+            format!("apiVersion: tekton.dev/v1\nkind: {kind}\nmetadata: {metadata}\nspec: {spec}");
+        Source { name: format!(".tekton/{name}.yaml"), text: text.into() }
+    };
+    let resolved = "{pipelineRef: {resolver: git, params: [{name: url, value: '{{ repo_url }}'}, {name: pathInRepo, value: git/p.yaml}]}}";
+    let sources = [
+        file(
+            "PipelineRun",
+            "api",
+            &[("task", "./tasks/lint.yaml")],
+            "{pipelineRef: {name: build}}",
+        ),
+        file(
+            "PipelineRun",
+            "release",
+            &[("on-target-branch", "refs/tags/*")],
+            "{pipelineRef: {name: build}}",
+        ),
+        file(
+            "PipelineRun",
+            "web",
+            &[("pipeline", "ci/web.yaml")],
+            "{pipelineRef: {name: outside}}",
+        ),
+        file("PipelineRun", "git", &[], resolved),
+        file(
+            "Pipeline",
+            "build",
+            &[],
+            "{tasks: [{name: a, taskRef: {name: test}}, {name: b, taskRef: {name: lint}}]}",
+        ),
+        file("Task", "test", &[], "{steps: [{image: a}]}"),
+    ];
+    let documents = check(&sources, &FeatureFlags::default()).bundle.documents;
+    for (path, for_push, for_pull_request) in [
+        ("README.md", "", ""),
+        (".tekton/api.yaml", "api", "api"),
+        (".tekton/release.yaml", "", ""),
+        (".tekton/test.yaml", "api", "api web"),
+        (".tekton/deleted.yaml", "", "web"),
+        ("tasks/lint.yaml", "api", "api"),
+        ("ci/web.yaml", "web", "web"),
+        ("ci/tasks/test.yaml", "", "web"),
+        ("git/p.yaml", "git", "git"),
+    ] {
+        let started = [TriggerKind::Push, TriggerKind::PullRequest].map(|kind| {
+            let event = TriggerEvent { kind, ..request(&[path]) };
+            let changed = ChangedDefinitions::find(&documents, &event, &str::to_owned);
+            let runs = documents
+                .iter()
+                .filter(|run| is_run(run) && changed.decide(run) == Ok(TriggerDecision::Starts));
+            runs.map(run_name).collect::<Vec<_>>().join(" ")
+        });
+        assert_eq!(started, [for_push, for_pull_request], "{path}");
+    }
+}
+
+#[test]
+fn runs_for_tags_are_recognized() {
+    for (key, value, expected) in [
+        ("on-target-branch", "[refs/tags/v*]", true),
+        ("on-target-branch", "[refs/tags/v*, release-*]", false),
+        ("on-target-branch", "[next]", false),
+        ("on-cel-expression", "target_branch.matches('^refs/tags/v[0-9]')", true),
+        ("on-cel-expression", "body.ref.startsWith('refs/tags')", true),
+        ("on-cel-expression", "!target_branch.startsWith('refs/tags/')", false),
+    ] {
+        let run = annotations(&[("on-event", "push"), (key, value)]);
+        assert_eq!(is_only_for_tags(&run), expected, "{value}");
     }
 }
 

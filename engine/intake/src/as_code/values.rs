@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tenon_tekton::load::Placeholder;
 
-use super::event::TriggerEvent;
+use super::event::{MANUAL_EVENT, SCHEDULE_EVENT, TriggerEvent};
 
 /// The values with which placeholders are replaced, by the names of the placeholders.
 pub type PlaceholderValues = BTreeMap<String, String>;
@@ -16,8 +16,12 @@ impl TriggerEvent {
     pub fn values(&self) -> PlaceholderValues {
         let short = super::annotations::short_branch_name;
         let tag = self.target_branch.strip_prefix("refs/tags/").unwrap_or_default();
+        let event = match self.event_type.as_str() {
+            requested @ (MANUAL_EVENT | SCHEDULE_EVENT) => requested,
+            _ => self.kind.as_str(),
+        };
         let mut values = PlaceholderValues::from([
-            ("event".to_owned(), self.kind.as_str().to_owned()),
+            ("event".to_owned(), event.to_owned()),
             ("event_type".to_owned(), self.event_type.clone()),
             ("git_tag".to_owned(), tag.to_owned()),
             // Pipelines-as-Code also writes a line break as the two characters `\n`.

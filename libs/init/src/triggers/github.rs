@@ -8,9 +8,8 @@ use crate::{Note, codes};
 const TAG_PREFIX: &str = "refs/tags/";
 /// The activities of a pull request that start runs in Tenon.
 const PULL_REQUEST_TYPES: [&str; 3] = ["opened", "synchronize", "reopened"];
-/// The changes that bypass the path filters: more files than GitHub compares, and renamed files,
-/// whose old paths are unknown.
-const UNCERTAIN_CHANGES: &str = "size(files.all) > 300 || size(files.renamed) > 0";
+/// The condition for more changed files than GitHub compares. They bypass the path filters.
+const TOO_MANY_CHANGES: &str = "size(files.all) > 300";
 
 /// Returns the triggers of a workflow for pushes and pull requests, and adds a note for each other.
 pub fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
@@ -32,6 +31,30 @@ pub fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
         }
     }
     triggers
+}
+
+/// Returns whether the workflows test the merge of a pull request. On GitHub, they do so unless a
+/// checkout selects the head. Adds a note for each such checkout if other jobs need the merge.
+pub fn needs_merge(roots: &[Node], notes: &mut Vec<Note>) -> bool {
+    let workflows = roots.iter().filter(|root| root.is_workflow());
+    let jobs = workflows.flat_map(|root| root.entries_of("jobs"));
+    let is_checkout = |step: &&Node| {
+        step.text_of("uses")
+            .is_some_and(|action| action.to_ascii_lowercase().starts_with("actions/checkout@"))
+    };
+    let selects_head = |step: &&Node| {
+        let reference = step.get("with").and_then(|inputs| inputs.text_of("ref"));
+        reference
+            .is_some_and(|text| text.contains("head_ref") || text.contains("pull_request.head."))
+    };
+    let checkouts = jobs.flat_map(|(_, job)| job.items_of("steps")).filter(is_checkout);
+    let (of_head, of_merge): (Vec<&Node>, Vec<&Node>) = checkouts.partition(selects_head);
+    if of_merge.is_empty() {
+        return false;
+    }
+    let message = "this job gets the merge of a pull request instead of its head, because all tasks share the checkout in .tekton/triggers.yaml";
+    notes.extend(of_head.iter().map(|step| step.location.note(codes::INIT_EVENT, message)));
+    true
 }
 
 fn translate_push(event: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
@@ -80,11 +103,10 @@ fn translate_pull_request(event: &Node, notes: &mut Vec<Note>) -> Option<Trigger
     })
 }
 
-/// Returns the condition for the changed files. A change of the pipeline itself always matches.
+/// Returns the condition for the changed files.
 fn translate_paths(event: &Node, notes: &mut Vec<Note>) -> Option<String> {
     let is_match = translate_filter(event, "paths", "path", "", notes)?;
-    let is_relevant = format!("path.startsWith(\".tekton/\") || {is_match}");
-    Some(format!("({UNCERTAIN_CHANGES}\n  || files.all.exists(path, {is_relevant}))"))
+    Some(format!("({TOO_MANY_CHANGES}\n  || files.all.exists(path, {is_match}))"))
 }
 
 /// Returns the key of a filter such as `paths` or `paths-ignore`, if the event has one of them.

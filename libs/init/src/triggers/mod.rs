@@ -91,7 +91,7 @@ pub fn create_run(
         let message = "the filters for branches, tags and paths are ignored, because they are too long for one condition";
         notes.extend(roots.first().map(|root| root.location.note(codes::INIT_EVENT, message)));
     }
-    render(&condition, &describe_checkout(&roots), pipeline)
+    render(&condition, &describe_checkout(&roots, notes), pipeline)
 }
 
 /// Returns the CI files from which the tasks were created. Files whose tasks are all disabled are
@@ -175,7 +175,7 @@ fn descendants(root: &Node) -> Vec<&Node> {
 
 /// Returns the value of the annotation `tenon.dev/checkout`. The checkout has as much history, and
 /// as many submodules, as any job needs.
-fn describe_checkout(roots: &[Node]) -> String {
+fn describe_checkout(roots: &[Node], notes: &mut Vec<Note>) -> String {
     if roots.is_empty() {
         return "source".to_owned();
     }
@@ -190,7 +190,8 @@ fn describe_checkout(roots: &[Node]) -> String {
         let submodules = node.text_of("submodules").or(node.text_of("GIT_SUBMODULE_STRATEGY"));
         has_submodules |= submodules.is_some_and(|value| !["false", "none"].contains(&value));
     }
-    format!("\"{{workspace: source, depth: {depth}, submodules: {has_submodules}}}\"")
+    let merge = if github::needs_merge(roots, notes) { ", merge: true" } else { "" };
+    format!("\"{{workspace: source, depth: {depth}, submodules: {has_submodules}{merge}}}\"")
 }
 
 /// Returns a condition that is true if any trigger matches, with one line for each.

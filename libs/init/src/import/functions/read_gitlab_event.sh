@@ -1,10 +1,11 @@
 # shellcheck shell=sh
-# read_gitlab_event KIND: sets GitLab's variables for the push or merge request that has started the run.
+# read_gitlab_event KIND: sets GitLab's variables for the event that has started the run.
 # If KIND is `branch`, a merge request counts as a push to its source branch.
 read_gitlab_event() {
   unset CI_COMMIT_BRANCH CI_MERGE_REQUEST_ID CI_MERGE_REQUEST_IID CI_MERGE_REQUEST_EVENT_TYPE
   unset CI_MERGE_REQUEST_SOURCE_BRANCH_NAME
   CI_PIPELINE_SOURCE=push CI_COMMIT_REF_NAME=${TRIGGER_TARGET_BRANCH#refs/*/}
+  case $TRIGGER_EVENT in schedule) CI_PIPELINE_SOURCE=schedule ;; manual) CI_PIPELINE_SOURCE=web ;; esac
   case $1:$TRIGGER_EVENT:$TRIGGER_TARGET_BRANCH in
     branch:pull_request:*) export CI_COMMIT_REF_NAME="$TRIGGER_SOURCE_BRANCH" CI_COMMIT_BRANCH="$TRIGGER_SOURCE_BRANCH" ;;
     *:pull_request:*)
