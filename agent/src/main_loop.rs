@@ -344,6 +344,7 @@ impl MainLoop {
             shells: u32::try_from(options.shells).unwrap_or(u32::MAX),
             said_at_ms: said_at_ms(),
             knows_output_orders: true,
+            masks_late_secrets: true,
         }
     }
 

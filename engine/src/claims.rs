@@ -98,6 +98,12 @@ impl Claim {
         Claim { home, owner, moves: 1, files: Files::None, users: BTreeSet::new() }
     }
 
+    /// Creates a PersistentVolumeClaim that an agent will restore from a snapshot.
+    pub(crate) fn from_snapshot(snapshot: &str) -> Claim {
+        let files = Files::Saved(snapshot.to_owned());
+        Claim { home: String::new(), owner: None, moves: 0, files, users: BTreeSet::new() }
+    }
+
     /// Moves the PersistentVolumeClaim to another agent, which stores it in the directory of the
     /// run `owner`. Does nothing if `agent` is already the home.
     pub(crate) fn move_to(&mut self, agent: &str, owner: RunId) {
@@ -193,13 +199,9 @@ impl RunClaims {
         for (binding, snapshot) in initial_snapshots(workspaces) {
             let Some(template) = &binding.volume_claim_template else { continue };
             let name = claim_name(template, &binding.name, uid);
-            self.0.entry(claim_key(namespace, &name)).or_insert_with(|| Claim {
-                home: String::new(),
-                owner: None,
-                moves: 0,
-                files: Files::Saved(snapshot.to_owned()),
-                users: BTreeSet::new(),
-            });
+            self.0
+                .entry(claim_key(namespace, &name))
+                .or_insert_with(|| Claim::from_snapshot(snapshot));
         }
     }
 

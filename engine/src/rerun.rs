@@ -4,6 +4,8 @@
 //! and does not start again. It has one `task-skip` event with the reason `rerun/kept`, and is listed
 //! in `status.skippedTasks` with the same reason. `finally` tasks always run again.
 
+mod files;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +18,7 @@ use tenon_tekton::v1::{PipelineRun, TaskRun, TaskRunResult};
 use crate::claims::Claim;
 use crate::command::{RunObject, Submission};
 use crate::{Event, Kind, RunId, codes};
+pub use files::FileHistory;
 
 /// Tekton's label with the name of the PipelineTask that a TaskRun belongs to.
 const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
@@ -76,14 +79,13 @@ pub struct KeptTaskRun {
 /// The PersistentVolumeClaims of an earlier run, whose files a rerun uses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Claims {
-    /// The run that created the PersistentVolumeClaims. Agents store the files in the directory of
-    /// this run.
+    /// The run that created the PersistentVolumeClaims.
     pub run: RunId,
     /// The UID of the earlier run's object. The names of the PersistentVolumeClaims were generated
     /// from it.
     pub uid: String,
-    /// For each PersistentVolumeClaim, the agent or the snapshot that has its files, as returned by
-    /// [`crate::Engine::claims`].
+    /// The snapshot with which each PersistentVolumeClaim starts. In data from older releases, this
+    /// can also be the directory of the earlier run on an agent.
     #[serde(default)]
     pub homes: BTreeMap<String, Claim>,
 }
@@ -131,8 +133,30 @@ impl Rerun {
         Rerun { of, first: None, keep: BTreeMap::new(), claims: None }
     }
 
+    /// Returns the runs that executed the kept tasks.
+    pub fn source_runs(&self) -> BTreeSet<RunId> {
+        self.keep.values().map(|task| task.ran_in).collect()
+    }
+
+    /// Returns whether a TaskRun of `run` belongs to a kept task. `task` is its name in events.
+    pub fn keeps(&self, run: RunId, task: &str, task_run: &str) -> bool {
+        if let Some((outer, _)) = task.split_once('/') {
+            return self.keep.get(outer).is_some_and(|kept| kept.ran_in == run);
+        }
+        let of_run = self.keep.values().filter(|kept| kept.ran_in == run);
+        of_run.flat_map(|kept| &kept.task_runs).any(|kept| kept.name == task_run)
+    }
+
+    /// Stops keeping these tasks and their dependents. `objects` are those of the earlier run.
+    pub fn repeat(&mut self, tasks: &BTreeSet<String>, objects: &[Object]) {
+        if let Some(Object::PipelineRun(run)) = objects.first() {
+            remove_with_dependents(&mut self.keep, run, tasks);
+        }
+    }
+
     /// Creates a rerun of only the failed tasks and their dependents. `submission` and `objects`
     /// are the earlier run's submission and its final objects from [`crate::Engine::objects`].
+    /// [`FileHistory::select_files`] adds the files of its claims.
     pub fn from_failed(submission: &Submission, objects: &[Object]) -> Result<Rerun, RerunError> {
         let Some(Object::PipelineRun(run)) = objects.first() else {
             return Err(match submission.run {
@@ -172,11 +196,6 @@ fn kept(
     run: &PipelineRun,
     objects: &[Object],
 ) -> BTreeMap<String, KeptTask> {
-    let spec = run.status.as_ref().and_then(|status| status.pipeline_spec.as_ref());
-    let Some((spec, graph)) = spec.and_then(|spec| Some((spec, Graph::build(&spec.tasks).ok()?)))
-    else {
-        return BTreeMap::new();
-    };
     let mut keep = succeeded(submission.run_id, run, objects);
     if submission.delegated {
         for object in objects {
@@ -196,19 +215,57 @@ fn kept(
         }
     }
     let children = run.status.iter().flat_map(|status| &status.child_references);
-    let ran: BTreeSet<&str> = children.map(|child| child.pipeline_task_name.as_str()).collect();
-    let mut again = vec![false; spec.tasks.len()];
+    // If a task did not run although the tasks after it did, its `when` was false. The result will
+    // be the same again.
+    let ran = children.map(|child| &child.pipeline_task_name);
+    let failed = ran.filter(|name| !keep.contains_key(*name)).cloned().collect();
+    remove_with_dependents(&mut keep, run, &failed);
+    keep
+}
+
+/// Removes `tasks`, their dependents and the `finally` tasks from `keep`.
+fn remove_with_dependents(
+    keep: &mut BTreeMap<String, KeptTask>,
+    run: &PipelineRun,
+    tasks: &BTreeSet<String>,
+) {
+    let spec = run.status.as_ref().and_then(|status| status.pipeline_spec.as_ref());
+    let Some(graph) = spec.and_then(|spec| Graph::build(&spec.tasks).ok()) else {
+        return keep.clear();
+    };
+    let mut again = vec![false; graph.len()];
     for task in graph.topological_order() {
-        let name = graph.name(task);
         let after = graph.predecessors(task).iter().any(|before| again[*before]);
-        // If a task did not run although the tasks after it did, its `when` was false. The result
-        // will be the same again.
-        again[task] = after || (ran.contains(name) && !keep.contains_key(name));
+        again[task] = after || tasks.contains(graph.name(task));
     }
     let names: BTreeSet<&str> =
         (0..graph.len()).filter(|task| !again[*task]).map(|task| graph.name(task)).collect();
     keep.retain(|name, _| names.contains(name.as_str()));
-    keep
+}
+
+/// Returns the TaskRuns among the objects of a run, each with the task of the outermost Pipeline to
+/// which it belongs.
+pub fn task_runs_by_task(objects: &[Object]) -> Vec<(&str, &TaskRun)> {
+    let mut tasks: BTreeMap<(&str, &str), &str> = BTreeMap::new();
+    let mut task_runs = Vec::new();
+    // Each PipelineRun precedes its children.
+    for object in objects {
+        match object {
+            Object::PipelineRun(run) => {
+                let outer = tasks.get(&("PipelineRun", run.metadata.name.as_str())).copied();
+                for child in run.status.iter().flat_map(|status| &status.child_references) {
+                    let task = outer.unwrap_or(&child.pipeline_task_name);
+                    tasks.insert((child.kind.as_str(), child.name.as_str()), task);
+                }
+            }
+            Object::TaskRun(run) => {
+                let task = tasks.get(&("TaskRun", run.metadata.name.as_str())).copied();
+                task_runs.push((task.unwrap_or_default(), &**run));
+            }
+            _ => {}
+        }
+    }
+    task_runs
 }
 
 /// Returns whether a TaskRun has a workspace backed by a volume or directory. On a Kubernetes

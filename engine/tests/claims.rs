@@ -10,7 +10,7 @@ use super::sim::*;
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::plan::{Agent, SchedulerInput, UnavailableReason, WaitingAttempt, plan};
 use tenon_engine::report::{Outcome, Report, Transfer, WorkspaceUse};
-use tenon_engine::rerun::Rerun;
+use tenon_engine::rerun::{FileHistory, Rerun};
 use tenon_engine::work::Requirements;
 use tenon_engine::{AttemptId, Claim, Command, Kind, RunId, Submission, Work};
 
@@ -456,4 +456,83 @@ fn each_task_sees_the_files_of_all_tasks_that_ended_before_it() {
         moved += schedule(seed);
     }
     assert!(given.is_some() || moved > 200, "claims move: {moved}");
+}
+
+/// Executes a run, and returns its rerun. In `story`, `a` starts a task, `a=1` ends it with snapshot
+/// 1, and `a!1` fails it. The snapshot `-` was not saved, and `gone` no longer exists.
+fn rerun_after(submission: &Submission, story: &str) -> Rerun {
+    let mut sim = Sim::new(submission.clone());
+    for word in story.split(' ') {
+        let Some((task, snapshot)) = word.split_once(['=', '!']) else {
+            assert!(sim.place(word, "one"));
+            sim.begins(word);
+            continue;
+        };
+        let failed = Outcome::Refused { reason: "Failed".to_owned(), message: String::new() };
+        let outcome = if word.contains('!') { failed } else { Outcome::Ran };
+        sim.ends(task, outcome, Some(snapshot).filter(|snapshot| *snapshot != "-"));
+    }
+    let objects = sim.engine.objects(sim.run);
+    let claims = sim.engine.claims(sim.run).map(|(key, claim)| (key.to_owned(), claim.clone()));
+    let mut history = FileHistory::new(&objects, &claims.collect(), submission.rerun.as_ref());
+    sim.events.iter().for_each(|event| history.add(event));
+    let rerun = Rerun::from_failed(submission, &objects).expect(story);
+    history.select_files(rerun, &objects, &|snapshot| snapshot != "gone")
+}
+
+/// Returns the kept tasks of a rerun, followed by its snapshots.
+fn describe_rerun(rerun: &Rerun) -> String {
+    let claims = rerun.claims.iter().flat_map(|claims| claims.homes.values());
+    let words = rerun.keep.keys().map(String::as_str).chain(claims.filter_map(Claim::snapshot));
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// Creates a run in which `b` and `c` follow `a`. `c` has one retry, and `f` is a `finally` task.
+fn forked_pipeline(claim: &str) -> Submission {
+    let tasks = vec![
+        writer("a", &[claim], json!({})),
+        writer("b", &[claim], json!({"runAfter": ["a"]})),
+        writer("c", &[claim], json!({"runAfter": ["a"], "retries": 1})),
+    ];
+    sharing(tasks, vec![writer("f", &[claim], json!({}))])
+}
+
+#[test]
+fn a_rerun_starts_with_the_files_that_its_tasks_started_with() {
+    for (story, expected) in [
+        ("a a!1 f f=2", ""),
+        ("a a=1 c c=2 b b!3 f f=4", "a c 2"),
+        ("a a=1 b b=2 c c!3 c c!4 f f=5", "a b 2"),
+        ("a a=1 b b=2 c c!3 c c=4 f f!5", "a b c 4"),
+        // A parallel task is only kept if the files were unchanged at its end.
+        ("a a=1 b c c=2 b!3 f f=4", "a 1"),
+        ("a a=1 c b b!1 c=2 f f=4", "a 1"),
+        ("a a=1 b c c=1 b!3 f f=4", "a c 1"),
+        // Tasks whose files are missing run again.
+        ("a a=1 c c=gone b b!3 f f=4", "a 1"),
+        ("a a=1 c c=- b b!3 f f=4", "a 1"),
+        ("a a=- c c=- b b!- f f=-", ""),
+        ("a a=1 b c b=2 c=gone f f!4", "a 1"),
+    ] {
+        for claim in ["w", "volume"] {
+            let rerun = rerun_after(&forked_pipeline(claim), story);
+            assert_eq!(describe_rerun(&rerun), expected, "{claim}: {story}");
+        }
+    }
+}
+
+#[test]
+fn a_second_rerun_gets_no_files_of_failed_tasks() {
+    let submission = forked_pipeline("w");
+    let first = rerun_after(&submission, "a a=1 b c c=2 b!3 f f=4");
+    let second = |change: fn(&mut Claim), story| {
+        let mut first = first.clone();
+        first.claims.iter_mut().flat_map(|claims| claims.homes.values_mut()).for_each(change);
+        describe_rerun(&rerun_after(&submission.again(super::rerun::AGAIN, first), story))
+    };
+    assert_eq!(second(|_| {}, "b c c=5 b!6 f f=7"), "a 1");
+    assert_eq!(second(|_| {}, "c c=5 b b!6 f f=7"), "a c 5");
+    assert_eq!(second(|claim| claim.files = Files::Saved("gone".into()), "b c c=5 b!6 f f=7"), "");
+    // An older release has started the first rerun in the directory of the failed run.
+    assert_eq!(second(|claim| claim.home = "one".into(), "c c=5 b b!6 f f=7"), "");
 }

@@ -131,6 +131,9 @@ fn a_second_rerun_keeps_the_results_of_the_first_run() {
     assert_eq!(rerun.of, AGAIN);
     let ran_in = |task: &str| rerun.keep[task].ran_in;
     assert_eq!((ran_in("a"), ran_in("broken")), (RUN, AGAIN));
+    assert_eq!(rerun.source_runs(), [RUN, AGAIN].into());
+    assert!(rerun.keeps(RUN, "fan-1", "pr-fan-1") && rerun.keeps(RUN, "a/inner", "pr-a-inner"));
+    assert!(rerun.keeps(AGAIN, "broken", "pr-broken") && !rerun.keeps(RUN, "broken", "pr-broken"));
     assert_eq!(rerun.claims.as_ref().map(|claims| claims.run), Some(RUN));
     let mut third = Sim::new(second_submission.again(RunId(ulid::Ulid(9)), rerun));
     assert_eq!(third.finish().status, Status::Succeeded);

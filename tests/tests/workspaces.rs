@@ -153,10 +153,7 @@ fn a_rerun_from_the_failed_tasks_has_its_files_on_another_agent() {
     let again = fleet.json(&["runs", "rerun", "latest", "--from-failed"]);
     let again = again["id"].as_str().unwrap();
     let events = fleet.ask(&["events", again, "--follow"]).expect(0).events();
-    let mut expected = SEEN.map(str::to_owned);
-    // The files of the failed task are restored too.
-    expected[5] = "deep empty hard link old sparse tried ".to_owned();
-    assert_eq!(lines(&events, "use"), expected);
+    assert_eq!(lines(&events, "use"), SEEN, "the file of the failed task is absent");
     assert_eq!(ends(&events, "use")[0]["agent"], "a2");
     assert_eq!(ends(&events, "make").len(), 0, "it is kept");
     other.kill();

@@ -45,7 +45,7 @@ pub struct PodPlan {
     pub fs_group: Option<GroupedVolumes>,
     /// The secret values that are masked in the output of the containers.
     pub secrets: Vec<Vec<u8>>,
-    /// The values of external secrets, which are also masked in results.
+    /// The values of external secrets and renewed tokens, which are also masked in results.
     #[serde(default)]
     pub external_secrets: Vec<Vec<u8>>,
     /// The files that contain ID tokens.

@@ -298,6 +298,7 @@ async fn begin<C: Containers>(
         pod::breakpoints::save(&attempt.dir, &resolved.task)?;
     }
     plan.external_secrets = resolved.values;
+    plan.external_secrets.extend(task.late_secrets.iter().cloned().map(String::into_bytes));
     if let Some(caches) = attempt.sink.directory_caches() {
         caches.plan(attempt, &pod, plan).await?;
     }

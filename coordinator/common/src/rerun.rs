@@ -6,17 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use tenon_engine::rerun::{Rerun, RerunError, has_volume};
-use tenon_engine::{RunId, Submission};
-use tenon_intake::{PreparedRun, RunMaterials};
+use serde_json::{Value, json};
+use tenon_engine::rerun::{Rerun, RerunError, has_volume, task_runs_by_task};
+use tenon_engine::{RunId, RunObject, Submission};
+use tenon_intake::{COPIED, PreparedRun, RunMaterials};
 use tenon_replica::{history, masking};
 use tenon_tekton::Object;
-use tenon_tekton::k8s::{ConfigMap, Secret};
-use tenon_tekton::v1::TaskRun;
-
-/// The Tekton label that holds a TaskRun's task name within its Pipeline.
-const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
+use tenon_tekton::k8s::{ConfigMap, CsiVolumeSource, Secret};
+use tenon_tekton::v1::{TaskRun, WorkspaceBinding};
 
 /// The input of a run, stored so that the run can be rerun later.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,20 +64,21 @@ impl StoredRunInput {
         secrets: BTreeMap<String, Secret>,
         objects: &[u8],
     ) -> Result<PreparedRerun, RerunError> {
-        let mut objects = history::objects_from_json(objects).map_err(|_| RerunError::NotOver)?;
-        let mut not_kept = BTreeSet::new();
-        for object in &mut objects {
-            let Object::TaskRun(task_run) = object else { continue };
-            let lost = has_lost_output(task_run, &self.claims)
+        let objects = history::objects_from_json(objects).map_err(|_| RerunError::NotOver)?;
+        let mut rerun = Rerun::from_failed(&self.submission, &objects)?;
+        let copies = find_copied_directories(&self.submission, &objects);
+        let mut not_kept = tasks_with_secret_results(&rerun);
+        for (task, task_run) in task_runs_by_task(&objects) {
+            let mut volumes =
+                task_run.spec.workspaces.iter().filter_map(|bound| bound.csi.as_ref());
+            let is_lost = volumes.any(|volume| copies.contains(&volume))
+                || uses_deleted_claim(&json!(task_run), &self.claims)
                 || self.submission.delegated && has_volume(task_run);
-            let Some(status) = task_run.status.as_mut().filter(|_| lost) else { continue };
-            let condition = status.conditions.first_mut().filter(|it| it.status == "True");
-            if let Some(condition) = condition {
-                condition.status = "Unknown".to_owned();
-                not_kept.extend(task_run.metadata.labels.get(PIPELINE_TASK).cloned());
+            if is_lost && has_succeeded(task_run) {
+                not_kept.insert(task.to_owned());
             }
         }
-        let mut rerun = Rerun::from_failed(&self.submission, &objects)?;
+        rerun.repeat(&not_kept, &objects);
         rerun.claims = None;
         Ok(self.prepare(run, rerun, secrets, not_kept))
     }
@@ -99,13 +97,33 @@ impl StoredRunInput {
     }
 }
 
-/// Whether the output of a task is lost: the task used a volume that was deleted, or one of its
-/// results contains a Secret.
-fn has_lost_output(task_run: &TaskRun, existing_claims: &BTreeSet<String>) -> bool {
-    let lost = serde_json::to_value(task_run)
-        .is_ok_and(|value| uses_deleted_claim(&value, existing_claims));
-    let results = task_run.status.iter().flat_map(|status| &status.results);
-    lost || results.into_iter().any(|result| masking::is_hidden(&result.value))
+/// Returns the kept tasks that have a Secret in a result.
+pub fn tasks_with_secret_results(rerun: &Rerun) -> BTreeSet<String> {
+    let tasks = rerun.keep.iter().filter(|(_, task)| {
+        let mut results = task.task_runs.iter().flat_map(|task_run| &task_run.results);
+        results.any(|result| masking::is_hidden(&result.value))
+    });
+    tasks.map(|(name, _)| name.clone()).collect()
+}
+
+fn has_succeeded(task_run: &TaskRun) -> bool {
+    let condition = task_run.status.as_ref().and_then(|status| status.conditions.first());
+    condition.is_some_and(|condition| condition.status == "True")
+}
+
+/// Returns the earlier run's volumes of the workspaces for which a rerun makes a new copy.
+fn find_copied_directories<'a>(
+    submission: &Submission,
+    objects: &'a [Object],
+) -> Vec<&'a CsiVolumeSource> {
+    let RunObject::PipelineRun(requested) = &submission.run else { return Vec::new() };
+    let Some(Object::PipelineRun(ended)) = objects.first() else { return Vec::new() };
+    let is_copied = |used: &&WorkspaceBinding| {
+        let binding = requested.spec.workspaces.iter().find(|binding| binding.name == used.name);
+        let volume = binding.and_then(|binding| binding.csi.as_ref());
+        volume.is_some_and(|volume| volume.volume_attributes.contains_key(COPIED))
+    };
+    ended.spec.workspaces.iter().filter(is_copied).filter_map(|used| used.csi.as_ref()).collect()
 }
 
 fn uses_deleted_claim(value: &Value, existing_claims: &BTreeSet<String>) -> bool {

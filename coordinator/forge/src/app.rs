@@ -96,10 +96,12 @@ pub fn build_access_token_call(
     Some(api.build_call("POST", url, Some(only)))
 }
 
-/// Returns the access token from the response to [`build_access_token_call`].
-pub fn parse_access_token(answer: &str) -> Option<String> {
+/// Returns the access token from the response to [`build_access_token_call`], and the time of its
+/// expiry in RFC 3339 format. The time is empty if the response has none.
+pub fn parse_access_token(answer: &str) -> Option<(String, String)> {
     let answer: Value = serde_json::from_str(answer).ok()?;
-    Some(text(&answer, "token")).filter(|token| !token.is_empty())
+    let token = text(&answer, "token");
+    (!token.is_empty()).then(|| (token, text(&answer, "expires_at")))
 }
 
 #[cfg(test)]
@@ -128,7 +130,8 @@ mod tests {
             assert_eq!(call.url, "https://api.github.com/app/installations/42/access_tokens");
             assert_eq!(call.body.unwrap(), only);
         }
-        assert_eq!(parse_access_token("{\"token\": \"t\"}").as_deref(), Some("t"));
+        let token = parse_access_token(r#"{"token": "t", "expires_at": "2030-07-11T22:14:10Z"}"#);
+        assert_eq!(token, Some(("t".to_owned(), "2030-07-11T22:14:10Z".to_owned())));
 
         let text = format!("it is wrong\n{}", "x".repeat(100_000));
         let mut status = CommitStatus {

@@ -108,6 +108,7 @@ pub(crate) struct Shared {
     pub(crate) storage_cache: quotas::StorageCache,
     pub(crate) object_room: crate::object_sizes::ClusterRoom,
     pub(crate) parsers: ParserPool,
+    pub(crate) forge_tokens: crate::repositories::tokens::TokenCache,
     /// Limits the commits that are read for requests and schedules at the same time.
     pub(crate) fetch_slots: NamespaceSlots,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
@@ -194,6 +195,7 @@ impl Node {
             storage_cache: quotas::StorageCache::default(),
             object_room: Default::default(),
             parsers: ParserPool::new(options.parser_program.clone()),
+            forge_tokens: Default::default(),
             fetch_slots: NamespaceSlots::default(),
             delivery_slots: NamespaceSlots::default(),
             reference_slots: NamespaceSlots::default(),

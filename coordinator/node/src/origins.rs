@@ -1,9 +1,9 @@
 //! Stores the verified origin of a new run, and reads that of an existing run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tenon_engine::origin::{Starter, StarterKind};
-use tenon_engine::{Claim, RunId, Submission, VerifiedOrigin};
+use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_replica::command::ORIGINS;
@@ -84,20 +84,6 @@ fn stored_origin(
         source_branch: estimate.source_branch,
         ..event
     }
-}
-
-/// Replaces the claims of a resumed run with private copies. A manual run needs them, because it must
-/// not change the files from which the run of a repository can still be resumed.
-pub(crate) fn copy_claims(run: RunId, claims: &mut BTreeMap<String, Claim>) -> Result<()> {
-    for (key, claim) in claims {
-        *claim = claim.private_copy().ok_or_else(|| {
-            let message = format!(
-                "the claim {key} of run {run} has no snapshot, so a rerun with other files cannot get a copy of it"
-            );
-            Fault::new(codes::CONFLICT_CLAIM_NOT_SAVED, message).hint("rerun all tasks, without --from-failed")
-        })?;
-    }
-    Ok(())
 }
 
 impl Handle {

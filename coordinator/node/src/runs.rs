@@ -1,6 +1,9 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
+mod rerun_files;
+
 use serde_json::Value;
+use tenon_common::rerun::tasks_with_secret_results;
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
@@ -10,18 +13,16 @@ use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_proto::control::v1::{ExplainRunResponse, Run};
 use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumbered};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
-use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
-use tenon_replica::replica::Reply;
+use tenon_replica::replica::{Reply, RunRecord};
 use tenon_replica::wall_clock::now;
 use tenon_tekton::names::is_valid_prefix;
 use tokio::time::Instant;
 
 use super::Handle;
 use super::agents::explain_agents;
-use super::documents::document;
 use super::membership::{stopping_error, to_wall_clock};
-use super::origins::{check_backend, check_namespace, copy_claims, trusted_origin};
+use super::origins::{check_backend, check_namespace, trusted_origin};
 use super::repositories::{activity, limited_secrets, secrets};
 use crate::{api_types, blocking};
 
@@ -47,6 +48,18 @@ impl RerunOptions {
     /// earlier run.
     pub fn rebinds(&self, workspace: &str) -> bool {
         self.workspaces.iter().any(|(name, _)| name == workspace)
+    }
+
+    /// Changes the annotations and workspaces of the earlier run's submission.
+    fn apply(&self, submission: &mut Submission, has_repository: bool) -> Result<()> {
+        activity::annotate_rerun(submission, &self.by);
+        if let Some(mode) = &self.cache {
+            if mode == REFRESH && has_repository {
+                check_may_refresh(submission.run_id, submission)?;
+            }
+            submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.clone());
+        }
+        Ok(tenon_intake::rebind(RequestOrigin::Api, &self.workspaces, &mut submission.run)?)
     }
 }
 
@@ -154,81 +167,64 @@ impl Handle {
         key: Option<IdempotencyKey>,
         deadline: Instant,
     ) -> Result<StartedRun> {
-        // Limits that were just set through another node must apply too.
+        // Secrets and limits that were just set through another node must apply too.
         self.read_barrier(deadline).await?;
         let handle = self.clone();
-        let (submission, materials, record) = blocking(move || handle.submission(run)).await?;
+        let (submission, materials, mut record) = blocking(move || handle.submission(run)).await?;
         let earlier = trusted_origin(&submission, &materials, &record);
-        let mut original = PreparedRun { submission, materials: materials.clone() };
-        // The current limits determine which approvals must be repeated. The new run is submitted
-        // with the earlier Secrets, because the placeholders in its results refer to them.
-        self.apply_secret_limits(&mut original, &earlier).await?;
-        let handle = self.clone();
+        if submission.to_resolve {
+            let message = format!(
+                "the references of run {run} were not fetched yet, or could not be fetched"
+            );
+            return Err(Fault::new(codes::CONFLICT_UNRESOLVED, message)
+                .hint("submit the original files again"));
+        }
         let is_new = !again.workspaces.is_empty();
-        let prepare = move || -> Result<(PreparedRun, VerifiedOrigin)> {
-            let PreparedRun { mut submission, materials: with_limits } = original;
-            let origin = if is_new {
-                earlier.for_changed_rerun(&again.by)
-            } else {
-                let is_outdated = earlier.is_outdated || again.has_newer_commit;
-                VerifiedOrigin { is_outdated, ..earlier.for_rerun(&again.by) }
-            };
-            if submission.to_resolve {
-                let message = format!(
-                    "the references of run {run} were not fetched yet, or could not be fetched"
-                );
-                return Err(Fault::new(codes::CONFLICT_UNRESOLVED, message)
-                    .hint("submit the original files again"));
-            }
-            if is_new {
-                secrets::check_rebinding(run, &materials)?;
-            }
-            activity::annotate_rerun(&mut submission, &again.by);
-            if let Some(mode) = &again.cache {
-                if mode == REFRESH && origin.has_repository() {
-                    check_may_refresh(run, &submission)?;
-                }
-                submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.clone());
-            }
-            let claims = submission.claims().filter(|(name, _)| again.rebinds(name));
-            let begun_anew: Vec<String> = claims.map(|(_, claim)| claim).collect();
-            tenon_intake::rebind(RequestOrigin::Api, &again.workspaces, &mut submission.run)?;
-            let is_old = |snapshot: &str| record.snapshots.iter().any(|old| old == snapshot);
-            let ended = record.summary.ended.filter(|_| submission.snapshots().any(is_old));
-            if ended.is_some_and(|ended| ended.plus_millis(KEEP_CLAIMS_MS) < now()) {
-                let message = format!(
-                    "the initial directory of run {run} was deleted a day after the end of the run"
-                );
-                return Err(Fault::new(codes::GONE_DIRECTORY, message)
-                    .hint("start a new run with the directory: tenon run -w NAME=DIR"));
-            }
-            let mut rerun = Rerun::whole(run);
-            if again.from_failed {
-                let member = handle.require_member()?;
-                let at = Handle::objects_of(&record)?;
-                let content = document(&member.events, at, DocumentKind::Objects)?;
-                let mut objects = history::objects_from_json(&content)?;
-                limited_secrets::repeat_approvals(&with_limits, &mut objects);
-                rerun = Rerun::from_failed(&submission, &objects).map_err(rerun_conflict)?;
-                if let Some(claims) = &mut rerun.claims {
-                    claims.homes.extend(record.homes);
-                    claims.homes.retain(|claim, _| !begun_anew.contains(claim));
-                    if is_new && earlier.has_repository() {
-                        copy_claims(run, &mut claims.homes)?;
-                    }
-                }
-            }
-            let metadata = submission.run.metadata_mut();
-            if is_new && earlier.has_repository() && !is_valid_prefix(&metadata.generate_name) {
-                // The rerun is a manual run, so it cannot keep the name of a repository's nested run.
-                metadata.generate_name = format!("{}-", metadata.name);
-            }
-            let disk = handle.shared.disk.clone();
-            let mut random = || disk.entropy();
-            let id = RunSeed { now: now(), random: &mut random }.run_id();
-            Ok((PreparedRun { submission: submission.again(id, rerun), materials }, origin))
+        let origin = if is_new {
+            secrets::check_rebinding(run, &materials)?;
+            earlier.for_changed_rerun(&again.by)
+        } else {
+            let is_outdated = earlier.is_outdated || again.has_newer_commit;
+            VerifiedOrigin { is_outdated, ..earlier.for_rerun(&again.by) }
         };
-        let (prepared, origin) = blocking(prepare).await?;
+        let earlier_values = materials.values_to_mask();
+        let mut prepared = PreparedRun { submission, materials };
+        self.renew_credentials(&mut prepared, &origin).await?;
+        let has_new_values = prepared.materials.values_to_mask() != earlier_values;
+        let (handle, has_repository) = (self.clone(), origin.has_repository());
+        let prepare = move || {
+            let PreparedRun { submission, materials } = &mut prepared;
+            for (_, claim) in submission.claims().filter(|(name, _)| again.rebinds(name)) {
+                record.homes.remove(&claim);
+            }
+            again.apply(submission, has_repository)?;
+            check_uploads_are_kept(submission, &record)?;
+            if !again.from_failed {
+                return Ok((prepared, None));
+            }
+            let mut files = handle.read_run_files(submission, &record)?;
+            limited_secrets::repeat_approvals(materials, &mut files.objects);
+            let mut rerun =
+                Rerun::from_failed(submission, &files.objects).map_err(rerun_conflict)?;
+            if has_new_values {
+                // The placeholders in these results refer to the earlier values.
+                rerun.repeat(&tasks_with_secret_results(&rerun), &files.objects);
+            }
+            Ok((prepared, Some((rerun, files))))
+        };
+        let (mut prepared, failed_part) = blocking(prepare).await?;
+        let rerun = match failed_part {
+            Some((rerun, files)) => self.select_rerun_files(rerun, files).await?,
+            None => Rerun::whole(run),
+        };
+        let metadata = prepared.submission.run.metadata_mut();
+        if is_new && earlier.has_repository() && !is_valid_prefix(&metadata.generate_name) {
+            // The rerun is a manual run, so it cannot keep the name of a repository's nested run.
+            metadata.generate_name = format!("{}-", metadata.name);
+        }
+        let id = RunSeed { now: now(), random: &mut || self.shared.disk.entropy() }.run_id();
+        prepared.submission = prepared.submission.again(id, rerun);
+        secrets::check_placeholders_are_valid(&prepared, &earlier_values)?;
         if is_new {
             self.check_snapshots(&prepared.submission, &origin, deadline).await?;
         }
@@ -313,6 +309,20 @@ impl Handle {
         self.correct_deadlines(run, &mut response.tasks)?;
         Ok(Some(response))
     }
+}
+
+/// Fails if a rerun needs a directory that was uploaded for the earlier run, and has expired.
+fn check_uploads_are_kept(submission: &Submission, record: &RunRecord) -> Result<()> {
+    let is_old = |snapshot: &str| record.snapshots.iter().any(|old| old == snapshot);
+    let ended = record.summary.ended.filter(|_| submission.snapshots().any(is_old));
+    if ended.is_none_or(|ended| ended.plus_millis(KEEP_CLAIMS_MS) >= now()) {
+        return Ok(());
+    }
+    let run = submission.run_id;
+    let message =
+        format!("the initial directory of run {run} was deleted a day after the end of the run");
+    Err(Fault::new(codes::GONE_DIRECTORY, message)
+        .hint("start a new run with the directory: tenon run -w NAME=DIR"))
 }
 
 /// Fails if any part of a run has the annotation `tenon.dev/cache-mode: off`. A rerun with

@@ -1,6 +1,8 @@
 //! Sessions of agents and executors, which connect the streams of the API server with the node's
 //! apply thread.
 
+mod task_tokens;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -42,8 +44,14 @@ impl Handle {
     pub async fn begin_session(&self, hello: Hello) -> Result<SessionChannels> {
         self.require_member()?;
         self.wait_for_takeover().await;
+        // An older agent would leave a renewed token in the results of its tasks.
+        let renews_tokens = hello.masks_late_secrets;
         let (id, messages) = self.attach(hello).await.ok_or_else(stopping_error)?;
-        self.create_session_ends(id, messages, ApplyInput::Said).await
+        let mut session = self.create_session_ends(id, messages, ApplyInput::Said).await?;
+        if renews_tokens {
+            session.from_node = task_tokens::renew_tokens(self.clone(), session.from_node);
+        }
+        Ok(session)
     }
 
     /// Starts a session with an executor of custom tasks. The executor only gets tasks from the

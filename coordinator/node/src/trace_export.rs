@@ -2,7 +2,7 @@
 //! [`tenon_replica::replica::Meta::traced`]. Spans that the backend rejects permanently are dropped,
 //! because they would block all later spans.
 
-mod span_source;
+pub(crate) mod span_source;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

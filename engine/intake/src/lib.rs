@@ -49,12 +49,14 @@ pub use draft::RequestDraft;
 pub use error::{Error, Result};
 pub use limited_secrets::{LimitedSecret, SecretLimits};
 pub use materials::{PodMaterials, RunMaterials};
-pub use native::{GIT_SECRET_NAME, find_native_secrets, uses_git_clone};
+pub use native::{
+    GIT_SECRET_NAME, find_native_secrets, offer_repository_credentials, uses_git_clone,
+};
 pub use probes::probes;
 pub use request_origin::RequestOrigin;
 pub use resolved::{FetchedReference, FetchedReferencesByKey, prepare_with};
 pub use secret_access::SecretAccess;
-pub use stored::StoredObjects;
+pub use stored::{StoredObjects, read_stored_secrets};
 pub use suggest::did_you_mean;
 pub use unused::{UnusedArgument, find_unmatched_values, unasked};
 pub use workspaces::{

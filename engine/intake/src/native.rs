@@ -12,7 +12,7 @@ use tenon_tekton::k8s::EnvVar;
 use tenon_tekton::load::{Document, Span};
 use tenon_tekton::pod::NATIVE_IMAGE;
 
-use super::{RunMaterials, RunRequest, checkout};
+use super::{RunMaterials, checkout};
 
 /// The name of the Secret with the Git credentials of a run's repository. The placeholder
 /// `{{ git_auth_secret }}` refers to it.
@@ -71,8 +71,8 @@ pub fn uses_git_clone(document: &Document) -> bool {
 
 /// Passes the URL and the credentials of a run's repository to its steps `git-clone`. Each step
 /// compares this URL with its own, which can depend on the results of other tasks.
-pub(super) fn offer_repository_credentials(
-    request: &RunRequest,
+pub fn offer_repository_credentials(
+    url: &str,
     materials: &RunMaterials,
     submission: &mut Submission,
 ) {
@@ -80,15 +80,18 @@ pub(super) fn offer_repository_credentials(
     let has_credentials = values
         .and_then(Result::ok)
         .is_some_and(|values| values.get(CREDENTIALS_KEY).is_some_and(|text| !text.is_empty()));
-    let Some(repository) = request.repository.as_ref().filter(|_| has_credentials) else { return };
+    if !has_credentials {
+        return;
+    }
     let source = json!({"secretKeyRef": {"name": GIT_SECRET_NAME, "key": CREDENTIALS_KEY}});
     let variables = json!([
-        {"name": REPOSITORY_URL_VARIABLE, "value": repository.url},
+        {"name": REPOSITORY_URL_VARIABLE, "value": url},
         {"name": REPOSITORY_CREDENTIALS_VARIABLE, "valueFrom": source},
     ]);
     let Ok(variables) = serde_json::from_value::<Vec<EnvVar>>(variables) else { return };
     for action in submission.step_actions.values_mut() {
-        if action.spec.image == NATIVE_IMAGE && action.metadata.name == GIT_CLONE {
+        let is_offered = action.spec.env.iter().any(|known| known.name == REPOSITORY_URL_VARIABLE);
+        if action.spec.image == NATIVE_IMAGE && action.metadata.name == GIT_CLONE && !is_offered {
             action.spec.env.extend(variables.iter().cloned());
         }
     }

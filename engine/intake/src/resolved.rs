@@ -69,7 +69,9 @@ pub fn prepare_with(
         add_all(submission)?;
         checkout::add_task(request, submission)?;
         add_all(submission)?;
-        native::offer_repository_credentials(request, &run.materials, submission);
+        if let Some(repository) = &request.repository {
+            native::offer_repository_credentials(&repository.url, &run.materials, submission);
+        }
         submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
     }

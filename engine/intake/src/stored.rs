@@ -7,17 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use tenon_engine::Time;
 use tenon_engine::resolved::Reference;
+use tenon_engine::{Submission, Time};
 use tenon_steps::{RESOLVER, visit_native_params};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::external_secret::{self, ExternalSecret};
+use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::{Bundle, Document, Node, Source, Value, parse_values};
 use tenon_tekton::object::Object;
 use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::references;
 use tenon_tekton::signed::checksum;
 
+use super::complete::collect_materials;
 use super::documents::{check_within, load_within};
 use super::error::Result;
 use super::native::find_native_secrets;
@@ -230,27 +232,48 @@ impl PreparedRun {
         if !materials.secrets.contains_key(name) {
             return false;
         }
-        let actions = submission.step_actions.values();
-        let actions: Vec<_> = actions.filter(|action| action.spec.image != NATIVE_IMAGE).collect();
-        let objects = json!([
-            submission.run,
-            submission.tasks,
-            submission.pipelines,
-            submission.service_accounts,
-            actions,
-        ]);
-        let root = parse_values(&objects.to_string()).and_then(|mut roots| roots.pop());
-        let Some(root) = root else { return true };
-        let mut references = Vec::new();
-        collect_from_node(&root, &mut references);
-        visit_native_params(&root, &mut |_, param, value| {
-            let secret = value.as_str().filter(|_| param == "secret");
-            references.extend(secret.map(|secret| ("Secret", secret.to_owned())));
-        });
+        let Some((root, references)) = parse_references(submission) else { return true };
         submission.to_resolve
             || has_remote_reference(&root)
             || references.iter().any(|(kind, text)| *kind == "Secret" && can_match(name, text))
     }
+}
+
+/// Parses the documents of a submission, and returns them with the objects that they refer to.
+fn parse_references(submission: &Submission) -> Option<(Node, Vec<ObjectName>)> {
+    let actions = submission.step_actions.values();
+    let actions: Vec<_> = actions.filter(|action| action.spec.image != NATIVE_IMAGE).collect();
+    let objects = json!([
+        submission.run,
+        submission.tasks,
+        submission.pipelines,
+        submission.service_accounts,
+        actions,
+    ]);
+    let root = parse_values(&objects.to_string())?.pop()?;
+    let mut references = Vec::new();
+    collect_from_node(&root, &mut references);
+    visit_native_params(&root, &mut |_, param, value| {
+        let secret = value.as_str().filter(|_| param == "secret");
+        references.extend(secret.map(|secret| ("Secret", secret.to_owned())));
+    });
+    Some((root, references))
+}
+
+/// Reads the stored Secrets that a submission refers to, and those with the names `more`.
+pub fn read_stored_secrets(
+    submission: &Submission,
+    more: Vec<String>,
+    shelf: &mut dyn StoredObjects,
+) -> Result<BTreeMap<String, Secret>> {
+    // All documents together can exceed the limits of the parser. Then only `more` is read.
+    let mut references = parse_references(submission).map_or_else(Vec::new, |(_, found)| found);
+    references.retain(|(kind, _)| *kind == "Secret");
+    references.extend(more.into_iter().map(|name| ("Secret", name)));
+    let request = RunRequest { flags: submission.flags.clone(), ..RunRequest::default() };
+    let mut bundle = Bundle::default();
+    add_objects(&request, &submission.run.metadata().namespace, &mut bundle, shelf, references)?;
+    Ok(collect_materials(&bundle).secrets)
 }
 
 /// Returns whether a part of a document refers to a remote object. This includes the references that

@@ -271,9 +271,10 @@ fn a_rerun_cannot_keep_a_result_whose_secret_was_limited_since() {
 
     set_secret(&world, "deploy:token", &["--tag", "v*"]);
 
-    let (path, headers) = (format!("/v1/runs/{run}/rerun"), "Content-Type: application/json\r\n");
-    let response = world.client.ask("POST", &path, headers, r#"{"fromFailed": true}"#).json();
-    assert_eq!(response["code"], "conflict/repository-secrets");
+    let repeated = rerun(&world, &run, &json!({"fromFailed": true}));
+    world.ended(&repeated);
+    let shown = world.fleet.ask(&["runs", "show", &repeated]).stdout;
+    assert!(shown.contains("the Secret deploy is limited to tag v*"), "{shown}");
 }
 
 #[test]

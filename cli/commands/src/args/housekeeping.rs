@@ -32,8 +32,8 @@ pub struct HousekeepingArgs {
     #[arg(long, value_name = "PATTERN", help_heading = HEADING)]
     pub keep_image: Vec<String>,
 
-    /// Time to keep the volumes of a failed run, in hours, so that `tenon runs rerun --from-failed`
-    /// can use them; below --disk-floor-mib, the largest are deleted earlier
+    /// Time to keep the volumes of a failed run, in hours, so that you can inspect their
+    /// files; below --disk-floor-mib, the largest are deleted earlier
     #[arg(long, default_value_t = 168, value_name = "HOURS", help_heading = HEADING,
           value_parser = clap::value_parser!(u64).range(1..=876_000))]
     pub keep_claims_hours: u64,

@@ -262,7 +262,7 @@ pub enum CancelChoice {
 ///
 /// The new run uses the same files, params, workspaces and options as the first one, even if the
 /// files have changed since. On this machine, the values of Secrets are read again. On a cluster,
-/// the new run gets the same values as the first one.
+/// the new run gets the current values of stored Secrets.
 ///
 /// On this machine, the command prints the output of the new run, like `tenon run`. On a cluster,
 /// it prints the ID of the new run, and `tenon logs ID --follow` shows the output.

@@ -151,7 +151,7 @@ pub struct SecretsListArgs {
 
 /// Remove a Secret, or one of its keys
 ///
-/// Existing runs keep their copy of the Secret, and so do their reruns.
+/// Existing runs keep their copy of the Secret, but their reruns do not get it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon secrets remove deploy --repository app\n  \

@@ -14,6 +14,7 @@ use tenon_replica::artifacts::{ArtifactRecord, local_directory};
 
 use super::{ArtifactSource, Download};
 use crate::exit::{Exit, Failure};
+use crate::runs::rerun::StoredRequest;
 
 /// The artifacts in a state directory.
 pub struct LocalArtifacts {
@@ -39,6 +40,19 @@ impl LocalArtifacts {
         })
     }
 
+    /// Returns the artifacts of the tasks that a rerun has kept from earlier runs.
+    fn kept_records(&self, run: RunId) -> Result<Vec<ArtifactRecord>, Failure> {
+        let request = StoredRequest::load(&self.store, run)?;
+        let mut records = Vec::new();
+        if let Some(rerun) = request.and_then(|request| request.original.submission.rerun) {
+            for source in rerun.source_runs() {
+                records.extend(self.records(source)?);
+            }
+            records.retain(|record| rerun.keeps(record.run, &record.task, &record.task_run));
+        }
+        Ok(records)
+    }
+
     /// Returns the run of an artifact, and the directory with its chunks.
     fn locate(&self, artifact: &Artifact) -> Result<(RunId, PathBuf), Failure> {
         let missing = || failure(artifact, &"it was removed in the meantime");
@@ -58,6 +72,9 @@ impl ArtifactSource for LocalArtifacts {
         let mut records = Vec::new();
         for run in request.run.parse().map_or_else(|_| self.runs(), |run| vec![run]) {
             records.extend(self.records(run)?);
+        }
+        if let Ok(run) = request.run.parse() {
+            records.extend(self.kept_records(run)?);
         }
         records.retain(|record| {
             record.saved.name.contains(&request.name)

@@ -181,8 +181,15 @@ fn plan_downloads(
             continue;
         };
         let name = sanitize_name(&artifact.name);
-        let is_unique = artifacts.iter().filter(|other| other.name == artifact.name).count() == 1;
-        let name = if is_unique { name } else { format!("{name}-{}", artifact.id) };
+        let namesakes = artifacts.iter().filter(|other| other.name == artifact.name);
+        // The artifacts of different local runs can have the same ID.
+        let name = if namesakes.clone().count() == 1 {
+            name
+        } else if namesakes.filter(|other| other.id == artifact.id).count() == 1 {
+            format!("{name}-{}", artifact.id)
+        } else {
+            format!("{name}-{}-{}", artifact.id, artifact.run)
+        };
         let directory = Destination::new(&args.to, Some(name.as_ref()))
             .map_err(|failure| failure.hint("select another directory with --to"))?;
         downloads.push(Download { artifact: artifact.clone(), snapshot, directory });
@@ -195,7 +202,18 @@ fn remove(
     runs: &dyn RunSource,
     args: &ArtifactsRemoveArgs,
 ) -> Result<(), Failure> {
-    let artifacts = select(source, runs, &args.run, &args.names)?;
+    let run = runs.find(&args.run)?.id;
+    let selected = select(source, runs, &run, &args.names)?;
+    let (artifacts, kept): (Vec<_>, Vec<_>) =
+        selected.into_iter().partition(|artifact| artifact.run == run);
+    for Artifact { name, run, .. } in kept {
+        let message =
+            format!("artifact {name} belongs to the earlier run {run}, and was not removed");
+        if artifacts.is_empty() {
+            return Err(Failure::new(Exit::Usage, message).hint("remove it from that run"));
+        }
+        terminal::note(&message);
+    }
     artifacts.iter().try_for_each(|artifact| source.remove(artifact))?;
     let describe = |it: &Artifact| format!("removed {} ({})\n", it.name, format_size(it.bytes));
     print_output(args.output, &artifacts, || artifacts.iter().map(describe).collect())

@@ -93,7 +93,7 @@ impl ClusterRuns {
         for Workspace { known: RunWorkspace { name, claim, .. }, .. } in workspaces {
             if claim.starts_with(&directory) && named.iter().all(|(new, _)| *new != name) {
                 let files = match args.from_failed {
-                    true => "in the state after its successful tasks",
+                    true => "in the state before the tasks that run again",
                     false => "as they were uploaded",
                 };
                 terminal::note(&format!(
@@ -287,8 +287,8 @@ impl RunSource for ClusterRuns {
         let named = parse_changes(args, &[])?.workspaces;
         if !args.file.is_empty() || !args.secrets.secret.is_empty() {
             terminal::remark(
-                "warning: a cluster ignores --file and --secret, and reuses the Secrets of the \
-                 original run; to use others, start a new run",
+                "warning: a cluster ignores --file and --secret, and uses its stored Secrets and \
+                 those of the original files; to use others, start a new run",
             );
         }
         self.print_workspace_origins(run, &named, args)?;

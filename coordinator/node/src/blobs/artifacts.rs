@@ -1,6 +1,7 @@
 //! A node's access to artifacts: their index, their limits, their expiry and their tickets.
 
-use std::sync::OnceLock;
+use std::cmp::Reverse;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tenon_fault::{Fault, Result};
@@ -22,6 +23,33 @@ impl Handle {
     /// Returns the index of all artifacts.
     pub fn artifacts(&self) -> Result<ArtifactIndex> {
         Ok(self.require_member()?.artifacts.clone())
+    }
+
+    /// Like [`ArtifactIndex::list`], but a rerun also has the artifacts of the tasks that it has
+    /// kept. Blocks the thread.
+    pub fn list_artifacts(
+        &self,
+        filter: ArtifactFilter<'_>,
+        limit: usize,
+        accepts: &dyn Fn(&ArtifactRecord) -> bool,
+    ) -> Result<Vec<Arc<ArtifactRecord>>> {
+        let member = self.require_member()?;
+        let mut records = member.artifacts.list(filter, limit, accepts);
+        if let Some(run) = filter.run
+            && member.index.get(run)?.is_some_and(|record| record.rerun_of.is_some())
+            && let Some(rerun) = self.submission(run)?.0.rerun
+        {
+            let is_kept = |record: &ArtifactRecord| {
+                accepts(record) && rerun.keeps(record.run, &record.task, &record.task_run)
+            };
+            for source in rerun.source_runs() {
+                let filter = ArtifactFilter { run: Some(source), ..filter };
+                records.extend(member.artifacts.list(filter, limit, &is_kept));
+            }
+            records.sort_by_key(|record| Reverse(record.id));
+            records.truncate(limit);
+        }
+        Ok(records)
     }
 
     /// Returns the limits for the size and the retention of artifacts.

@@ -65,10 +65,12 @@ impl Handle {
         let began = Instant::now();
         let grace_period = self.options().unasked;
         // A full disk prevents the copy, and only the deletion can free space.
-        let (needed, copied) = match self.copy_needed_chunks().await {
+        let (mut needed, copied) = match self.copy_needed_chunks().await {
             Ok(copy) => (copy.needed, Ok(copy.copied)),
             Err(fault) => (self.find_needed_chunks().await?, Err(fault)),
         };
+        // An object store keeps unused chunks for longer than reruns can use them.
+        needed.extend(self.find_chunks_for_reruns().await?);
         let had_all_chunks = matches!(copied, Ok(0));
         let clean_up = move |stores: &Stores| {
             // During the grace period, an agent can still report a snapshot in a previous store.

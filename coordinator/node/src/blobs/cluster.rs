@@ -68,6 +68,16 @@ impl Handle {
         with_permit(&self.shared.chunk_peers.manifest_reads, self.read_chunks(read)).await
     }
 
+    /// Returns whether a snapshot is complete, with the check of [`Handle::check_snapshots`].
+    pub(crate) async fn can_restore(&self, snapshot: &str) -> tenon_fault::Result<bool> {
+        let Ok(id) = snapshot.parse() else { return Ok(false) };
+        let checks_content = self.require_member()?.blobs.shared().is_none();
+        match self.read_manifest(move |store| check_complete(id, store, checks_content)).await {
+            Err(fault) if fault.code() == codes::NOT_FOUND_SNAPSHOT => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
     /// Checks that a run with this origin may start with its snapshots, and then that they are
     /// complete. Also marks their chunks as used, which protects them from deletion until the run
     /// refers to them.

@@ -1,12 +1,15 @@
 //! The jobs that convert documents to runs.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_common::children;
-use tenon_engine::Time;
+use tenon_engine::{Submission, Time};
 use tenon_fault::{Fault, MAX_DETAILS, Result, detail};
 use tenon_intake::{PreparedRun, RequestDraft, RequestNotice, RequestOrigin, StoredObjects};
 use tenon_proto::control::v1::{Detail, Error};
+use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::Source;
 
 use super::{Job, NoQuestion, Worker};
@@ -40,19 +43,43 @@ pub struct PrepareNestedRun {
     pub now: Time,
 }
 
+/// The job that calls [`tenon_intake::read_stored_secrets`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadSecrets {
+    submission: Submission,
+    more: Vec<String>,
+}
+
+impl ObjectQuestion {
+    fn answer(self, objects: &mut dyn StoredObjects) -> Value {
+        match self {
+            ObjectQuestion::Get { namespace, kind, name } => {
+                json!(objects.get(&namespace, &kind, &name))
+            }
+            ObjectQuestion::Names { namespace, kind } => json!(objects.names(&namespace, &kind)),
+        }
+    }
+}
+
 impl Handle {
+    /// Calls [`tenon_intake::read_stored_secrets`] in a parser. Blocks the thread.
+    pub(crate) fn read_stored_secrets(
+        &self,
+        submission: Submission,
+        more: Vec<String>,
+        objects: &mut dyn StoredObjects,
+    ) -> Result<BTreeMap<String, Secret>> {
+        let mut answer = |question: ObjectQuestion| question.answer(objects);
+        self.shared.parsers.run(&ReadSecrets { submission, more }, &mut answer)?.map_err(Fault)
+    }
+
     /// Creates the runs of a draft in a parser. Blocks the thread.
     pub fn prepare_draft(
         &self,
         draft: RequestDraft,
         objects: &mut StoredObjectReader<'_>,
     ) -> Result<PreparedDraft> {
-        let mut answer = |question: ObjectQuestion| match question {
-            ObjectQuestion::Get { namespace, kind, name } => {
-                json!(objects.get(&namespace, &kind, &name))
-            }
-            ObjectQuestion::Names { namespace, kind } => json!(objects.names(&namespace, &kind)),
-        };
+        let mut answer = |question: ObjectQuestion| question.answer(objects);
         let prepared = self.shared.parsers.run(&PrepareDraft(draft), &mut answer);
         // Current objects would not help a request that has exceeded the parser's limits.
         objects.was_used &= prepared.is_ok();
@@ -80,6 +107,18 @@ impl Job for PrepareDraft {
         let runs = draft.prepare(Some(&mut worker), &mut random, &mut remark);
         let runs = runs.map_err(|error| Fault::from(error).0)?;
         Ok(PreparedDraft { draft, runs, warnings })
+    }
+}
+
+impl Job for ReadSecrets {
+    const NAME: &str = "read-secrets";
+    type Question = ObjectQuestion;
+    type Output = Result<BTreeMap<String, Secret>, Box<Error>>;
+
+    #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
+    fn execute(self, mut worker: &Worker) -> Self::Output {
+        tenon_intake::read_stored_secrets(&self.submission, self.more, &mut worker)
+            .map_err(|error| Fault::from(error).0)
     }
 }
 

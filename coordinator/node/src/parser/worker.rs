@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::Job;
 use super::channel::{Channel, Message, Usage};
-use super::prepare::{PrepareDraft, PrepareNestedRun};
+use super::prepare::{PrepareDraft, PrepareNestedRun, ReadSecrets};
 use crate::admission::{AdmitObject, ParseBody};
 use crate::policies::ReadPolicies;
 use crate::repositories::jobs::{
@@ -74,6 +74,7 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
             PrepareDraft::NAME => worker.execute::<PrepareDraft>(),
             PrepareNestedRun::NAME => worker.execute::<PrepareNestedRun>(),
             ReadPolicies::NAME => worker.execute::<ReadPolicies>(),
+            ReadSecrets::NAME => worker.execute::<ReadSecrets>(),
             SelectRuns::NAME => worker.execute::<SelectRuns>(),
             SuggestPipeline::NAME => worker.execute::<SuggestPipeline>(),
             _ => Err(io::ErrorKind::Unsupported.into()),

@@ -59,7 +59,15 @@ pub fn read_outcome(answer: &HttpResponse) -> CallOutcome {
 /// Returns the configuration of the repository with an access token. If the repository has a GitHub
 /// App, the token is requested from GitHub.
 pub async fn with_token(client: &Client, repository: &Repository) -> Result<Repository, StepError> {
-    let Some(app) = &repository.app else { return Ok(repository.clone()) };
+    Ok(with_expiring_token(client, repository).await?.0)
+}
+
+/// Like [`with_token`], but also returns the time at which the token expires, if GitHub states it.
+pub async fn with_expiring_token(
+    client: &Client,
+    repository: &Repository,
+) -> Result<(Repository, Option<jiff::Timestamp>), StepError> {
+    let Some(app) = &repository.app else { return Ok((repository.clone(), None)) };
     let with = |token: String| Repository { token: Some(token), ..repository.clone() };
     let about = |error: StepError| match error {
         StepError::Permanent(why) => StepError::Permanent(format!(
@@ -82,7 +90,8 @@ pub async fn with_token(client: &Client, repository: &Repository) -> Result<Repo
     let call = build_access_token_call(&api, &installation.text(), found_at.path())
         .ok_or_else(nonsense)?;
     let answer = send_required(client, call).await.map_err(about)?;
-    parse_access_token(&answer.text()).map(with).ok_or_else(nonsense)
+    let (token, expires_at) = parse_access_token(&answer.text()).ok_or_else(nonsense)?;
+    Ok((with(token), expires_at.parse().ok()))
 }
 
 /// Sends a request to the forge. Returns an error if the request did not succeed.

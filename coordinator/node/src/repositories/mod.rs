@@ -55,6 +55,7 @@ mod suggested_pipeline;
 mod superseded_runs;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tokens;
 mod trial_start;
 mod verified_origin;
 mod webhook_body;

@@ -1,5 +1,7 @@
 //! Decides which Secrets the runs of a repository get.
 
+mod renewal;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
@@ -47,10 +49,13 @@ impl Handle {
         repository: &Repository,
         event: &Event,
     ) -> Result<RunSecrets> {
-        let of_namespace = find_secret_access(repository, event);
-        let mut secrets = RunSecrets { of_namespace, ..RunSecrets::default() };
-        if !event.is_own_code() {
-            return Ok(secrets);
+        self.secrets_for_code(repository, event.is_own_code()).await
+    }
+
+    async fn secrets_for_code(&self, repository: &Repository, is_own: bool) -> Result<RunSecrets> {
+        let mut secrets = RunSecrets::default();
+        if !is_own {
+            return Ok(RunSecrets { of_namespace: access_of_forks(repository), ..secrets });
         }
         let scope = Some(repository_scope(&repository.name));
         for mut document in stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await? {
@@ -121,10 +126,7 @@ impl Handle {
             && let Some(secret) = materials.secrets.get_mut(GIT_SECRET_NAME)
             && let Some(repository) = self.find_repository_of(origin).await?
         {
-            let current: Secret =
-                serde_json::from_str(&create_git_secret(&repository.for_fork()).text)
-                    .map_err(|_| Fault::internal("cannot create the Git credentials of a fork"))?;
-            *secret = Secret { metadata: secret.metadata.clone(), ..current };
+            replace_git_credentials(secret, &repository.for_fork())?;
         }
         Ok(())
     }
@@ -167,6 +169,14 @@ pub(super) fn create_git_secret(repository: &Repository) -> Source {
     let login = repository.git_credentials();
     let login = login.as_ref().map(|(user, password)| (&**user, &**password));
     access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login)
+}
+
+/// Replaces the values of a run's Secret with the Git credentials of a repository.
+fn replace_git_credentials(secret: &mut Secret, repository: &Repository) -> Result<()> {
+    let current: Secret = serde_json::from_str(&create_git_secret(repository).text)
+        .map_err(|_| Fault::internal("cannot create the Git credentials of a run"))?;
+    *secret = Secret { metadata: secret.metadata.clone(), ..current };
+    Ok(())
 }
 
 /// Returns the Secrets of the namespace that the runs of an event can get.
@@ -272,9 +282,9 @@ pub fn check_placeholders_are_valid(prepared: &PreparedRun, numbered: &[String])
     if prepared.materials.values_to_mask() == numbered || !has_placeholders(&prepared.submission)? {
         return Ok(());
     }
-    let message = "a result contains a Secret, and the limits of the run's Secrets have changed";
+    let message = "a result contains a Secret, and the run's Secrets or their limits have changed";
     Err(Fault::new(codes::CONFLICT_REPOSITORY_SECRETS, message)
-        .hint("rerun all tasks of the pipeline, without --from-failed"))
+        .hint("rerun all tasks of the outermost run, without --from-failed"))
 }
 
 fn has_placeholders(submission: &Submission) -> Result<bool> {

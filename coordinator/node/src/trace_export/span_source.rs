@@ -69,7 +69,7 @@ impl SpanSource {
                 Entry::Vacant(entry) => {
                     let trace = entry.insert(RunTrace::new(Some(public_url.to_owned())));
                     if event.run_seq != Some(1) {
-                        replay_run(log, run, *index, trace)?;
+                        replay_run(log, run, *index, &mut |event| drop(trace.add(event)))?;
                     }
                     trace
                 }
@@ -83,8 +83,13 @@ impl SpanSource {
     }
 }
 
-/// Passes the events of `run` before the record `until` to `trace`, and discards their spans.
-fn replay_run(log: &EventSource, run: RunId, until: u64, trace: &mut RunTrace) -> Result<()> {
+/// Calls `visit` with the events of `run` before the record `until`, except for step output.
+pub(crate) fn replay_run(
+    log: &EventSource,
+    run: RunId,
+    until: u64,
+    visit: &mut dyn FnMut(&Event),
+) -> Result<()> {
     let id = run.to_string();
     for (first, last) in log.milestones_of(run, log.first_index())? {
         let end = until.min(last + 1);
@@ -99,7 +104,7 @@ fn replay_run(log: &EventSource, run: RunId, until: u64, trace: &mut RunTrace) -
             let headers = in_range.filter_map(|(_, record)| header_of(record));
             let events = headers.filter(|header| header.contains(&id)).filter_map(parse_event);
             for event in events.filter(|event| event.run_id == Some(run)) {
-                trace.add(&event);
+                visit(&event);
             }
         }
     }

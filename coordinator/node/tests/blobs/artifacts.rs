@@ -4,17 +4,17 @@
 use serde_json::{Value, json};
 use tenon_engine::Time;
 use tenon_proto::agent::v1::report::What;
-use tenon_proto::agent::v1::{ArtifactsSaved, SavedArtifact};
+use tenon_proto::agent::v1::{ArtifactsSaved, Hello, SavedArtifact, claim_use};
 use tenon_replica::artifacts::LimitChanges;
 use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
 use tokio::time::Instant;
 
 use super::{
     assert_restorable, at_once, chunks_on, delete_unneeded_chunks, next_start, save_snapshot,
-    workspace,
+    store_unneeded_chunks, workspace,
 };
 use crate::support::agent::{TestAgent, hello};
-use crate::support::{TASK_RUN, TEST_TIMEOUT, TestNode, cluster_with, stop, wait_until};
+use crate::support::{TASK_RUN, TEST_TIMEOUT, TestNode, cluster_with, stop, text, wait_until};
 
 /// Creates the report about an artifact with one file.
 pub(super) fn artifact(name: &str, snapshot: &impl ToString, bytes: u64) -> SavedArtifact {
@@ -124,5 +124,39 @@ async fn the_coordinator_enforces_the_limits_and_lists_artifacts_in_pages() {
     ] {
         assert_eq!(node.get(path).await.fault().1, code, "{path}");
     }
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rerun_has_the_files_and_artifacts_of_its_kept_tasks() {
+    let (mut nodes, dir) = (cluster_with(1, at_once).await, workspace());
+    let node = &nodes[0];
+    let hello = Hello { protocol: 2, ..hello("a1", "LIFE1") };
+    let mut agent = TestAgent::dial(&node.url, hello).await.unwrap();
+    let submitted = node.post("/v1/runs", json!({"manifest": super::TWO_TASKS})).await;
+    let run = text(&submitted.json()["run"]["id"]);
+    let mut snapshots = Vec::new();
+    for (name, exit_code) in [("made", 0), ("failed", 1)] {
+        let task = next_start(&mut agent).await;
+        std::fs::write(dir.path().join(name), name).unwrap();
+        let snapshot = save_snapshot(node, dir.path()).await;
+        let attempt = task.attempt.unwrap();
+        let saved = ArtifactsSaved { artifacts: vec![artifact(name, &"x", 1)], duration_ms: None };
+        agent.report(&attempt, What::ArtifactsSaved(saved)).await;
+        let used = super::used(&task.claim_uses[0].name, snapshot);
+        agent.end_with(&attempt, exit_code, vec![used]).await;
+        snapshots.push(snapshot);
+    }
+    node.wait_for_run_status(&run, "failed").await;
+    store_unneeded_chunks(node, 1000).await;
+    delete_unneeded_chunks(&nodes).await;
+
+    let rerun = node.post(&format!("/v1/runs/{run}/rerun"), json!({"fromFailed": true})).await;
+    let rerun = text(&rerun.json()["run"]["id"]);
+    let claim = next_start(&mut agent).await.claim_uses.remove(0);
+    assert_eq!(claim.from, Some(claim_use::From::Snapshot(snapshots[0].to_string())));
+    assert_eq!(claim.owner, rerun);
+    let artifacts = list(node, &format!("?run={rerun}")).await;
+    assert_eq!((artifacts.len(), &artifacts[0]["name"]), (1, &json!("made")));
     stop(&mut nodes).await;
 }

@@ -6,5 +6,6 @@ mod labels;
 mod moves;
 mod origins;
 mod references;
+mod renewal;
 mod slow_forges;
 mod snapshots;

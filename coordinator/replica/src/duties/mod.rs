@@ -448,6 +448,7 @@ impl LeaderDuties {
             // The coordinator adds these two, because their limits are not part of the engine.
             artifacts: Vec::new(),
             directory_caches: Vec::new(),
+            late_secrets: Vec::new(),
             git_mirror_scope: git_mirror_scope.to_owned(),
             inputs: engine.inputs_request(attempt).map(wire::inputs_request_to_wire),
             remembering: engine

@@ -53,14 +53,14 @@ impl Api {
             None => self.barrier(&context).await?,
         }
         self.node.wait_for_file_check().await;
-        let (index, caller) = (self.node.artifacts()?, context.caller.clone());
+        let (node, caller) = (self.node.clone(), context.caller.clone());
         let list = move || {
             let namespace = (!namespace.is_empty()).then_some(namespace.as_str());
             let accepts = |it: &ArtifactRecord| {
                 it.saved.name.contains(&name) && caller.can_access(&it.namespace)
             };
             let filter = ArtifactFilter { namespace, run, before };
-            Ok(to_page(&index.list(filter, page_size + 1, &accepts), page_size))
+            Ok(to_page(&node.list_artifacts(filter, page_size + 1, &accepts)?, page_size))
         };
         self.before_deadline(&context, blocking(list)).await
     }

@@ -1,0 +1,220 @@
+//! Selects the files with which a rerun starts.
+//!
+//! Each claim starts as a copy of its last snapshot from before any repeated task began to use it.
+//! Parallel tasks share a directory, so a later snapshot can contain the changes of a failed task.
+//! A task is only kept if the selected snapshots contain its changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenon_tekton::Object;
+use tenon_tekton::v1::TaskRun;
+
+use super::{Rerun, task_runs_by_task};
+use crate::claims::Claim;
+use crate::task_cache::CacheStatus;
+use crate::{Event, Kind};
+
+/// How often the selection may add tasks to a rerun. After that, all tasks run again.
+const MAX_ROUNDS: usize = 32;
+
+/// The order in which the tasks of an ended run have used its claims.
+pub struct FileHistory {
+    /// The claims by name.
+    claims: BTreeMap<String, ClaimHistory>,
+    /// The TaskRuns by name.
+    users: BTreeMap<String, ClaimUser>,
+    /// The tasks that the ended run has itself kept. Its initial snapshots contain their changes.
+    inherited: BTreeSet<String>,
+}
+
+struct ClaimUser {
+    task: String,
+    /// Whether the TaskRun may write, by the name of the claim.
+    claims: BTreeMap<String, bool>,
+}
+
+#[derive(Default)]
+struct ClaimHistory {
+    /// The key of the claim, in the form `namespace/name`.
+    key: String,
+    /// The snapshot of the claim at the end of the run.
+    last_snapshot: Option<String>,
+    /// The task of each attempt, with the number of versions that existed at its start.
+    starts: Vec<(String, usize)>,
+    /// The number of versions at the start of each TaskRun that is using the claim.
+    running: BTreeMap<String, usize>,
+    versions: Vec<Version>,
+}
+
+/// The files that an attempt has left in a claim.
+struct Version {
+    task: String,
+    snapshot: Option<String>,
+    is_from_cache: bool,
+}
+
+impl FileHistory {
+    /// Creates a history without events. `claims` are the run's own claims at its end, and `earlier`
+    /// is set if the run was a rerun.
+    pub fn new(
+        objects: &[Object],
+        claims: &BTreeMap<String, Claim>,
+        earlier: Option<&Rerun>,
+    ) -> FileHistory {
+        let claims = claims.iter().map(|(key, claim)| {
+            let name = key.split_once('/').map_or(&**key, |(_, name)| name);
+            let last_snapshot = claim.snapshot().map(str::to_owned);
+            (
+                name.to_owned(),
+                ClaimHistory { key: key.clone(), last_snapshot, ..Default::default() },
+            )
+        });
+        let users = task_runs_by_task(objects).into_iter().map(|(task, task_run)| {
+            let user = ClaimUser { task: task.to_owned(), claims: find_claims(task_run) };
+            (task_run.metadata.name.clone(), user)
+        });
+        let inherited = earlier.iter().flat_map(|rerun| rerun.keep.keys().cloned()).collect();
+        FileHistory { claims: claims.collect(), users: users.collect(), inherited }
+    }
+
+    /// Adds the next event of the run.
+    pub fn add(&mut self, event: &Event) {
+        let Some(task_run) = &event.task_run else { return };
+        let Some(user) = self.users.get_mut(task_run) else { return };
+        for used in &event.workspaces {
+            // If the TaskRun does not name the claim, assume that it has used it from the beginning.
+            if let Some(claim) = self.claims.get_mut(&used.claim)
+                && !user.claims.contains_key(&used.claim)
+            {
+                user.claims.insert(used.claim.clone(), true);
+                claim.starts.insert(0, (user.task.clone(), 0));
+            }
+        }
+        for (name, writes) in &user.claims {
+            let Some(claim) = self.claims.get_mut(name) else { continue };
+            match event.kind {
+                Kind::TaskStart if event.agent.is_some() => {
+                    claim.starts.push((user.task.clone(), claim.versions.len()));
+                    claim.running.insert(task_run.clone(), claim.versions.len());
+                }
+                Kind::TaskLost => _ = claim.running.remove(task_run),
+                Kind::TaskRetry | Kind::TaskEnd => {
+                    let used = event.workspaces.iter().find(|used| used.claim == *name);
+                    let restored = used.and_then(|used| used.restored.as_ref());
+                    claim.end_use(task_run, restored.map(|restored| &*restored.snapshot));
+                    let snapshot =
+                        used.and_then(|used| Some(used.saved.as_ref()?.snapshot.clone()));
+                    let is_from_cache =
+                        event.cache.as_ref().is_some_and(|cache| cache.status == CacheStatus::Hit);
+                    if *writes || snapshot.is_some() {
+                        let task = user.task.clone();
+                        claim.versions.push(Version { task, snapshot, is_from_cache });
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Completes the result of [`Rerun::from_failed`] with the snapshots of its claims, and repeats
+    /// the tasks whose files they lack. `exists` returns whether a snapshot can still be restored.
+    pub fn select_files(
+        &self,
+        mut rerun: Rerun,
+        objects: &[Object],
+        exists: &dyn Fn(&str) -> bool,
+    ) -> Rerun {
+        let Some(mut claims) = rerun.claims.take() else { return rerun };
+        let mut initial = std::mem::take(&mut claims.homes);
+        let keys: BTreeSet<&String> = self.claims.values().map(|claim| &claim.key).collect();
+        initial.retain(|key, _| keys.contains(key));
+        // The reruns of older releases continued in the directories that the failed tasks had left.
+        if initial.values().any(|claim| claim.private_copy().as_ref() != Some(claim)) {
+            return Rerun::whole(rerun.of);
+        }
+        for _ in 0..MAX_ROUNDS {
+            let mut repeated = BTreeSet::new();
+            claims.homes.clear();
+            for claim in self.claims.values() {
+                let first = initial.get(&claim.key).and_then(Claim::snapshot);
+                if let Some(snapshot) = claim.select(&rerun, first, exists, &mut repeated) {
+                    claims.homes.insert(claim.key.clone(), Claim::from_snapshot(snapshot));
+                }
+            }
+            if !repeated.is_empty() {
+                rerun.repeat(&repeated, objects);
+                continue;
+            }
+            let has_foreign_changes = !initial.is_empty()
+                && self.inherited.iter().any(|task| !rerun.keep.contains_key(task));
+            if has_foreign_changes || !claims.homes.values().filter_map(Claim::snapshot).all(exists)
+            {
+                break;
+            }
+            return Rerun { claims: Some(claims), ..rerun };
+        }
+        Rerun::whole(rerun.of)
+    }
+}
+
+impl ClaimHistory {
+    /// Records the end of an attempt. The event of a cache hit names no snapshot, but the next
+    /// attempt has `restored` it.
+    fn end_use(&mut self, task_run: &str, restored: Option<&str>) {
+        let previous = self.running.remove(task_run).and_then(|count| count.checked_sub(1));
+        if let Some(version) = previous.and_then(|index| self.versions.get_mut(index))
+            && version.is_from_cache
+            && version.snapshot.is_none()
+        {
+            version.snapshot = restored.map(str::to_owned);
+        }
+    }
+
+    /// Returns the snapshot with which the rerun starts, or `initial` if it can use no version. Adds
+    /// the kept tasks whose changes this snapshot lacks to `repeated`.
+    fn select<'a>(
+        &'a self,
+        rerun: &Rerun,
+        initial: Option<&'a str>,
+        exists: &dyn Fn(&str) -> bool,
+        repeated: &mut BTreeSet<String>,
+    ) -> Option<&'a str> {
+        let is_kept = |task: &String| rerun.keep.contains_key(task);
+        let snapshot_of = |index: usize| {
+            let last = self.last_snapshot.as_deref().filter(|_| index + 1 == self.versions.len());
+            self.versions[index].snapshot.as_deref().or(last)
+        };
+        let of_kept = self.versions.iter().take_while(|version| is_kept(&version.task)).count();
+        let first_repeated = self.starts.iter().find(|(task, _)| !is_kept(task));
+        let usable = first_repeated.map_or(of_kept, |(_, count)| of_kept.min(*count));
+        let selected = (0..usable).rfind(|index| snapshot_of(*index).is_some_and(exists));
+        let snapshot = selected.map_or(initial, snapshot_of);
+        let later = self.versions.iter().enumerate().skip(selected.map_or(0, |index| index + 1));
+        for (index, version) in later.filter(|(_, version)| is_kept(&version.task)) {
+            if snapshot.is_none() || snapshot_of(index) != snapshot {
+                repeated.insert(version.task.clone());
+            }
+        }
+        snapshot
+    }
+}
+
+/// Returns the names of the claims of a TaskRun, and whether it may write to each.
+fn find_claims(task_run: &TaskRun) -> BTreeMap<String, bool> {
+    let spec = task_run.status.as_ref().and_then(|status| status.task_spec.as_ref());
+    let declared = spec.iter().flat_map(|spec| &spec.workspaces);
+    let read_only: BTreeSet<&String> =
+        declared.filter(|workspace| workspace.read_only).map(|workspace| &workspace.name).collect();
+    let workspaces = task_run.spec.workspaces.iter().filter_map(|binding| {
+        Some((binding.persistent_volume_claim.as_ref()?, !read_only.contains(&binding.name)))
+    });
+    let of_template = task_run.spec.pod_template.iter().flat_map(|template| &template.volumes);
+    let volumes = spec.iter().flat_map(|spec| &spec.volumes).chain(of_template);
+    let volumes =
+        volumes.filter_map(|volume| Some((volume.persistent_volume_claim.as_ref()?, true)));
+    let mut claims: BTreeMap<String, bool> = BTreeMap::new();
+    for (claim, writes) in workspaces.chain(volumes) {
+        *claims.entry(claim.claim_name.clone()).or_default() |= writes && !claim.read_only;
+    }
+    claims
+}
