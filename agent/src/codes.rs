@@ -57,7 +57,7 @@ pub const SHELL_TOO_MANY: &str = "shell/too-many"; // The agent has its maximum 
 pub const SHELL_UNSUPPORTED: &str = "shell/unsupported"; // The backend does not support shells.
 
 pub const STEP_BUSY: &str = "step/busy"; // The branch received new commits during each attempt to push.
-pub const STEP_CONFLICT: &str = "step/conflict"; // The commits cannot be rebased onto the new commits of the branch.
+pub const STEP_CONFLICT: &str = "step/conflict"; // Git cannot merge or rebase the commits.
 pub const STEP_DENIED: &str = "step/denied"; // The Git server denies access.
 pub const STEP_GIT: &str = "step/git"; // A Git command failed, or the directory is not a repository.
 pub const STEP_HTTP: &str = "step/http"; // The host or a redirect is not allowed.

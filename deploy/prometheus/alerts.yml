@@ -174,3 +174,10 @@ groups:
         annotations:
           summary: "Webhooks did not report some pushes, so their runs started late"
           description: "`tenon repos deliveries` lists these pushes. The webhook settings of the forge show the result of each delivery."
+      - alert: TenonCommitStatusesFailing
+        expr: sum(increase(tenon_commit_statuses_total{outcome!="accepted"}[12m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A forge does not accept commit statuses, so it may show outdated results"
+          description: "The leader's log names the repository, and `tenon repos test NAME` shows the reason. Tenon sends the statuses once the forge accepts them."

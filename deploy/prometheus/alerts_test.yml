@@ -297,3 +297,11 @@ tests:
       - {expr: 'count(ALERTS{alertname="TenonWebhooksMissed",alertstate="firing"})', eval_time: 4m}
       - {expr: 'count(ALERTS{alertname="TenonWebhooksMissed",alertstate="firing"})', eval_time: 6m, exp_samples: *fires}
       - {expr: 'count(ALERTS{alertname="TenonWebhooksMissed",alertstate="firing"})', eval_time: 70m}
+
+  - name: a forge rejects one status, and later all
+    interval: 1m
+    input_series:
+      - {series: 'tenon_commit_statuses_total{instance="c1",outcome="rejected"}', values: 0x4 1x30 2+1x30}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="TenonCommitStatusesFailing",alertstate="firing"})', eval_time: 21m}
+      - {expr: 'count(ALERTS{alertname="TenonCommitStatusesFailing",alertstate="firing"})', eval_time: 55m, exp_samples: *fires}

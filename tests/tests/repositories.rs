@@ -2,6 +2,7 @@
 //! commit status.
 
 mod checkout;
+mod checks;
 mod connect;
 mod forges;
 mod gitea;

@@ -44,6 +44,10 @@ export default function RepositoryPage() {
   return html`<div class="heading"><h1>${sanitize(name)}</h1>
       ${repository && html`<span class="health muted"><${MainBranchHealth} repository=${repository} /> on the main branch</span>
         <span class="muted">Namespace ${sanitize(repository.namespace)}${repository.public && ' · public'}</span>`}</div>
+    ${repository?.statusError && html`<div class="notice is-bad" role="alert">
+      <p><b>The Git server rejects commit statuses, so it may show outdated results.</b></p>
+      <p>Tenon ${sanitize(repository.statusError)}.</p>
+      <p>It keeps trying. You can replace the token in the <a href=${repositoryUrl(name, 'settings')}>settings</a>.</p></div>`}
     <${Tabs} label="Repository" links=${tabs.map((link) => ({ href: repositoryUrl(name, link.path), label: link.label, isCurrent: link === tab }))} />
     ${content || html`<${Pending} ...${response} />`}`;
 }

@@ -116,6 +116,12 @@ impl<'a> RepositoryApi<'a> {
         RepositoryApi { is_app: true, ..self }
     }
 
+    /// Addresses a GitLab project by its ID, which stays valid when the project moves.
+    #[must_use]
+    pub fn with_project_id(self, id: u64) -> RepositoryApi<'a> {
+        RepositoryApi { repository_url: format!("{}/projects/{id}", self.url), ..self }
+    }
+
     /// Returns whether there is an access token for the API.
     pub fn has_token(&self) -> bool {
         self.token.is_some()
@@ -225,6 +231,8 @@ pub fn interpret_response(
         // GitLab rejects a commit status that the commit already has.
         400 if body.contains("Cannot transition status") => CallOutcome::Done,
         403 if after.is_some() => CallOutcome::Later(after),
+        // GitLab responds with 409 while it processes another status of the commit.
+        409 if body.contains("in progress") => CallOutcome::Later(after),
         408 | 429 | 500.. => CallOutcome::Later(after),
         _ => CallOutcome::Refused(describe_rejection(status, body)),
     }
@@ -242,7 +250,8 @@ fn describe_rejection(status: u16, body: &str) -> String {
     let reason = ["message", "error.message", "errors.0.message", "error"]
         .iter()
         .map(|path| text(&body, path))
-        .find(|text| !text.is_empty());
+        .filter(|text| !text.is_empty())
+        .reduce(|summary, detail| format!("{summary}: {detail}"));
     let reason = reason.map(|text| format!(": {}", text.chars().take(200).collect::<String>()));
     let help = match status {
         401 | 403 => "; check the permissions of the token",

@@ -105,6 +105,9 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
             );
         }
         "pr:opened" | "pr:from_ref_updated" => EventKind::Request,
+        "pr:modified" if text(body, "previousTarget.id") != text(body, "pullRequest.toRef.id") => {
+            EventKind::Request
+        }
         "pr:merged" | "pr:declined" | "pr:deleted" => EventKind::Closed,
         "pr:comment:added" => EventKind::Comment,
         other => return WebhookContent::Nothing(format!("the event {other} does not start runs")),
@@ -136,6 +139,7 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
         target_url,
         comment: text(body, "comment.text"),
         is_opening: name == "pr:opened",
+        is_edit: name == "pr:modified",
         anew: is_comment,
         ..Event::default()
     }])

@@ -34,13 +34,13 @@ pub enum Stage {
     /// The delivery is waiting to be matched against the repository's PipelineRuns.
     #[default]
     Waiting,
-    /// All runs have started. Their commit statuses still have to be sent.
+    /// An earlier release has started all runs, and has not sent all commit statuses.
     Started,
-    /// All runs have ended, and all commit statuses were sent.
+    /// The runs have started, and are stored in the checks of their commits.
     Done,
 }
 
-/// A webhook delivery with its events, runs and commit statuses.
+/// A webhook delivery with its events and runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Delivery {
@@ -79,8 +79,12 @@ pub struct Delivery {
     /// The outcome for each PipelineRun defined in the repository: the run it started, or why it
     /// started none.
     pub findings: Vec<TriggerResult>,
-    /// The commit statuses that are sent to the forge.
+    /// The commit statuses, if a release up to format 4 has processed the delivery.
     pub reports: Vec<StatusReport>,
+    /// The [`Repository::access_digest`] with which the delivery has failed, or empty. Other
+    /// credentials start another attempt.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub failed_access: String,
 }
 
 /// The result of matching an event against one PipelineRun definition: the run that started, or why
@@ -98,7 +102,7 @@ pub struct TriggerResult {
     pub failed: bool,
 }
 
-/// Tracks a commit status on the forge: its desired state and the state that was last sent.
+/// A commit status of a delivery, in the form in which releases up to format 4 have stored it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StatusReport {
@@ -145,30 +149,6 @@ pub struct StatusReport {
     pub secret_help: String,
 }
 
-impl StatusReport {
-    /// Returns the description of the commit status for a run that has failed with `message`. Only
-    /// the kubelet's wording in the stored message shows that a Secret was missing.
-    pub fn describe_failure(&self, message: String) -> String {
-        let lacks_secret = message.contains("secret ") && message.contains(" not found");
-        if lacks_secret && !self.secret_help.is_empty() {
-            return format!("{}\n\n{message}", self.secret_help);
-        }
-        message
-    }
-
-    /// Creates a record that tracks the commit status `name` for an event.
-    pub fn new(event: &Event, commit: &str, name: String) -> StatusReport {
-        StatusReport {
-            name,
-            commit: commit.to_owned(),
-            branch: event.source_branch.clone(),
-            request: event.number,
-            source_project: event.source_project.clone(),
-            ..StatusReport::default()
-        }
-    }
-}
-
 impl Delivery {
     /// Creates a delivery from a webhook request that arrived at the time `now_ms`.
     pub fn from_request(
@@ -201,11 +181,12 @@ impl Delivery {
         self.events.iter().any(|it| it.kind != EventKind::Deleted)
     }
 
-    /// Marks the delivery as done if it only reports deleted branches or tags, which never start
-    /// runs.
+    /// Says why a delivery can start no runs, and marks it as done if it has no events.
     fn with_initial_stage(mut self) -> Delivery {
-        if !self.can_start() {
+        if self.events.is_empty() {
             self.stage = Stage::Done;
+        }
+        if !self.can_start() {
             let gone = self.events.iter().map(|it| format!("{} was deleted", it.target_branch));
             let gone: Vec<String> = gone.collect();
             if !gone.is_empty() {
@@ -225,6 +206,23 @@ impl Delivery {
         let forge = Some(Forge::Git);
         let events = vec![event];
         Delivery { id, received_ms: now_ms, forge, events, ..Delivery::default() }
+            .with_initial_stage()
+    }
+
+    /// Creates a delivery for a difference between the stored state and the forge. `basis`
+    /// identifies the stored state.
+    pub fn from_poll(
+        event: Event,
+        body: Option<&serde_json::Value>,
+        basis: &str,
+        now_ms: i64,
+    ) -> Delivery {
+        let Event { kind, number, commit, target_branch, is_draft, labels, .. } = &event;
+        let state = (kind, number, commit, target_branch, is_draft, labels);
+        let id = format!("{COMPARISON_ID_PREFIX}{}", hash(format!("{state:?} {basis}").as_bytes()));
+        let payload = body.map(|body| format!("\n\n{body}"));
+        let payload = payload.filter(|payload| payload.len() <= MAX_PAYLOAD_BYTES);
+        Delivery { id, received_ms: now_ms, events: vec![event], payload, ..Delivery::default() }
             .with_initial_stage()
     }
 
@@ -251,6 +249,10 @@ impl Delivery {
             false if event.first.is_empty() => write!(key, "{kind}\n{place}\n{}", event.commit),
             false => write!(key, "{kind}\n{place}\n{}\n{}", event.commit, event.first),
         };
+        if (event.anew || self.again > 0) && event.number.is_some() {
+            // The target can change between two attempts of a delivery.
+            key.push_str(&event.target_branch);
+        }
         format!("repository-{}", hash(key.as_bytes()))
     }
 
@@ -265,6 +267,7 @@ impl Delivery {
             message: String::new(),
             findings: Vec::new(),
             reports: Vec::new(),
+            failed_access: String::new(),
             ..std::mem::take(self)
         };
     }
@@ -276,29 +279,22 @@ impl Delivery {
         self.again = again;
     }
 
-    /// Makes the commit status that tracks the run `of` track `rerun` instead. Does nothing unless
-    /// this delivery started `of`. Returns whether the delivery was changed.
-    pub fn add_rerun(&mut self, of: &str, rerun: &str) -> bool {
-        let has = |id: &str| self.findings.iter().find(|it| it.run.as_deref() == Some(id));
-        let Some(name) = has(of).filter(|_| has(rerun).is_none()).map(|it| it.name.clone()) else {
-            return false;
-        };
-        // Names are ambiguous, because a delivery can start the same PipelineRun for several refs.
-        let first_run = |id: &str| find_first_run(&self.findings, id).to_owned();
-        let original = Some(first_run(of));
-        let is_its = |report: &&mut StatusReport| report.run.as_deref().map(first_run) == original;
-        let Some(report) = self.reports.iter_mut().find(is_its) else { return false };
-        // If there are several reruns, the latest one counts. Run IDs are sorted by time.
-        if report.run.as_deref() < Some(rerun) {
-            report.run = Some(rerun.to_owned());
-            report.told = None;
-            report.refused.clear();
-            report.shown_as.clear();
-            self.stage = Stage::Started;
+    /// Returns the IDs of the first run and the reruns that share a status with `latest`, according
+    /// to the results that an earlier release has stored.
+    pub fn list_reruns_until(&self, latest: &str) -> Vec<String> {
+        let first = find_first_run(&self.findings, latest);
+        let runs = self.findings.iter().filter_map(|finding| finding.run.as_deref());
+        let earlier =
+            runs.filter(|run| *run != latest && find_first_run(&self.findings, run) == first);
+        earlier.chain([latest]).map(str::to_owned).collect()
+    }
+
+    /// Lists a rerun among the results, unless it is listed already.
+    pub fn add_rerun(&mut self, name: String, rerun: String, of: &str) {
+        if self.findings.iter().all(|finding| finding.run.as_ref() != Some(&rerun)) {
+            let why = format!("{RERUN_PREFIX}{of}");
+            self.findings.push(TriggerResult { name, run: Some(rerun), why, failed: false });
         }
-        let why = format!("{RERUN_PREFIX}{of}");
-        self.findings.push(TriggerResult { name, run: Some(rerun.to_owned()), why, failed: false });
-        true
     }
 
     /// Returns whether any of the delivery's PipelineRuns failed to start. If so, a redelivery of

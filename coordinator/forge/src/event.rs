@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::comment::CommentCommand;
 use crate::json::has_skip_marker;
 use crate::refs::to_full_ref;
 use crate::review::Review;
@@ -78,6 +79,12 @@ pub struct Event {
     pub sender_account: String,
     /// The current labels of the pull request.
     pub labels: Vec<String>,
+    /// Whether the pull request is a draft.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_draft: bool,
+    /// The time of the pull request's latest change in UTC (RFC 3339). Empty if it is unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub updated_at: String,
     /// The web URL of the target repository, which receives the push or pull request.
     pub target_url: String,
     /// The web URL of the source repository. It differs from `target_url` for a pull request from a
@@ -112,7 +119,7 @@ pub struct Event {
     /// `Pipelines as Code CI / build`. Otherwise empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub check: String,
-    /// The ID of the first delivery that reported this event. Later deliveries of the same event
+    /// Identifies the first delivery that reported this event. Later deliveries with the same value
     /// start no second run.
     pub first: String,
     /// The decision about a pull request that needed an approval. `None` if nobody has decided.
@@ -161,6 +168,78 @@ impl Event {
     /// Returns whether the event adds a label to a pull request.
     pub fn adds_label(&self) -> bool {
         self.event_type == LABEL_ADDED_EVENT
+    }
+
+    /// Turns the event of a pull request into that of a new label.
+    pub fn mark_as_label(&mut self) {
+        LABEL_ADDED_EVENT.clone_into(&mut self.event_type);
+    }
+
+    /// Returns a text that identifies the event's source: its pull request, branch or tag.
+    pub fn source_key(&self) -> String {
+        self.number.map_or_else(|| self.full_ref(), |number| format!("pull/{number}"))
+    }
+
+    pub fn has_same_source(&self, other: &Event) -> bool {
+        self.number == other.number
+            && (self.number.is_some() || self.target_branch == other.target_branch)
+    }
+
+    /// Describes the event's source for users, such as `pull request 7`.
+    pub fn describe_source(&self) -> String {
+        match (self.number, self.target_branch.strip_prefix("refs/tags/")) {
+            (Some(number), _) => format!("pull request {number}"),
+            (None, Some(tag)) => format!("tag {tag}"),
+            (None, None) => format!("branch {}", self.target_branch),
+        }
+    }
+
+    /// Returns whether the event belongs to a pull request or to a group of a merge queue.
+    pub fn is_proposal(&self) -> bool {
+        self.number.is_some() || self.merge_group().is_some()
+    }
+
+    /// Returns whether `commit` is a complete commit ID.
+    pub fn has_full_commit(&self) -> bool {
+        crate::git_hook::is_commit_id(&self.commit)
+    }
+
+    /// Returns whether the event reports a push or a changed pull request, rather than a command.
+    pub fn reports_state(&self) -> bool {
+        matches!(self.kind, EventKind::Push | EventKind::Request)
+            && !self.is_comment()
+            && !self.is_rerun
+    }
+
+    /// Returns the name of the only PipelineRun that the event starts, if it names one.
+    pub fn named_run(&self) -> Option<String> {
+        match CommentCommand::parse(&self.comment) {
+            _ if !self.only.is_empty() => Some(self.only.clone()),
+            Some(CommentCommand::Test(name) | CommentCommand::Retest(name)) => name,
+            _ => None,
+        }
+    }
+
+    /// Returns whether the event selects all PipelineRuns that its source needs.
+    pub fn selects_all(&self) -> bool {
+        let is_remark = self.is_comment() && CommentCommand::parse(&self.comment).is_none();
+        !is_remark && !self.adds_label() && self.named_run().is_none()
+    }
+
+    /// Returns the state of the event's source, without the command or label that caused the event.
+    #[must_use]
+    pub fn to_state(&self) -> Event {
+        let mut state = Event { review: None, anew: false, is_rerun: false, ..self.clone() };
+        if self.is_comment() || self.is_rerun {
+            // These fields name the user who has sent the command.
+            (state.author, state.author_name) = Default::default();
+        }
+        if self.adds_label() {
+            "pull_request".clone_into(&mut state.event_type);
+        }
+        state.kind = if self.number.is_some() { EventKind::Request } else { EventKind::Push };
+        (state.comment, state.only, state.check, state.first) = Default::default();
+        state
     }
 
     /// Returns whether the event opens a pull request or pushes to it. Only such an event names the

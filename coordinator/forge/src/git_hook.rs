@@ -41,11 +41,11 @@ pub fn parse_post_receive(body: &[u8]) -> Result<WebhookContent, String> {
     })
 }
 
-fn is_commit_id(text: &str) -> bool {
+pub(crate) fn is_commit_id(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn create_push(branch: &str, old: &str, new: &str) -> Event {
+pub(crate) fn create_push(branch: &str, old: &str, new: &str) -> Event {
     Event {
         kind: EventKind::Push,
         event_type: "push".to_owned(),

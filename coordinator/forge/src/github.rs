@@ -18,6 +18,7 @@ pub fn parse_webhook(name: &str, forge: Forge, body: &Value) -> WebhookContent {
             parse_pull_request_event(body)
         }
         "issue_comment" | "pull_request_comment" => parse_comment(forge, body),
+        "merge_group" => crate::merge_group::parse_webhook(body),
         "commit_comment" => parse_commit_comment(body),
         "check_run" | "check_suite" => parse_check_request(name, body),
         other => Err(format!("the event {other} does not start runs")),
@@ -96,6 +97,7 @@ fn parse_pull_request_event(body: &Value) -> Result<Event, String> {
         "opened" => event.is_opening = true,
         "synchronize" | "synchronized" => {}
         "ready_for_review" => event.is_edit = true,
+        "edited" if changes_selection(body) => event.is_edit = true,
         // When the pull request was closed, its runs were cancelled. They have to start again.
         "reopened" => event.anew = true,
         "labeled" | "label_updated" => LABEL_ADDED_EVENT.clone_into(&mut event.event_type),
@@ -103,6 +105,15 @@ fn parse_pull_request_event(body: &Value) -> Result<Event, String> {
         other => return Err(format!("the action {other:?} on a pull request does not start runs")),
     }
     Ok(event)
+}
+
+/// Returns whether an edit has changed the base branch, or has ended a draft on Gitea. There, the
+/// beginning of the title marks a draft.
+fn changes_selection(body: &Value) -> bool {
+    let old_title = text(body, "changes.title.from").to_lowercase();
+    let was_draft = ["wip:", "[wip]"].iter().any(|mark| old_title.starts_with(mark));
+    ["changes.base", "changes.ref"].iter().any(|path| value_at(body, path).is_some())
+        || was_draft && !flag(body, "pull_request.draft")
 }
 
 fn parse_comment(forge: Forge, body: &Value) -> Result<Event, String> {
@@ -243,6 +254,10 @@ pub fn parse_pull_request(request: &Value) -> Event {
         author_name: text(request, "user.login"),
         author_account: text(request, "user.id"),
         labels: labels(request, "labels"),
+        is_draft: flag(request, "draft"),
+        updated_at: Some(text(request, "updated_at"))
+            .filter(|time| time.ends_with('Z'))
+            .unwrap_or_default(),
         source_url,
         target_url,
         standing: if is_trusted { AuthorTrust::Trusted } else { AuthorTrust::Unknown },

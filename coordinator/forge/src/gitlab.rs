@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::comment::CommentCommand;
 use crate::event::{AuthorTrust, Event, EventKind, LABEL_ADDED_EVENT};
-use crate::json::{has_skip_marker, is_zero_commit, list, number, text, title, value_at};
+use crate::json::{flag, has_skip_marker, is_zero_commit, list, number, text, title, value_at};
 use crate::refs::{from_branch, is_own_branch, parse_ref_name};
 use crate::webhook::WebhookContent;
 
@@ -61,7 +61,7 @@ fn parse_push(body: &Value, event_type: &str) -> Result<Event, String> {
     })
 }
 
-fn parse_merge_request_event(body: &Value) -> Result<Event, String> {
+pub(crate) fn parse_merge_request_event(body: &Value) -> Result<Event, String> {
     let mut event = parse_merge_request(body, "object_attributes");
     "Merge Request".clone_into(&mut event.event_type);
     let author = text(body, "object_attributes.author_id");
@@ -78,10 +78,15 @@ fn parse_merge_request_event(body: &Value) -> Result<Event, String> {
     let (now, before) =
         (labels(body, "changes.labels.current"), labels(body, "changes.labels.previous"));
     let before: BTreeSet<String> = before.into_iter().collect();
+    let has_new_target = value_at(body, "changes.target_branch").is_some();
+    let was_draft = flag(body, "changes.draft.previous")
+        || flag(body, "changes.work_in_progress.previous")
+        || text(body, "changes.title.previous").to_lowercase().starts_with("draft:");
     match &*action {
         "open" => event.is_opening = true,
         "reopen" => event.anew = true,
         "update" if has_commits => {}
+        "update" if has_new_target || was_draft && !event.is_draft => event.is_edit = true,
         "update" if now.iter().any(|label| !before.contains(label)) => {
             LABEL_ADDED_EVENT.clone_into(&mut event.event_type);
             // A user who adds a label did not push the commits.
@@ -175,6 +180,9 @@ fn parse_merge_request(body: &Value, of: &str) -> Event {
         author: text(body, "user.id"),
         author_name: text(body, "user.username"),
         labels: all,
+        is_draft: ["draft", "work_in_progress"]
+            .iter()
+            .any(|name| flag(body, &format!("{of}.{name}"))),
         source_url: part("source.web_url"),
         target_url: text(body, "project.web_url"),
         is_on_own_branch: is_own_branch(&source, &target, &part("source_branch")),

@@ -28,8 +28,11 @@ mod github;
 mod gitlab;
 mod history;
 mod json;
+mod merge_group;
 mod missed_pushes;
+mod payload;
 mod permissions;
+mod pull_requests;
 mod refs;
 mod registration;
 mod repository;
@@ -56,11 +59,14 @@ pub use git_hook::compare_refs;
 pub use history::PullRequestHistory;
 pub use json::has_skip_marker;
 pub use missed_pushes::{BranchSnapshot, has_webhook_delivery};
+pub use payload::{PushedCommit, complete_payload};
 pub use permissions::{
-    Permission, add_pull_request_details, build_commit_pull_requests_call, build_permission_call,
-    build_pull_request_call, build_status_probe_call, build_team_members_call, build_teams_call,
-    build_token_rights_call, find_missing_token_rights, find_open_pull_request, lacks_write_access,
-    parse_permission, parse_writing_teams,
+    Permission, build_commit_pull_requests_call, build_permission_call, build_status_probe_call,
+    build_team_members_call, build_teams_call, build_token_rights_call, find_missing_token_rights,
+    find_open_pull_request, lacks_write_access, parse_permission, parse_writing_teams,
+};
+pub use pull_requests::{
+    PullRequest, PullRequestList, build_open_pull_requests_call, build_pull_request_call,
 };
 pub use refs::{parse_ref_name, to_full_ref};
 pub use registration::Registration;
@@ -69,7 +75,7 @@ pub use review::{
     Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review, hide_approver_addresses,
 };
 pub use status::{CommitState, CommitStatus, build_status_calls, parse_check_run_id};
-pub use webhook::{WebhookContent, WebhookRequest};
+pub use webhook::{WebhookContent, WebhookRequest, hash};
 pub use webhook_settings::{
     WebhookChange, WebhookPage, WebhookSettings, build_webhook_list_call, parse_webhook_id,
     parse_webhook_page, plan_webhook_change,

@@ -24,6 +24,9 @@ pub struct BranchSnapshot {
     /// The time of the snapshot, in milliseconds since the Unix epoch. 0 if it was taken by an
     /// older release that did not record the time.
     pub taken_ms: i64,
+    /// Whether the open pull requests were stored too, so that their later changes start runs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_requests: bool,
     /// Identifies the repository and namespace for which the branches were read.
     #[serde(skip_serializing_if = "Registration::is_unknown")]
     pub registration: Registration,

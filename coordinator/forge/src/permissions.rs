@@ -1,5 +1,5 @@
 //! Requests to the API of a forge for data that a webhook event does not contain: the permission of
-//! a user, the details of a pull request, and the pull requests of a commit.
+//! a user, and the pull requests of a commit.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -92,6 +92,10 @@ pub fn parse_permission(forge: Forge, user: &str, status: u16, body: &str) -> Pe
         }),
         Forge::Git => false,
     };
+    // GitHub reports the permission "none" for every App. No person can have such a name.
+    if !may_write && forge == Forge::GitHub && user.ends_with("[bot]") {
+        return Permission::NoMember;
+    }
     if may_write { Permission::Write } else { Permission::Read }
 }
 
@@ -175,32 +179,6 @@ pub fn find_missing_token_rights(forge: Forge, status: u16, body: &str) -> Optio
         ),
         _ => None,
     }
-}
-
-/// Builds the API request that fetches the pull request a comment belongs to. Returns `None` if the
-/// event already contains the commit and the target branch.
-pub fn build_pull_request_call(api: &RepositoryApi<'_>, event: &Event) -> Option<ApiCall> {
-    let is_known = !event.commit.is_empty() && !event.target_branch.is_empty();
-    let has_any = matches!(api.forge, Forge::GitHub | Forge::Gitea);
-    let number = event.number.filter(|_| has_any && !is_known)?;
-    Some(api.build_call("GET", format!("{}/pulls/{number}", api.repository_url), None))
-}
-
-/// Adds the commit, branches and labels of a pull request to the event of a comment. `body` is the
-/// forge's response to [`build_pull_request_call`].
-pub fn add_pull_request_details(event: &mut Event, body: &str) {
-    let Ok(body) = serde_json::from_str::<Value>(body) else { return };
-    let request = parse_pull_request(&body);
-    *event = Event {
-        commit: request.commit,
-        target_branch: request.target_branch,
-        source_branch: request.source_branch,
-        source_url: request.source_url,
-        target_url: request.target_url,
-        is_on_own_branch: request.is_on_own_branch,
-        labels: request.labels,
-        ..std::mem::take(event)
-    };
 }
 
 /// Builds the API request that lists the pull requests containing a pushed commit. Returns `None`

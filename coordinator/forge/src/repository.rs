@@ -180,6 +180,14 @@ impl Repository {
         Repository { token, app: None, secret: String::new(), ..self.clone() }
     }
 
+    /// Returns a hash that changes if the repository is added again, or gets another address or
+    /// other credentials.
+    pub fn access_digest(&self) -> String {
+        let app = self.app.as_ref().map(|app| (&app.id, &app.key));
+        let access = serde_json::json!([self.created_ms, self.url, self.token, app]);
+        crate::hash(access.to_string().as_bytes())
+    }
+
     /// Returns the user name and password for Git. `None` if the repository has no access token.
     pub fn git_credentials(&self) -> Option<(String, String)> {
         let token = self.token.as_deref()?;

@@ -26,6 +26,12 @@ pub enum CommitState {
     Cancelled,
 }
 
+impl CommitState {
+    pub fn is_final(self) -> bool {
+        !matches!(self, CommitState::Held | CommitState::Running)
+    }
+}
+
 /// A commit status to be sent to a forge.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitStatus<'a> {
@@ -53,8 +59,8 @@ pub struct CommitStatus<'a> {
     pub known: &'a str,
 }
 
-/// Returns the API calls that can set a commit status, in order of preference. The next call is
-/// only needed if the forge rejects the previous one.
+/// Returns the API calls that set a commit status. If the forge rejects the first one, all others
+/// must be sent instead.
 pub fn build_status_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec<ApiCall> {
     match api.forge {
         Forge::GitHub if api.is_app => vec![build_check_run_call(api, status)],
@@ -66,6 +72,8 @@ pub fn build_status_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) ->
 fn build_status_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> ApiCall {
     let CommitStatus { commit, name, text, page, branch, .. } = *status;
     let (state, text) = (state_name(api.forge, status), title(text));
+    // GitHub rejects descriptions with characters above U+FFFF, such as most emoji.
+    let text = &text.replace(|character| character > '\u{ffff}', "\u{fffd}");
     let url = |rest: &str| format!("{}{rest}", api.repository_url);
     let (url, body) = match api.forge {
         Forge::Bitbucket => {

@@ -235,14 +235,11 @@ fn comments_on_pull_requests_contain_commands() {
     // The event of a comment does not contain the commit.
     let server =
         RepositoryApi::new(Forge::GitHub, "https://github.com/o/r.git", None, Some("t")).unwrap();
-    let call = build_pull_request_call(&server, &it).unwrap();
+    let call = build_pull_request_call(&server, 7).unwrap();
     assert_eq!(call.url, "https://api.github.com/repos/o/r/pulls/7");
-    add_pull_request_details(
-        &mut it,
-        &github_request("", "o/r", "NONE")["pull_request"].to_string(),
-    );
+    let request = &github_request("", "o/r", "NONE")["pull_request"];
+    PullRequest::parse(Forge::GitHub, "", request).unwrap().complete_comment(&mut it);
     assert_eq!((&*it.commit, &*it.target_branch, &*it.author), ("c1", "main", "she"));
-    assert_eq!(build_pull_request_call(&server, &it), None);
 
     body["action"] = json!("edited");
     assert!(matches!(meaning(header, &body), WebhookContent::Nothing(_)));

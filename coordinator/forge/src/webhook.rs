@@ -217,6 +217,7 @@ fn decode_hex(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Returns the first half of the SHA-256 hash as hexadecimal text.
-pub(crate) fn hash(bytes: &[u8]) -> String {
-    Sha256::digest(bytes)[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+pub fn hash(bytes: &[u8]) -> String {
+    let start = Sha256::digest(bytes).first_chunk().copied().unwrap_or_default();
+    format!("{:032x}", u128::from_be_bytes(start))
 }

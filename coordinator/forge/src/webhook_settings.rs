@@ -166,7 +166,7 @@ fn build_body(forge: Forge, settings: WebhookSettings<'_>, is_new: bool) -> Valu
             "name": "Tenon", "url": url, "configuration": {"secret": secret}, "active": true,
             "events": [
                 "repo:refs_changed", "pr:opened", "pr:from_ref_updated", "pr:merged",
-                "pr:declined", "pr:deleted", "pr:comment:added",
+                "pr:declined", "pr:deleted", "pr:comment:added", "pr:modified",
             ],
         }),
     }

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use serde_json::Value;
+use tenon_checks::{CommitChecks, Head, Record};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunSeed;
 use tenon_replica::command::{
@@ -19,9 +20,10 @@ use super::membership::to_wall_clock;
 use super::repositories::keys::REPOSITORY_SECRET;
 use crate::blocking;
 use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
+use crate::repositories::StatusRejection;
 
 /// The kinds of objects that are encrypted before they are stored.
-pub(crate) const ENCRYPTED_KINDS: [&str; 8] = [
+pub(crate) const ENCRYPTED_KINDS: [&str; 11] = [
     "ConfigMap",
     "Secret",
     REPOSITORY_SECRET,
@@ -30,6 +32,9 @@ pub(crate) const ENCRYPTED_KINDS: [&str; 8] = [
     REPOSITORY,
     DELIVERY,
     SCHEDULE,
+    CommitChecks::KIND,
+    Head::KIND,
+    StatusRejection::KIND,
 ];
 
 /// The new content of an object, as a JSON value and in its stored form.

@@ -93,6 +93,7 @@ pub struct Metrics {
     /// The metrics that OpenTelemetry defines for CI/CD systems.
     pub conventions: ConventionMetrics,
     last_backup: AtomicU64,
+    commit_statuses: Counter<u64>,
     snapshots: Counter<u64>,
     sink_messages: Counter<u64>,
     pushes: Counter<u64>,
@@ -290,6 +291,12 @@ impl Metrics {
                 "tenon_webhooks_missed_total",
                 "Git pushes without a webhook, found by comparing branches",
             ),
+            commit_statuses: outcome_counter(
+                it,
+                "tenon_commit_statuses_total",
+                "Attempts to send a commit status by outcome: accepted, rejected, postponed",
+                &["accepted", "rejected", "postponed"],
+            ),
             snapshots: outcome_counter(
                 it,
                 "tenon_snapshots_total",
@@ -326,6 +333,11 @@ impl Metrics {
     /// Increments the counter of Raft snapshots. `outcome` is `made`, `installed` or `failed`.
     pub fn snapshot(&self, outcome: &'static str) {
         self.count_outcome(&self.snapshots, outcome, "raft-snapshot");
+    }
+
+    /// Counts an attempt to send a commit status.
+    pub fn commit_status(&self, outcome: &'static str) {
+        self.commit_statuses.add(1, &[outcome_label(outcome)]);
     }
 
     /// Counts a message that was sent to a sink. `outcome` is `taken` if the sink accepted the

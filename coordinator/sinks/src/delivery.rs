@@ -225,12 +225,15 @@ impl Delivery {
             let Some(run) = event.run_id else { continue };
             let Some(origin) = runs.origin(run) else { continue };
             let (schedule, pipeline) = self.find_subjects(event, &origin);
+            // No successful run follows the repair of an invalid file, so each such failure is news.
+            let is_unstarted_push = origin.starter.kind == StarterKind::Push
+                && event.message.as_deref().and_then(failed_start::parse_message).is_some();
             // After the message about the schedule, a new leader must read the record again.
             for (subject, suffix, next) in
                 [(schedule, "_schedule", *index), (pipeline, "", index + 1)]
             {
                 let Some(pipeline) = subject else { continue };
-                if known.broken.contains(&pipeline) == is_broken
+                if known.broken.contains(&pipeline) == is_broken && !is_unstarted_push
                     || runs.is_overtaken(run, &self.sink.labels)
                 {
                     continue;

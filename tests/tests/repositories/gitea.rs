@@ -4,6 +4,8 @@
 //! `tenon init` writes the project's pipeline. The agent runs steps on the host, because containers
 //! cannot reach Gitea's loopback address.
 
+mod merge_on_green;
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -86,7 +88,7 @@ struct Company {
 }
 
 impl Company {
-    fn start() -> Company {
+    fn start(coordinators: usize) -> Company {
         let gitea = Gitea::start(&["olga", "ann", "bob", "eve"]);
         gitea.call("olga", "POST /orgs", &json!({"username": "acme"}));
         let repository = json!({"name": "app", "private": true, "default_branch": "main"});
@@ -100,7 +102,7 @@ impl Company {
                 gitea.call("olga", &format!("PUT /teams/{id}/members/{member}"), &Value::Null);
             }
         }
-        let fleet = Fleet::start(1);
+        let fleet = Fleet::start(coordinators);
         let work = fleet.tenon.dir().join("app");
         git(fleet.tenon.dir(), &["init", "--quiet", "--initial-branch=main", "app"]);
         Company { gitea, fleet, work }
@@ -187,7 +189,7 @@ impl Drop for Company {
 
 #[test]
 fn a_company_goes_from_a_private_repository_to_green_commits() {
-    let company = Company::start();
+    let company = Company::start(1);
     a_member_creates_the_pipeline_with_init(&company);
     a_wrong_url_or_token_adds_nothing(&company);
     one_command_makes_the_main_branch_green(&company);

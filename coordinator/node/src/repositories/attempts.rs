@@ -6,13 +6,11 @@
 
 use tenon_consensus::Role;
 use tenon_fault::{Result, codes};
-use tenon_forge::{CommitState, Delivery, Repository, Stage, StatusReport};
+use tenon_forge::{Delivery, Repository, Stage};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 
 use super::failures::{StepError, record_failure};
-use super::main_statuses::name_with_source;
-use super::outcome::MAX_ERROR_STATUSES;
 use super::{LEADER_CHECK_INTERVAL, RepositoryWorker};
 use crate::cpu_budget;
 use crate::object_keys::delivery_key;
@@ -33,6 +31,7 @@ impl RepositoryWorker {
                 "coordinators keep stopping while they process this webhook delivery, so it is given up"
             );
             give_up(repository, &mut delivery);
+            self.report_failed_delivery(repository, &delivery).await?;
             return self.store_delivery(&key, &delivery, version).await.map(drop);
         }
         // A crash interrupts the deliveries of all repositories. They are repeated one at a time,
@@ -58,6 +57,13 @@ impl RepositoryWorker {
         if let Err(error) = cpu_budget::scope(cpu_budget::UNAPPROVED, start).await {
             record_failure(&mut delivery, &error, now().0);
             tracing::warn!(repository = repository.name, delivery = delivery.id, %error, "a webhook delivery has not started its runs");
+            if delivery.stage == Stage::Done && !matches!(error, StepError::MissingCommit(_)) {
+                self.report_failed_delivery(repository, &delivery).await?;
+                // An old command could undo what people have decided since.
+                if delivery.events.iter().all(tenon_forge::Event::reports_state) {
+                    delivery.failed_access = repository.access_digest();
+                }
+            }
         }
         let is_waiting = delivery.stage == Stage::Waiting;
         delivery.begun_by.retain(|id| is_waiting && *id != self.process_id);
@@ -102,7 +108,7 @@ impl RepositoryWorker {
         }
     }
 
-    fn is_leader(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.handle.member().is_some_and(|member| member.standing.raft().role == Role::Leader)
     }
 
@@ -113,7 +119,7 @@ impl RepositoryWorker {
     }
 }
 
-/// Marks a delivery as failed, and gives its commits a failed status.
+/// Marks a delivery as failed.
 fn give_up(repository: &Repository, delivery: &mut Delivery) {
     let why = format!(
         "given up, because a coordinator stopped {MAX_UNFINISHED_ATTEMPTS} times while it \
@@ -121,15 +127,6 @@ fn give_up(repository: &Repository, delivery: &mut Delivery) {
          tenon repos deliveries {} --again {}",
         repository.name, delivery.id
     );
-    // The commit of a comment or pull request may belong to the main branch. To protect its statuses,
-    // comments get no status, and pull requests get one with a name of its own.
-    let events = delivery.events.iter().filter(|it| !it.commit.is_empty() && !it.is_comment());
-    delivery.reports.extend(events.take(MAX_ERROR_STATUSES).map(|event| {
-        let report = StatusReport::new(event, &event.commit, repository.commit_status_name(None));
-        let name =
-            report.request.map_or_else(|| report.name.clone(), |_| name_with_source(&report));
-        StatusReport { name, verdict: Some(CommitState::Failed), text: why.clone(), ..report }
-    }));
     delivery.begun_by.clear();
     record_failure(delivery, &StepError::Permanent(why), now().0);
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tenon_backoff::Backoff;
+use tenon_checks::PollScope;
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
+use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name, to_full_ref};
 use tokio::time::{Duration, Instant};
 
 use super::deliveries::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES};
@@ -26,26 +27,15 @@ const REFRESH_MS: i64 = 24 * 3_600_000;
 const MAX_MISSED_PUSHES: usize = 1_000;
 /// The maximum number of changed branches and tags that are compared with the stored deliveries.
 const MAX_COMPARED_CHANGES: usize = 10_000;
-/// The maximum age of a GitHub App's access token that is used to read branches. Each token is
-/// valid for one hour.
-const MAX_COMPARISON_TOKEN_AGE: Duration = Duration::from_secs(3_000);
 
 /// The schedule for polling a repository's branches, to detect changes since the last snapshot.
 pub struct ComparisonSchedule {
     interval: Duration,
     due: Instant,
-    /// The result of [`hash_access`] for the settings that the schedule was created for.
-    access: u64,
+    /// The result of [`Repository::access_digest`] for the settings that the schedule was created for.
+    access: String,
     /// Whether the earlier failures happened with other settings, and therefore do not count.
     has_new_access: bool,
-}
-
-/// Returns a hash that changes if a repository is added again, or gets another URL or credentials.
-fn hash_access(repository: &Repository) -> u64 {
-    let app = repository.app.as_ref().map(|app| (&app.id, &app.key));
-    let mut hasher = DefaultHasher::new();
-    (repository.created_ms, &repository.url, &repository.token, app).hash(&mut hasher);
-    hasher.finish()
 }
 
 impl ComparisonSchedule {
@@ -59,7 +49,7 @@ impl ComparisonSchedule {
         let share = f64::from(u16::try_from(hasher.finish() >> 48).unwrap_or_default()) / 65_536.0;
         let is_new = Duration::from_millis(age_ms) < interval;
         let wait = if is_new { Duration::ZERO } else { interval.mul_f64(share) };
-        let access = hash_access(repository);
+        let access = repository.access_digest();
         ComparisonSchedule { interval, due: Instant::now() + wait, access, has_new_access: false }
     }
 
@@ -68,7 +58,7 @@ impl ComparisonSchedule {
     /// the branches have been read for the first time.
     pub fn is_due(known: &mut Option<ComparisonSchedule>, repository: &Repository) -> bool {
         let interval = repository.poll_interval();
-        let access = hash_access(repository);
+        let access = repository.access_digest();
         match (interval, known.as_ref()) {
             (None, _) => *known = None,
             (Some(interval), Some(schedule))
@@ -98,7 +88,7 @@ impl ComparisonSchedule {
 impl RepositoryWorker {
     /// Compares the branches of a repository with the last snapshot. Only the first of several
     /// consecutive failures is logged.
-    pub(super) async fn compare_branches(&self, repository: &Repository) -> Result<()> {
+    pub(super) async fn compare_branches(&self, repository: &Repository) -> Result<(), StepError> {
         let name = &repository.name;
         match self.find_missed_pushes(repository).await {
             Ok(()) => {
@@ -107,14 +97,17 @@ impl RepositoryWorker {
                         repository = name,
                         "the branches of this repository can be read again"
                     );
+                    self.retry_deliveries(name, &self.deliveries_of(name).await?, "").await?;
                 }
             }
             Err(error) => {
                 let mut state = lock(&self.state);
-                state.tokens.remove(name);
                 let failures = state.failed_comparisons.entry(name.clone()).or_default();
                 *failures += 1;
-                if *failures == 1 {
+                if *failures > 1 {
+                    // A first refusal can mean that the token is too new.
+                    self.handle.forget_token(name);
+                } else {
                     tracing::warn!(
                         repository = name,
                         %error,
@@ -128,12 +121,17 @@ impl RepositoryWorker {
 
     /// Finds pushes that no webhook reported, and stores a delivery for each. The new snapshot of
     /// the branches is stored last, so that the same pushes are found again after an interruption.
-    async fn find_missed_pushes(&self, repository: &Repository) -> Result<()> {
+    async fn find_missed_pushes(&self, repository: &Repository) -> Result<(), StepError> {
         // The time is taken before the branches are read, because a webhook may report the same
         // pushes meanwhile.
         let taken_ms = now().0;
         let branches = self.read_branches(repository).await?;
-        let later = BranchSnapshot { branches, taken_ms, registration: repository.registration() };
+        let mut later = BranchSnapshot {
+            branches,
+            taken_ms,
+            has_requests: false,
+            registration: repository.registration(),
+        };
         let key = branches_key(&repository.name);
         let (earlier, version) = match self.read::<BranchSnapshot>(key.clone()).await? {
             Some((earlier, version)) => (earlier, version),
@@ -144,14 +142,27 @@ impl RepositoryWorker {
             0 => version > 0 && repository.poll_ms.is_some(),
             taken => taken_ms - taken < MAX_DELIVERY_AGE_MS,
         };
-        if is_usable && repository.accepts(&earlier.registration) {
-            if earlier.branches != later.branches {
-                self.report_missed_pushes(repository, &earlier, &later, version).await?;
-            } else if taken_ms - earlier.taken_ms < REFRESH_MS {
-                return Ok(());
+        let is_usable = is_usable && repository.accepts(&earlier.registration);
+        let has_changed = earlier.branches != later.branches;
+        if !is_usable {
+            self.compare_heads(repository, &later.branches, PollScope::Baseline).await?;
+        } else if has_changed {
+            self.report_missed_pushes(repository, &earlier, &later, version).await?;
+        } else {
+            self.compare_heads(repository, &later.branches, PollScope::All).await?;
+        }
+        later.has_requests = is_usable && earlier.has_requests;
+        let scope = if later.has_requests { PollScope::All } else { PollScope::Baseline };
+        match self.compare_requests(repository, scope, has_changed).await {
+            Ok(is_listed) => later.has_requests |= is_listed,
+            Err(error) => {
+                tracing::warn!(repository = repository.name, %error, "cannot compare the open pull requests; will retry");
             }
         }
-        self.write(key, &later, version).await?;
+        let is_stale = !is_usable || taken_ms - earlier.taken_ms >= REFRESH_MS;
+        if is_stale || has_changed || later.has_requests != earlier.has_requests {
+            self.write(key, &later, version).await?;
+        }
         Ok(())
     }
 
@@ -216,15 +227,31 @@ impl RepositoryWorker {
     }
 
     /// Returns the latest commit of each branch and tag.
-    async fn read_branches(&self, repository: &Repository) -> Result<BTreeMap<String, String>> {
+    pub(super) async fn read_branches(
+        &self,
+        repository: &Repository,
+    ) -> Result<BTreeMap<String, String>> {
+        let _slot = self.slots.comparisons.acquire(&repository.namespace).await?;
+        self.read_refs(repository, &[]).await
+    }
+
+    /// Returns whether a branch or tag exists. `name` has the form that events use.
+    pub(super) async fn has_ref(&self, repository: &Repository, name: &str) -> Result<bool> {
+        Ok(self.read_refs(repository, &[&to_full_ref(name)]).await?.contains_key(name))
+    }
+
+    async fn read_refs(
+        &self,
+        repository: &Repository,
+        patterns: &[&str],
+    ) -> Result<BTreeMap<String, String>> {
         let unavailable =
             |error: StepError| Fault::new(codes::UNAVAILABLE_REPOSITORY, error.to_string());
-        let _slot = self.slots.comparisons.acquire(&repository.namespace).await?;
-        let repository =
-            &self.with_token(repository, MAX_COMPARISON_TOKEN_AGE).await.map_err(unavailable)?;
+        let repository = &self.handle.with_valid_token(repository).await.map_err(unavailable)?;
         std::fs::create_dir_all(&self.checkout_dir).map_err(Fault::internal)?;
         let mut git = self.handle.configure_git(repository).await.map_err(unavailable)?;
         let list = ["ls-remote", "--quiet", "--heads", "--tags", "--", &repository.url];
+        let list = [&list, patterns].concat();
         let output = run_with_credentials(&mut git, repository, &self.checkout_dir, &list)
             .await
             .map_err(unavailable)?;

@@ -147,6 +147,10 @@ impl Handle {
         options: InspectionOptions,
     ) -> Result<Inspection> {
         let slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
+        let (handle, name) = (self.clone(), repository.name.clone());
+        let rejection = crate::blocking(move || handle.read_status_rejection(&name)).await?;
+        let rejection =
+            rejection.filter(|rejection| rejection.access == repository.access_digest());
         let mut inspection = Inspection::default();
         let client = self.create_forge_client(repository)?;
         let repository = &match with_token(&client, repository).await {
@@ -194,6 +198,9 @@ impl Handle {
             }
         }
         inspection.checks.extend(check_forge(&client, repository, options.probes_statuses).await);
+        inspection
+            .checks
+            .extend(rejection.map(|rejection| check("statuses", false, rejection.message)));
         inspection.checks.extend(check_fork_token(&client, repository).await);
         let is_readable = inspection.checks.iter().any(|check| check.what == "git" && check.good);
         if is_readable && Url::parse(&repository.url).is_ok_and(|url| is_loopback(&url)) {

@@ -98,6 +98,16 @@ pub struct BranchHead {
     pub commit: String,
 }
 
+impl BranchHead {
+    /// Returns the branch to which `HEAD` refers in the output of `git ls-remote --symref`.
+    pub fn parse_default(refs: &str) -> Option<BranchHead> {
+        let targets = || refs.lines().filter_map(|line| line.strip_suffix("\tHEAD"));
+        let branch = targets().find_map(|target| target.strip_prefix("ref: refs/heads/"))?;
+        let commit = targets().find(|target| !target.starts_with("ref: ")).unwrap_or_default();
+        Some(BranchHead { branch: branch.to_owned(), commit: commit.to_owned() })
+    }
+}
+
 impl Checkout {
     /// Fetches a commit into a new directory. `fork` is the URL of the source repository of a pull
     /// request. It is needed if the target repository may not contain the commit.
@@ -242,16 +252,8 @@ impl Checkout {
 
     /// Returns the branch to which `HEAD` of the repository refers, if there is one.
     pub async fn find_default_branch(&self) -> Result<Option<String>, StepError> {
-        Ok(self.find_default_head().await?.map(|head| head.branch))
-    }
-
-    /// Returns the branch to which `HEAD` of the repository refers, with its latest commit.
-    pub async fn find_default_head(&self) -> Result<Option<BranchHead>, StepError> {
-        let refs = self.list_remote_refs(&["HEAD"]).await?;
-        let targets = || refs.lines().filter_map(|line| line.strip_suffix("\tHEAD"));
-        let branch = targets().find_map(|target| target.strip_prefix("ref: refs/heads/"));
-        let commit = targets().find(|target| !target.starts_with("ref: ")).unwrap_or_default();
-        Ok(branch.map(|branch| BranchHead { branch: branch.to_owned(), commit: commit.to_owned() }))
+        Ok(BranchHead::parse_default(&self.list_remote_refs(&["HEAD"]).await?)
+            .map(|head| head.branch))
     }
 
     /// Returns the paths of all files of the commit.
@@ -456,7 +458,7 @@ impl Checkout {
         Ok(self.find_merge_base("HEAD").await?.filter(|base| *base != self.commit))
     }
 
-    async fn find_merge_base(&self, target: &str) -> Result<Option<String>, StepError> {
+    pub async fn find_merge_base(&self, target: &str) -> Result<Option<String>, StepError> {
         let target = format!("{target}:refs/heads/target");
         for depth in FETCH_DEPTHS {
             self.run_required(&fetch(depth, ORIGIN, &[&target])).await?;

@@ -64,21 +64,40 @@ impl RepositoryWorker {
         Ok(all)
     }
 
-    /// Deletes a repository's oldest processed deliveries that exceed the limits on age, number or
-    /// total size. Keeps the deliveries of pull requests that wait for an approval. Also keeps the
-    /// newest delivery of the main branch, which is needed to stop a pull request for the same
-    /// commit from overwriting the commit's statuses.
-    pub(super) async fn delete_old_deliveries(&self, name: &str) -> Result<()> {
+    /// Processes the deliveries again that have failed with other credentials than `access`. An
+    /// empty `access` selects all that could not read the repository.
+    pub(super) async fn retry_deliveries(
+        &self,
+        name: &str,
+        all: &[Delivery],
+        access: &str,
+    ) -> Result<bool> {
+        let is_due = |delivery: &Delivery| !["", access].contains(&&*delivery.failed_access);
+        for listed in all {
+            let key = delivery_key(name, &listed.id);
+            if is_due(listed)
+                && let Some((mut delivery, version)) = self.read::<Delivery>(key.clone()).await?
+                && is_due(&delivery)
+            {
+                delivery.retry();
+                self.write(key, &delivery, version).await?;
+            }
+        }
+        Ok(all.iter().any(is_due))
+    }
+
+    /// Retries the deliveries that new credentials may help. Deletes the oldest processed ones that
+    /// exceed the limits on age, number or total size, unless they wait for an approval.
+    pub(super) async fn tidy_deliveries(&self, repository: &Repository) -> Result<()> {
+        let name = &repository.name;
         // The waiting pull requests must be read before the deliveries. An approval first changes
         // the stage of a delivery, and then removes its pull request from the waiting list. If the
         // reads were swapped, a newly approved delivery could look finished and be deleted.
         let held = self.prune_held_requests(name).await?;
         let mut all = self.deliveries_of(name).await?;
         all.retain(|delivery| !held.contains(&delivery.id));
-        let is_of_main_branch =
-            |delivery: &Delivery| delivery.reports.iter().any(|report| report.is_of_main_branch);
-        if let Some(newest) = all.iter().rposition(is_of_main_branch) {
-            all.remove(newest);
+        if self.retry_deliveries(name, &all, &repository.access_digest()).await? {
+            return Ok(());
         }
         let oldest_ms = now().0 - MAX_DELIVERY_AGE_MS;
         let mut bytes = 0;

@@ -1,6 +1,6 @@
-//! Existing runs of a repository: cancels them, deletes them, or returns the successful ones.
+//! Existing runs of a repository: finds, cancels and deletes them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use tenon_engine::command::CancelMode;
@@ -42,7 +42,7 @@ impl RelatedRuns {
     /// only runs of that PipelineRun match.
     pub fn for_event(repository: &Repository, event: &Event, name: Option<&str>) -> RelatedRuns {
         let source = match event.kind {
-            EventKind::Push => (event.full_ref(), None),
+            EventKind::Push | EventKind::Deleted => (event.full_ref(), None),
             _ => (String::new(), event.number),
         };
         RelatedRuns {
@@ -136,34 +136,6 @@ impl RepositoryWorker {
             }
         }
         Ok(())
-    }
-
-    /// Returns the [`run_name_label`] of each PipelineRun that has succeeded for a commit, in its
-    /// latest ended run that sets a commit status.
-    pub(super) async fn find_successful_runs(
-        &self,
-        related_runs: &RelatedRuns,
-        commit: &str,
-    ) -> Result<BTreeSet<String>, StepError> {
-        let all = self.handle.find_related_runs(related_runs.clone(), Time(0)).await?;
-        let (mut with_status, mut succeeded) = (BTreeSet::new(), BTreeSet::new());
-        for run in all.iter().rev().filter(|run| run.commit == commit) {
-            let Some(origin) = &run.origin else { continue };
-            let sets_status = match &*origin.kind {
-                "push" | "pull-request" => !origin.submitter_params,
-                "rerun" => run.rerun_of.as_ref().is_some_and(|of| with_status.contains(of)),
-                _ => false,
-            };
-            if sets_status {
-                with_status.insert(&run.id);
-                if run.status == "succeeded" {
-                    succeeded.insert(run_name_label(&origin.pipeline));
-                } else if run.ended_at.is_some() {
-                    succeeded.remove(&run_name_label(&origin.pipeline));
-                }
-            }
-        }
-        Ok(succeeded)
     }
 
     /// Deletes ended runs of the same PipelineRun as the run `latest`, except the newest `keep` runs.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use tenon_backoff::Backoff;
 use tenon_fault::Fault;
-use tenon_forge::{CommitState, Delivery, Stage, StatusReport, TriggerResult};
+use tenon_forge::{Delivery, Stage, TriggerResult};
 
 /// The backoff for retrying a webhook delivery or resending a commit status.
 pub const FORGE_BACKOFF: Backoff = Backoff::from_millis(2_000, 600_000);
@@ -64,12 +64,7 @@ pub fn record_failure(delivery: &mut Delivery, error: &StepError, now_ms: i64) {
     };
     if is_over {
         let (name, why) = (delivery.describe(), error.to_string());
-        // Runs that could not start yet will not start anymore.
-        let is_to_come = |it: &&mut StatusReport| it.verdict == Some(CommitState::Running);
-        for report in delivery.reports.iter_mut().filter(is_to_come) {
-            (report.verdict, report.text) = (Some(CommitState::Failed), why.clone());
-        }
-        delivery.stage = if delivery.reports.is_empty() { Stage::Done } else { Stage::Started };
+        delivery.stage = Stage::Done;
         delivery.findings.push(TriggerResult { name, why, failed: true, run: None });
     } else {
         let wait = FORGE_BACKOFF.delay_ms(delivery.tries);

@@ -3,12 +3,12 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tenon_forge::{
-    ApiCall, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, Repository,
-    RepositoryApi, add_pull_request_details, build_access_token_call,
-    build_commit_pull_requests_call, build_installation_call, build_permission_call,
-    build_pull_request_call, build_team_members_call, build_teams_call, build_version_call,
-    find_open_pull_request, has_skipped_state, interpret_response, parse_access_token,
-    parse_permission, parse_writing_teams,
+    ApiCall, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, PullRequest, Repository,
+    RepositoryApi, build_access_token_call, build_commit_pull_requests_call,
+    build_installation_call, build_permission_call, build_pull_request_call,
+    build_team_members_call, build_teams_call, build_version_call, find_open_pull_request,
+    has_skipped_state, interpret_response, parse_access_token, parse_permission,
+    parse_writing_teams, to_web_url,
 };
 use tenon_webclient::{Client, HttpResponse, Request, Url};
 
@@ -17,6 +17,8 @@ use super::checkout::Checkout;
 use super::owners_file::is_in_owners_file;
 use crate::Handle;
 
+/// The maximum size in bytes of a page of pull requests.
+const MAX_LIST_BYTES: usize = 16 << 20;
 /// The maximum number of redirects for one request.
 const MAX_REDIRECTS: usize = 5;
 
@@ -31,7 +33,11 @@ pub async fn send(client: &Client, call: ApiCall) -> Result<HttpResponse, String
 async fn send_with_url(client: &Client, call: ApiCall) -> Result<(HttpResponse, Url), String> {
     let url = Url::parse(&call.url).map_err(|error| format!("{}: {error}", call.url))?;
     let body = call.body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
+    let is_list = url.query_pairs().any(|(name, _)| name == "state");
     let mut request = Request { body, ..Request::new(call.method, url) };
+    if is_list {
+        request.largest = MAX_LIST_BYTES;
+    }
     request.headers =
         call.headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     for _ in 0..MAX_REDIRECTS {
@@ -118,19 +124,17 @@ fn rate_limit_error(answer: &HttpResponse, after: Option<u64>) -> StepError {
     after.map_or(StepError::Temporary(why.clone()), |seconds| StepError::RateLimited(why, seconds))
 }
 
-/// Fills in the missing pull request details of a comment event.
-pub async fn complete_comment_event(
+/// Returns the current state of a pull request, or `None` if Tenon cannot read it from this forge.
+pub async fn fetch_request(
     client: &Client,
     repository: &Repository,
     forge: Option<Forge>,
-    event: &mut Event,
-) -> Result<(), StepError> {
-    let Some(api) = repository.forge_api(forge) else { return Ok(()) };
-    if let Some(call) = build_pull_request_call(&api, event) {
-        let answer = send_required(client, call).await?;
-        add_pull_request_details(event, &answer.text());
-    }
-    Ok(())
+    number: u64,
+) -> Result<Option<PullRequest>, StepError> {
+    let Some(api) = repository.forge_api(forge) else { return Ok(None) };
+    let Some(call) = build_pull_request_call(&api, number) else { return Ok(None) };
+    let body = serde_json::from_str(&send_required(client, call).await?.text()).ok();
+    Ok(body.and_then(|body| PullRequest::parse(api.forge, &to_web_url(&repository.url), &body)))
 }
 
 /// Checks whether a user who is responsible for an event has write permission, or is listed in the

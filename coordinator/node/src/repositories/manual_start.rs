@@ -284,7 +284,8 @@ impl Handle {
         let delivery = Delivery::default();
         let event = revision.to_event(request);
         let trigger = revision.to_trigger(&event, &delivery, &parser, request);
-        self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
+        let details = commit_details(&revision.checkout, &event);
+        self.submit_files(&trigger, &selected, &files, details).await
     }
 
     /// Fails if the starter may not set the params of a request. Starts no run.

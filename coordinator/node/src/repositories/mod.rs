@@ -1,8 +1,9 @@
 //! Repositories whose pushes and pull requests start runs.
 //!
-//! The leader processes the stored webhook deliveries: it starts their runs and sends commit
-//! statuses. For each repository, it processes one delivery at a time. Repositories are independent
-//! of each other, so that a slow server does not delay the others.
+//! The leader processes the stored webhook deliveries: it starts their runs, and stores the checks
+//! of their commits. A separate task derives commit statuses from these checks; see [`tenon_checks`].
+//! For each repository, the leader processes one delivery at a time. Repositories are independent of
+//! each other, so that a slow server does not delay the others.
 //!
 //! The result of each step is stored in the delivery, unless the delivery has changed meanwhile. If
 //! two leaders perform the same step, each run still starts only once, and one leader cannot store
@@ -14,8 +15,10 @@ mod annotation_files;
 mod attempts;
 mod backlog;
 mod branches;
+mod changed_runs;
 mod check;
 mod check_reruns;
+mod check_store;
 mod checkout;
 mod comment_text;
 mod commit_parser;
@@ -30,26 +33,30 @@ mod forge_requests;
 mod fork_token;
 mod git_commands;
 pub mod keys;
+mod leader_cache;
 pub mod limited_secrets;
-mod main_statuses;
 mod manual_start;
+mod missed_events;
 mod outcome;
 mod outdated_runs;
 mod owners_file;
 mod path_filters;
 mod pipeline_params;
+mod process_event;
 mod pull_request_text;
 mod registration;
-mod reruns;
-mod review_statuses;
 mod reviews;
 mod run_metadata;
 mod run_repository;
+mod run_verdicts;
 mod secret_references;
 pub(crate) mod secrets;
 mod selection;
+mod source_head;
+mod start_errors;
 mod start_runs;
-mod start_statuses;
+mod status_queue;
+mod status_worker;
 mod submit;
 mod suggested_pipeline;
 mod superseded_runs;
@@ -83,25 +90,25 @@ pub use tenon_builtin::approval::{OpenApproval, ROLE_PREFIX};
 pub use tenon_builtin::approval_log::parse_decision;
 use tenon_consensus::Role;
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{Delivery, Repository, Stage};
-use tenon_replica::replica::{ChangedSubject, ObjectKey};
+use tenon_forge::Repository;
+use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 use tenon_webclient::{Client, Options};
 use tokio::time::Instant;
 
 pub use self::activity::describe_starter;
-use self::backlog::Backlog;
 use self::branches::ComparisonSchedule;
 pub use self::check::{Inspection, InspectionOptions, repository_command};
-use self::failures::FORGE_BACKOFF;
+pub use self::check_store::StatusRejection;
 pub(crate) use self::failures::StepError;
+use self::leader_cache::LeaderCache;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
 pub use self::registration::ARRIVED_BEFORE_MOVE;
-use self::reruns::{KnownRuns, Rerun};
+use self::status_queue::StatusQueue;
+pub(crate) use self::verified_origin::repository_path;
 pub use self::webhook_body::ParsedWebhook;
 use super::Handle;
 use crate::namespace_slots::NamespaceSlots;
-use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in};
 use crate::stored;
 
 /// The interval at which a node checks whether it is the leader and whether any work is due.
@@ -110,10 +117,6 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHANGE_BATCH_DELAY: Duration = Duration::from_millis(30);
 /// The timeout for storing a change in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a GitHub App's access token is reused. This is short because tokens expire after an
-/// hour, and a run may need most of that hour.
-const MAX_TOKEN_AGE: Duration = Duration::from_secs(300);
-
 /// Returns the deadline for storing a change in the cluster.
 fn change_deadline() -> Instant {
     Instant::now() + CHANGE_TIMEOUT
@@ -125,36 +128,18 @@ enum Work {
     StartRuns,
     SendStatuses,
     CompareBranches,
-    ReportReruns,
-}
-
-/// A delivery that still has runs to start or commit statuses to send.
-struct OpenDelivery {
-    received_ms: i64,
-    stage: Stage,
-    next_ms: i64,
-    backlog: Backlog,
-    /// The size of the delivery's JSON, in bytes.
-    bytes: usize,
-    runs: BTreeSet<String>,
-    /// Whether the delivery has commit statuses to send.
-    has_statuses: bool,
-    /// Whether the commit statuses may have changed since they were last sent.
-    needs_update: bool,
+    FindAwaitedRequests,
 }
 
 /// The state that the background tasks share with the loop that starts them.
 #[derive(Default)]
 struct WorkerState {
     busy: BTreeSet<(String, Work)>,
-    /// The repositories whose Git server asked to back off. Each entry holds the end of the pause
-    /// and the number of consecutive pauses.
-    paused: BTreeMap<String, (Instant, u32)>,
-    /// The repository and ID of each delivery whose commit statuses have to be sent again.
-    unsent: Vec<(String, String)>,
-    /// The cached GitHub App access tokens, by repository. Each entry holds the issue time and the
-    /// repository's configuration including the token.
-    tokens: BTreeMap<String, (Instant, Arc<Repository>)>,
+    /// The commits of each repository whose statuses must be examined.
+    queues: BTreeMap<String, StatusQueue>,
+    /// The time of each repository's latest comparison of pull requests, and the ETag of a list that
+    /// had no differences.
+    listed_requests: BTreeMap<String, (Instant, Option<String>)>,
     /// The number of consecutive failures to read the branches of each repository.
     failed_comparisons: BTreeMap<String, u32>,
 }
@@ -173,26 +158,6 @@ impl Drop for WorkGuard {
 
 fn lock(state: &Mutex<WorkerState>) -> MutexGuard<'_, WorkerState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The leader's copy of the stored repositories and deliveries.
-#[derive(Default)]
-struct LeaderCache {
-    /// The version of the stored objects that this cache reflects.
-    seen: Option<u64>,
-    repositories: BTreeMap<String, Arc<Repository>>,
-    /// The webhook deliveries that are not fully processed, keyed by repository and delivery ID.
-    open: BTreeMap<(String, String), OpenDelivery>,
-    /// The repositories whose old deliveries should be deleted, although no delivery is waiting to
-    /// start runs.
-    needs_cleanup: BTreeSet<String>,
-    /// The schedule for polling each repository's branches. Polling detects pushes that no webhook
-    /// reported.
-    schedules: BTreeMap<String, Option<ComparisonSchedule>>,
-    known_runs: KnownRuns,
-    /// The reruns of each repository that have to be reported, from oldest to newest.
-    reruns: BTreeMap<String, Vec<Rerun>>,
-    state: Arc<Mutex<WorkerState>>,
 }
 
 /// Processes webhook deliveries and polls the branches of repositories. Cheap to clone.
@@ -283,23 +248,15 @@ impl RepositoryWorker {
     /// Starts a task for all work that is due now.
     async fn start_due_work(&self, cache: &mut LeaderCache) -> Result<()> {
         self.update_cache(cache).await?;
-        for key in std::mem::take(&mut lock(&self.state).unsent) {
-            if let Some(open) = cache.open.get_mut(&key) {
-                open.needs_update = true;
-            }
-        }
         let now_ms = now().0;
         for (name, repository) in &cache.repositories {
             let own = (name.clone(), String::new());
-            let own = cache.open.range_mut(own..).take_while(|((of, _), _)| of == name);
-            let mut all: Vec<(&String, &mut OpenDelivery)> =
-                own.map(|((_, id), open)| (id, open)).collect();
-            all.sort_by_key(|(_, open)| open.received_ms);
-            let is_due =
-                |open: &OpenDelivery| open.stage == Stage::Waiting && open.next_ms <= now_ms;
-            let waiting = all.iter().filter(|(_, open)| is_due(open));
-            let waiting: Vec<String> = waiting.map(|(id, _)| (*id).clone()).collect();
-            if (!waiting.is_empty() || cache.needs_cleanup.contains(name))
+            let own = cache.open.range(own..).take_while(|((of, _), _)| of == name);
+            let mut due: Vec<_> = own.filter(|(_, open)| open.next_ms <= now_ms).collect();
+            due.sort_by_key(|(_, open)| open.received_ms);
+            let waiting: Vec<String> = due.into_iter().map(|((_, id), _)| id.clone()).collect();
+            let needs_import = self.with_queue(name, |queue| queue.needs_import);
+            if (!waiting.is_empty() || needs_import || cache.needs_cleanup.contains(name))
                 && let Some(guard) = self.begin_work(name, Work::StartRuns)
             {
                 cache.needs_cleanup.remove(name);
@@ -310,33 +267,24 @@ impl RepositoryWorker {
                     async move { worker.start_runs_of_all(&repository, waiting).await },
                 );
             }
-            let is_paused =
-                lock(&self.state).paused.get(name).is_some_and(|it| it.0 > Instant::now());
-            let unsent = |open: &OpenDelivery| open.has_statuses && open.needs_update && !is_paused;
-            if all.iter().any(|(_, open)| unsent(open))
+            if self.with_queue(name, |queue| queue.has_work())
                 && let Some(guard) = self.begin_work(name, Work::SendStatuses)
             {
-                let unsent_ids =
-                    all.iter_mut().filter(|(_, open)| unsent(open)).map(|(id, open)| {
-                        open.needs_update = false;
-                        id.clone()
-                    });
-                let unsent_ids: Vec<String> = unsent_ids.collect();
                 let (worker, repository) =
                     (self.for_repository(repository)?, Arc::clone(repository));
-                self.spawn(guard, async move {
-                    worker.send_all_statuses(&repository, unsent_ids).await
-                });
+                self.spawn(guard, async move { worker.send_statuses(&repository).await });
             }
-            if cache.reruns.contains_key(name)
-                && let Some(guard) = self.begin_work(name, Work::ReportReruns)
-                && let Some((name, reruns)) = cache.reruns.remove_entry(name)
+            if self
+                .with_queue(name, |queue| queue.awaited.values().any(|due| *due <= Instant::now()))
+                && let Some(guard) = self.begin_work(name, Work::FindAwaitedRequests)
             {
-                let worker = self.clone();
-                self.spawn(guard, async move { worker.report_reruns(&name, &reruns).await });
+                let (worker, repository) =
+                    (self.for_repository(repository)?, Arc::clone(repository));
+                self.spawn(guard, async move { worker.find_awaited_requests(&repository).await });
             }
             let schedule = cache.schedules.entry(name.clone()).or_default();
-            if ComparisonSchedule::is_due(schedule, repository)
+            if !needs_import
+                && ComparisonSchedule::is_due(schedule, repository)
                 && let Some(schedule) = schedule
                 && let Some(guard) = self.begin_work(name, Work::CompareBranches)
             {
@@ -362,29 +310,6 @@ impl RepositoryWorker {
         Ok(worker)
     }
 
-    /// Returns the configuration of a repository with its access token. For a GitHub App, the token
-    /// was issued at most `max_age` ago.
-    async fn with_token(
-        &self,
-        repository: &Repository,
-        max_age: Duration,
-    ) -> Result<Arc<Repository>, StepError> {
-        let with =
-            |token: &Option<String>| Repository { token: token.clone(), ..repository.clone() };
-        if let Some((since, known)) = lock(&self.state).tokens.get(&repository.name)
-            && since.elapsed() < max_age
-            && **known == with(&known.token)
-        {
-            return Ok(Arc::clone(known));
-        }
-        let found = Arc::new(forge_requests::with_token(&self.client, repository).await?);
-        if repository.app.is_some() {
-            let known = (Instant::now(), Arc::clone(&found));
-            lock(&self.state).tokens.insert(repository.name.clone(), known);
-        }
-        Ok(found)
-    }
-
     /// Marks a type of work for a repository as running. Returns `None` if the same work is already
     /// running.
     fn begin_work(&self, name: &str, work: Work) -> Option<WorkGuard> {
@@ -393,88 +318,17 @@ impl RepositoryWorker {
         is_free.then(|| WorkGuard { state: Arc::clone(&self.state), key })
     }
 
-    fn spawn(&self, guard: WorkGuard, work: impl Future<Output = Result<()>> + Send + 'static) {
+    fn spawn(
+        &self,
+        guard: WorkGuard,
+        work: impl Future<Output = Result<(), StepError>> + Send + 'static,
+    ) {
         self.handle.shared.runtime.spawn(async move {
             let result = work.await;
             if let Err(error) = result {
                 tracing::warn!(repository = guard.key.0, %error, "cannot store the result of a repository's event; will retry");
             }
         });
-    }
-
-    /// Updates the leader's cache with the latest changes of stored repositories and deliveries.
-    async fn update_cache(&self, cache: &mut LeaderCache) -> Result<()> {
-        let changes = self.handle.changes();
-        let version = changes.version();
-        let known = cache.seen.and_then(|seen| changes.since(seen));
-        let Some(changed) = known else {
-            cache.repositories = self.all_repositories().await?;
-            cache.open.clear();
-            for name in cache.repositories.keys() {
-                let (handle, name) = (self.handle.clone(), name.clone());
-                let read = crate::blocking(move || {
-                    let mut open = Vec::new();
-                    handle.visit_deliveries(&name, &mut |delivery| {
-                        if delivery.stage != Stage::Done {
-                            let entry = to_open_delivery(&delivery);
-                            open.push(((name.clone(), delivery.id), entry));
-                        }
-                    })?;
-                    Ok(open)
-                });
-                cache.open.extend(read.await?);
-            }
-            if !cache.repositories.is_empty() {
-                self.collect_reruns(cache, None).await?;
-            }
-            cache.seen = Some(version);
-            return Ok(());
-        };
-        let (mut new_runs, mut has_changed_repository) = (Vec::new(), false);
-        for (_, changed) in changed {
-            match changed {
-                ChangedSubject::Object(key) if key.kind == REPOSITORY => {
-                    has_changed_repository = true;
-                }
-                ChangedSubject::Object(key) if key.kind == DELIVERY => {
-                    let Some(name) = deliveries_in(&key) else { continue };
-                    let at = (name.to_owned(), key.name.clone());
-                    let known = self.read::<Delivery>(Arc::unwrap_or_clone(key)).await?;
-                    cache.open.remove(&at);
-                    if known.as_ref().is_some_and(|(delivery, _)| !delivery.can_start()) {
-                        cache.needs_cleanup.insert(at.0.clone());
-                    }
-                    let known = known.filter(|(it, _)| it.stage != Stage::Done);
-                    cache.open.extend(known.map(|(it, _)| (at, to_open_delivery(&it))));
-                }
-                ChangedSubject::Run(run) | ChangedSubject::Removed { run, .. } => {
-                    if cache.known_runs.add(run) {
-                        new_runs.push(run);
-                    }
-                    let run = run.to_string();
-                    let has_it = |open: &&mut OpenDelivery| open.runs.contains(&run);
-                    cache
-                        .open
-                        .values_mut()
-                        .filter(has_it)
-                        .for_each(|open| open.needs_update = true);
-                }
-                ChangedSubject::Object(_) => {}
-            }
-        }
-        if has_changed_repository {
-            cache.repositories = self.all_repositories().await?;
-        }
-        if !new_runs.is_empty() && !cache.repositories.is_empty() {
-            self.collect_reruns(cache, Some(new_runs)).await?;
-        }
-        cache.seen = Some(version);
-        Ok(())
-    }
-
-    async fn all_repositories(&self) -> Result<BTreeMap<String, Arc<Repository>>> {
-        let all = self.all::<Repository>(REPOSITORY, None).await?;
-        Ok(all.into_iter().map(|it| (it.name.clone(), Arc::new(it))).collect())
     }
 
     async fn all<T: DeserializeOwned + Send + 'static>(
@@ -502,8 +356,13 @@ impl RepositoryWorker {
         }
     }
 
-    async fn start_runs_of_all(&self, repository: &Repository, ids: Vec<String>) -> Result<()> {
+    async fn start_runs_of_all(
+        &self,
+        repository: &Repository,
+        ids: Vec<String>,
+    ) -> Result<(), StepError> {
         let _slot = self.slots.deliveries.acquire(&repository.namespace).await?;
+        self.import_statuses(repository).await?;
         for id in ids {
             // If the repository has moved, the next round processes the remaining deliveries with
             // its new settings.
@@ -512,20 +371,7 @@ impl RepositoryWorker {
             }
             self.process_delivery(repository, &id).await?;
         }
-        self.delete_old_deliveries(&repository.name).await
-    }
-}
-
-fn to_open_delivery(delivery: &Delivery) -> OpenDelivery {
-    OpenDelivery {
-        received_ms: delivery.received_ms,
-        stage: delivery.stage,
-        next_ms: delivery.next_ms,
-        backlog: Backlog::of(delivery),
-        bytes: deliveries::stored_size(delivery),
-        runs: delivery.reports.iter().filter_map(|report| report.run.clone()).collect(),
-        has_statuses: !delivery.reports.is_empty(),
-        needs_update: true,
+        Ok(self.tidy_deliveries(repository).await?)
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::fmt::Display;
 
-use tenon_forge::{CommitState, Event, StatusReport, TriggerResult};
+use tenon_checks::Selection;
+use tenon_forge::{Event, TriggerResult};
 
 use super::StepError;
-use super::checkout::BranchHead;
 
 /// The maximum number of runs that one delivery starts.
 const MAX_RUNS: usize = 500;
@@ -15,7 +15,7 @@ const MAX_OVERSIZED_RUNS: usize = 2;
 const MAX_FILE_BYTES: usize = 128 << 20;
 /// A delivery evaluates no further events after their annotations have taken this many operations.
 const MAX_OPERATIONS: usize = 300_000_000;
-/// The maximum number of commit statuses about errors that one delivery sends.
+/// The maximum number of commit statuses about errors that one event causes.
 pub const MAX_ERROR_STATUSES: usize = 50;
 /// The maximum number of stored reasons why runs have not started.
 pub const MAX_REASONS: usize = 300;
@@ -26,10 +26,14 @@ const MAX_TEXT_CHARS: usize = 1_000;
 #[derive(Default)]
 pub struct DeliveryOutcome {
     pub findings: Vec<TriggerResult>,
-    pub reports: Vec<StatusReport>,
+    /// The checks of the current event.
+    pub selection: Selection,
+    /// The errors of the current event that concern its files as a whole, or their triggers.
+    pub file_errors: Vec<String>,
+    /// Whether the errors of the current event stay without effect on its commit, because the text
+    /// of a comment can have caused them.
+    pub hides_errors: bool,
     pub message: String,
-    /// The repository's default branch. Only the events of pull requests look it up.
-    pub default_head: Option<BranchHead>,
     /// The reason why at least one run could not start yet. The delivery is processed again later.
     pub waiting_reason: Option<String>,
     /// The number of runs that have exceeded their budget at their start.
@@ -132,15 +136,8 @@ impl DeliveryOutcome {
             let left = if finding.failed { &mut errors_left } else { &mut others_left };
             finding.run.is_some() || take_one(left)
         });
-        let mut statuses_left = MAX_ERROR_STATUSES;
-        self.reports.retain(|report| {
-            report.verdict != Some(CommitState::Failed) || take_one(&mut statuses_left)
-        });
         for finding in &mut self.findings {
             (finding.name, finding.why) = (shorten(&finding.name), shorten(&finding.why));
-        }
-        for report in &mut self.reports {
-            (report.name, report.text) = (shorten(&report.name), shorten(&report.text));
         }
     }
 }

@@ -12,8 +12,8 @@ use tokio::sync::Mutex;
 
 use super::StepError;
 use super::existing_runs::RelatedRuns;
+use super::source_head::SourceHead;
 use super::submit::{RunTrigger, run_name_label};
-use super::superseded_runs::{find_head_ref, head_refs};
 use crate::Handle;
 
 /// The result of the search for newer commits, which all runs of an event share.
@@ -60,7 +60,7 @@ impl Handle {
         trigger: &RunTrigger<'_>,
     ) -> Result<NewerCommits, StepError> {
         let RunTrigger { event, checkout, .. } = *trigger;
-        let Some((head, name)) = find_head(trigger).await? else {
+        let Some((head, name)) = SourceHead::read(checkout, event).await?.latest else {
             let is_deleted = event.kind == EventKind::Push;
             return Ok(NewerCommits { has_moved: true, is_deleted, runs: Vec::new() });
         };
@@ -90,17 +90,4 @@ impl Handle {
         runs.retain(|run| run.commit != trigger.checkout.commit && !is_unrepresentative(run));
         Ok(runs)
     }
-}
-
-/// Returns the latest commit of an event's branch, tag or pull request, and the name of its ref.
-async fn find_head(trigger: &RunTrigger<'_>) -> Result<Option<(String, String)>, StepError> {
-    let RunTrigger { event, checkout, .. } = *trigger;
-    if event.kind == EventKind::Push {
-        let name = event.full_ref();
-        return Ok(checkout.find_commit_of(&name).await?.map(|commit| (commit, name)));
-    }
-    let names = head_refs(event);
-    let patterns: Vec<&str> = names.iter().map(String::as_str).collect();
-    let listed = checkout.list_remote_refs(&patterns).await?;
-    Ok(find_head_ref(&names, &listed).map(|(commit, name)| (commit.to_owned(), name.to_owned())))
 }

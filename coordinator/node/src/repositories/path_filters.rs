@@ -4,15 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tenon_forge::{CommitState, Event, Repository, StatusReport};
 use tenon_intake::as_code::{
     AnnotationError, ChangedFiles, TriggerDecision, TriggerEvent, TriggerKind, answer,
     answer_for_any_files,
 };
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
-
-/// The maximum number of statuses "skipped" for one event.
-const MAX_SKIPPED_STATUSES: usize = 500;
 
 /// Matches the annotations of runs against an event with other changed files.
 pub struct PathFilters {
@@ -34,7 +30,8 @@ impl PathFilters {
             return Ok(false);
         }
         let key = format!("{PIPELINES_AS_CODE_PREFIX}on-cel-expression");
-        let Some(expression) = annotations.get(&key) else {
+        let may_exclude = |text: &&String| text.contains("pathChanged") || text.contains("!files.");
+        let Some(expression) = annotations.get(&key).filter(may_exclude) else {
             return Ok(answer_for_any_files(annotations, &self.trial)? == TriggerDecision::Starts);
         };
         // The paths for which an expression waits are in quotes. An expression that excludes paths
@@ -44,19 +41,4 @@ impl PathFilters {
         self.trial.files = Arc::new(ChangedFiles { modified, ..ChangedFiles::default() });
         Ok(answer(annotations, &self.trial)? == TriggerDecision::Starts)
     }
-}
-
-/// Creates the commit statuses for the runs that path filters have skipped.
-pub fn create_skipped_statuses(
-    repository: &Repository,
-    event: &Event,
-    runs: &[String],
-) -> Vec<StatusReport> {
-    let create = |run: &String| StatusReport {
-        verdict: Some(CommitState::Succeeded),
-        is_skipped: true,
-        text: "Skipped: no changed file matches the path filter, so nothing was run".to_owned(),
-        ..StatusReport::new(event, &event.commit, repository.commit_status_name(Some(run)))
-    };
-    runs.iter().take(MAX_SKIPPED_STATUSES).map(create).collect()
 }

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use tenon_checks::Verdict;
 use tenon_fault::Result;
 use tenon_forge::{
     Admission, CommentCommand, CommitState, Contributor, Delivery, Event, EventKind, HeldRequest,
-    PULL_REQUEST_APPROVERS, PullRequestHistory, Repository, Review, StatusReport, UserTrust,
-    decide_admission, to_full_ref,
+    PULL_REQUEST_APPROVERS, PullRequestHistory, Repository, Review, UserTrust, decide_admission,
+    to_full_ref,
 };
 
 use super::branches::parse_ls_remote;
@@ -86,7 +87,7 @@ impl RepositoryWorker {
         event: &mut Event,
         checkout: &Checkout,
     ) -> Result<(Admission, PullRequestHistory), StepError> {
-        if event.is_rerun {
+        if event.is_rerun && !event.is_on_own_branch {
             let candidates = event.rerun_candidates();
             let refs = candidates.iter().map(|name| to_full_ref(name));
             // The second name selects the commit of an annotated tag.
@@ -311,19 +312,13 @@ impl RepositoryWorker {
 
 /// Creates the commit status that says that a pull request needs an approval, and how to give it.
 /// `has_changed` is `true` if the approval must name the commit.
-pub fn create_held_status(
-    repository: &Repository,
-    event: &Event,
-    has_changed: bool,
-) -> StatusReport {
+pub fn create_held_status(repository: &Repository, event: &Event, has_changed: bool) -> Verdict {
     let text = if has_changed {
         format!("Pending approval: review this commit, and comment /ok-to-test {}", event.commit)
     } else {
         format!("Pending approval by {PULL_REQUEST_APPROVERS}")
     };
-    StatusReport {
-        verdict: Some(CommitState::Held),
-        text,
-        ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
-    }
+    let number = event.number.unwrap_or_default();
+    let page = format!("/waiting?repository={}&request={number}", repository.name);
+    Verdict::new(CommitState::Held, &text).with_page(page)
 }

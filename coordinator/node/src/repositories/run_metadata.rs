@@ -4,45 +4,31 @@
 use tenon_engine::run_context::{CommitContext, RunContext};
 use tenon_engine::{PipelineKey, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{Event, EventKind, remove_credentials, to_web_url};
+use tenon_forge::{Event, Repository, remove_credentials, to_web_url};
 use tenon_history::CommitDetails;
 use tenon_tekton::k8s::ObjectMeta;
 
-use super::StepError;
 use super::checkout::Checkout;
-use super::submit::RunTrigger;
 
 const CONCURRENCY_KEY: &str = "tenon.dev/concurrency-key";
 const CONCURRENCY_SCOPE: &str = "tenon.dev/concurrency-scope";
 
-/// Asks the Git server for the repository's main branch. Returns `None` if the event is not a push,
-/// or if `HEAD` of the repository does not refer to a branch.
-pub async fn find_main_branch(
-    checkout: &Checkout,
-    event: &Event,
-) -> Result<Option<String>, StepError> {
-    if event.kind != EventKind::Push {
-        return Ok(None);
-    }
-    checkout.find_default_branch().await
-}
-
 /// Returns the details of the commit for which a run starts.
-pub fn commit_details(trigger: &RunTrigger<'_>) -> CommitDetails {
+pub fn commit_details(checkout: &Checkout, event: &Event) -> CommitDetails {
     CommitDetails {
-        author: trigger.checkout.author.clone(),
-        title: trigger.checkout.title.clone(),
-        pull_request_url: pull_request_url(trigger.event).unwrap_or_default(),
+        author: checkout.author.clone(),
+        title: checkout.title.clone(),
+        pull_request_url: pull_request_url(event).unwrap_or_default(),
     }
 }
 
 /// Returns the context that the events of a run show about its commit.
-pub fn run_context(trigger: &RunTrigger<'_>) -> RunContext {
+pub fn run_context(checkout: &Checkout, repository: &Repository) -> RunContext {
     let commit = CommitContext {
-        repository_url: remove_credentials(&to_web_url(&trigger.repository.url)),
-        time: trigger.checkout.time,
-        author: trigger.checkout.author.clone(),
-        title: trigger.checkout.title.clone(),
+        repository_url: remove_credentials(&to_web_url(&repository.url)),
+        time: checkout.time,
+        author: checkout.author.clone(),
+        title: checkout.title.clone(),
     };
     RunContext { commit: Some(commit), ..RunContext::default() }
 }

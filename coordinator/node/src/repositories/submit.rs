@@ -46,7 +46,7 @@ use crate::{Handle, StartedRun, blocking, cpu_budget};
 
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
 /// repository. It must never change, because reusing a key with a different request is an error.
-const IDEMPOTENCY_REQUEST: &str = "started by a repository";
+pub(super) const IDEMPOTENCY_REQUEST: &str = "started by a repository";
 
 /// The event that starts a run, with its repository, delivery and commit.
 pub struct RunTrigger<'a> {
@@ -99,7 +99,7 @@ impl Handle {
             return Ok(Err(vec![failed_result(&selected_run.name, AUTHOR_NEEDS_WRITE_PERMISSION)]));
         }
         let submit = |details| self.submit_files(trigger, selected_run, &files, details);
-        let started = match submit(commit_details(trigger)).await {
+        let started = match submit(commit_details(trigger.checkout, trigger.event)).await {
             // During an upgrade, the run starts without the details that older coordinators cannot
             // store.
             Err(fault) if fault.code() == codes::CONFLICT_OLD_MEMBER => {
@@ -138,7 +138,7 @@ impl Handle {
         let (mut prepared, mut origin) = self.prepare_files(trigger, selected_run, files).await?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         check_no_placeholders(&prepared.submission)?;
-        prepared.submission.context = Some(Box::new(run_context(trigger)));
+        prepared.submission.context = Some(Box::new(run_context(trigger.checkout, repository)));
         let marked = self.mark_late_run(trigger, &mut origin).await;
         marked.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;
         let key = delivery.idempotency_key(repository, event, &selected_run.name);

@@ -132,6 +132,18 @@ impl Handle {
         Ok(issued)
     }
 
+    /// Like [`Handle::with_current_token`], but reuses a token for half its lifetime. This is enough
+    /// for the coordinator's own requests, and spares an idle repository most new tokens.
+    pub(super) async fn with_valid_token(
+        &self,
+        repository: &Repository,
+    ) -> Result<Arc<Repository>, StepError> {
+        match self.shared.forge_tokens.entry(&repository.name).find(repository, 2) {
+            Some(known) => Ok(known),
+            None => self.with_current_token(repository).await,
+        }
+    }
+
     /// Removes the cached token of a repository, for example because the forge has rejected it.
     pub(super) fn forget_token(&self, name: &str) {
         lock(&self.shared.forge_tokens.repositories).remove(name);

@@ -3,7 +3,9 @@
 use serde_json::Value;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web_url};
+use tenon_forge::{
+    CallOutcome, Delivery, Event, EventKind, Repository, remove_credentials, to_web_url,
+};
 
 use super::forge_requests::{read_outcome, send, with_token};
 use super::manual_start::StartRequest;
@@ -23,15 +25,30 @@ pub fn verified_origin(
     pipeline: &str,
     has_params_of_comment: bool,
 ) -> VerifiedOrigin {
-    let RunTrigger { repository, delivery, event, checkout, .. } = *trigger;
+    let RunTrigger { repository, delivery, event, main_branch, request, .. } = *trigger;
+    let mut origin = origin_of_event(repository, delivery, event, main_branch, pipeline);
+    if let Some(request) = request {
+        origin.starter = request.starter.clone();
+    }
+    origin.has_params_of_submitter = request.is_some_and(StartRequest::has_params_of_submitter)
+        || (event.kind == EventKind::Push && has_params_of_comment);
+    origin
+}
+
+/// Returns the origin of a run without params. `event` must have a complete commit ID.
+pub fn origin_of_event(
+    repository: &Repository,
+    delivery: &Delivery,
+    event: &Event,
+    main_branch: Option<&str>,
+    pipeline: &str,
+) -> VerifiedOrigin {
     let is_push = event.kind == EventKind::Push;
     let body = delivery.payload.as_deref().and_then(|payload| payload.split_once("\n\n"));
     let kind = if is_push { StarterKind::Push } else { StarterKind::PullRequest };
     let mut origin = VerifiedOrigin {
         namespace: repository.namespace.clone(),
-        starter: trigger
-            .request
-            .map_or_else(|| Starter::new(kind, &event.sender), |request| request.starter.clone()),
+        starter: Starter::new(kind, &event.sender),
         is_nested: false,
         root: None,
         is_main_branch: false,
@@ -41,19 +58,18 @@ pub fn verified_origin(
         path: repository_path(repository),
         repository_id: body.map(|(_, body)| find_id(body, &ID_IN_WEBHOOK)).unwrap_or_default(),
         git_ref: if is_push { event.full_ref() } else { String::new() },
-        commit: checkout.commit.clone(),
+        commit: event.commit.clone(),
         pull_request: event.number.filter(|_| !is_push),
         from_fork: !event.is_own_code(),
-        has_params_of_submitter: trigger.request.is_some_and(StartRequest::has_params_of_submitter)
-            || (is_push && has_params_of_comment),
+        has_params_of_submitter: false,
         is_outdated: false,
         is_overtaken: false,
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
-        commit_url: repository.commit_url(delivery.forge, &checkout.commit).unwrap_or_default(),
+        commit_url: repository.commit_url(delivery.forge, &event.commit).unwrap_or_default(),
         number: None,
     };
-    origin.is_main_branch = is_main_branch(&origin.git_ref, trigger.main_branch);
+    origin.is_main_branch = is_main_branch(&origin.git_ref, main_branch);
     origin
 }
 
@@ -68,7 +84,7 @@ pub(super) fn is_main_branch(git_ref: &str, default_branch: Option<&str>) -> boo
 }
 
 /// Returns the address of a repository without protocol and credentials.
-pub(super) fn repository_path(repository: &Repository) -> String {
+pub(crate) fn repository_path(repository: &Repository) -> String {
     let url = remove_credentials(&to_web_url(&repository.url));
     url.split_once("://").map_or(&*url, |(_, path)| path).to_owned()
 }

@@ -48,7 +48,7 @@ impl Handle {
         let mut history = FileHistory::new(&objects, &record.homes, submission.rerun.as_ref());
         if !record.homes.is_empty() {
             replay_run(&self.events(), submission.run_id, u64::MAX, &mut |event| {
-                history.add(event)
+                history.add(event);
             })?;
         }
         let is_expired = !record.keeps_claims(KEEP_CLAIMS_MS, now());

@@ -7,12 +7,12 @@ use std::ops::ControlFlow;
 
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_fault::{Fault, Result};
-use tenon_forge::{remove_credentials, to_web_url};
 use tenon_history::CommitDetails;
 use tenon_replica::command::IdempotencyKey;
 use tenon_schedule::Schedule;
 
 use crate::failed_starts::FailedStart;
+use crate::repositories::repository_path;
 use crate::{Handle, StartedRun, blocking};
 
 /// The maximum number of a namespace's runs that are searched for the name of a main branch.
@@ -54,11 +54,11 @@ impl Handle {
         else {
             return Ok(origin);
         };
-        let url = remove_credentials(&to_web_url(&repository.url));
+        let path = repository_path(&repository);
         let origin = VerifiedOrigin {
             repository: repository.name,
             registered_ms: Some(repository.created_ms),
-            path: url.split_once("://").map_or(&*url, |(_, path)| path).to_owned(),
+            path,
             git_ref: source.git_ref.clone(),
             pipeline: source.pipeline.clone(),
             has_params_of_submitter: !source.is_from_operator && !schedule.params.is_empty(),

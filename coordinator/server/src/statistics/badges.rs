@@ -144,14 +144,24 @@ impl Api {
         };
         let key = to_key(&badge.pipeline);
         let context = RequestContext { stale: true, ..context };
-        let latest = self.read_history(&context, move |_, search_index| {
-            Ok(search_index.read(|index| {
-                let mut results = index
-                    .ended_runs(&key)
-                    .filter(|run| run.started >= since_ms)
-                    .map(|run| run.result);
-                results.find(|result| *result != RunResult::Cancelled)
-            }))
+        let latest = self.read_history(&context, move |node, search_index| {
+            let latest = search_index.read(|index| {
+                let mut runs = index.ended_runs(&key).filter(|run| run.started >= since_ms);
+                runs.find(|run| run.result != RunResult::Cancelled)
+            });
+            let Some(latest) = latest else { return Ok(None) };
+            // The files do not name the pipelines of nested runs and of pull requests.
+            let is_of_main = node.get_run(latest.id)?.is_some_and(|run| {
+                run.main_branch && run.origin.is_some_and(|origin| !origin.pipeline.is_empty())
+            });
+            let head = node.read_head(&key.repository, &tenon_forge::to_full_ref(&key.branch))?;
+            Ok(
+                match head.filter(|head| is_of_main && head.has_removed(&key.name, latest.started))
+                {
+                    Some(head) => head.has_invalid_files().then_some(RunResult::Failed),
+                    None => Some(latest.result),
+                },
+            )
         });
         Ok(render_image(latest.await?))
     }

@@ -58,8 +58,12 @@ pub struct RepositorySummary {
     /// The time at which a run last started or ended (RFC 3339). Missing if there is no run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_activity_at: Option<String>,
-    /// The pipelines of the main branch that ran most recently, sorted by name.
+    /// The pipelines of the main branch that ran most recently, sorted by name. Omits those that the
+    /// branch no longer has.
     pub pipelines: Vec<PipelineSummary>,
+    /// The reason why the forge currently rejects a commit status. Only members see it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status_error: Option<String>,
 }
 
 /// A pipeline of a main branch.
@@ -124,7 +128,11 @@ impl Api {
             return Ok(false);
         };
         let read = move |node: &Handle, index: &SearchIndex| {
-            let differs = |it: Run| it.commit != run.commit || it.main_branch != run.main_branch;
+            // The run of a schedule that could not start has no commit.
+            let differs = |later: Run| {
+                !later.commit.is_empty()
+                    && (later.commit != run.commit || later.main_branch != run.main_branch)
+            };
             for newest in index.read(|index| index.newest_starts_after(id)) {
                 if node.get_run(newest)?.is_some_and(differs) {
                     return Ok(true);
@@ -251,12 +259,28 @@ impl<'a> RepositoryReader<'a> {
         Ok(Some(Run { labels: BTreeMap::new(), tests: None, message: String::new(), ..run }))
     }
 
+    /// Returns whether a run belongs to a pipeline that the main branch has since removed.
+    fn is_obsolete(&self, pipeline: &str, run: &Run) -> Result<bool> {
+        if !run.main_branch {
+            return Ok(false);
+        }
+        let head =
+            self.node.read_head(&self.repository.name, &tenon_forge::to_full_ref(&run.branch))?;
+        // A rerun is as old as its commit.
+        let id = run.id.parse().ok().filter(|_| run.rerun_of.is_none());
+        let started_ms = id.map_or(0, |id| tenon_query::created(id).0);
+        Ok(head.is_some_and(|head| head.has_removed(pipeline, started_ms)))
+    }
+
     fn summarize(&self, max_pipelines: usize) -> Result<RepositorySummary> {
         let activity =
             self.index.read(|index| index.repository_activity(self.scope(), max_pipelines));
         let mut pipelines = Vec::new();
         for pipeline in activity.pipelines {
             let Some(run) = self.read_run(pipeline.newest_run)? else { continue };
+            if self.is_obsolete(&pipeline.name, &run)? {
+                continue;
+            }
             let last_result = match pipeline.last_result {
                 Some(RunResult::Succeeded) => "succeeded",
                 Some(RunResult::Failed) => "failed",
@@ -277,6 +301,11 @@ impl<'a> RepositoryReader<'a> {
             running: activity.running,
             last_activity_at: activity.last_change.map(|time| time.to_string()),
             pipelines,
+            status_error: self
+                .node
+                .read_status_rejection(&self.repository.name)?
+                .filter(|_| self.is_member)
+                .map(|rejection| rejection.message),
         })
     }
 
@@ -300,7 +329,11 @@ impl<'a> RepositoryReader<'a> {
             match details.find_entry_with_room(&pipeline).filter(|_| may_read) {
                 Some(entry) => {
                     read_runs += 1;
-                    entry.runs.extend(self.read_run(run)?);
+                    if let Some(run) = self.read_run(run)?
+                        && !self.is_obsolete(&pipeline.key.name, &run)?
+                    {
+                        entry.runs.push(run);
+                    }
                 }
                 None => details.more = true,
             }

@@ -274,7 +274,9 @@ impl Api {
             }
             tokio::time::sleep(START_CHECK_INTERVAL).await;
         }
-        Ok(delivery)
+        let (node, name) = (self.node.clone(), repository.name.clone());
+        tenon_node::blocking(move || node.add_progress(&name, &mut delivery).map(|()| delivery))
+            .await
     }
 }
 

@@ -321,8 +321,10 @@ fn select_app_repository(
 /// would exceed [`MAX_LIST_BYTES`].
 fn newest_deliveries(node: &Handle, repositories: &[String]) -> Result<Vec<Delivery>> {
     let (mut newest, mut bytes) = (BTreeMap::new(), 0);
+    let mut failure = None;
     for name in repositories {
-        node.visit_deliveries(name, &mut |stored| {
+        node.visit_deliveries(name, &mut |mut stored| {
+            failure = failure.take().or(node.add_progress(name, &mut stored).err());
             let message = delivery_message(name, &stored);
             bytes += message.encoded_len();
             newest.insert((Reverse(stored.received_ms), name, stored.id), message);
@@ -333,7 +335,7 @@ fn newest_deliveries(node: &Handle, repositories: &[String]) -> Result<Vec<Deliv
             }
         })?;
     }
-    Ok(newest.into_values().collect())
+    failure.map_or_else(|| Ok(newest.into_values().collect()), Err)
 }
 
 /// Returns whether `url` is the address of a repository's web page.

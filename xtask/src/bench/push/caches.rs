@@ -47,6 +47,7 @@ pub fn change_of_readme(cluster: &Cluster<'_>, effort: Effort) -> Result<Vec<Mea
     project.push("warm-up")?;
 
     let mut times = Vec::new();
+    let mut first_statuses = Vec::new();
     let mut most_steps = 0;
     for revision in 0..effort.repetitions {
         project.write("README.md", &format!("Revision {revision}\n"))?;
@@ -54,10 +55,17 @@ pub fn change_of_readme(cluster: &Cluster<'_>, effort: Effort) -> Result<Vec<Mea
         let steps = push.events.iter().filter(|event| event["kind"] == "step-start");
         most_steps = most_steps.max(steps.filter(|event| event["task"] != "checkout").count());
         times.push(push.seconds);
+        first_statuses.push(push.first_status_seconds);
     }
     let name = "change of only the README, in a pipeline of ten tasks";
     Ok(vec![
         measure(name, median(times), "s", Goal::AtMost(3.0)),
+        measure(
+            "first commit status after the webhook",
+            median(first_statuses),
+            "s",
+            Goal::AtMost(1.0),
+        ),
         measure("steps after that checkout", most_steps as f64, "steps", Goal::AtMost(0.0)),
     ])
 }

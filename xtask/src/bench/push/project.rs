@@ -11,6 +11,7 @@ use super::{http, timeline};
 use crate::command::{Result, command, read_output};
 use crate::files::write_file;
 
+const SUMMARY_STATUS: &str = "Pipelines as Code CI / all checks";
 const RUN_TIMEOUT: Duration = Duration::from_secs(900);
 /// The number of lines that are shown from the log of a failed run.
 const SHOWN_LINES: usize = 20;
@@ -25,6 +26,8 @@ pub struct Project<'a> {
 pub struct Push {
     /// The time from the start of `git push` until Gitea had the final commit status.
     pub seconds: f64,
+    /// The time from the arrival of the webhook until Gitea had any commit status.
+    pub first_status_seconds: f64,
     pub events: Vec<Value>,
 }
 
@@ -84,10 +87,16 @@ impl<'a> Project<'a> {
         let start = Instant::now();
         self.git(&["push", "--quiet", &gitea.push_url(&self.name), "main"])?;
         let push_seconds = start.elapsed().as_secs_f64();
+        let mut first_status = None;
         let status = http::poll("the commit status", RUN_TIMEOUT, || {
-            let status = gitea.call(&request, &Value::Null)?["statuses"][0].clone();
-            Ok((status["status"].as_str().is_some_and(|state| state != "pending"))
-                .then_some(status))
+            let combined = gitea.call(&request, &Value::Null)?;
+            let statuses = combined["statuses"].as_array().map_or(&[][..], Vec::as_slice);
+            if !statuses.is_empty() {
+                first_status.get_or_insert(start.elapsed().as_secs_f64());
+            }
+            let have_ended = statuses.iter().all(|status| status["status"] != "pending");
+            let of_run = statuses.iter().find(|status| status["context"] != SUMMARY_STATUS);
+            Ok(of_run.filter(|_| have_ended).cloned())
         })?;
         let seconds = start.elapsed().as_secs_f64();
 
@@ -101,10 +110,13 @@ impl<'a> Project<'a> {
         }
         let events = self.cluster.tenon(&["logs", run, "--output", "json"])?;
         let events = events.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-        let push = Push { seconds, events };
         eprintln!("{}, {purpose}: {seconds:.2} s", self.name);
         let deliveries = self.cluster.tenon(&["repos", "deliveries", &self.name, "-o", "json"])?;
         let deliveries: Value = serde_json::from_str(&deliveries).unwrap_or_default();
+        let received = timeline::seconds_since(start_time, &deliveries[0]["receivedAt"]);
+        let received = received.ok_or("the cluster does not list the delivery of the push")?;
+        let first_status_seconds = first_status.unwrap_or(seconds) - received;
+        let push = Push { seconds, first_status_seconds, events };
         eprint!("{}", timeline::format(&push, &deliveries[0], start_time, push_seconds));
         let cached_directories = push.cached_directories().count();
         if cached_directories > 0 {

@@ -11,10 +11,7 @@ const SECONDS_PER_DAY: f64 = 86_400.0;
 /// Returns one line for each event of a push, with the seconds since the start of `git push`.
 /// `delivery` describes the webhook delivery.
 pub fn format(push: &Push, delivery: &Value, start: SystemTime, push_seconds: f64) -> String {
-    let start = start.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
-    let since_start = |time: &Value| {
-        Some((parse_time_of_day(time.as_str()?)? - start).rem_euclid(SECONDS_PER_DAY))
-    };
+    let since_start = |time: &Value| seconds_since(start, time);
     let events = push.events.iter();
     let events = events.filter_map(|event| since_start(&event["time"]).zip(describe(event)));
     let mut lines = vec![(push_seconds, "`git push` ended".to_owned())];
@@ -22,6 +19,12 @@ pub fn format(push: &Push, delivery: &Value, start: SystemTime, push_seconds: f6
     lines.extend(events);
     lines.push((push.seconds, "final commit status".to_owned()));
     lines.iter().map(|(seconds, text)| format!("{seconds:>8.2}  {text}\n")).collect()
+}
+
+/// Returns the seconds from `start` until a time in Tenon's JSON output.
+pub fn seconds_since(start: SystemTime, time: &Value) -> Option<f64> {
+    let start = start.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    Some((parse_time_of_day(time.as_str()?)? - start).rem_euclid(SECONDS_PER_DAY))
 }
 
 /// Returns the seconds since midnight of a time such as `2026-01-31T03:47:31.176Z`.

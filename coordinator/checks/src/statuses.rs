@@ -1,0 +1,321 @@
+//! Derives the statuses that a commit should have.
+//!
+//! A forge attaches statuses to commits, but several sources can have the same commit. The suites
+//! that *decide* share the usual names, and the worst result wins. Other suites never change these
+//! statuses.
+
+use std::collections::BTreeMap;
+
+use tenon_forge::{CommitState, Event, EventKind, Forge};
+
+use crate::state::{CommitChecks, Coverage, Place, ShownStatus, Suite, Verdict};
+
+/// The last part of the summary status's name. No PipelineRun can have this name.
+pub const SUMMARY: &str = "all checks";
+
+/// The description of a pending summary. It has no count, because each change costs a request.
+const IN_PROGRESS: &str = "Waiting for the checks of this commit";
+
+/// A commit status that the forge should show.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Status {
+    /// Identifies the status among those of its commit.
+    pub key: String,
+    pub name: String,
+    pub place: Place,
+    pub verdict: Verdict,
+    pub is_summary: bool,
+}
+
+/// The contribution of one suite to a status.
+#[derive(Clone)]
+pub(crate) struct Entry<'a> {
+    pub suite: &'a Suite,
+    /// The name of the check. `None` for an approval, or for an error of the whole suite.
+    pub check: Option<&'a str>,
+    pub verdict: Verdict,
+}
+
+impl CommitChecks {
+    /// Returns the statuses that the commit should have, in the order in which they must be sent:
+    /// green ones come last. `waiting` contains the commit's events that are not processed yet.
+    /// While checks may be missing, green statuses are left out.
+    pub fn derive_statuses(&self, waiting: &[Event]) -> Vec<Status> {
+        // A command may have started runs already, but does not make the commit pending by itself.
+        let has_command = waiting.iter().any(|event| event.anew && self.can_decide(event));
+        let waiting: Vec<&Event> =
+            waiting.iter().filter(|event| self.may_add_checks(event)).collect();
+        let deciding = self.deciding_suites();
+        let mut statuses = BTreeMap::<String, Status>::new();
+        let mut add = |name: &str, places: Vec<Place>, verdict: &Verdict| {
+            // A status stays up to date on each branch that has it. For a fork, that would mean comments.
+            let is_updated = |shown: &&ShownStatus| {
+                let has_ended = shown.state.is_some_and(CommitState::is_final);
+                shown.name == name && (shown.place.source_project.is_empty() || !has_ended)
+            };
+            let earlier = self.shown.values().filter(is_updated).map(|shown| shown.place.clone());
+            for place in places.into_iter().chain(earlier) {
+                let status = self.create_status(name, place, verdict.clone());
+                statuses.entry(status.key.clone()).or_insert(status);
+            }
+        };
+        let entries = self.entries_by_name();
+        for (name, entries) in &entries {
+            let Some(worst) = entries.first() else { continue };
+            let is_missing = |suite: &&Suite| {
+                suite.awaits_event()
+                    && !entries.iter().any(|entry| std::ptr::eq(entry.suite, *suite))
+            };
+            if !worst.verdict.is_green() || !deciding.iter().any(is_missing) {
+                let places = entries.iter().map(|entry| Place::of(&entry.suite.event));
+                add(name, places.collect(), &worst.verdict);
+            }
+        }
+        let summary_name = self.name_of(Some(SUMMARY));
+        if let Some((places, verdict)) = self.summarize(&deciding, &waiting) {
+            add(&summary_name, places, &verdict);
+        }
+        // A forge cannot delete a status, and an obsolete one could block a merge forever.
+        for (key, shown) in &self.shown {
+            if shown.name != summary_name
+                && !entries.contains_key(&shown.name)
+                && let Some(verdict) = self.replace_obsolete(shown, &deciding)
+            {
+                let status = self.create_status(&shown.name, shown.place.clone(), verdict);
+                statuses.insert(key.clone(), Status { key: key.clone(), ..status });
+            }
+        }
+        let mut statuses: Vec<Status> = statuses.into_values().collect();
+        statuses.retain(|status| waiting.is_empty() && !has_command || !status.verdict.is_green());
+        statuses.sort_by_key(|status| {
+            let is_green = status.verdict.is_green();
+            (is_green, status.is_summary == is_green, status.verdict.rank())
+        });
+        statuses
+    }
+
+    /// Returns the suite whose result a status shows, and the name of the check, if it shows one.
+    pub fn find_owner(&self, status_name: &str) -> Option<(&Suite, Option<&str>)> {
+        let worst = self.entries_by_name().remove(status_name)?.into_iter().next()?;
+        Some((worst.suite, worst.check))
+    }
+
+    /// Returns the suites that decide whether the commit has passed.
+    pub fn deciding_suites(&self) -> Vec<&Suite> {
+        if self.main_branch.is_some() {
+            let decides = |suite: &&Suite| {
+                self.can_decide(&suite.event)
+                    && (!suite.event.is_proposal() || suite.is_current && suite.is_admitted)
+            };
+            return self.suites.iter().filter(decides).collect();
+        }
+        // Anybody can open a pull request for the commit of another one. A closed pull request keeps
+        // its result until an open one has the commit, because it can be reopened.
+        let standing = |suite: &Suite| (suite.is_current, suite.is_admitted);
+        let (mut proposals, mut pushes): (Vec<&Suite>, Vec<&Suite>) =
+            self.suites.iter().partition(|suite| suite.event.is_proposal());
+        let best = proposals.iter().copied().map(standing).max();
+        proposals.retain(|suite| Some(standing(suite)) == best);
+        let has_current = self.suites.iter().any(|suite| standing(suite) == (true, true));
+        pushes.retain(|push| {
+            let has_branch = |suite: &&Suite| suite.event.source_branch == push.event.source_branch;
+            push.is_current || !has_current || proposals.iter().any(has_branch)
+        });
+        proposals.into_iter().chain(pushes).collect()
+    }
+
+    /// On a commit of the main branch, only that branch decides, together with the pull requests
+    /// that bring the commit to another branch.
+    fn can_decide(&self, event: &Event) -> bool {
+        self.main_branch.as_ref().is_none_or(|main| match event.kind {
+            EventKind::Push => event.target_branch == *main,
+            _ => event.target_branch != *main,
+        })
+    }
+
+    fn may_add_checks(&self, event: &Event) -> bool {
+        let is_news = match self.suite_of(event) {
+            Some(suite) => suite.is_admitted && !suite.covers(event),
+            None => event.is_own_code(),
+        };
+        is_news && event.reports_state() && self.can_decide(event)
+    }
+
+    /// Returns the contributions to each status except the summary, with the worst result first.
+    pub(crate) fn entries_by_name(&self) -> BTreeMap<String, Vec<Entry<'_>>> {
+        let deciding = self.deciding_suites();
+        let mut by_name = BTreeMap::<String, Vec<Entry<'_>>>::new();
+        for suite in &self.suites {
+            let source = suite.event.describe_source();
+            let checks = suite.checks.iter();
+            let checks = checks.map(|(name, check)| (Some(name.as_str()), check.verdict.clone()));
+            for (check, verdict) in checks.chain(suite.notice().map(|notice| (None, notice))) {
+                let entry = Entry { suite, check, verdict };
+                let own = format!("{} ({source})", self.name_of(check));
+                let Some(name) = self.choose_name(&entry, own.clone(), &deciding) else { continue };
+                if name != own && self.has_shown(&own) {
+                    by_name.entry(own).or_default().push(entry.clone());
+                }
+                by_name.entry(name).or_default().push(entry);
+            }
+        }
+        by_name.values_mut().for_each(|entries| entries.sort_by_key(|entry| entry.verdict.rank()));
+        by_name
+    }
+
+    /// Returns the name of the status that shows an entry, or `None` if it is not shown. `own` is
+    /// the name that includes the source.
+    fn choose_name(&self, entry: &Entry<'_>, own: String, deciding: &[&Suite]) -> Option<String> {
+        let Entry { suite, check, .. } = *entry;
+        let usual = self.name_of(check);
+        let has_run = |suite: &Suite| {
+            check
+                .and_then(|name| suite.checks.get(name))
+                .is_some_and(|check| !check.runs.is_empty())
+        };
+        let decides = deciding.iter().any(|other| std::ptr::eq(*other, suite));
+        if self.main_branch.is_none() {
+            let owns = |other: &&Suite| other.event.is_proposal() && has_run(other);
+            let gives_way = !suite.event.is_proposal() && deciding.iter().any(owns);
+            return decides.then_some(if gives_way { own } else { usual });
+        }
+        let is_taken = deciding.iter().any(|other| match check {
+            Some(name) => other.checks.contains_key(name),
+            None => other.notice().is_some(),
+        });
+        if decides || !suite.event.is_proposal() {
+            return Some(if is_taken && !decides { own } else { usual });
+        }
+        // The main branch already contains this pull request.
+        if !is_taken && check.is_some() && self.has_shown(&usual) {
+            return Some(usual);
+        }
+        let is_news = suite.is_current && has_run(suite) && !entry.verdict.is_green();
+        (is_news || self.has_shown(&own)).then_some(own)
+    }
+
+    /// Returns the summary status. Branches other than the main branch get none, because a pull
+    /// request that is opened later would be green until its webhook arrives.
+    fn summarize(&self, deciding: &[&Suite], waiting: &[&Event]) -> Option<(Vec<Place>, Verdict)> {
+        let has_summary = |suite: &&&Suite| {
+            let has_results = !suite.checks.is_empty() || suite.notice().is_some();
+            suite.event.is_proposal() || self.main_branch.is_some() && has_results
+        };
+        let events = deciding.iter().filter(has_summary).map(|suite| &suite.event);
+        let events = events.chain(waiting.iter().copied().filter(|event| event.is_proposal()));
+        let places: Vec<Place> = events.map(Place::of).collect();
+        if places.is_empty() && !self.has_shown(&self.name_of(Some(SUMMARY))) {
+            return None;
+        }
+        if !waiting.is_empty() {
+            return Some((places, Verdict::new(CommitState::Running, IN_PROGRESS)));
+        }
+        if !places.is_empty() {
+            return Some((places, summarize_suites(deciding)));
+        }
+        let merged =
+            self.suites.iter().filter(|suite| suite.event.is_proposal() && suite.is_admitted);
+        let verdict = match &merged.collect::<Vec<_>>()[..] {
+            [] => Verdict::new(CommitState::Cancelled, "No checks were selected for this commit"),
+            merged => summarize_suites(merged),
+        };
+        Some((places, verdict))
+    }
+
+    /// Returns the replacement for a status that no suite has anymore, or `None` if it can stay.
+    fn replace_obsolete(&self, shown: &ShownStatus, deciding: &[&Suite]) -> Option<Verdict> {
+        let is_check = shown.name.contains(" / ");
+        if deciding.iter().any(|suite| suite.event.is_proposal() && !suite.is_complete()) {
+            let text = "Waiting until it is known whether this check is needed";
+            return Some(Verdict::new(CommitState::Held, text));
+        }
+        let verdict = Verdict { is_skipped: is_check, ..Verdict::skipped("No longer needed") };
+        (shown.state != Some(CommitState::Succeeded)).then_some(verdict)
+    }
+
+    fn has_shown(&self, name: &str) -> bool {
+        self.shown.values().any(|shown| shown.name == name)
+    }
+
+    pub(crate) fn name_of(&self, check: Option<&str>) -> String {
+        check.map_or_else(|| self.prefix.clone(), |check| format!("{} / {check}", self.prefix))
+    }
+
+    pub(crate) fn key_of(&self, name: &str, place: &Place) -> String {
+        match self.forge {
+            Some(Forge::GitLab) => format!("{name}\n{}\n{}", place.source_project, place.branch),
+            _ => name.to_owned(),
+        }
+    }
+
+    fn create_status(&self, name: &str, place: Place, verdict: Verdict) -> Status {
+        let is_summary = name == self.name_of(Some(SUMMARY));
+        Status { key: self.key_of(name, &place), name: name.to_owned(), place, verdict, is_summary }
+    }
+}
+
+/// Combines the results of suites. The result is green only if all needed checks are known and green.
+fn summarize_suites(suites: &[&Suite]) -> Verdict {
+    let checks = || suites.iter().flat_map(|suite| &suite.checks);
+    let unsuccessful = checks().filter(|(_, check)| !check.verdict.is_green());
+    let unsuccessful = unsuccessful.map(|(name, check)| {
+        let text = match check.verdict.state {
+            CommitState::Failed => format!("{name} has failed"),
+            CommitState::Cancelled => format!("{name} was cancelled"),
+            _ => return Verdict::new(CommitState::Running, IN_PROGRESS),
+        };
+        Verdict { text, ..check.verdict.clone() }
+    });
+    let obstacles = suites.iter().filter_map(|suite| suite.find_obstacle());
+    if let Some(worst) = obstacles.chain(unsuccessful).min_by_key(Verdict::rank) {
+        return worst;
+    }
+    let skipped = checks().filter(|(_, check)| check.verdict.is_skipped).count();
+    let text = match (checks().count() - skipped, skipped) {
+        (0, 0) => {
+            let text = "Nothing was checked, because no PipelineRun matches this pull request";
+            return Verdict::new(CommitState::Held, text);
+        }
+        (passed, 0) => format!("{passed} passed"),
+        (passed, _) => format!("{passed} passed, {skipped} skipped by path filters"),
+    };
+    Verdict::new(CommitState::Succeeded, &text)
+}
+
+impl Suite {
+    /// Returns the status about the suite as a whole: its approval, or an error.
+    fn notice(&self) -> Option<Verdict> {
+        if let Coverage::Unapproved(verdict) | Coverage::Failed(verdict) = &self.coverage {
+            return Some(verdict.clone());
+        }
+        let approval = self.approval.as_ref()?;
+        Some(if self.checks.is_empty() {
+            Verdict::new(CommitState::Held, &format!("{approval}, but no PipelineRun matches"))
+        } else {
+            Verdict::new(CommitState::Succeeded, approval)
+        })
+    }
+
+    /// Returns the reason why the suite has not passed even if all its checks have.
+    fn find_obstacle(&self) -> Option<Verdict> {
+        let (state, text) = match &self.coverage {
+            Coverage::Unapproved(verdict) | Coverage::Failed(verdict) => {
+                return Some(verdict.clone());
+            }
+            _ if self.is_complete() => return None,
+            Coverage::Suppressed if self.checks.is_empty() && !self.event.is_proposal() => {
+                return None;
+            }
+            Coverage::Suppressed => (
+                CommitState::Held,
+                "Not checked, because the commit message contains [skip ci]; comment /test",
+            ),
+            Coverage::Complete => {
+                (CommitState::Held, "Waiting until the draft is ready for review")
+            }
+            Coverage::Partial if self.is_current => (CommitState::Running, IN_PROGRESS),
+            Coverage::Partial => (CommitState::Cancelled, "Replaced before all checks had started"),
+        };
+        Some(Verdict::new(state, text))
+    }
+}

@@ -1,0 +1,181 @@
+//! Single situations, with the exact statuses that they lead to.
+
+use tenon_checks::{CommitChecks, PollScope, Store, import_reports, prune};
+use tenon_forge::CommitState::{self, Failed, Running, Succeeded};
+use tenon_forge::{Delivery, Forge, Stage, StatusReport};
+
+use crate::forge::Trigger::{self, Push, Ready, Request, SkippedFor};
+use crate::forge::{ModelForge, PREFIX};
+use crate::leader::{Cluster, Run, complete, run_id};
+
+/// A repository whose branch `topic` has one commit.
+struct Story {
+    cluster: Cluster,
+    commit: String,
+}
+
+impl Story {
+    fn new(pipelines: &[(&'static str, Trigger)]) -> Story {
+        let cluster = Cluster::new(Forge::GitHub, 0);
+        let commit = cluster.world.borrow_mut().forge.commit(pipelines);
+        let story = Story { cluster, commit };
+        story.act(|forge| forge.push("topic", Some(&story.commit)));
+        story
+    }
+
+    fn act<T>(&self, action: impl FnOnce(&mut ModelForge) -> T) {
+        action(&mut self.cluster.world.borrow_mut().forge);
+        self.cluster.settle();
+    }
+
+    fn act_without_webhook<T>(&self, action: impl FnOnce(&mut ModelForge) -> T) {
+        self.act(|forge| (action(forge), forge.webhooks.clear()));
+    }
+
+    fn end(&self, run: usize, state: CommitState) {
+        self.cluster.world.borrow_mut().end_run(run, state);
+        self.cluster.settle();
+    }
+
+    fn poll(&self, scope: PollScope) {
+        complete(self.cluster.poll_forge(scope));
+        self.cluster.settle();
+    }
+
+    #[track_caller]
+    fn shows(&self, expected: &str) {
+        let world = self.cluster.world.borrow();
+        let statuses = world.forge.statuses.get(&world.forge.board(&self.commit, ""));
+        let shown: Vec<_> = statuses
+            .into_iter()
+            .flatten()
+            .map(|(name, state)| format!("{name}: {state:?}"))
+            .collect();
+        assert_eq!((&*shown.join(", "), &world.violation), (expected, &None), "{:#?}", world.log);
+    }
+}
+
+#[test]
+fn the_run_of_a_pull_request_takes_the_status_from_that_of_its_push() {
+    let story = Story::new(&[("ci", Push), ("ci", Request("main"))]);
+    story.shows("ci: Running");
+    story.act(|forge| forge.open("topic", "main", false));
+    story.end(1, Failed);
+    story.end(0, Succeeded);
+    story.shows("all checks: Failed, ci: Failed, ci (branch topic): Succeeded");
+}
+
+#[test]
+fn a_new_target_replaces_the_checks_and_ignores_reruns_for_the_old_one() {
+    let story = Story::new(&[
+        ("ci", SkippedFor("parent")),
+        ("ci", Request("main")),
+        ("old", Request("parent")),
+    ]);
+    story.act(|forge| forge.open("topic", "parent", false));
+    story.end(0, Failed);
+    story.act(|forge| forge.change(0, |request| request.event.target_branch = "main".into()));
+    story.cluster.world.borrow_mut().rerun(0);
+    story.cluster.settle();
+    story.shows("all checks: Running, ci: Running, old: Succeeded");
+}
+
+#[test]
+fn a_draft_with_filtered_checks_is_not_green_before_it_is_ready() {
+    let story = Story::new(&[("lint", Request("main")), ("slow", Ready)]);
+    story.act(|forge| forge.open("topic", "main", true));
+    story.end(0, Succeeded);
+    story.shows("all checks: Held, lint: Succeeded");
+    story.act(|forge| forge.change(0, |request| request.event.is_draft = false));
+    story.shows("all checks: Running, lint: Running, slow: Running");
+}
+
+#[test]
+fn one_named_check_does_not_stand_for_a_lost_webhook() {
+    let story = Story::new(&[("lint", Request("main")), ("test", Request("main"))]);
+    story.act_without_webhook(|forge| forge.open("topic", "main", false));
+    story.act(|forge| forge.comment(0, "lint"));
+    story.end(0, Succeeded);
+    story.shows("all checks: Running, lint: Succeeded");
+    story.poll(PollScope::Awaited);
+    story.shows("all checks: Running, lint: Running, test: Running");
+}
+
+#[test]
+fn a_pull_request_from_the_main_branch_needs_its_own_checks() {
+    let story = Story::new(&[("ci", Push), ("ci", Request("production"))]);
+    story.end(0, Failed);
+    story.act(|forge| forge.push("main", Some(&story.commit)));
+    story.end(1, Succeeded);
+    story.shows("all checks: Succeeded, ci: Succeeded, ci (branch topic): Failed");
+    story.act(|forge| forge.open("main", "production", false));
+    story.end(2, Failed);
+    story.shows("all checks: Failed, ci: Failed, ci (branch topic): Failed");
+}
+
+#[test]
+fn the_first_poll_starts_no_old_pull_request() {
+    let story = Story::new(&[("ci", Request("main")), ("ci", Request("release"))]);
+    story.act_without_webhook(|forge| forge.open("topic", "main", false));
+    story.poll(PollScope::Baseline);
+    story.poll(PollScope::All);
+    story.shows("");
+    story.act_without_webhook(|forge| {
+        forge.change(0, |request| request.event.target_branch = "release".into())
+    });
+    story.poll(PollScope::All);
+    story.shows("all checks: Running, ci: Running");
+}
+
+#[test]
+fn an_upgrade_continues_unfinished_statuses_and_adds_summaries_to_open_pull_requests() {
+    for (stage, told, at_once) in [(Stage::Started, Running, true), (Stage::Done, Failed, false)] {
+        let story = Story::new(&[("ci", Request("main"))]);
+        story.act_without_webhook(|forge| forge.open("topic", "main", false));
+        let event = story.cluster.world.borrow().forge.describe(0).event;
+        let run =
+            Run { event: event.clone(), pipeline: "ci".into(), state: Failed, rerun_of: None };
+        story.cluster.world.borrow_mut().runs.push(run);
+        let report = StatusReport {
+            name: format!("{PREFIX}ci"),
+            commit: story.commit.clone(),
+            branch: "topic".into(),
+            request: Some(0),
+            run: Some(run_id(0)),
+            told: Some(told),
+            ..StatusReport::default()
+        };
+        let delivery =
+            Delivery { events: vec![event], reports: vec![report], stage, ..Delivery::default() };
+        complete(import_reports(&story.cluster, &delivery)).unwrap();
+        story.cluster.settle();
+        story.shows(if at_once { "all checks: Failed, ci: Failed" } else { "" });
+        story.poll(PollScope::Baseline);
+        story.poll(PollScope::All);
+        story.shows("all checks: Failed, ci: Failed");
+
+        story.cluster.world.borrow_mut().rerun(0);
+        story.end(1, Succeeded);
+        // Each new leader imports the deliveries again.
+        complete(import_reports(&story.cluster, &delivery)).unwrap();
+        story.cluster.settle();
+        story.shows("all checks: Succeeded, ci: Succeeded");
+        assert_eq!(story.cluster.world.borrow().runs.len(), 2);
+    }
+}
+
+#[test]
+fn the_checks_of_a_head_outlast_any_number_of_other_commits() {
+    let story = Story::new(&[("ci", Push)]);
+    story.end(0, Failed);
+    for _ in 0..510 {
+        story.act(|forge| {
+            forge.time += 1;
+            let commit = forge.commit(&[]);
+            forge.push("main", Some(&commit));
+        });
+    }
+    complete(prune(&story.cluster)).unwrap();
+    let kept = complete(story.cluster.list(|checks: CommitChecks, _| checks.commit)).unwrap();
+    assert_eq!((kept.len(), kept.contains(&story.commit)), (502, true));
+}
