@@ -75,15 +75,17 @@ def custom_tasks(cluster):
 
 def reruns(cluster):
     first = task("first", "printf kept > $(results.r.path)", workspaces=WORKSPACES)
-    script = "test -e marker || { touch marker; exit 1; }"
+    # Only the original fails, because its reruns get generated names.
+    script = "test $(context.pipelineRun.name) != flaky"
     flaky = task(
         "flaky", script, workspaces=WORKSPACES, params=params(r="$(tasks.first.results.r)")
     )
     document = pipeline_run("flaky", first, flaky, workspaces=documents.CLAIM_TEMPLATE)
+    document["metadata"].update(name="flaky", generateName="flaky-")
     run = cluster.run(document, status="failed", idempotencyKey="once")
     assert cluster.submit(document, idempotencyKey="once") == run
-    for body, status in [({"fromFailed": True}, "succeeded"), ({}, "failed")]:
-        cluster.wait(cluster.request(f"/v1/runs/{run}/rerun", body)["run"]["id"], status)
+    for body in [{"fromFailed": True}, {}]:
+        cluster.wait(cluster.request(f"/v1/runs/{run}/rerun", body)["run"]["id"], "succeeded")
     for command in ["pin", "unpin"]:
         cluster.tenon("runs", command, run)
     cluster.tenon("runs", "remove", run, "--force")

@@ -174,8 +174,9 @@ spec:
       taskSpec:
         workspaces: [{name: shared}]
         steps: [{name: s, image: busybox, script: "echo kept > $(workspaces.shared.path)/page"}]
+    - {name: pause, runAfter: [write], taskRef: {apiVersion: tenon.dev/v1, kind: Approval}}
     - name: read
-      runAfter: [write]
+      runAfter: [pause]
       workspaces: [{name: shared}]
       taskSpec:
         workspaces: [{name: shared}]
@@ -183,7 +184,7 @@ spec:
         - name: s
           image: busybox
           workingDir: $(workspaces.shared.path)
-          script: "[ -e tried ] || { touch tried; exit 1; }; cat page"
+          script: "cat page"
 "#;
 
 #[test]
@@ -192,16 +193,17 @@ fn a_relay_that_ended_comes_back_and_others_leave_what_is_not_theirs() {
     let daemon = Daemon::start_with(&TCP, &hidden(&base));
     daemon.copy_image("busybox");
     let mut fleet = Fleet::start_on(Tenon::far(base.path(), &daemon), 1, &[]);
-    fleet.run(RESUMED, &[]).expect(5);
+    let (child, out) = fleet.start_run(RESUMED, &[]);
+    wait_until("the approval", || saw(&out, "waits for approval"));
     let relay =
         || daemon.says(&["ps", "-a", "--filter", "name=tenon-relay", "--format={{.Names}}"]);
     let name = relay();
     assert!(name.starts_with("tenon-relay-"), "nothing keeps the claim: {name:?}");
     // Stop the helper container, as happens after an idle hour. Claims must survive this.
     daemon.says(&["stop", &name]);
-    let again = fleet.json(&["runs", "rerun", "latest", "--from-failed"]);
-    let id = again["id"].as_str().unwrap().to_owned();
-    let said = fleet.ask(&["logs", &id, "--follow"]).expect(0);
+    fleet.ask(&["runs", "approve", "latest"]).expect(0);
+    finish(child).expect(0);
+    let said = fleet.ask(&["logs", "latest"]).expect(0);
     assert!(said.stdout.contains("kept"), "{}", said.stdout);
 
     let (mut child, out) = fleet.start_run(COUNTING, &[]);
