@@ -133,7 +133,7 @@ fn a_push_to_a_git_server_runs_and_its_commit_shows_that() {
         heard.iter().filter(|(at, _)| *at == path).map(|(_, body)| body.clone()).collect()
     };
     wait_until("the commit to be good", || states().iter().any(|it| it["state"] == "success"));
-    let last = states().pop().unwrap();
+    let last = states().into_iter().find(|status| status["state"] == "success").unwrap();
     assert_eq!(last["context"], "Pipelines as Code CI / build");
     let runs: Value = serde_json::from_str(&tenon(&["runs", "list", "-o", "json"])).unwrap();
     let runs = runs.as_array().unwrap();

@@ -120,6 +120,7 @@ fn to_selection(
         forge: delivery.forge,
         main_branch: is_main.then(|| event.target_branch.clone()),
         is_admitted: true,
+        targets_main: is_main,
         coverage: if event.selects_all() { Coverage::Complete } else { Coverage::Partial },
         ..Selection::default()
     };

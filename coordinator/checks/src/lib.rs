@@ -20,9 +20,12 @@ mod synchronize;
 
 pub use deliveries::{DeliveryProgress, import_reports};
 pub use missed_events::{PollScope, find_missed_pushes, find_missed_requests};
-pub use selection::{CommitAge, PullRequests, Selection, close, correct_event};
+pub use selection::{
+    CommitAge, PullRequests, Selection, await_new_targets, close, correct_event, find_requests_to,
+};
 pub use state::{
-    Check, CommitChecks, Coverage, FILES_PIPELINE, Head, Place, ShownStatus, Suite, Verdict,
+    Check, CommitChecks, Coverage, EventFields, FILES_PIPELINE, Head, Place, ShownStatus, Suite,
+    Verdict,
 };
 pub use statuses::{SUMMARY, Status};
 pub use store::{Record, Store, prune};

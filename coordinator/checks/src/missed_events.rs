@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tenon_forge::{Delivery, Event, EventKind, PullRequestList, compare_refs};
 
 use crate::selection::close;
-use crate::state::{CommitChecks, Head, Suite, covers};
+use crate::state::{CommitChecks, EventFields, Head, Suite, covers};
 use crate::store::{Store, list_heads, read_commit, read_head, update_commit};
 
 /// The longest time in milliseconds between reading the refs and comparing them.
@@ -39,7 +39,14 @@ pub async fn find_missed_requests<S: Store>(
         let is_covered = suite.is_some_and(|suite| suite.covers(event));
         let is_known = head.as_ref().is_some_and(|head| {
             head.commits().eq([&event.commit])
-                && (is_covered || head.is_baseline && covers(&head.event, event))
+                && (is_covered
+                    || head.is_baseline
+                        && !suite.is_some_and(Suite::awaits_event)
+                        && covers(
+                            &head.event,
+                            event,
+                            EventFields { draft: true, ..EventFields::default() },
+                        ))
         });
         if is_known {
             continue;
@@ -47,8 +54,10 @@ pub async fn find_missed_requests<S: Store>(
         if scope == PollScope::All || head.is_some() && suite.is_some_and(Suite::awaits_event) {
             let mut event = event.clone();
             // A label needs no new approval, and does not repeat the other runs.
-            let without_labels = Event { labels: Vec::new(), ..event.clone() };
-            if !is_covered && suite.is_some_and(|suite| suite.covers(&without_labels)) {
+            let covers_rest = |suite: &Suite| {
+                suite.covers(&Event { labels: suite.event.labels.clone(), ..event.clone() })
+            };
+            if !is_covered && suite.is_some_and(covers_rest) {
                 event.mark_as_label();
             }
             let round = suite.map(|suite| (&suite.round, &suite.delivery));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_forge::{CommitState, Event, EventKind, Forge, PullRequest, Repository};
 
-use crate::state::{Check, CommitChecks, Coverage, Head, Suite, Verdict};
+use crate::state::{Check, CommitChecks, Coverage, EventFields, Head, Suite, Verdict};
 use crate::store::{Store, list_heads, read_commit, read_head, update_commit};
 
 /// The maximum number of a commit's suites that are unapproved or no longer current.
@@ -82,6 +82,26 @@ pub async fn close<S: Store>(store: &S, event: &Event) -> Result<(), S::Error> {
     }
 }
 
+/// Returns the open pull requests to a branch that are allowed to start runs.
+pub async fn find_requests_to<S: Store>(store: &S, branch: &str) -> Result<Vec<Event>, S::Error> {
+    let heads = list_heads(store).await?.into_iter().filter(|(head, _)| head.is_admitted);
+    let events = heads.map(|(head, _)| head.event);
+    Ok(events.filter(|event| event.number.is_some() && event.target_branch == branch).collect())
+}
+
+/// Makes pull requests pending whose target was deleted. Gitea gives them a new one without a webhook.
+pub async fn await_new_targets<S: Store>(store: &S, requests: &[Event]) -> Result<(), S::Error> {
+    for request in requests {
+        let change = |checks: &mut CommitChecks| {
+            if let Some(suite) = checks.suite_of_mut(request) {
+                suite.coverage = Coverage::Partial;
+            }
+        };
+        update_commit(store, &request.commit, change).await?;
+    }
+    Ok(())
+}
+
 /// Records that a commit is no longer the head of an event's source.
 async fn retire<S: Store>(store: &S, event: &Event, commit: &str) -> Result<(), S::Error> {
     let change = |checks: &mut CommitChecks| {
@@ -111,7 +131,10 @@ pub struct Selection {
     pub coverage: Coverage,
     /// The description of the approval that the event brings.
     pub approval: Option<String>,
-    pub depends_on_draft: bool,
+    pub targets_main: bool,
+    pub reads: EventFields,
+    /// Whether the checks for this state of the source were already selected, or rejected.
+    pub is_repetition: bool,
     pub checks: BTreeMap<String, Check>,
     /// See [`Head::pipelines`].
     pub pipelines: Option<BTreeSet<String>>,
@@ -135,7 +158,7 @@ impl Selection {
         let suite =
             checks.suite_of(event).filter(|suite| is_valid(suite, store.repository(), event));
         let continued = suite.filter(|suite| {
-            let becomes_ready = suite.depends_on_draft && suite.event.is_draft && !event.is_draft;
+            let becomes_ready = suite.reads.draft && suite.event.is_draft && !event.is_draft;
             !becomes_ready && (suite.is_current || !is_current)
         });
         if event.number.is_some() {
@@ -146,7 +169,12 @@ impl Selection {
         }
         let mut earlier = continued.map(|suite| suite.checks.clone()).unwrap_or_default();
         earlier.retain(|_, check| event.number.is_none() || check.round == event.first);
+        let is_decided = |suite: &Suite| match &suite.coverage {
+            Coverage::Unapproved(verdict) => verdict.is_final(),
+            coverage => *coverage == Coverage::Complete,
+        };
         Ok(Selection {
+            is_repetition: suite.is_some_and(|suite| is_decided(suite) && suite.covers(event)),
             event: event.clone(),
             delivery: delivery.to_owned(),
             is_current,
@@ -270,6 +298,8 @@ impl Selection {
 
     fn move_head(&self, known: Option<Head>, is_confirmed: bool, repository: &Repository) -> Head {
         let commit = &self.event.commit;
+        let was_admitted =
+            known.as_ref().is_some_and(|head| head.is_admitted && head.event.commit == *commit);
         let mut head = match known {
             Some(head) if is_confirmed => Head { unconfirmed: [].into(), ..head },
             Some(mut head) if head.event.commit != *commit => {
@@ -284,7 +314,7 @@ impl Selection {
         head.event = self.event.to_state();
         head.registration = repository.registration();
         (head.is_main, head.is_admitted, head.is_baseline) =
-            (self.is_main(), self.is_admitted, false);
+            (self.is_main(), self.is_admitted || was_admitted, false);
         if head.is_main && self.pipelines.is_some() {
             head.pipelines.clone_from(&self.pipelines);
         }
@@ -345,7 +375,10 @@ impl Selection {
         suite.round.clone_from(&self.event.first);
         suite.is_current = self.is_current;
         suite.is_admitted |= self.is_admitted;
-        suite.depends_on_draft |= self.depends_on_draft;
+        suite.targets_main |= self.targets_main;
+        if self.reads != EventFields::default() {
+            suite.reads = self.reads;
+        }
     }
 
     fn apply_coverage(&self, suite: &mut Suite) {
@@ -404,6 +437,8 @@ impl Selection {
                 None => known.runs.is_empty() || self.event.anew || known.round != check.round,
             });
             if replaces {
+                // The run for a draft may do less, so it must start again when the draft is ready.
+                suite.event.is_draft |= self.event.is_draft;
                 suite.checks.insert(name.clone(), check.clone());
             }
         }

@@ -21,7 +21,7 @@ pub struct Head {
     pub unconfirmed: BTreeSet<String>,
     pub registration: Registration,
     pub is_main: bool,
-    /// Whether the latest event was allowed to start runs.
+    /// Whether the commit was allowed to start runs.
     pub is_admitted: bool,
     /// Whether the first poll has found the pull request in this state, which then starts no runs.
     pub is_baseline: bool,
@@ -114,8 +114,9 @@ pub struct Suite {
     pub coverage: Coverage,
     /// The description of the approval that has ended a wait.
     pub approval: Option<String>,
-    /// Whether the pipeline files distinguish drafts from other pull requests.
-    pub depends_on_draft: bool,
+    /// Whether the pushed branch, or the target of the pull request, is the main branch.
+    pub targets_main: bool,
+    pub reads: EventFields,
     /// The checks by the name of their PipelineRun, or of a file with errors.
     pub checks: BTreeMap<String, Check>,
 }
@@ -123,12 +124,14 @@ pub struct Suite {
 impl Suite {
     /// Returns whether an event for the same source and commit would select no further checks.
     pub(crate) fn covers(&self, event: &Event) -> bool {
-        self.is_current && self.coverage != Coverage::Partial && covers(&self.event, event)
+        self.is_current
+            && self.coverage != Coverage::Partial
+            && covers(&self.event, event, self.reads)
     }
 
     /// Returns whether all checks that a merge needs are known.
     pub(crate) fn is_complete(&self) -> bool {
-        self.coverage == Coverage::Complete && !(self.depends_on_draft && self.event.is_draft)
+        self.coverage == Coverage::Complete && !(self.reads.draft && self.event.is_draft)
     }
 
     /// Returns whether the event that selects the checks of a pull request is still missing.
@@ -142,10 +145,39 @@ impl Suite {
 
 /// Returns whether a selection for `known` includes the checks for `event`. Removing a label or
 /// returning to a draft removes no check, because that could hide a failure.
-pub(crate) fn covers(known: &Event, event: &Event) -> bool {
+pub(crate) fn covers(known: &Event, event: &Event, reads: EventFields) -> bool {
     known.target_branch == event.target_branch
-        && (event.is_draft || !known.is_draft)
         && event.labels.iter().all(|label| known.labels.contains(label))
+        && (!reads.labels || known.labels.len() == event.labels.len())
+        && (!reads.draft || event.is_draft || !known.is_draft)
+        && (!reads.title || event.number.is_none() || known.title == event.title)
+}
+
+/// The properties of an event that the expressions in the pipeline files may read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EventFields {
+    pub draft: bool,
+    pub title: bool,
+    pub labels: bool,
+    pub changed_files: bool,
+}
+
+impl EventFields {
+    /// Adds the properties that a pipeline file mentions.
+    pub fn add_file(&mut self, text: &str) {
+        let mentions = |words: &[&str]| words.iter().any(|word| text.contains(word));
+        self.draft |= mentions(&[
+            ".draft",
+            "['draft']",
+            "[\"draft\"]",
+            "work_in_progress",
+            "ready_for_review",
+        ]);
+        self.title |= mentions(&["event_title", ".title"]);
+        self.labels |= mentions(&[".labels"]);
+        self.changed_files |= mentions(&["on-path-change", "pathChanged", "files."]);
+    }
 }
 
 /// Says whether all PipelineRuns were matched against the state of a source.

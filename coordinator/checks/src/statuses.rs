@@ -16,6 +16,9 @@ pub const SUMMARY: &str = "all checks";
 /// The description of a pending summary. It has no count, because each change costs a request.
 const IN_PROGRESS: &str = "Waiting for the checks of this commit";
 
+/// The description of a status that no suite has anymore.
+const NOT_NEEDED: &str = "No longer needed";
+
 /// A commit status that the forge should show.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Status {
@@ -115,7 +118,17 @@ impl CommitChecks {
         let (mut proposals, mut pushes): (Vec<&Suite>, Vec<&Suite>) =
             self.suites.iter().partition(|suite| suite.event.is_proposal());
         let best = proposals.iter().copied().map(standing).max();
-        proposals.retain(|suite| Some(standing(suite)) == best);
+        let owners: Vec<&Suite> =
+            proposals.iter().copied().filter(|suite| Some(standing(suite)) == best).collect();
+        // The checks for one target must not let an unapproved commit into a more important one.
+        let borrows_green = |suite: &Suite| {
+            let has_same_origin =
+                owners.iter().any(|owner| owner.event.source_url == suite.event.source_url);
+            suite.is_current
+                && (suite.targets_main || has_same_origin)
+                && owners.iter().all(|owner| owner.event.target_branch != suite.event.target_branch)
+        };
+        proposals.retain(|suite| Some(standing(suite)) == best || borrows_green(suite));
         let has_current = self.suites.iter().any(|suite| standing(suite) == (true, true));
         pushes.retain(|push| {
             let has_branch = |suite: &&Suite| suite.event.source_branch == push.event.source_branch;
@@ -175,9 +188,13 @@ impl CommitChecks {
         };
         let decides = deciding.iter().any(|other| std::ptr::eq(*other, suite));
         if self.main_branch.is_none() {
-            let owns = |other: &&Suite| other.event.is_proposal() && has_run(other);
+            let is_tag = |suite: &Suite| suite.event.target_branch.starts_with("refs/tags/");
+            let owns = |other: &&Suite| {
+                has_run(other) && (other.event.is_proposal() || is_tag(suite) && !is_tag(other))
+            };
             let gives_way = !suite.event.is_proposal() && deciding.iter().any(owns);
-            return decides.then_some(if gives_way { own } else { usual });
+            let is_shown = decides && !check.is_some_and(|name| suite.is_excused(name, deciding));
+            return is_shown.then_some(if gives_way { own } else { usual });
         }
         let is_taken = deciding.iter().any(|other| match check {
             Some(name) => other.checks.contains_key(name),
@@ -216,6 +233,7 @@ impl CommitChecks {
         let merged =
             self.suites.iter().filter(|suite| suite.event.is_proposal() && suite.is_admitted);
         let verdict = match &merged.collect::<Vec<_>>()[..] {
+            [] if self.main_branch.is_some() => Verdict::skipped(NOT_NEEDED),
             [] => Verdict::new(CommitState::Cancelled, "No checks were selected for this commit"),
             merged => summarize_suites(merged),
         };
@@ -229,7 +247,7 @@ impl CommitChecks {
             let text = "Waiting until it is known whether this check is needed";
             return Some(Verdict::new(CommitState::Held, text));
         }
-        let verdict = Verdict { is_skipped: is_check, ..Verdict::skipped("No longer needed") };
+        let verdict = Verdict { is_skipped: is_check, ..Verdict::skipped(NOT_NEEDED) };
         (shown.state != Some(CommitState::Succeeded)).then_some(verdict)
     }
 
@@ -256,9 +274,18 @@ impl CommitChecks {
 
 /// Combines the results of suites. The result is green only if all needed checks are known and green.
 fn summarize_suites(suites: &[&Suite]) -> Verdict {
-    let checks = || suites.iter().flat_map(|suite| &suite.checks);
-    let unsuccessful = checks().filter(|(_, check)| !check.verdict.is_green());
-    let unsuccessful = unsuccessful.map(|(name, check)| {
+    let checks = || {
+        let all = suites
+            .iter()
+            .flat_map(|suite| suite.checks.iter().map(move |(name, check)| (*suite, name, check)));
+        all.filter(|(suite, name, _)| !suite.is_excused(name, suites))
+    };
+    let unsuccessful = checks().filter(|(.., check)| !check.verdict.is_green());
+    let unsuccessful = unsuccessful.map(|(suite, name, check)| {
+        let name = match suites {
+            [_] => name.clone(),
+            _ => format!("{name} ({})", suite.event.describe_source()),
+        };
         let text = match check.verdict.state {
             CommitState::Failed => format!("{name} has failed"),
             CommitState::Cancelled => format!("{name} was cancelled"),
@@ -270,12 +297,18 @@ fn summarize_suites(suites: &[&Suite]) -> Verdict {
     if let Some(worst) = obstacles.chain(unsuccessful).min_by_key(Verdict::rank) {
         return worst;
     }
-    let skipped = checks().filter(|(_, check)| check.verdict.is_skipped).count();
+    // The path filters of a push see only its own commits, and can miss other changes of the branch.
+    let is_sufficient = |suite: &Suite| {
+        suite.event.is_proposal() || suite.targets_main || !suite.reads.changed_files
+    };
+    if !checks().any(|(suite, ..)| is_sufficient(suite)) {
+        return Verdict::new(
+            CommitState::Held,
+            "Not checked, because no PipelineRun matches this pull request",
+        );
+    }
+    let skipped = checks().filter(|(.., check)| check.verdict.is_skipped).count();
     let text = match (checks().count() - skipped, skipped) {
-        (0, 0) => {
-            let text = "Nothing was checked, because no PipelineRun matches this pull request";
-            return Verdict::new(CommitState::Held, text);
-        }
         (passed, 0) => format!("{passed} passed"),
         (passed, _) => format!("{passed} passed, {skipped} skipped by path filters"),
     };
@@ -283,6 +316,17 @@ fn summarize_suites(suites: &[&Suite]) -> Verdict {
 }
 
 impl Suite {
+    /// Returns whether a PipelineRun could not start for a push, but runs for a pull request. Its
+    /// trigger may read fields that only pull requests have.
+    fn is_excused(&self, name: &str, deciding: &[&Suite]) -> bool {
+        let has_run =
+            |suite: &&Suite| suite.checks.get(name).is_some_and(|check| !check.runs.is_empty());
+        !self.event.is_proposal()
+            && !self.targets_main
+            && !has_run(&self)
+            && deciding.iter().any(|other| other.event.is_proposal() && has_run(other))
+    }
+
     /// Returns the status about the suite as a whole: its approval, or an error.
     fn notice(&self) -> Option<Verdict> {
         if let Coverage::Unapproved(verdict) | Coverage::Failed(verdict) = &self.coverage {
@@ -313,6 +357,7 @@ impl Suite {
             Coverage::Complete => {
                 (CommitState::Held, "Waiting until the draft is ready for review")
             }
+            Coverage::Partial if !self.event.is_proposal() && !self.targets_main => return None,
             Coverage::Partial if self.is_current => (CommitState::Running, IN_PROGRESS),
             Coverage::Partial => (CommitState::Cancelled, "Replaced before all checks had started"),
         };

@@ -46,6 +46,9 @@ pub enum SendOutcome {
 pub trait StatusHost: Store {
     fn inbox(&self, commit: &str) -> Inbox;
 
+    /// Returns whether the forge must get no requests at the moment.
+    fn is_paused(&self) -> bool;
+
     /// Returns the current result of the run that owns a check.
     fn read_verdict(&self, check: &Check) -> impl Future<Output = Result<Verdict, Self::Error>>;
 
@@ -66,6 +69,8 @@ pub enum Progress {
     Agreed,
     /// At once.
     Unfinished,
+    /// When the pause has ended.
+    Paused,
     /// After a backoff.
     Failed,
 }
@@ -87,6 +92,7 @@ impl SyncReport {
 
 /// Stores the results of a commit's runs, and sends the next statuses that differ.
 pub async fn synchronize<H: StatusHost>(host: &H, commit: &str) -> Result<SyncReport, H::Error> {
+    let is_paused = host.is_paused();
     let (inbox, before, checks, batch, ended) = loop {
         // An event leaves the inbox after its checks were stored, so the inbox must be read first.
         let inbox = host.inbox(commit);
@@ -98,7 +104,9 @@ pub async fn synchronize<H: StatusHost>(host: &H, commit: &str) -> Result<SyncRe
         waiting.retain(|event| event.commit == commit || checks.suite_of(event).is_some());
         checks.is_dormant &= waiting.is_empty();
         let batch = checks.next_batch(&waiting);
-        batch.iter().for_each(|status| checks.mark_unknown(status));
+        if !is_paused {
+            batch.iter().for_each(|status| checks.mark_unknown(status));
+        }
         checks.is_settled = batch.is_empty()
             && checks.unfinished_runs().next().is_none()
             && (waiting.is_empty() || version == 0)
@@ -107,8 +115,9 @@ pub async fn synchronize<H: StatusHost>(host: &H, commit: &str) -> Result<SyncRe
             break (inbox, before, checks, batch, ended);
         }
     };
-    if batch.is_empty() {
-        return Ok(SyncReport { progress: Progress::Agreed, checks, ended });
+    if batch.is_empty() || is_paused {
+        let progress = if batch.is_empty() { Progress::Agreed } else { Progress::Paused };
+        return Ok(SyncReport { progress, checks, ended });
     }
     let mut outcomes = Vec::new();
     for status in &batch {

@@ -217,8 +217,8 @@ impl Delivery {
         basis: &str,
         now_ms: i64,
     ) -> Delivery {
-        let Event { kind, number, commit, target_branch, is_draft, labels, .. } = &event;
-        let state = (kind, number, commit, target_branch, is_draft, labels);
+        let Event { kind, number, commit, target_branch, is_draft, labels, title, .. } = &event;
+        let state = (kind, number, commit, target_branch, is_draft, labels, title);
         let id = format!("{COMPARISON_ID_PREFIX}{}", hash(format!("{state:?} {basis}").as_bytes()));
         let payload = body.map(|body| format!("\n\n{body}"));
         let payload = payload.filter(|payload| payload.len() <= MAX_PAYLOAD_BYTES);

@@ -165,7 +165,7 @@ impl Event {
         to_full_ref(&self.target_branch)
     }
 
-    /// Returns whether the event adds a label to a pull request.
+    /// Returns whether the event adds a label to a pull request, or removes one.
     pub fn adds_label(&self) -> bool {
         self.event_type == LABEL_ADDED_EVENT
     }

@@ -88,32 +88,34 @@ fn parse_pull_request_event(body: &Value) -> Result<Event, String> {
     event.sender = text(body, "sender.login");
     event.sender_account = text(body, "sender.id");
     event.before = text(body, "before");
-    // A user who adds a label did not push the commits.
-    if event.sender != event.author && !["labeled", "label_updated"].contains(&&*action) {
+    // A user who changes a label did not push the commits.
+    if event.sender != event.author && !action.contains("label") {
         event.pusher.clone_from(&event.sender);
     }
     "pull_request".clone_into(&mut event.event_type);
+    let is_open = text(request, "state") != "closed";
     match &*action {
         "opened" => event.is_opening = true,
         "synchronize" | "synchronized" => {}
         "ready_for_review" => event.is_edit = true,
-        "edited" if changes_selection(body) => event.is_edit = true,
+        "edited" if is_open && changes_selection(body) => event.is_edit = true,
         // When the pull request was closed, its runs were cancelled. They have to start again.
         "reopened" => event.anew = true,
         "labeled" | "label_updated" => LABEL_ADDED_EVENT.clone_into(&mut event.event_type),
+        // A trigger can wait for the removal of a label such as `wip`.
+        "unlabeled" | "label_cleared" if is_open => event.mark_as_label(),
         "closed" => event.kind = EventKind::Closed,
         other => return Err(format!("the action {other:?} on a pull request does not start runs")),
     }
     Ok(event)
 }
 
-/// Returns whether an edit has changed the base branch, or has ended a draft on Gitea. There, the
-/// beginning of the title marks a draft.
+/// Returns whether an edit has changed the base branch or the title. On Gitea, the title also marks
+/// a draft.
 fn changes_selection(body: &Value) -> bool {
-    let old_title = text(body, "changes.title.from").to_lowercase();
-    let was_draft = ["wip:", "[wip]"].iter().any(|mark| old_title.starts_with(mark));
-    ["changes.base", "changes.ref"].iter().any(|path| value_at(body, path).is_some())
-        || was_draft && !flag(body, "pull_request.draft")
+    ["changes.base", "changes.ref", "changes.title"]
+        .iter()
+        .any(|path| value_at(body, path).is_some())
 }
 
 fn parse_comment(forge: Forge, body: &Value) -> Result<Event, String> {

@@ -78,16 +78,18 @@ pub(crate) fn parse_merge_request_event(body: &Value) -> Result<Event, String> {
     let (now, before) =
         (labels(body, "changes.labels.current"), labels(body, "changes.labels.previous"));
     let before: BTreeSet<String> = before.into_iter().collect();
-    let has_new_target = value_at(body, "changes.target_branch").is_some();
-    let was_draft = flag(body, "changes.draft.previous")
-        || flag(body, "changes.work_in_progress.previous")
-        || text(body, "changes.title.previous").to_lowercase().starts_with("draft:");
+    let is_open = !["closed", "merged"].contains(&&*text(body, "object_attributes.state"));
+    let has_changed = |name: &&str| value_at(body, &format!("changes.{name}")).is_some();
+    let is_edit = ["target_branch", "title", "draft", "work_in_progress"].iter().any(has_changed);
     match &*action {
         "open" => event.is_opening = true,
         "reopen" => event.anew = true,
         "update" if has_commits => {}
-        "update" if has_new_target || was_draft && !event.is_draft => event.is_edit = true,
-        "update" if now.iter().any(|label| !before.contains(label)) => {
+        "update" if is_open && is_edit => event.is_edit = true,
+        "update"
+            if now.iter().any(|label| !before.contains(label))
+                || is_open && now.len() < before.len() =>
+        {
             LABEL_ADDED_EVENT.clone_into(&mut event.event_type);
             // A user who adds a label did not push the commits.
             event.pusher.clear();

@@ -27,17 +27,19 @@ impl Forge {
 }
 
 /// Returns the headers and the body that the PipelineRuns of an event see. `payload` is the stored
-/// request, and `current` is the pull request if the forge was asked for it.
+/// request, and `current` is the pull request if the forge was asked for it. With `as_push`, the
+/// result looks like the webhook for new commits of the pull request.
 pub fn complete_payload(
     payload: Option<&str>,
     repository: &Repository,
     event: &Event,
     commit: PushedCommit<'_>,
     current: Option<&PullRequest>,
+    as_push: bool,
 ) -> Option<String> {
     let forge = repository.forge.unwrap_or(Forge::Git);
     let is_merge_group = event.kind == EventKind::Request && event.number.is_none();
-    let is_usual = !event.is_comment() && !event.is_edit && !is_merge_group && current.is_none();
+    let is_usual = !event.is_comment() && !event.is_edit && !as_push && current.is_none();
     if is_usual && payload.is_some() || matches!(forge, Forge::Bitbucket | Forge::BitbucketServer) {
         return payload.map(str::to_owned);
     }
@@ -63,13 +65,17 @@ pub fn complete_payload(
     {
         add_missing(attributes, &request);
     }
-    let is_edit = body.get("action").is_some_and(|action| action == "edited");
-    let stands_for_push = is_edit || is_merge_group || event.is_comment() && event.selects_all();
-    if stands_for_push && body.contains_key("pull_request") {
+    if as_push && let Some(Value::Object(attributes)) = body.get_mut("object_attributes") {
+        attributes.insert("action".to_owned(), "update".into());
+        attributes.entry("oldrev").or_insert_with(|| event.commit.clone().into());
+        body.extend(
+            ["object_kind", "event_type"].map(|name| (name.to_owned(), "merge_request".into())),
+        );
+    } else if as_push {
         body.insert("action".to_owned(), forge.push_action().into());
     }
     let headers = match (forge, event.kind) {
-        _ if !headers.is_empty() && !is_merge_group => headers,
+        _ if !headers.is_empty() && !as_push => headers,
         (Forge::GitLab, EventKind::Push) => "x-gitlab-event: Push Hook",
         (Forge::GitLab, _) => "x-gitlab-event: Merge Request Hook",
         (Forge::Gitea, EventKind::Push) => "x-gitea-event: push\nx-github-event: push",
@@ -136,11 +142,16 @@ fn describe_merge_group(repository: &Repository, event: &Event, commit: PushedCo
     let number = number.parse::<u64>().ok();
     let labels: Vec<Value> = event.labels.iter().map(|name| json!({"name": name})).collect();
     let described = describe_repository(repository, commit);
+    let page = format!(
+        "{}/pull/{}",
+        crate::json::text(&described, "html_url"),
+        number.unwrap_or_default()
+    );
     json!({
         "number": number, "repository": described,
         "pull_request": {
             "number": number, "state": "open", "draft": false, "title": "", "body": "",
-            "labels": labels, "user": {"login": event.sender},
+            "html_url": page, "labels": labels, "user": {"login": event.sender},
             "head": {"ref": event.source_branch, "sha": event.commit, "repo": described},
             "base": {"ref": event.target_branch, "sha": base, "repo": described},
         },

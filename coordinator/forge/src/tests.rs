@@ -427,7 +427,7 @@ fn deleted_branches_are_reported_by_every_forge() {
         let (text, meaning) = (body.to_string(), meaning(header, &body));
         let sent = WebhookRequest { headers: &headers, body: text.as_bytes() };
         let delivery = Delivery::from_request(&sent, meaning, 1);
-        assert_eq!((delivery.stage, &*delivery.message), (Stage::Done, "x was deleted"));
+        assert_eq!((delivery.stage, &*delivery.message), (Stage::Waiting, "x was deleted"));
     }
     let tag = json!({"ref": "v1", "ref_type": "tag"});
     assert_eq!(event(("x-github-event", "delete"), &tag).what(), "deletion of tag v1");

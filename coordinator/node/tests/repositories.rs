@@ -100,8 +100,10 @@ async fn a_push_starts_its_run_once_and_updates_the_commit_status() {
     assert_eq!([one.status, other.status, again.status], [202; 3], "{one:?} {other:?} {again:?}");
     let outcomes = [outcome(&nodes[0], "app", "d1").await, outcome(&nodes[1], "app", "d2").await];
     let all = nodes[0].get("/v1/runs").await.json();
-    let runs = all["runs"].as_array().unwrap();
-    assert_eq!(runs.len(), 1, "{outcomes:#?}");
+    let (failed, runs): (Vec<_>, Vec<_>) =
+        all["runs"].as_array().unwrap().iter().partition(|run| run["status"] == "failed");
+    assert_eq!((runs.len(), failed.len()), (1, 1), "{outcomes:#?}");
+    assert!(text(&failed[0]["message"]).contains(".tekton/wrong.yaml:6: "), "{failed:#?}");
     assert_eq!(runs[0]["labels"][format!("{KEY}/original-prname")], "build");
     assert_eq!(runs[0]["labels"][format!("{KEY}/sha")], *commit);
     let id = text(&runs[0]["id"]);
@@ -126,7 +128,7 @@ async fn a_push_starts_its_run_once_and_updates_the_commit_status() {
         states.iter().filter(|it| it.0 == name("build")).map(|it| &*it.1).collect();
     assert!([&["success"][..], &["running", "success"]].contains(&&*of_build), "{states:?}");
     let heard = forge.heard.lock().unwrap().clone();
-    let failed = heard.iter().find(|(_, _, body)| body["state"] == "failed").unwrap();
+    let failed = heard.iter().find(|(_, _, body)| body["name"] == name("wrong")).unwrap();
     let why = text(&failed.2["description"]);
     assert!(why.starts_with(".tekton/wrong.yaml:6: ") && why.contains("brackets"), "{why}");
     let link = heard.iter().find(|(_, _, body)| body["state"] == "success").unwrap();
@@ -152,12 +154,12 @@ async fn a_push_starts_its_run_once_and_updates_the_commit_status() {
         .await;
     }
 
-    // A user repeats the delivery, which starts a new run.
+    // A user repeats the delivery, which starts a new run and reports the invalid file again.
     let repeated = nodes[1].post("/v1/deliveries/d1/repeat", Value::Null).await;
     assert_eq!(repeated.status, 200, "{repeated:?}");
     let more = wait_until("another run", async || {
         let runs = nodes[0].get("/v1/runs").await.json()["runs"].as_array()?.len();
-        (runs == 4).then_some(())
+        (runs == 6).then_some(())
     });
     more.await;
     stop(&mut nodes).await;

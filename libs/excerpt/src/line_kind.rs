@@ -78,6 +78,8 @@ static DIAGNOSTIC: LazyLock<Regex> = LazyLock::new(|| {
         # GCC, Clang, javac, mypy, TypeScript, C-sharp, and the linker
           [\w)] : \d+ (?: :\d+ )? (?: : | \x20- ) \x20 (?: fatal\x20 )? error \b
         | \( \d+ , \d+ \): \x20 error \x20 | undefined \x20 reference \x20 to
+        # Native steps
+        | \x20 \( step/ [a-z-]+ \) $
         # Rust
         | ^ error \[ E\d+ \]: | panicked \x20 at
         # Go

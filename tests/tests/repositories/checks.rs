@@ -39,6 +39,7 @@ fn each_kind_of_event_leads_to_the_true_status() {
     a_new_base_starts_checks_that_the_button_repeats(&world, &repository);
     a_merge_group_gets_the_checks_of_pull_requests(&world, &repository);
     the_main_branch_fails_until_its_files_are_valid(&world, &repository);
+    no_trigger_hides_a_check_from_the_summary(&world);
     polling_finds_a_pull_request_without_a_webhook(&world, &ci);
 }
 
@@ -77,7 +78,8 @@ fn a_new_base_starts_checks_that_the_button_repeats(world: &World, repository: &
 fn a_merge_group_gets_the_checks_of_pull_requests(world: &World, repository: &Repository<'_>) {
     let branch = "gh-readonly-queue/main/pr-2-abc";
     let slow = pipeline("slow", "event == 'pull_request'", "sleep 600");
-    let commit = repository.commit(branch, &[(".tekton/slow.yaml", &slow)], "Merge it");
+    let commit =
+        repository.commit(branch, &[(".tekton/slow.yaml", &slow)], "Merge it\n\n* wip [skip ci]");
     let tell = |action: &str| {
         let group = json!({"head_sha": commit, "head_ref": format!("refs/heads/{branch}")});
         repository.tells(
@@ -127,4 +129,40 @@ fn polling_finds_a_pull_request_without_a_webhook(world: &World, ci: &str) {
     for check in ["build", "ci", "all checks"] {
         wait_for(&repository, &commit, check, "success");
     }
+}
+
+fn no_trigger_hides_a_check_from_the_summary(world: &World) {
+    let on_commits = "headers['x-github-event'] == 'pull_request' && body.action == 'synchronize'";
+    let without_label = "event == 'pull_request' && size(body.pull_request.labels) == 0";
+    let marker = world.fleet.tenon.dir().join("second-attempt").display().to_string();
+    let flaky = pipeline("flaky", "event == 'push'", &format!("! mkdir {marker}"));
+    let files = [
+        (".tekton/commits.yaml", &*pipeline("commits", on_commits, "true")),
+        (".tekton/ready.yaml", &pipeline("ready", without_label, "true")),
+        (".tekton/flaky.yaml", &flaky),
+    ];
+    let repository = world.repository("picky", &["--forge", "github", "--poll", "0"], &files);
+    world.knows(
+        "/api/v3/repos/o/picky/collaborators/hubot/permission",
+        r#"{"permission": "write"}"#,
+    );
+    let commit = repository.commit("topic-4", &[("a", "1")], "Change it");
+    repository.request(4, "main", &["wip"]);
+    assert_eq!(names(&repository.said(4, "MEMBER", "/test", "created")), ["commits"]);
+    assert_eq!(repository.requested(4, "unlabeled"), ["ready"]);
+
+    repository.tells("push", &repository.push("topic-4", ZERO, &commit));
+    repository.until_failed(&commit, "flaky (branch topic-4) has failed");
+    repository.said(4, "MEMBER", "/retest", "created");
+    wait_for(&repository, &commit, "all checks", "success");
+
+    let copy = pipeline("copy", on_commits, "true")
+        .replace(r#""name": "copy""#, r#""generateName": "copy-""#);
+    let commit = repository.commit(
+        "topic-4",
+        &[(".tekton/a.yaml", &copy), (".tekton/b.yaml", &copy)],
+        "Copy it",
+    );
+    repository.requested(4, "synchronize");
+    repository.until_failed(&commit, "already starts a PipelineRun named copy");
 }

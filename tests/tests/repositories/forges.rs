@@ -79,7 +79,10 @@ fn an_app_of_github(world: &World) {
         let first = heard(world, "/o/app/check-runs").iter().any(good);
         first || heard(world, "/o/app/check-runs/4").iter().any(good)
     });
-    let (method, body) = heard(world, "/o/app/check-runs").remove(0);
+    let (method, body) = heard(world, "/o/app/check-runs")
+        .into_iter()
+        .find(|(_, body)| body["name"] != "Pipelines as Code CI / all checks")
+        .unwrap();
     assert_eq!((&*method, &body["head_sha"]), ("POST", &json!(commit)));
     assert_eq!(body["name"], format!("Pipelines as Code CI / {NAME}"));
     assert!(body["details_url"].as_str().unwrap().ends_with(&format!("/runs/{run}")));

@@ -369,7 +369,7 @@ fn only_an_approved_tag_gets_the_protected_secret(company: &Company) {
     let url = company.gitea.push_url("ann", "acme/app");
     git(&company.work, &["push", "--quiet", &url, "HEAD:refs/tags/v2"]);
     approve("refs/tags/v2", &commit);
-    company.wait_for(&commit, DEPLOY, "success");
+    company.wait_for(&commit, &format!("{DEPLOY} (tag v2)"), "success");
 }
 
 fn missing_scopes_of_a_token_are_reported(company: &Company) {

@@ -167,7 +167,7 @@ fn a_push_only_cancels_the_older_runs_of_its_own_pull_request() {
 
     // Neither a late delivery nor a repeated delivery cancels the run of the latest commit.
     assert_replaced(&report(&shop, &delayed_request));
-    assert_replaced(&report(&shop, &first_request));
+    assert!(shop.requested_as("synchronize", &first_request).is_empty());
 
     let opted_out = build("sleep 600", "pipelinesascode.tekton.dev/cancel-in-progress: 'false'");
     let kept =

@@ -324,3 +324,48 @@ fn secrets_are_shared_with_the_kubernetes_api_and_their_values_are_never_shown()
     assert!(tenon(&["remove", "deploy"]).stderr.contains("not-found/secret"));
     assert!(tenon(&["list"]).expect(0).stdout.contains("there are no Secrets"));
 }
+
+#[test]
+fn the_rerun_of_a_nested_run_gets_no_further_secrets_of_the_repository() {
+    let world = World::start();
+    world.knows(
+        "/task.yaml",
+        "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: chosen}, spec: {steps: [{image: busybox, \
+         script: 'echo length=${#KEY}', \
+         env: [{name: KEY, valueFrom: {secretKeyRef: {name: deploy, key: key, optional: true}}}]}]}}",
+    );
+    let file = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: ci, annotations: {pipelinesascode.tekton.dev/on-cel-expression: 'true'}}
+spec:
+  pipelineSpec:
+    tasks:
+    - name: choose
+      taskSpec: {results: [{name: url}], steps: [{image: busybox, script: 'printf FORGE/task.yaml > $(results.url.path)'}]}
+    - name: nested
+      params: [{name: url, value: $(tasks.choose.results.url)}]
+      taskSpec:
+        apiVersion: tenon.dev/v1
+        kind: Run
+        spec:
+          pipelineSpec:
+            params: [{name: url}]
+            tasks: [{name: chosen, taskRef: {resolver: http, params: [{name: url, value: $(params.url)}]}}]
+";
+    let app = world.repository(
+        "app",
+        &[],
+        &[(".tekton/ci.yaml", &file.replace("FORGE", &world.forge.url))],
+    );
+    world
+        .fleet
+        .ask(&["secrets", "set", "deploy:key", "--repository", "app", "--from-file", "secret"])
+        .expect(0);
+    app.pushed("main", &[]);
+    let list = || world.client.get("/v1/runs")["runs"].as_array().unwrap().clone();
+    world.ended(list().last().unwrap()["id"].as_str().unwrap());
+    world.fleet.ask(&["runs", "rerun", list()[0]["id"].as_str().unwrap()]).expect(0);
+    let rerun = world.ended(list()[0]["id"].as_str().unwrap());
+    assert_eq!((list().len(), rerun["rerunOf"].is_string()), (3, true), "{rerun:#}");
+    assert!(world.log(rerun["id"].as_str().unwrap()).contains("length=0"));
+}

@@ -326,6 +326,12 @@ impl Repository<'_> {
 
     /// Reports an action on a pull request, and returns the result of the delivery.
     pub fn changed(&self, action: &str, request: &Value) -> Value {
+        let mut request = request.clone();
+        if action == "closed" {
+            request["state"] = "closed".into();
+            self.world
+                .knows(&format!("{}/pulls/{}", self.api(), request["number"]), request.to_string());
+        }
         let body = json!({"action": action, "number": request["number"], "pull_request": request,
             "repository": self.described(), "sender": {"login": "octocat"}});
         self.tells("pull_request", &body)

@@ -222,6 +222,10 @@ impl StatusHost for Cluster {
         inbox
     }
 
+    fn is_paused(&self) -> bool {
+        self.world.borrow_mut().api_fails()
+    }
+
     async fn read_verdict(&self, check: &Check) -> Result<Verdict, ()> {
         let id = check.runs.last().unwrap();
         Ok(Verdict::new(self.world.borrow().runs[id.parse::<usize>().unwrap()].state, id))
@@ -305,11 +309,20 @@ impl Cluster {
         let is_on_main = event.number.is_none() && event.target_branch == "main"
             || head_of("main").as_ref() == Some(&event.commit);
         selection.main_branch = is_on_main.then(|| "main".to_owned());
+        selection.targets_main = event.target_branch == "main";
+        if !event.is_own_code() {
+            selection.coverage =
+                Coverage::Unapproved(Verdict::new(CommitState::Held, "needs an approval"));
+            return selection.finish(self).await;
+        }
         selection.is_admitted = true;
         let mut selected = {
             let forge = &self.world.borrow().forge;
-            selection.depends_on_draft =
+            selection.reads.draft =
                 forge.commits[&event.commit].iter().any(|(_, on)| *on == Trigger::Ready);
+            selection.reads.changed_files = forge.commits[&event.commit]
+                .iter()
+                .any(|(_, on)| matches!(on, Trigger::SkippedFor(_)));
             forge.select(&event)
         };
         selected.retain(|(name, _)| event.named_run().is_none_or(|named| named == *name));

@@ -1,6 +1,8 @@
 //! Single situations, with the exact statuses that they lead to.
 
-use tenon_checks::{CommitChecks, PollScope, Store, import_reports, prune};
+use tenon_checks::{
+    CommitChecks, PollScope, Store, await_new_targets, find_requests_to, import_reports, prune,
+};
 use tenon_forge::CommitState::{self, Failed, Running, Succeeded};
 use tenon_forge::{Delivery, Forge, Stage, StatusReport};
 
@@ -88,6 +90,14 @@ fn a_draft_with_filtered_checks_is_not_green_before_it_is_ready() {
     story.shows("all checks: Held, lint: Succeeded");
     story.act(|forge| forge.change(0, |request| request.event.is_draft = false));
     story.shows("all checks: Running, lint: Running, slow: Running");
+
+    // A run for the draft cannot replace a failure for good.
+    story.end(1, Failed);
+    story.end(2, Succeeded);
+    story.act_without_webhook(|forge| forge.change(0, |request| request.event.is_draft = true));
+    story.act(|forge| forge.comment(0, "lint"));
+    story.end(3, Succeeded);
+    story.shows("all checks: Held, lint: Succeeded, slow: Succeeded");
 }
 
 #[test]
@@ -98,7 +108,7 @@ fn one_named_check_does_not_stand_for_a_lost_webhook() {
     story.end(0, Succeeded);
     story.shows("all checks: Running, lint: Succeeded");
     story.poll(PollScope::Awaited);
-    story.shows("all checks: Running, lint: Running, test: Running");
+    story.shows("all checks: Running, lint: Succeeded, test: Running");
 }
 
 #[test]
@@ -178,4 +188,46 @@ fn the_checks_of_a_head_outlast_any_number_of_other_commits() {
     complete(prune(&story.cluster)).unwrap();
     let kept = complete(story.cluster.list(|checks: CommitChecks, _| checks.commit)).unwrap();
     assert_eq!((kept.len(), kept.contains(&story.commit)), (502, true));
+}
+
+#[test]
+fn a_stacked_pull_request_is_pending_as_soon_as_its_target_is_deleted() {
+    let story = Story::new(&[("ci", SkippedFor("parent")), ("ci", Request("main"))]);
+    story.act(|forge| forge.open("topic", "parent", false));
+    story.act_without_webhook(|forge| {
+        forge.change(0, |request| request.event.target_branch = "main".into())
+    });
+    let requests = complete(find_requests_to(&story.cluster, "parent")).unwrap();
+    complete(await_new_targets(&story.cluster, &requests)).unwrap();
+    story.cluster.settle();
+    story.shows("all checks: Running, ci: Succeeded");
+    story.poll(PollScope::Awaited);
+    story.shows("all checks: Running, ci: Running");
+}
+
+#[test]
+fn an_unapproved_pull_request_to_the_main_branch_cannot_use_the_checks_of_another_target() {
+    for (first_target, expected) in [
+        ("docs", "Pipelines as Code CI: Held, all checks: Held, ci: Succeeded"),
+        ("main", "all checks: Succeeded, ci: Succeeded"),
+    ] {
+        let story = Story::new(&[("ci", SkippedFor(first_target))]);
+        story.act(|forge| forge.open("topic", first_target, false));
+        story.act(|forge| {
+            forge.open("topic", "main", false);
+            let (event, _) = &mut forge.webhooks[0];
+            (event.is_on_own_branch, event.source_url) = (false, "fork".to_owned());
+        });
+        story.shows(expected);
+    }
+}
+
+#[test]
+fn the_runs_of_a_push_stand_for_its_pull_request_only_without_path_filters() {
+    for (other, summary) in [(Request("other"), "Succeeded"), (SkippedFor("other"), "Held")] {
+        let story = Story::new(&[("lint", Push), ("other", other)]);
+        story.act(|forge| forge.open("topic", "main", false));
+        story.end(0, Succeeded);
+        story.shows(&format!("all checks: {summary}, lint: Succeeded"));
+    }
 }

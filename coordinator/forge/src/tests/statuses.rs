@@ -161,3 +161,49 @@ fn responses_decide_about_retries() {
     };
     assert!(why.contains("403: no right"), "{why}");
 }
+
+#[test]
+fn a_comment_on_gitlab_can_be_matched_like_new_commits() {
+    let repository = Repository { forge: Some(Forge::GitLab), ..Repository::default() };
+    let note = json!({"object_kind": "note", "object_attributes": {"action": "create"}, "merge_request": {"draft": false}});
+    let event = Event {
+        kind: EventKind::Comment,
+        number: Some(7),
+        commit: "c1".into(),
+        ..Event::default()
+    };
+    let stored = format!("x-gitlab-event: Note Hook\n\n{note}");
+    let payload =
+        complete_payload(Some(&stored), &repository, &event, PushedCommit::default(), None, true)
+            .unwrap();
+    let body = payload.strip_prefix("x-gitlab-event: Merge Request Hook\n\n").unwrap();
+    let body: Value = serde_json::from_str(body).unwrap();
+    assert_eq!(body["object_kind"], "merge_request");
+    assert_eq!(
+        body["object_attributes"],
+        json!({"action": "update", "draft": false, "oldrev": "c1"})
+    );
+}
+
+#[test]
+fn a_description_has_no_emoji_and_a_concurrent_update_is_repeated() {
+    let api = RepositoryApi::new(Forge::GitHub, "https://github.com/o/r", None, Some("t")).unwrap();
+    let status = CommitStatus {
+        commit: "c1",
+        name: "ci",
+        verdict: CommitState::Failed,
+        is_skipped: false,
+        text: "é \u{1f389}",
+        page: "",
+        branch: "",
+        request: None,
+        source_project: "",
+        known: "",
+    };
+    assert_eq!(
+        build_status_calls(&api, &status).remove(0).body.unwrap()["description"],
+        "é \u{fffd}"
+    );
+    let conflict = r#"{"message": "Another update to this commit status is in progress"}"#;
+    assert_eq!(interpret_response(409, &|_| None, conflict, 0), CallOutcome::Later(None));
+}

@@ -1,11 +1,15 @@
-//! Repeats the original event when a user clicks "Re-run" on a GitHub check.
+//! Repeats the original event of a check, for GitHub's button "Re-run" and for `/retest`.
 //!
 //! GitHub's webhook names the same branch for all checks of a commit, and lacks the labels and the
 //! other fields of a pull request. The stored checks know the event that has selected each of them.
 
+use std::collections::BTreeSet;
+
 use tenon_checks::{CommitChecks, SUMMARY, Store, Suite};
 use tenon_forge::{AuthorTrust, CommentCommand, Delivery, Event, EventKind, Repository, Stage};
 
+use super::forge_requests::can_write;
+use super::start_runs::FetchedEvent;
 use super::{RepositoryWorker, StepError};
 use crate::object_keys::delivery_key;
 
@@ -35,20 +39,96 @@ impl RepositoryWorker {
             delivery.stage = Stage::Done;
         }
         for (position, (suite, name)) in targets.into_iter().enumerate().rev() {
-            let check = name.and_then(|name| suite.checks.get(name));
-            let id = check.map_or(&suite.delivery, |check| &check.delivery);
-            let (original, _) =
-                self.read::<Delivery>(delivery_key(&repository.name, id)).await?.unzip();
-            let (event, payload) = repeat_event(&click, suite, name, original.unwrap_or_default());
-            let repeated = Delivery { events: vec![event], payload, ..delivery.clone() };
+            let repeated =
+                self.create_repetition(repository, delivery, &click, suite, name).await?;
             if position == 0 {
                 *delivery = repeated;
             } else {
-                let id = format!("{position}-{}", delivery.id);
-                let key = delivery_key(&repository.name, &id);
-                self.write(key, &Delivery { id, begun_by: Vec::new(), ..repeated }, 0).await?;
+                self.store_repetition(repository, repeated).await?;
             }
         }
+        Ok(())
+    }
+
+    /// For `/retest` or `/test` on a pull request, repeats the unsuccessful checks that keep its summary
+    /// red although the comment has not `selected` them: those of its branch, and of a removed label.
+    pub(super) async fn repeat_other_checks(
+        &self,
+        FetchedEvent { repository, delivery, event, .. }: FetchedEvent<'_>,
+        selected: &BTreeSet<String>,
+    ) -> Result<(), StepError> {
+        let command = CommentCommand::parse(&event.comment);
+        let repeats =
+            matches!(command, Some(CommentCommand::Retest(_) | CommentCommand::Test(None)));
+        if !repeats || event.number.is_none() || event.is_rerun || !event.is_own_code() {
+            return Ok(());
+        }
+        let stored = self.checks_of(repository).read::<CommitChecks>(&event.commit).await?;
+        let (checks, _) = stored.unwrap_or_default();
+        let mut targets = Vec::new();
+        for suite in checks.suites.iter().filter(|suite| repository.accepts(&suite.registration)) {
+            let known = &suite.event;
+            let is_branch = known.number.is_none()
+                && known.target_branch == event.source_branch
+                && !suite.targets_main;
+            let is_request =
+                known.number == event.number && known.target_branch == event.target_branch;
+            for (name, check) in &suite.checks {
+                let has_failed =
+                    !check.runs.is_empty() && check.verdict.is_final() && !check.verdict.is_green();
+                let is_meant = event.named_run().is_none_or(|named| named == *name);
+                if has_failed && is_meant && (is_branch || is_request && !selected.contains(name)) {
+                    targets.push((suite, name.as_str()));
+                }
+            }
+        }
+        // The runs of a branch can get more Secrets than those of its pull request.
+        if targets.is_empty()
+            || !can_write(&self.client, repository, delivery.forge, event.author()).await?
+        {
+            return Ok(());
+        }
+        for (suite, name) in targets {
+            let repeated =
+                self.create_repetition(repository, delivery, event, suite, Some(name)).await?;
+            // A command such as `/deploy` is only repeated by itself.
+            let is_commanded = repeated.events.iter().any(Event::is_comment)
+                || repeated.payload.is_none() && suite.event.number.is_some();
+            if !is_commanded {
+                self.store_repetition(repository, repeated).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a copy of the delivery of `request` that repeats a check, or all checks of a suite.
+    async fn create_repetition(
+        &self,
+        repository: &Repository,
+        delivery: &Delivery,
+        request: &Event,
+        suite: &Suite,
+        name: Option<&str>,
+    ) -> Result<Delivery, StepError> {
+        let check = name.and_then(|name| suite.checks.get(name));
+        let id = check.map_or(&suite.delivery, |check| &check.delivery);
+        let (original, _) =
+            self.read::<Delivery>(delivery_key(&repository.name, id)).await?.unwrap_or_default();
+        let (event, payload) = repeat_event(request, suite, name, original);
+        Ok(Delivery { events: vec![event], payload, ..delivery.clone() })
+    }
+
+    /// Stores a repetition as a delivery of its own, unless an earlier attempt has done so.
+    async fn store_repetition(
+        &self,
+        repository: &Repository,
+        mut repeated: Delivery,
+    ) -> Result<(), StepError> {
+        let subject = repeated.events.first().map(|event| (event.source_key(), &event.only));
+        repeated.id =
+            tenon_forge::hash(format!("{} {} {subject:?}", repeated.id, repeated.again).as_bytes());
+        repeated.retry();
+        self.write(delivery_key(&repository.name, &repeated.id), &repeated, 0).await?;
         Ok(())
     }
 }
@@ -92,7 +172,7 @@ fn repeat_event(
     let repeated = Event {
         commit: suite.event.commit.clone(),
         sender: click.sender.clone(),
-        // GitHub offers the button only to users with write permission.
+        // Only users with write permission can ask for a repetition.
         standing: AuthorTrust::Trusted,
         pusher: String::new(),
         only: name.unwrap_or_default().to_owned(),

@@ -25,6 +25,10 @@ impl StatusHost for CheckStore<'_> {
         self.with_queue(|queue| queue.inbox(commit))
     }
 
+    fn is_paused(&self) -> bool {
+        self.with_queue(|queue| queue.is_paused())
+    }
+
     async fn read_verdict(&self, check: &Check) -> Result<Verdict, StepError> {
         let id = check.runs.last().and_then(|run| run.parse().ok()).unwrap_or_default();
         let (handle, help) = (self.worker.handle.clone(), check.secret_help.clone());
@@ -45,7 +49,7 @@ impl StatusHost for CheckStore<'_> {
         if !self.has_credentials() {
             return SendOutcome::Rejected(NO_TOKEN.to_owned());
         }
-        if !self.worker.is_leader() || self.with_queue(|queue| queue.is_paused()) {
+        if !self.worker.is_leader() || self.is_paused() {
             return SendOutcome::Postponed;
         }
         let (label, outcome) = match self.try_to_send(commit, forge, status, previous).await {

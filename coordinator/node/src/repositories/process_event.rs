@@ -6,14 +6,15 @@
 //! change, and the idempotency keys prevent a run from starting twice.
 
 use tenon_checks::{
-    CommitAge, Coverage, FILES_PIPELINE, Head, PullRequests, Selection, Store, Verdict, close,
-    correct_event,
+    CommitAge, Coverage, FILES_PIPELINE, Head, PullRequests, Selection, Store, Verdict,
+    await_new_targets, close, correct_event, find_requests_to,
 };
 use tenon_forge::{
     Admission, CommentCommand, CommitState, Delivery, Event, EventKind, Forge, PullRequest,
     PullRequestHistory, Repository, Review, Stage, TriggerResult, find_first_delivery,
     is_same_server,
 };
+use tokio::time::Instant;
 
 use super::check_store::CheckStore;
 use super::checkout::{Checkout, Revision};
@@ -170,15 +171,30 @@ impl RepositoryWorker {
 
     /// Forgets a deleted branch or tag. The runs of a discarded merge group are cancelled.
     async fn end_branch(&self, store: &CheckStore<'_>, event: &Event) -> Result<(), StepError> {
+        let repository = store.repository;
+        let (head, _) = store.read::<Head>(&event.source_key()).await?.unzip();
         if event.merge_group().is_some() {
-            let related = RelatedRuns::for_event(store.repository, event, None);
-            let runs = self.find_active_runs(&related, false).await?;
+            // A group that joins the queue again has the same name, but another commit.
+            let is_meant = |commit: &str| event.before.is_empty() || commit == event.before;
+            let mut runs = self
+                .find_active_runs(&RelatedRuns::for_event(repository, event, None), false)
+                .await?;
+            runs.retain(|run| is_meant(&run.commit));
             self.cancel_all(&runs, "the merge queue has discarded this group").await?;
-        } else if store.read::<Head>(&event.source_key()).await?.is_none()
-            || self.has_ref(store.repository, &event.target_branch).await?
+            if head.is_some_and(|head| is_meant(&head.event.commit)) {
+                close(store, event).await?;
+            }
+            return Ok(());
+        }
+        let requests = find_requests_to(store, &event.target_branch).await?;
+        if head.is_none() && requests.is_empty()
+            || self.has_ref(repository, &event.target_branch).await?
         {
             return Ok(());
         }
+        await_new_targets(store, &requests).await?;
+        let due = requests.into_iter().map(|request| (request.commit, Instant::now()));
+        store.with_queue(|queue| queue.awaited.extend(due));
         close(store, event).await
     }
 
@@ -192,7 +208,10 @@ impl RepositoryWorker {
     ) -> Result<bool, StepError> {
         let FetchedEvent { repository, delivery, event, checkout, .. } = fetched;
         // Some webhooks do not contain the commit message, and neither does a comparison of branches.
-        if event.is_skipped_by_message(&checkout.message) || event.skipped && !event.is_comment() {
+        let is_skipped =
+            event.is_skipped_by_message(&checkout.message) || event.skipped && !event.is_comment();
+        // The message of a merge group can quote all commits of its pull request.
+        if is_skipped && event.merge_group().is_none() {
             outcome.add_message(event, SKIPPED_BY_COMMIT_MESSAGE);
             outcome.selection.coverage = Coverage::Suppressed;
             return Ok(true);
@@ -211,6 +230,10 @@ impl RepositoryWorker {
                 let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
                 let ended = self.cancel_runs(&related_runs, false).await?;
                 outcome.add_message(event, format!("cancelled {ended} runs"));
+            }
+            Admission::Hold(_) if event.is_edit && outcome.selection.is_repetition => {
+                outcome.add_message(event, "this edit selects no further runs");
+                return Ok(true);
             }
             Admission::Hold(_) if !checkout.has_pipeline_directory().await? => {
                 outcome.add_message(event, NO_PIPELINE_FILES);
@@ -342,7 +365,8 @@ async fn locate_on_main_branch(
     checkout: &Checkout,
 ) -> Result<(), StepError> {
     let stored = selection.main_branch.take();
-    if event.kind == EventKind::Push && is_main_branch(&event.full_ref(), head.main_branch()) {
+    selection.targets_main = is_main_branch(&event.full_ref(), head.main_branch());
+    if event.kind == EventKind::Push && selection.targets_main {
         selection.main_branch = Some(event.target_branch.clone());
     } else if let Some(main) = head.main.as_ref().filter(|main| main.commit == event.commit) {
         selection.main_branch = Some(main.branch.clone());

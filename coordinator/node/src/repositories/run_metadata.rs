@@ -35,7 +35,7 @@ pub fn run_context(checkout: &Checkout, repository: &Repository) -> RunContext {
 
 fn pull_request_url(event: &Event) -> Option<String> {
     let number = event.number?;
-    if event.is_rerun {
+    if event.is_rerun && event.page.is_empty() {
         // GitHub does not send the URL when a user repeats a check.
         return Some(format!("{}/pull/{number}", event.target_url));
     }

@@ -283,6 +283,21 @@ pub fn select_runs(
             RunFilter::Named(_) | RunFilter::All => Ok(TriggerDecision::Starts),
         };
         match answer {
+            // Runs with the same `generateName` would share one check, and only one would start.
+            Ok(TriggerDecision::Starts)
+                if matches!(filter, RunFilter::Matching)
+                    && selection.runs.iter().any(|other| other.name == name) =>
+            {
+                let file = &run.source.name;
+                let why = format!(
+                    "{file}: this event already starts a PipelineRun named {name}; rename one of them"
+                );
+                selection.findings.push(TriggerResult {
+                    name: shorten(file),
+                    failed: true,
+                    ..waits(why)
+                });
+            }
             Ok(TriggerDecision::Starts) => {
                 selection.runs.push(files.select(position, run));
             }

@@ -1,11 +1,13 @@
 //! Starts the runs of an admitted event: reads the PipelineRuns in the repository's files, selects
 //! those that match the event, and submits them.
 
+use std::collections::BTreeSet;
+
 use tenon_checks::{Coverage, Head, Store, Verdict};
 use tenon_engine::origin::DELIVERY_LABEL;
 use tenon_forge::{
-    CommentCommand, CommitState, Delivery, Event, EventKind, PullRequest, PushedCommit, Repository,
-    TriggerResult, UserTrust, complete_payload,
+    CommentCommand, CommitState, Delivery, Event, EventKind, Forge, PullRequest, PushedCommit,
+    Repository, TriggerResult, UserTrust, complete_payload,
 };
 use tenon_tekton::load::MAX_YAML_SIZE;
 
@@ -30,9 +32,6 @@ const SKIPPED_BY_PATHS: &str =
     "Skipped: no changed file matches the path filter, so nothing was run";
 /// The maximum number of statuses "skipped" for one event.
 const MAX_SKIPPED_STATUSES: usize = 500;
-/// The words with which triggers and placeholders can tell a draft from other pull requests.
-const DRAFT_WORDS: [&str; 5] =
-    [".draft", "'draft'", "\"draft\"", "work_in_progress", "ready_for_review"];
 /// The remark about a run that a repeated event does not start again.
 const STARTED_EARLIER: &str = "was started by an earlier delivery for the same event";
 /// The message for a run whose files contain the params or text of a comment on a commit.
@@ -53,6 +52,15 @@ pub(super) struct FetchedEvent<'a> {
     pub current: Option<&'a PullRequest>,
 }
 
+/// A form of an event against which the triggers are matched.
+struct EventView {
+    event: Event,
+    /// Whether the payload looks like that of new commits in a pull request.
+    as_push: bool,
+    /// Whether errors and skipped runs count. Other views can only add runs.
+    is_decisive: bool,
+}
+
 impl RepositoryWorker {
     /// Starts the runs of an admitted event, and adds their checks to `outcome`.
     pub(super) async fn start_admitted_event(
@@ -69,9 +77,9 @@ impl RepositoryWorker {
             outcome.selection.coverage = Coverage::Complete;
             outcome.selection.pipelines = Some([].into());
         }
-        let as_request = self.merge_group_as_request(repository, event).await?;
-        for matched in as_request.iter().chain([event]) {
-            match self.start_event(fetched, matched, refuses_text, outcome).await {
+        let mut selected = BTreeSet::new();
+        for view in self.list_views(repository, event).await? {
+            match self.start_event(fetched, &view, refuses_text, &mut selected, outcome).await {
                 Err(StepError::Permanent(why)) => {
                     outcome.hides_errors |= is_remark(event);
                     outcome.add_error(repository, event, why);
@@ -81,48 +89,72 @@ impl RepositoryWorker {
             }
         }
         outcome.add_listed_bytes(checkout.listed_bytes());
-        Ok(())
+        self.repeat_other_checks(fetched, &selected).await
     }
 
-    /// For the push of a merge group, returns the pull request whose checks it needs too.
-    async fn merge_group_as_request(
+    /// Returns the forms in which an event is matched. A trigger may accept only new commits, so a
+    /// command, an edit or a merge group is also matched as a push to its pull request.
+    async fn list_views(
         &self,
         repository: &Repository,
         event: &Event,
-    ) -> Result<Option<Event>, StepError> {
-        let Some((_, number)) = event.merge_group() else { return Ok(None) };
-        let key = Event { number: Some(number), ..Event::default() }.source_key();
-        let (head, _) = self.checks_of(repository).read::<Head>(&key).await?.unwrap_or_default();
-        Ok(event.merge_group_as_request(head.event.labels))
+    ) -> Result<Vec<EventView>, StepError> {
+        let actual = |is_decisive| EventView { event: event.clone(), as_push: false, is_decisive };
+        let as_push = |event| EventView { event, as_push: true, is_decisive: true };
+        if let Some((_, number)) = event.merge_group() {
+            let key = Event { number: Some(number), ..Event::default() }.source_key();
+            let (head, _) =
+                self.checks_of(repository).read::<Head>(&key).await?.unwrap_or_default();
+            let request = event.merge_group_as_request(head.event.labels).map(as_push);
+            return Ok(request.into_iter().chain([actual(false)]).collect());
+        }
+        if event.number.is_none() || !event.selects_all() || !(event.is_edit || event.anew) {
+            return Ok(vec![actual(true)]);
+        }
+        let mut pushed = event.clone();
+        if repository.forge == Some(Forge::GitLab) {
+            "Merge Request".clone_into(&mut pushed.event_type);
+        }
+        Ok(vec![actual(false), as_push(pushed)])
     }
 
-    /// Reads the files of an admitted event, and starts the runs whose triggers match `matched`.
+    /// Reads the files of an admitted event, and starts the runs that match a view of it. `selected`
+    /// collects their names, and those in it do not start again.
     async fn start_event(
         &self,
         fetched: FetchedEvent<'_>,
-        matched: &Event,
+        view: &EventView,
         refuses_comment_text: bool,
+        selected: &mut BTreeSet<String>,
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let FetchedEvent { repository, delivery, event, checkout, main_branch, current } = fetched;
         let commit =
             PushedCommit { message: &checkout.message, author: &checkout.author, main_branch };
-        let payload =
-            complete_payload(delivery.payload.as_deref(), repository, matched, commit, current);
+        let payload = complete_payload(
+            delivery.payload.as_deref(),
+            repository,
+            &view.event,
+            commit,
+            current,
+            view.as_push,
+        );
         let delivery = &Delivery { payload, ..delivery.clone() };
         let command = CommentCommand::parse(&event.comment);
         outcome.check_file_bytes()?;
         let mut sources = checkout.read_pipeline_files().await?;
         if sources.is_empty() {
-            outcome.add_message(event, NO_PIPELINE_FILES);
+            if view.is_decisive {
+                outcome.add_message(event, NO_PIPELINE_FILES);
+            }
             return Ok(());
         }
         let file_bytes = sources.iter().map(|source| source.text.len()).sum();
         outcome.count_file_bytes(file_bytes)?;
-        outcome.selection.depends_on_draft =
-            sources.iter().any(|source| DRAFT_WORDS.iter().any(|word| source.text.contains(word)));
+        sources.iter().for_each(|source| outcome.selection.reads.add_file(&source.text));
         let annotation_event =
-            AnnotationEvent::complete(repository, delivery, matched, &sources, checkout).await?;
+            AnnotationEvent::complete(repository, delivery, &view.event, &sources, checkout)
+                .await?;
         outcome.check_operations()?;
         // Only large files need a slot, so that ordinary deliveries never wait for a slow server of
         // another repository. The files are not kept in memory during the wait.
@@ -142,25 +174,21 @@ impl RepositoryWorker {
             let size = opened.as_ref().map_or(MAX_YAML_SIZE, |(_, selection)| selection.yaml_size);
             outcome.count_file_bytes(size)?;
         }
-        let (parser, selection) = opened?;
-        let is_second_match = event.merge_group().is_some() && matched.kind == EventKind::Push;
-        // The triggers of pull requests may be unable to evaluate the push of a merge group.
-        if !is_remark(event) && !is_second_match {
+        let (parser, mut selection) = opened?;
+        selection.skipped.retain(|name| !selected.contains(name));
+        selection.findings.retain(|found| view.is_decisive && !selected.contains(&found.name));
+        if view.is_decisive && !is_remark(event) {
             add_checks_without_runs(repository, &selection, outcome);
         }
         let Selection { mut runs, findings, lacks_triggers, operations, .. } = selection;
         outcome.operations += operations;
         if let (Some(name), true) = (&named, runs.is_empty()) {
             outcome.add_message(event, format!("the files contain no PipelineRun {name}"));
-        } else if lacks_triggers && runs.is_empty() {
+        } else if lacks_triggers && view.is_decisive && runs.is_empty() {
             outcome.add_message(event, NO_TRIGGERS);
         }
-        if is_second_match {
-            let checks = &outcome.selection.checks;
-            runs.retain(|run| checks.get(&run.name).is_none_or(|check| check.verdict.is_skipped));
-        } else {
-            outcome.findings.extend(findings);
-        }
+        outcome.findings.extend(findings);
+        runs.retain(|run| selected.insert(run.name.clone()));
         if runs.is_empty() {
             return Ok(());
         }
@@ -302,7 +330,12 @@ impl RepositoryWorker {
         let job = MatchRuns(AnnotationEvent::new(repository, &request));
         let matches = parser.run(&job, &mut NoQuestion::answer)?;
         outcome.operations += matches.operations;
-        for run in runs.extract_if(.., |run| matches.positions.contains(&run.position)) {
+        // A run that the push already has counts for the commit, so its repetition must replace it.
+        let is_left = |run: &mut SelectedRun| {
+            matches.positions.contains(&run.position)
+                && outcome.selection.earlier_run(&run.name).is_none()
+        };
+        for run in runs.extract_if(.., is_left) {
             let why = format!("it is started by {}", request.what());
             outcome.findings.push(TriggerResult { name: run.name, why, ..Default::default() });
         }

@@ -9,8 +9,8 @@ use tenon_checks::{Inbox, Rerun};
 use tenon_forge::{CommentCommand, Delivery, Event, Stage};
 use tokio::time::{Duration, Instant};
 
-use super::failures::FORGE_BACKOFF;
-
+/// The pause after an error. It is short, because the error may concern only one commit.
+const ERROR_BACKOFF: Backoff = Backoff::from_millis(2_000, 30_000);
 /// The upper limit on the delay that a forge can request before the next API call.
 const MAX_REQUESTED_PAUSE: Duration = Duration::from_secs(7_200);
 /// The maximum number of reruns that wait for their statuses.
@@ -117,7 +117,11 @@ impl StatusQueue {
 
     fn find_retry(&self) -> Option<&String> {
         let now = Instant::now();
-        let found = self.delayed.iter().find(|(_, (due, _))| *due <= now);
+        let found = self
+            .delayed
+            .iter()
+            .filter(|(_, (due, _))| *due <= now)
+            .min_by_key(|(_, (due, _))| *due);
         found.filter(|_| !self.is_paused()).map(|(commit, _)| commit)
     }
 
@@ -146,7 +150,7 @@ impl StatusQueue {
         let count = self.pause.map_or(0, |(_, count)| count);
         // If the forge rejects requests again after the requested pause, the next pause is longer.
         let to_backoff = |seconds| Backoff::new(Duration::from_secs(seconds), MAX_REQUESTED_PAUSE);
-        let delay = seconds.map_or(FORGE_BACKOFF, to_backoff).delay(count);
+        let delay = seconds.map_or(ERROR_BACKOFF, to_backoff).delay(count);
         self.pause = Some((Instant::now() + delay, count + 1));
     }
 
@@ -159,5 +163,23 @@ impl StatusQueue {
         self.end_pause();
         self.rejections.clear();
         (self.is_loaded, self.accepts_skipped, self.project_id) = (false, false, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_that_keeps_failing_does_not_hold_up_the_others() {
+        let mut queue = StatusQueue::default();
+        let waiting_since = Instant::now() - Duration::from_secs(1);
+        queue.delayed.insert("healthy".to_owned(), (waiting_since, 0));
+        queue.delay("broken".to_owned(), Duration::ZERO, 9);
+        (0..20).for_each(|_| queue.pause(None));
+        assert!(queue.pause.unwrap().0 <= Instant::now() + Duration::from_secs(30));
+        assert_eq!(queue.pop(), None);
+        queue.end_pause();
+        assert_eq!(queue.pop(), Some(("healthy".to_owned(), 0)));
     }
 }

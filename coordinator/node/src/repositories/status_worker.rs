@@ -18,7 +18,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 const REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(20);
 /// The time in milliseconds after which a rejected status of a commit that is no head is only sent
 /// again when the settings or the leader change. The forge may have deleted that commit.
-const REJECTION_RETRY_PERIOD_MS: i64 = 3_600_000;
+const RETRY_PERIOD_MS: i64 = 24 * 3_600_000;
+/// The number of failed attempts after which an unavailable forge is reported like a rejection.
+const REPORTED_FAILURES: u32 = 3;
 /// The number of events after which old checks are deleted.
 const EVENTS_PER_CLEANUP: usize = 300;
 
@@ -118,18 +120,17 @@ impl CheckStore<'_> {
 
     fn plan_next_step(&self, commit: String, failures: u32, report: &SyncReport) {
         let checks = &report.checks;
-        let rejected = checks.shown.values().find(|shown| !shown.rejection.is_empty());
-        let rejected = rejected.filter(|_| report.progress == Progress::Failed);
+        let problem =
+            describe_problem(checks, failures).filter(|_| report.progress == Progress::Failed);
         let matters = checks.suites.iter().any(|suite| suite.is_current && suite.is_admitted)
-            || now().0 - checks.changed_ms < REJECTION_RETRY_PERIOD_MS;
-        let retries = rejected.is_none() || matters && self.has_credentials();
+            || now().0 - checks.changed_ms < RETRY_PERIOD_MS;
+        let retries = problem.is_none() || matters && self.has_credentials();
         self.with_queue(|queue| {
-            queue.rejections.remove(&commit);
-            if let Some(shown) = rejected.filter(|_| retries) {
-                let (name, why) = (&shown.name, &shown.rejection);
-                let message =
-                    format!("cannot set the status {name:?} of commit {commit:.7}: {why}");
-                queue.rejections.insert(commit.clone(), message);
+            if report.progress != Progress::Paused {
+                queue.rejections.remove(&commit);
+                queue
+                    .rejections
+                    .extend(problem.filter(|_| retries).map(|text| (commit.clone(), text)));
             }
             if report.awaits_event() {
                 queue
@@ -141,8 +142,7 @@ impl CheckStore<'_> {
             }
             match report.progress {
                 Progress::Unfinished => queue.push(&commit),
-                // The pause of the whole repository has a backoff of its own.
-                Progress::Failed if queue.is_paused() => queue.delay(commit, Duration::ZERO, 1),
+                Progress::Paused => queue.delay(commit, Duration::ZERO, failures),
                 Progress::Failed if retries => {
                     queue.delay(commit, FORGE_BACKOFF.delay(failures), failures + 1);
                 }
@@ -169,5 +169,16 @@ impl CheckStore<'_> {
             self.write(LATEST_REJECTION, current.as_ref(), version.unwrap_or(0)).await?;
         }
         Ok(())
+    }
+}
+
+/// Returns why the forge has not accepted a status, unless the cause may be a short outage.
+fn describe_problem(checks: &CommitChecks, failures: u32) -> Option<String> {
+    let commit = &checks.commit;
+    match checks.shown.values().find(|shown| !shown.rejection.is_empty()) {
+        Some(shown) => Some(format!("cannot set the status {:?} of commit {commit:.7}: {}", shown.name, shown.rejection)),
+        None => (failures >= REPORTED_FAILURES).then(|| {
+            format!("cannot set the statuses of commit {commit:.7}: the forge is unavailable, or limits the rate of requests")
+        }),
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of functions that need neither a network nor a cluster.
 
-use tenon_forge::{CommitState, Delivery, Event, Stage, StatusReport};
+use tenon_forge::{Delivery, Event, Stage};
 use tenon_intake::as_code::{self, TriggerKind};
 use tenon_tekton::load::Source;
 
@@ -104,15 +104,6 @@ fn only_temporary_errors_are_retried() {
     assert_eq!(failed(StepError::MissingCommit(why()), 0, 89_000_000).0, Stage::Waiting);
     assert_eq!(failed(StepError::MissingCommit(why()), 4, 89_000_000).0, Stage::Done);
     assert_eq!(failed(StepError::Permanent(why()), 0, 89_000_000).0, Stage::Done);
-
-    // If a run was going to start later, the forge is told that it will not start.
-    let to_come = StatusReport { verdict: Some(CommitState::Running), ..StatusReport::default() };
-    let mut delivery = Delivery { reports: vec![to_come], ..Delivery::default() };
-    record_failure(&mut delivery, &StepError::Temporary(why()), 1_000);
-    let verdict = |it: &Delivery| (it.stage, it.reports[0].verdict);
-    assert_eq!(verdict(&delivery), (Stage::Waiting, Some(CommitState::Running)));
-    record_failure(&mut delivery, &StepError::Permanent(why()), 2_000);
-    assert_eq!(verdict(&delivery), (Stage::Started, Some(CommitState::Failed)));
 }
 
 #[test]

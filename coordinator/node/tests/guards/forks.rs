@@ -465,15 +465,19 @@ async fn a_restricted_repository_cannot_connect_to_a_private_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pull_request_that_is_given_up_gets_a_status_of_its_own() {
-    let mut project = Project::add(&[]).await;
-    let head = project.repository.commit(&[]);
-    tell(&project.node.url, "app", "open", &request(&head, 7, "open", true)).await;
-    project.set_field(delivery_key("app", "open"), "begunBy", json!([1, 2, 3])).await;
+async fn a_pull_request_that_is_given_up_fails_unless_the_main_branch_has_its_commit() {
+    let mut project = Project::add(&[]).await.process();
+    let (proposed, head) = (project.repository.propose(&[]), project.repository.commit(&[]));
+    project.deliver("push", push("refs/heads/main", "", &head)).await;
+    project.workers.shutdown().await;
+    for (number, commit) in [(7, &head), (8, &proposed)] {
+        tell(&project.node.url, "app", commit, &request(commit, number, "open", true)).await;
+        project.set_field(delivery_key("app", commit), "begunBy", json!([1, 2, 3])).await;
+    }
     project = project.process();
     project.wait_for_description("a coordinator stopped 3 times").await;
-    let statuses = project.forge.statuses(&head);
-    assert!(statuses.iter().all(|(name, _)| name.ends_with("(pull request 7)")), "{statuses:?}");
+    assert_eq!(outcome(&project.node, "app", &head).await["statuses"], json!([]));
+    assert_eq!(project.forge.statuses(&head), []);
     project.workers.shutdown().await;
     project.node.stop().await;
 }
@@ -580,7 +584,7 @@ async fn a_fork_cannot_keep_the_commit_of_another_pull_request_pending() {
     project.deliver("earlier", request(&commit, 8, "open", true)).await;
     project.wait_for_description("Pending approval").await;
     project.deliver("original", request(&commit, 7, "open", false)).await;
-    project.wait_for_description("needs no approval for").await;
+    project.wait_for_description("No longer needed").await;
 
     let later = project.deliver("later", request(&commit, 9, "open", true)).await;
     assert!(later.to_string().contains("must first comment /ok-to-test"), "{later:#}");
@@ -596,7 +600,7 @@ async fn a_fork_cannot_keep_a_commit_pending_that_reaches_the_main_branch_withou
     project.deliver("copy", request(&commit, 8, "open", true)).await;
     project.wait_for_description("Pending approval").await;
     project.deliver("merge", push("refs/heads/main", &"1".repeat(40), &commit)).await;
-    project.wait_for_description("needs no approval for").await;
+    project.wait_for_description("No longer needed").await;
     project.node.stop().await;
 }
 
@@ -627,14 +631,26 @@ async fn only_a_writer_can_pass_code_in_the_title_of_a_pull_request_between_own_
             project.wait_for_description("a placeholder would pass").await;
             continue;
         }
-        // A reader's second pull request does not turn the status of the first one red.
+        // A reader's second pull request fails too, and counts for the commit until it is closed.
         let (kind, mut copy) = request(&commit, 8, "open", false);
         copy["object_kind"] = "merge_request".into();
         copy["object_attributes"]["title"] = "it's".into();
         copy["object_attributes"]["author_id"] = 6.into();
         let delivery = project.deliver(&format!("copy-{number}"), (kind, copy)).await;
         assert!(delivery.to_string().contains("needs write permission"), "{delivery:#}");
-        assert_eq!(delivery["statuses"].as_array().map_or(0, Vec::len), 0, "{delivery:#}");
+        let wait_for_check = async |state: &str| {
+            let latest = || {
+                project
+                    .forge
+                    .statuses(&commit)
+                    .into_iter()
+                    .rfind(|(name, _)| name.ends_with("/ check"))
+            };
+            wait_until(state, async || latest().filter(|(_, shown)| shown == state)).await;
+        };
+        wait_for_check("failed").await;
+        project.deliver(&format!("close-{number}"), request(&commit, 8, "close", false)).await;
+        wait_for_check("running").await;
     }
     project.node.stop().await;
 }

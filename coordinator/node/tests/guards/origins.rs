@@ -237,11 +237,14 @@ async fn a_pull_request_for_a_commit_of_the_main_branch_leaves_its_statuses_alon
         outcome(team.node(), "app", id).await;
     }
 
-    let expected =
-        ["Pipelines as Code CI / build", "Pipelines as Code CI / build (pull request 7)"];
-    let names = wait_until("two statuses", async || {
+    let expected = [
+        "Pipelines as Code CI / all checks",
+        "Pipelines as Code CI / build",
+        "Pipelines as Code CI / build (pull request 7)",
+    ];
+    let names = wait_until("three statuses", async || {
         let names = team.forge.statuses(&commit).into_iter().map(|(name, _)| name);
-        Some(names.collect::<std::collections::BTreeSet<_>>()).filter(|names| names.len() > 1)
+        Some(names.collect::<std::collections::BTreeSet<_>>()).filter(|names| names.len() > 2)
     })
     .await;
     assert_eq!(Vec::from_iter(names), expected);
@@ -269,10 +272,11 @@ async fn a_commit_of_the_main_branch_is_also_protected_if_it_has_no_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_is_only_reported_again_if_the_commit_reaches_the_main_branch() {
+async fn gitlab_gets_an_error_once_for_each_branch_of_a_commit() {
     let team = Team::start().await;
     let commit = team.commit("main", "invalid: [\n");
-    for branch in ["first", "second", "main"] {
+    // The main branch adds the summary, and the other two statuses then get names of their own.
+    for (branch, expected) in [("first", 1), ("second", 2), ("main", 6)] {
         team.repository.git(&["update-ref", &format!("refs/heads/{branch}"), &commit]);
         let event = push(&format!("refs/heads/{branch}"), "", &commit);
         tell(&team.node().url, "app", branch, &event).await;
@@ -280,8 +284,8 @@ async fn an_error_is_only_reported_again_if_the_commit_reaches_the_main_branch()
             (outcome(team.node(), "app", branch).await["state"] == "done").then_some(())
         })
         .await;
-        let expected = if branch == "main" { 2 } else { 1 };
-        assert_eq!(team.forge.statuses(&commit).len(), expected, "{branch}");
+        let is_sent = async || (team.forge.statuses(&commit).len() == expected).then_some(());
+        wait_until(&format!("{expected} statuses"), is_sent).await;
     }
     team.stop().await;
 }

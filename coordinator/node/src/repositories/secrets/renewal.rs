@@ -114,8 +114,9 @@ impl Handle {
             return Ok(RunSecrets { of_namespace, ..RunSecrets::default() });
         };
         let mut secrets = self.secrets_for_code(&repository, !origin.from_fork).await?;
-        if origin.has_params_of_submitter {
-            // The params were only accepted for the credentials that the run could reach then.
+        if origin.has_params_of_submitter || origin.is_nested {
+            // The params were only accepted for the credentials that the run could reach then. A
+            // step can have chosen the Tasks of a nested run.
             let was_given = |name: &String| earlier.secrets.get(name).is_some_and(is_of_repository);
             secrets.of_repository.retain(|(name, _)| was_given(name));
             secrets.limited.retain(|name, _| was_given(name));
@@ -126,9 +127,9 @@ impl Handle {
     /// Replaces the token that is stored with a rerun, or adds one that the earlier run lacked.
     async fn renew_run_token(&self, run: &mut PreparedRun, origin: &VerifiedOrigin) -> Result<()> {
         let Some(secret) = run.materials.secrets.get_mut(GIT_SECRET_NAME) else { return Ok(()) };
-        if forge_token(secret)
-            .is_none_or(|token| token.is_empty() && origin.has_params_of_submitter)
-        {
+        if forge_token(secret).is_none_or(|token| {
+            token.is_empty() && (origin.has_params_of_submitter || origin.is_nested)
+        }) {
             return Ok(());
         }
         let Some(repository) = self.find_token_of(origin).await? else { return Ok(()) };
