@@ -34,7 +34,8 @@ impl CommitChecks {
             std::ptr::eq(entry.suite, suite)
                 && *check.map_or(&suite.delivery, |check| &check.delivery) == delivery.id
         };
-        let has_summary = suite.delivery == delivery.id || own().next().is_some();
+        let has_summary = (suite.delivery == delivery.id || own().next().is_some())
+            && self.deciding_suites().contains(&suite);
         let is_blocked = self.shown.values().any(|shown| !shown.rejection.is_empty());
         let entries = self.entries_by_name();
         let mut statuses = self.derive_statuses(&[]);

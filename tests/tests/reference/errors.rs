@@ -117,9 +117,11 @@ fn each_error_code_is_declared_once_and_used() {
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_';
     let used: BTreeSet<&str> = uses.filter_map(|rest| rest.split(is_separator).next()).collect();
     let mut declared = BTreeSet::new();
-    for Entry { constant, code, .. } in read_tables() {
+    for Entry { constant, code, meaning } in read_tables() {
         assert_eq!(constant, code.replace(['/', '-'], "_").to_uppercase(), "the name of {code}");
-        assert!(used.contains(constant.as_str()), "no source code uses `codes::{constant}`");
+        let is_retired = meaning.ends_with("Only older coordinators return this code.");
+        let is_used = used.contains(constant.as_str());
+        assert!(is_used || is_retired, "no source code uses `codes::{constant}`");
         assert!(declared.insert(code), "{constant} is declared twice");
     }
 }

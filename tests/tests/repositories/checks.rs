@@ -39,6 +39,7 @@ fn each_kind_of_event_leads_to_the_true_status() {
     a_new_base_starts_checks_that_the_button_repeats(&world, &repository);
     a_merge_group_gets_the_checks_of_pull_requests(&world, &repository);
     the_main_branch_fails_until_its_files_are_valid(&world, &repository);
+    a_deleted_base_selects_the_checks_again(&world);
     no_trigger_hides_a_check_from_the_summary(&world);
     polling_finds_a_pull_request_without_a_webhook(&world, &ci);
 }
@@ -165,4 +166,23 @@ fn no_trigger_hides_a_check_from_the_summary(world: &World) {
     );
     repository.requested(4, "synchronize");
     repository.until_failed(&commit, "already starts a PipelineRun named copy");
+}
+
+fn a_deleted_base_selects_the_checks_again(world: &World) {
+    let ci = pipeline("ci", "event == 'pull_request'", "test {{ target_branch }} = parent");
+    let repository = world.repository(
+        "stack",
+        &["--forge", "github", "--poll", "0"],
+        &[(".tekton/ci.yaml", &ci)],
+    );
+    let commit = repository.commit("topic-5", &[("a", "1")], "Change it");
+    repository.requested_as("opened", &repository.request(5, "parent", &[]));
+    wait_for(&repository, &commit, "all checks", "success");
+
+    world.knows(
+        "/api/v3/repos/o/stack/pulls",
+        json!([repository.request(5, "main", &[])]).to_string(),
+    );
+    repository.tells("push", &repository.push("parent", &commit, ZERO));
+    wait_for(&repository, &commit, "all checks", "failure");
 }

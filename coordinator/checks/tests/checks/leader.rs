@@ -298,7 +298,11 @@ impl Cluster {
         match event.kind {
             EventKind::Closed if is_open == Some(true) => return Ok(()),
             EventKind::Deleted if head_of(&event.target_branch).is_some() => return Ok(()),
-            EventKind::Closed | EventKind::Deleted => return close(self, &event).await,
+            EventKind::Closed => return close(self, &event).await,
+            EventKind::Deleted => {
+                self.world.borrow_mut().snapshot.remove(&event.target_branch);
+                return close(self, &event).await;
+            }
             _ => pause().await,
         }
         let age = match head_of(&event.source_branch).filter(|_| is_open != Some(false)) {
@@ -361,10 +365,13 @@ impl Cluster {
             let open = forge.open_requests().map(|(index, _)| forge.describe(index)).collect();
             (PullRequestList { open, is_complete: true }, forge.branches.clone())
         };
+        let earlier = self.world.borrow().snapshot.clone();
         let mut missed = find_missed_requests(self, &list, scope).await.unwrap();
         missed.extend(find_missed_pushes(self, &branches, scope).await.unwrap());
         let mut world = self.world.borrow_mut();
-        let earlier = std::mem::replace(&mut world.snapshot, branches.clone());
+        if world.snapshot == earlier {
+            world.snapshot.clone_from(&branches);
+        }
         for push in
             compare_refs(&earlier, &branches).into_iter().filter(|_| scope == PollScope::All)
         {

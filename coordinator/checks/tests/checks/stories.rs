@@ -131,7 +131,7 @@ fn the_first_poll_starts_no_old_pull_request() {
     story.poll(PollScope::All);
     story.shows("");
     story.act_without_webhook(|forge| {
-        forge.change(0, |request| request.event.target_branch = "release".into())
+        forge.change(0, |request| request.event.target_branch = "release".into());
     });
     story.poll(PollScope::All);
     story.shows("all checks: Running, ci: Running");
@@ -195,7 +195,7 @@ fn a_stacked_pull_request_is_pending_as_soon_as_its_target_is_deleted() {
     let story = Story::new(&[("ci", SkippedFor("parent")), ("ci", Request("main"))]);
     story.act(|forge| forge.open("topic", "parent", false));
     story.act_without_webhook(|forge| {
-        forge.change(0, |request| request.event.target_branch = "main".into())
+        forge.change(0, |request| request.event.target_branch = "main".into());
     });
     let requests = complete(find_requests_to(&story.cluster, "parent")).unwrap();
     complete(await_new_targets(&story.cluster, &requests)).unwrap();

@@ -235,6 +235,24 @@ impl RepositoryWorker {
         self.read_refs(repository, &[]).await
     }
 
+    /// Removes a deleted branch from the stored snapshot. The next poll then notices if it was
+    /// created again with the same commit.
+    pub(super) async fn remove_from_snapshot(
+        &self,
+        repository: &Repository,
+        name: &str,
+    ) -> Result<()> {
+        let key = branches_key(&repository.name);
+        while let Some((mut snapshot, version)) = self.read::<BranchSnapshot>(key.clone()).await? {
+            if snapshot.branches.remove(name).is_none()
+                || self.write(key.clone(), &snapshot, version).await?
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether a branch or tag exists. `name` has the form that events use.
     pub(super) async fn has_ref(&self, repository: &Repository, name: &str) -> Result<bool> {
         Ok(self.read_refs(repository, &[&to_full_ref(name)]).await?.contains_key(name))

@@ -13,7 +13,6 @@ use super::forge_requests::{accepts_skipped_state, read_outcome, send_query};
 use super::run_verdicts::read_verdict;
 use super::status_queue::StatusQueue;
 use super::verified_origin::find_id;
-use crate::blocking;
 
 const NO_TOKEN: &str =
     "the repository has no access token; add one in its settings, or with tenon repos add";
@@ -31,8 +30,7 @@ impl StatusHost for CheckStore<'_> {
 
     async fn read_verdict(&self, check: &Check) -> Result<Verdict, StepError> {
         let id = check.runs.last().and_then(|run| run.parse().ok()).unwrap_or_default();
-        let (handle, help) = (self.worker.handle.clone(), check.secret_help.clone());
-        Ok(blocking(move || read_verdict(&handle, id, &help)).await?)
+        Ok(read_verdict(self.worker.handle.clone(), id, check.secret_help.clone()).await?)
     }
 
     async fn send_status(

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use tenon_checks::{CommitChecks, Record};
-use tenon_fault::Result;
-use tenon_forge::{Delivery, Repository, Stage};
+use tenon_checks::{CommitChecks, Record, find_requests_to};
+use tenon_fault::{Fault, Result};
+use tenon_forge::{Delivery, Event, EventKind, Repository, Stage};
 use tenon_replica::replica::ChangedSubject;
 
 use super::backlog::Backlog;
@@ -116,9 +116,32 @@ impl RepositoryWorker {
         Ok(())
     }
 
+    /// If a waiting delivery deletes a branch, returns an event without a target for each pull request
+    /// to that branch. These events make them pending before the delivery is processed.
+    async fn find_orphaned_requests(
+        &self,
+        repository: &Repository,
+        delivery: &Delivery,
+    ) -> Result<Vec<Event>> {
+        let (Stage::Waiting, [Event { kind: EventKind::Deleted, target_branch, .. }]) =
+            (delivery.stage, &delivery.events[..])
+        else {
+            return Ok(Vec::new());
+        };
+        let found = find_requests_to(&self.checks_of(repository), target_branch).await;
+        let without_target = |request| Event { target_branch: String::new(), ..request };
+        Ok(found.map_err(Fault::internal)?.into_iter().map(without_target).collect())
+    }
+
     async fn reload_delivery(&self, cache: &mut LeaderCache, name: &str, id: &str) -> Result<()> {
         let (delivery, _) = self.read::<Delivery>(delivery_key(name, id)).await?.unzip();
-        self.with_queue(name, |queue| queue.update_delivery(id, delivery.as_ref()));
+        let implied = match (&delivery, cache.repositories.get(name)) {
+            (Some(delivery), Some(repository)) => {
+                self.find_orphaned_requests(repository, delivery).await?
+            }
+            _ => Vec::new(),
+        };
+        self.with_queue(name, |queue| queue.update_delivery(id, delivery.as_ref(), implied));
         let key = (name.to_owned(), id.to_owned());
         cache.open.remove(&key);
         let Some(delivery) = delivery else { return Ok(()) };

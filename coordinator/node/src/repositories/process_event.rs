@@ -195,6 +195,7 @@ impl RepositoryWorker {
         await_new_targets(store, &requests).await?;
         let due = requests.into_iter().map(|request| (request.commit, Instant::now()));
         store.with_queue(|queue| queue.awaited.extend(due));
+        self.remove_from_snapshot(repository, &event.target_branch).await?;
         close(store, event).await
     }
 

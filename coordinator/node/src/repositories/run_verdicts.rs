@@ -6,21 +6,42 @@ use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
 use tenon_fault::Result;
 use tenon_forge::CommitState;
+use tenon_proto::control::v1::Run;
+use tokio::time::{Duration, timeout};
 
-use crate::Handle;
+use crate::api_types::to_api_run;
 use crate::run_records::find_failure_cause;
+use crate::{Handle, blocking};
 
-/// Returns the status of a run. `secret_help` is shown if the run lacks a Secret. Blocks the thread.
-pub(super) fn read_verdict(handle: &Handle, id: RunId, secret_help: &str) -> Result<Verdict> {
+/// The longest time to wait until the last events of an ended run can be read.
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the status of a run. `secret_help` is shown if the run lacks a Secret.
+pub(super) async fn read_verdict(
+    handle: Handle,
+    id: RunId,
+    secret_help: String,
+) -> Result<Verdict> {
+    let index = handle.require_member()?.index.clone();
+    let Some(record) = blocking(move || Ok(index.get(id)?)).await? else {
+        return Ok(Verdict::new(CommitState::Cancelled, "the run was deleted"));
+    };
+    if let Some(last) = record.objects {
+        // A result is stored only once, and its description needs the events of the failed step.
+        let mut visible = handle.events().visible();
+        let _ = timeout(EVENTS_TIMEOUT, visible.wait_for(|newest| *newest >= last)).await;
+    }
+    blocking(move || describe_run(&handle, id, to_api_run(&record), &secret_help)).await
+}
+
+/// Blocks the thread.
+fn describe_run(handle: &Handle, id: RunId, run: Run, secret_help: &str) -> Result<Verdict> {
     if let Some(text) = describe_wait_for_person(handle, id)? {
         // The state stays "running", because GitLab does not let a status return to "pending".
         return Ok(
             Verdict::new(CommitState::Running, &text).with_page(format!("/waiting?run={id}"))
         );
     }
-    let Some(run) = handle.get_run(id)? else {
-        return Ok(Verdict::new(CommitState::Cancelled, "the run was deleted"));
-    };
     // A forge would turn `#12` into a link to an issue.
     let name = run.number.map_or("the run".to_owned(), |number| format!("run {number}"));
     let (state, text) = match &*run.status {

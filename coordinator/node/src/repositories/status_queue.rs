@@ -63,12 +63,13 @@ impl StatusQueue {
         self.due.push_front(commit.to_owned());
     }
 
-    /// Records the current state of a delivery. `None` if it was deleted.
-    pub fn update_delivery(&mut self, id: &str, delivery: Option<&Delivery>) {
+    /// Records the current state of a delivery, which is `None` if it was deleted, and the events that
+    /// it implies.
+    pub fn update_delivery(&mut self, id: &str, delivery: Option<&Delivery>, implied: Vec<Event>) {
         let events = delivery.iter().flat_map(|delivery| &delivery.events);
         let may_start =
             |event: &&Event| !event.is_comment() || CommentCommand::parse(&event.comment).is_some();
-        let events: Vec<Event> = events.filter(may_start).cloned().collect();
+        let events: Vec<Event> = events.filter(may_start).cloned().chain(implied).collect();
         let earlier = self.waiting.remove(id);
         self.new_events += events.len();
         for event in
@@ -86,9 +87,12 @@ impl StatusQueue {
         self.waiting.keys().cloned().collect()
     }
 
-    /// Returns whether a waiting delivery is about the same source as an event.
+    /// Returns whether a waiting delivery reports the state of an event's source.
     pub fn has_waiting_event(&self, event: &Event) -> bool {
-        self.waiting.values().flatten().any(|waiting| waiting.has_same_source(event))
+        self.waiting
+            .values()
+            .flatten()
+            .any(|waiting| waiting.has_same_source(event) && !waiting.target_branch.is_empty())
     }
 
     pub fn add_rerun(&mut self, commit: String, rerun: Rerun) {
