@@ -106,7 +106,7 @@ fn a_request_that_exhausts_the_memory_of_its_parser_is_refused() {
         // The budgets refuse all known input before it reaches the real limit.
         let limit = Rlimit { current: Some(1 << 20), maximum: Some(1 << 20) };
         prlimit(Some(start_parser(&fleet)), Resource::Data, limit).unwrap();
-        let header = format!("Content-Type: application/{format}\r\n");
+        let header = format!("Content-Type: application/{format}\r\nRequest-Timeout: 300s\r\n");
         let refused = client.ask(method, path, &header, body);
         assert_eq!(refused.status, 413, "{refused:?}");
         assert!(refused.body.contains(&format!("parsing {input} exceeds")), "{refused:?}");
