@@ -135,8 +135,9 @@ fn polling_finds_a_pull_request_without_a_webhook(world: &World, ci: &str) {
 fn no_trigger_hides_a_check_from_the_summary(world: &World) {
     let on_commits = "headers['x-github-event'] == 'pull_request' && body.action == 'synchronize'";
     let without_label = "event == 'pull_request' && size(body.pull_request.labels) == 0";
-    let marker = world.fleet.tenon.dir().join("second-attempt").display().to_string();
-    let flaky = pipeline("flaky", "event == 'push'", &format!("! mkdir {marker}"));
+    let ask_service = format!("curl --fail {}/service", world.forge.url);
+    world.is_away("/service");
+    let flaky = pipeline("flaky", "event == 'push'", &ask_service);
     let files = [
         (".tekton/commits.yaml", &*pipeline("commits", on_commits, "true")),
         (".tekton/ready.yaml", &pipeline("ready", without_label, "true")),
@@ -154,6 +155,7 @@ fn no_trigger_hides_a_check_from_the_summary(world: &World) {
 
     repository.tells("push", &repository.push("topic-4", ZERO, &commit));
     repository.until_failed(&commit, "flaky (branch topic-4) has failed");
+    world.knows("/service", "available");
     repository.said(4, "MEMBER", "/retest", "created");
     wait_for(&repository, &commit, "all checks", "success");
 
