@@ -10,6 +10,7 @@ mod resolve;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod walk;
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
@@ -23,6 +24,7 @@ use rustix::io::Errno;
 
 use resolve::Missing;
 pub use tree::MAX_MEASURED_LEVELS;
+pub use walk::{Visit, Visitor, WalkEntry, WalkLimits};
 
 /// An open directory, which confines all paths to itself.
 ///
@@ -54,6 +56,11 @@ impl ConfinedDir {
         Ok(ConfinedDir(rustix::fs::open(path, flags, Mode::empty())?.into()))
     }
 
+    /// Duplicates the handle of an open directory.
+    pub fn from_handle(directory: impl AsFd) -> io::Result<ConfinedDir> {
+        Ok(ConfinedDir(directory.as_fd().try_clone_to_owned()?.into()))
+    }
+
     /// Opens a directory by its absolute path. Fails if any part of the path is a symbolic link.
     pub fn open_without_links(path: &Path) -> io::Result<ConfinedDir> {
         resolve::open_without_links(path, Missing::Fail)
@@ -75,6 +82,16 @@ impl ConfinedDir {
     /// Finds a file of any type.
     pub fn find(&self, path: impl AsRef<Path>) -> io::Result<Entry> {
         resolve::resolve(self, path.as_ref(), Missing::Fail)
+    }
+
+    /// Opens one entry of this directory. For a link, this is a handle of the link itself.
+    pub fn entry(&self, name: &OsStr) -> io::Result<Entry> {
+        let path = PathBuf::from(name);
+        if path.file_name() != Some(name) {
+            return Err(invalid_path(&path, "is not a file name"));
+        }
+        let handle = resolve::open_entry(self, name)?;
+        Ok(Entry { metadata: handle.metadata()?, handle, path })
     }
 
     /// Finds a file by a path that is already resolved. Fails if it now contains a symbolic link.
@@ -202,6 +219,12 @@ impl Entry {
         // Without `NONBLOCK`, a step that holds a lease on the file would delay this by 45 seconds.
         let flags = access | OFlags::NONBLOCK | OFlags::CLOEXEC;
         Ok(rustix::fs::open(descriptor_path(self), flags, Mode::empty())?.into())
+    }
+}
+
+impl From<Entry> for File {
+    fn from(entry: Entry) -> File {
+        entry.handle
     }
 }
 

@@ -122,7 +122,7 @@ impl ConfinedDir {
     }
 
     /// Opens a direct subdirectory, without following any link.
-    fn child(&self, name: &OsStr) -> io::Result<ConfinedDir> {
+    pub(crate) fn child(&self, name: &OsStr) -> io::Result<ConfinedDir> {
         let handle = open_entry(self, name)?;
         if handle.metadata()?.is_dir() {
             Ok(ConfinedDir(handle))

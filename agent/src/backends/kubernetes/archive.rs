@@ -12,7 +12,7 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use tar::{Archive, Builder, Entry, EntryType, Header};
-use tenon_confined::{ConfinedDir, descriptor_path};
+use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits, descriptor_path};
 
 /// The maximum size in bytes of an archive with the files of a run. It is limited because the
 /// Kubernetes API server stores the archive, and because a node keeps it as a log.
@@ -23,8 +23,8 @@ const MAX_UNPACKED_BYTES: u64 = 2 << 30;
 const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
 /// The maximum size of the headers of one file, which are read into memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
-/// The maximum depth of a packed directory tree. Each level needs an open file descriptor.
-const MAX_LEVELS: usize = 128;
+/// The limits for one packed directory.
+const LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 10_000_000 };
 /// The name of the file in an archive that lists the files which the run has deleted, one path per
 /// line.
 pub(super) const DELETED_FILES: &str = ".gone";
@@ -49,29 +49,26 @@ fn pack_tree(
     directory: &ConfinedDir,
     path: &Path,
 ) -> io::Result<()> {
-    if path.iter().count() > MAX_LEVELS {
-        let message = format!("its directories exceed the limit of {MAX_LEVELS} levels");
-        return Err(io::Error::other(message));
-    }
     // With the dot, this fails for a directory whose files cannot be read.
     archive.append_dir(path, descriptor_path(directory).join("."))?;
-    for (name, metadata) in directory.entries()? {
-        let (path, mut header) = (path.join(&name), Header::new_gnu());
-        header.set_metadata(&metadata);
+    directory.walk(LIMITS, &mut |entry: &WalkEntry<'_>| {
+        let (path, metadata) = (path.join(entry.path), entry.metadata);
+        let mut header = Header::new_gnu();
+        header.set_metadata(metadata);
         if metadata.is_dir() {
-            pack_tree(archive, &directory.subdirectory(name)?, &path)?;
+            archive.append_data(&mut header, path, io::empty())?;
         } else if metadata.is_symlink() {
-            archive.append_link(&mut header, path, directory.read_link(name)?)?;
+            archive.append_link(&mut header, path, entry.read_link()?)?;
         } else if metadata.is_file() {
             // The content must have the length in the header, even if the file is changing.
-            let mut content = directory.open_file(name)?.take(metadata.len());
+            let mut content = entry.open_file()?.take(metadata.len());
             archive.append_data(&mut header, &path, &mut content)?;
             if content.limit() > 0 {
                 return Err(io::Error::other(format!("{path:?} changed while it was copied")));
             }
         }
-    }
-    Ok(())
+        Ok(Visit::Enter)
+    })
 }
 
 /// Opens the directory of a workspace. Its path had no links when it was bound, so a link comes from a
