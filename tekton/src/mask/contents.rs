@@ -11,6 +11,7 @@ use percent_encoding::percent_decode_str;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
+use super::Purpose;
 use super::match_scope::{MIN_LENGTH, MatchScope};
 use crate::load::{Node, Value, parse_written_values};
 use crate::secrets::decode_base64;
@@ -30,7 +31,7 @@ const CREDENTIAL_KEY_PARTS: [&str; 7] = ["pass", "pwd", "secret", "token", "key"
 
 /// Extracts the strings to mask from a secret value: the whole value and, if it is a file, the
 /// secrets inside it. Calls `add` with each string and its match scope.
-pub fn secret_texts(value: &[u8], add: &mut dyn FnMut(&[u8], MatchScope)) {
+pub(super) fn secret_texts(value: &[u8], purpose: Purpose, add: &mut dyn FnMut(&[u8], MatchScope)) {
     let trimmed = value.trim_ascii();
     if trimmed.contains(&b'\n') {
         add(trimmed, MatchScope::Anywhere);
@@ -38,12 +39,13 @@ pub fn secret_texts(value: &[u8], add: &mut dyn FnMut(&[u8], MatchScope)) {
         add(trimmed, scope);
     }
     if let Ok(text) = std::str::from_utf8(trimmed) {
-        SecretCollector { add, depth: 0, searched: BTreeSet::new() }.search_text("", text);
+        SecretCollector { add, purpose, depth: 0, searched: BTreeSet::new() }.search_text("", text);
     }
 }
 
 struct SecretCollector<'a> {
     add: &'a mut dyn FnMut(&[u8], MatchScope),
+    purpose: Purpose,
     depth: usize,
     /// The values that were already searched, with their depth. Repetitions in nested files would
     /// otherwise multiply.
@@ -159,6 +161,9 @@ impl SecretCollector<'_> {
     /// Finds the secrets in a line such as `key = value`, `key: value`, `a=1;b=2` or
     /// `machine example.com login me`. Returns false if the line has another format.
     fn add_settings_line(&mut self, line: &str) -> bool {
+        if self.purpose == Purpose::Logs {
+            self.add_without_comment(line);
+        }
         let settings: Option<Vec<_>> =
             line.split(';').filter(|part| !part.trim().is_empty()).map(parse_setting).collect();
         match settings.or_else(|| Some(vec![parse_setting(line)?])) {
@@ -172,6 +177,21 @@ impl SecretCollector<'_> {
                 true
             }
             None => false,
+        }
+    }
+
+    /// Adds the value of a line such as `key = "value" # comment`. Programs disagree on where a
+    /// comment starts, so this adds each reading.
+    fn add_without_comment(&mut self, line: &str) {
+        let setting = split_setting(line);
+        let (key, value) = setting.unwrap_or(("", line));
+        if let Some(quoted) = quoted_start(value) {
+            return self.add_value(key, quoted);
+        }
+        let markers = [" #", "\t#", " ;", "\t;", " //", "\t//"];
+        let after_space = markers.into_iter().filter_map(|marker| value.find(marker)).min();
+        for end in after_space.into_iter().chain(setting.and_then(|_| value.find('#'))) {
+            self.add_value(key, &value[..end]);
         }
     }
 
@@ -285,13 +305,31 @@ fn parse_json(text: &str) -> Option<serde_json::Value> {
 
 /// Splits a setting such as `key = "value"` into its key and its value without quotes.
 fn parse_setting(line: &str) -> Option<(&str, &str)> {
+    split_setting(line).map(|(key, value)| (key, value.trim_matches(['"', '\''])))
+}
+
+/// If a text starts with a quoted string, returns the content of this string.
+fn quoted_start(text: &str) -> Option<&str> {
+    let quote = text.chars().next().filter(|first| "\"'`".contains(*first))?;
+    let rest = &text[1..];
+    let mut is_escaped = false;
+    let (end, _) = rest.char_indices().find(|&(_, next)| {
+        let is_end = next == quote && !is_escaped;
+        is_escaped = next == '\\' && quote == '"' && !is_escaped;
+        is_end
+    })?;
+    Some(&rest[..end])
+}
+
+/// Splits a setting into its key and the rest of the line.
+fn split_setting(line: &str) -> Option<(&str, &str)> {
     let line = line.trim();
     let line = line.strip_prefix("export ").unwrap_or(line);
     let at = [line.find('='), line.find(": ")].into_iter().flatten().min()?;
     let (key, value) = (line[..at].trim(), line[at + 1..].trim());
     // A `=` at the end of a line is base64 padding.
     let is_setting = !key.is_empty() && !value.trim_matches('=').is_empty() && key.len() <= 100;
-    is_setting.then(|| (key, value.trim_matches(['"', '\''])))
+    is_setting.then_some((key, value))
 }
 
 fn attributes(tag: &quick_xml::events::BytesStart<'_>) -> Vec<(String, String)> {

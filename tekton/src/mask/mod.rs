@@ -13,6 +13,7 @@ mod contents;
 mod escaped;
 mod match_scope;
 mod spelling;
+mod visible;
 mod written;
 
 use std::collections::BTreeSet;
@@ -26,8 +27,12 @@ use crate::k8s::Secret;
 use crate::secrets;
 use escaped::EscapedTexts;
 use match_scope::MatchScope;
+use visible::{ESCAPE, VisibleText};
 
 const STARS: &[u8] = b"***";
+const RESET_COLOURS: &[u8] = b"\x1b[0m";
+/// Maximum length in bytes of the escape sequences inside a secret that has only partly arrived.
+const MAX_HELD_ESCAPE_BYTES: usize = 16 << 10;
 /// Number of leading bytes of each secret used by the fast prefilter. The rest is compared only
 /// where the prefix matches.
 const PREFIX_LENGTH: usize = 12;
@@ -58,6 +63,15 @@ type Charge<'a> = &'a dyn Fn(usize) -> bool;
 pub struct Masker {
     forms: Option<Arc<Forms>>,
     too_short: usize,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Purpose {
+    /// The matches are part of the replicated state, so they must be the same in all releases.
+    #[default]
+    State,
+    Logs,
 }
 
 struct Forms {
@@ -90,29 +104,31 @@ pub enum Form {
 /// Long texts need more memory, so each full KiB of a text adds one to the number.
 pub fn count_texts(value: &[u8]) -> usize {
     let mut count = 0;
-    contents::secret_texts(value, &mut |text, _| count += 1 + (text.len() >> 10));
+    contents::secret_texts(value, Purpose::State, &mut |text, _| count += 1 + (text.len() >> 10));
     count
 }
 
 impl Masker {
     /// Creates a masker that replaces the given secret values.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Masker {
-        Masker::build(values, 0)
+        Masker::build(values, Purpose::State)
     }
 
-    /// Like [`Masker::new`], but also finds values in wrapped base64 text and in the paths of URLs.
+    /// Like [`Masker::new`], but also finds values in wrapped base64 text, in the paths of URLs
+    /// and with colours inside, and the values of settings that end with a comment.
     /// This changes the numbers in [`Form::Whole`], so they must not be stored.
     pub fn for_logs<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Masker {
-        Masker::build(values, MAX_WRAPPED_BYTES)
+        Masker::build(values, Purpose::Logs)
     }
 
-    fn build<'a>(values: impl IntoIterator<Item = &'a [u8]>, mut wrapped_bytes: usize) -> Masker {
+    fn build<'a>(values: impl IntoIterator<Item = &'a [u8]>, purpose: Purpose) -> Masker {
+        let mut wrapped_bytes = if purpose == Purpose::Logs { MAX_WRAPPED_BYTES } else { 0 };
         let mut all: Vec<(Box<[u8]>, MatchScope)> = Vec::new();
         let mut escaped = BTreeSet::new();
         let mut too_short = 0;
         for value in values.into_iter().collect::<BTreeSet<_>>() {
             too_short += usize::from(match_scope::is_too_short(value.trim_ascii()));
-            contents::secret_texts(value, &mut |text, scope| {
+            contents::secret_texts(value, purpose, &mut |text, scope| {
                 escaped.extend(std::str::from_utf8(text).ok().map(|text| (text.into(), scope)));
                 for piece in pieces(text) {
                     written::forms(piece, scope, &mut |form| all.push((form.into(), scope)));
@@ -136,7 +152,7 @@ impl Masker {
         all.dedup_by(|one, other| one.0 == other.0);
         let forms =
             (!all.is_empty()).then(|| Arc::new(Forms::new(all, EscapedTexts::new(escaped))));
-        Masker { forms, too_short }
+        Masker { forms, too_short, purpose }
     }
 
     /// Returns a warning for the user if some secret values are too short to be masked, or `None`.
@@ -173,14 +189,56 @@ impl Masker {
     /// the byte that precedes `bytes` in the output.
     pub fn mask_part(&self, before: Option<u8>, bytes: &[u8], length: usize, out: &mut Vec<u8>) {
         let mut done = 0;
-        while let Some((found, _)) = self.find(before, bytes, done)
-            && found.start < length
-        {
+        let mut replace = |found: Range<usize>, suffix: &[u8]| {
             out.extend_from_slice(&bytes[done..found.start]);
             out.extend_from_slice(STARS);
+            out.extend_from_slice(suffix);
             done = found.end;
+        };
+        let is_due = |found: &Range<usize>| found.start < length;
+        if let Some(visible) = self.visible_text(bytes) {
+            for found in self.find_coloured(before, bytes, &visible).into_iter().take_while(is_due)
+            {
+                let has_colours = bytes[found.clone()].contains(&ESCAPE);
+                replace(found, if has_colours { RESET_COLOURS } else { &[] });
+            }
+        } else {
+            self.find_all(before, bytes).take_while(is_due).for_each(|found| replace(found, &[]));
         }
         out.extend_from_slice(bytes.get(done..length).unwrap_or_default());
+    }
+
+    /// Returns the output without its escape sequences, if they could hide a secret.
+    fn visible_text(&self, bytes: &[u8]) -> Option<VisibleText> {
+        (self.purpose == Purpose::Logs && self.forms.is_some() && bytes.contains(&ESCAPE))
+            .then(|| VisibleText::of(bytes))
+    }
+
+    fn find_all(&self, before: Option<u8>, bytes: &[u8]) -> impl Iterator<Item = Range<usize>> {
+        let next = move |from: usize| self.find(before, bytes, from).map(|(found, _)| found);
+        std::iter::successors(next(0), move |found| next(found.end))
+    }
+
+    /// Finds the secrets in the visible text, and also in the original output, because an escape
+    /// sequence can itself contain one. The ranges are sorted and do not overlap.
+    fn find_coloured(
+        &self,
+        before: Option<u8>,
+        bytes: &[u8],
+        visible: &VisibleText,
+    ) -> Vec<Range<usize>> {
+        let shown =
+            self.find_all(before, &visible.bytes).map(|found| visible.original_range(&found));
+        let mut all: Vec<Range<usize>> = shown.chain(self.find_all(before, bytes)).collect();
+        all.sort_unstable_by_key(|found| found.start);
+        all.dedup_by(|later, earlier| {
+            let overlaps = later.start < earlier.end;
+            if overlaps {
+                earlier.end = earlier.end.max(later.end);
+            }
+            overlaps
+        });
+        all
     }
 
     /// Returns the text with all secret texts replaced with `***`.
@@ -273,6 +331,17 @@ impl Masker {
 
     /// Like [`Self::safe_length`], for bytes that are preceded by the byte `before` in the output.
     pub fn safe_length_after(&self, before: Option<u8>, bytes: &[u8]) -> usize {
+        let safe = self.safe_plain_length(before, bytes);
+        let Some(visible) = self.visible_text(bytes) else { return safe };
+        let safe =
+            safe.min(visible.original_position(self.safe_plain_length(before, &visible.bytes)));
+        let found = self.find_coloured(before, bytes, &visible);
+        let safe =
+            found.iter().find(|found| found.contains(&safe)).map_or(safe, |found| found.start);
+        safe.max(bytes.len().saturating_sub(self.longest() + MAX_HELD_ESCAPE_BYTES))
+    }
+
+    fn safe_plain_length(&self, before: Option<u8>, bytes: &[u8]) -> usize {
         let Some(forms) = &self.forms else { return bytes.len() };
         let mut done = 0;
         let mut open = forms.first_open(bytes, done);

@@ -314,3 +314,39 @@ fn the_size_of_a_masker_includes_the_spellings_of_each_character() {
     assert!(size(&varied) > 2_000_000, "{}", size(&varied));
     assert!(size("an-ordinary-token-1234") < 200_000);
 }
+
+#[test]
+fn logs_mask_a_value_that_a_comment_follows() {
+    for line in [
+        "A=made-up-value # expires in May",
+        "A=made-up-value\t# owner: ops; since=2020",
+        "A=made-up-value#old",
+        "export A=\"made-up-value\" # it's \"new\"",
+        "A='made-up-value';",
+        "a = made-up-value ; ini",
+        "made-up-value # second",
+    ] {
+        for file in [line.to_owned(), format!("B=1\r\n{line}\r\nC=2")] {
+            assert_eq!(Masker::for_logs([file.as_bytes()]).mask("made-up-value"), "***", "{file}");
+        }
+    }
+}
+
+#[test]
+fn logs_mask_a_value_with_escape_sequences_inside() {
+    let masker = Masker::for_logs([&b"made-up-value"[..], b"5432"]);
+    for (output, expected) in [
+        ("a made-^[01;31m^[Kup^[m^[K-value b", "a ***^[0m b"),
+        ("^[1mmade^(B^[m-up-value", "^[1m***^[0m"),
+        ("made-^]8;;http://a^\\up^]8;;\x07-value", "***^[0m"),
+        ("^[31mmade-up-value^[0m ^[1m5432", "^[31m***^[0m ^[1m***"),
+        ("^]8;;http://made-up-value@a\x07link", "^]8;;http://***@a\x07link"),
+        ("^[31mmade^[0m ^", "^[31mmade^[0m ^"),
+    ] {
+        assert_eq!(masker.mask(&output.replace('^', "\x1b")).replace('\x1b', "^"), expected);
+    }
+    let output = b"> made-\x1b[31mup\x1b[0m-value";
+    for end in 3..output.len() {
+        assert_eq!(masker.safe_length(&output[..end]), 2, "{end}");
+    }
+}
