@@ -59,7 +59,7 @@ pub(crate) async fn run(
             Ok(ready) => {
                 used = ready;
                 crate::local_claims::prepare(backend, task, sink).await;
-                if let Some(caches) = sink.directory_caches() {
+                if let Some(caches) = &sink.caches {
                     caches.check_backend(sink).await;
                 }
                 backend.run_task(task, sink, cancel).await
@@ -81,7 +81,7 @@ async fn end(
 ) {
     let uses = workspaces.save(&mut used, &outcome, sink, cancel).await;
     let inputs = sink.inputs_use();
-    let (directory_caches, saves) = match sink.directory_caches() {
+    let (directory_caches, saves) = match &sink.caches {
         Some(caches) => caches.release(&sink.attempt, &outcome).await,
         None => (Vec::new(), None),
     };

@@ -12,6 +12,7 @@ use crate::clock::now_ms;
 use crate::directory_caches::{AttemptCaches, Saves};
 use crate::preparation::PreparationTimer;
 use crate::record::PendingMark;
+use crate::running_attempt::DirectoryCaches;
 use crate::step_spans::SpanForwarder;
 use crate::{AgentOptions, CredentialSources};
 
@@ -43,7 +44,7 @@ pub(crate) struct AttemptSink {
     pub(crate) preparing: PreparationTimer,
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
     pub(crate) chunk_store: OnceLock<Option<Arc<dyn ChunkStore>>>,
-    caches: Option<AttemptCaches>,
+    pub(crate) caches: Option<AttemptCaches>,
     /// The value of `Ended.inputs`.
     inputs_use: Mutex<Option<InputsUse>>,
     credentials: CredentialSources,
@@ -146,8 +147,8 @@ impl Sink for AttemptSink {
         *self.inputs_use.lock().unwrap_or_else(PoisonError::into_inner) = Some(inputs_use);
     }
 
-    fn directory_caches(&self) -> Option<&AttemptCaches> {
-        self.caches.as_ref()
+    fn directory_caches(&self) -> Option<&dyn DirectoryCaches> {
+        Some(self.caches.as_ref()?)
     }
 
     fn credential_sources(&self) -> CredentialSources {

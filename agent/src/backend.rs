@@ -6,21 +6,21 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tenon_proto::agent::v1::{AttemptId, Infra, RunSpec, TaskInvocation, ended, report};
+use tenon_proto::agent::v1::{AttemptId, Infra, RunSpec, TaskInvocation, ended};
 
+pub use crate::backend_options::BackendOptions;
+use crate::cache_support::CacheSupport;
 use crate::cancel::Cancel;
 use crate::codes;
 use crate::error::BackendError;
 use crate::health::Health;
-use crate::housekeeping::{DataInUse, HousekeepingOptions};
-use crate::owner::Owner;
+use crate::housekeeping::DataInUse;
 use crate::pod::RecoveredWork;
-use crate::policy::Policy;
-use crate::record::{Mark, PendingMark};
-use crate::shell::{OnFailure, ShellRequest, Streams};
+use crate::record::Mark;
+pub use crate::running_attempt::Sink;
+use crate::shell::{ShellRequest, Streams};
 
 /// A system that can execute attempts: Docker, Tenon's own container runtime, the host itself, or a
 /// Kubernetes cluster.
@@ -35,7 +35,7 @@ pub trait Backend: Send + Sync {
     }
 
     /// Returns the operations for cached directories, or `None` if steps cannot mount them.
-    fn cache_support(&self) -> Option<&dyn crate::directory_caches::CacheSupport> {
+    fn cache_support(&self) -> Option<&dyn CacheSupport> {
         None
     }
 
@@ -164,76 +164,4 @@ pub trait Backend: Send + Sync {
     /// Asks the Kubernetes cluster to stop a run early, by setting the run's `spec.status`. Returns
     /// immediately and retries in the background. Idempotent.
     fn set_run_status(&self, _run_id: &str, _status: &str) {}
-}
-
-/// The receiver of the events of an attempt.
-///
-/// If the coordinator is slow, [`Sink::report`] waits. This slows down steps that produce much
-/// output, but no output is lost.
-pub trait Sink: Send + Sync {
-    /// Sends an event of the attempt to the coordinators, waiting if necessary so that no event is
-    /// lost.
-    ///
-    /// `time_ms` is the event time in milliseconds since the Unix epoch. `marked` is the position
-    /// in the container's output file at which a restarted agent resumes reading after this event.
-    fn report(
-        &self,
-        time_ms: i64,
-        what: report::What,
-        marked: Option<PendingMark>,
-    ) -> BoxFuture<'_, ()>;
-    /// Sends the progress of an operation, such as an image pull, for live displays. The update can
-    /// be lost.
-    fn progress(&self, what: &str, done: u64, total: u64);
-    /// Sends a message that is shown to the user once.
-    fn note<'a>(&'a self, what: &'a str) -> BoxFuture<'a, ()>;
-    /// Records that an image pull has ended, successfully or not. `since_ms` is the time at which
-    /// it started.
-    fn pulled(&self, image: &str, since_ms: i64, failed: bool) {
-        let _ = (image, since_ms, failed);
-    }
-    /// Returns the chunk store of the cluster for artifacts, or `None` if there is no cluster.
-    fn chunk_store(&self) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {
-        None
-    }
-    /// Sets what the report `Ended` says about the declared inputs. The last call counts.
-    fn set_inputs_use(&self, _inputs_use: tenon_proto::agent::v1::InputsUse) {}
-    /// Returns the cached directories of the attempt, or `None` if it cannot have any.
-    fn directory_caches(&self) -> Option<&crate::directory_caches::AttemptCaches> {
-        None
-    }
-    /// Returns the sources from which the attempt gets ID tokens and external secrets.
-    fn credential_sources(&self) -> crate::CredentialSources {
-        crate::CredentialSources::default()
-    }
-    /// Returns the forwarder for the spans of steps, or `None` if the agent's owner has set up none.
-    fn span_forwarder(&self) -> Option<&crate::step_spans::SpanForwarder> {
-        None
-    }
-}
-
-/// The options that all backends have in common.
-#[derive(Clone, Debug, Default)]
-pub struct BackendOptions {
-    /// The directory in which the backend stores the files of attempts and claims. It is created
-    /// with mode 0700 if it does not exist.
-    pub data_dir: std::path::PathBuf,
-    /// The directory of the image store, for the backend `containers`. With `None`, the store is in
-    /// `data_dir`.
-    pub images_dir: Option<PathBuf>,
-    /// The owner that is recorded on all containers and directories that the backend creates, so
-    /// that they can be removed when the owner is dead.
-    pub owner: Owner,
-    /// Whether containers and directories are kept after the end of an attempt, so that the user
-    /// can inspect them.
-    pub keep: bool,
-    /// The rules for substituting images, for example to pull from a mirror.
-    pub image_map: crate::ImageMap,
-    /// The permissions that tasks can have on this machine.
-    pub policy: Policy,
-    /// The limits for unused data on this machine: how long it is kept, and how much disk space it
-    /// can use.
-    pub house: HousekeepingOptions,
-    /// A handler that is called when a step fails, before its containers are removed.
-    pub on_failure: Option<Arc<dyn OnFailure>>,
 }

@@ -70,3 +70,5 @@ pub const STEP_SUBMODULE: &str = "step/submodule"; // A submodule is nested too 
 pub const STEP_TIMEOUT: &str = "step/timeout"; // The native step has exceeded its timeout.
 pub const STEP_UNKNOWN: &str = "step/unknown"; // The agent does not support this native step.
 pub const STEP_UNREACHABLE: &str = "step/unreachable"; // The server does not respond.
+
+pub const WORKSPACE_CLEAN_COPY: &str = "workspace/clean-copy"; // The clean copy of a workspace cannot be created.

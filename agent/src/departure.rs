@@ -18,7 +18,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::codes;
-use crate::session::{ServeOptions, SessionError};
+use crate::serve_options::ServeOptions;
+use crate::session::SessionError;
 use crate::workspaces::Workspaces;
 
 /// The delay before a leaving agent asks the cluster again whether it can exit.

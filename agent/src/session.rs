@@ -4,21 +4,21 @@
 //! know anything about attempts or report numbers; the main loop keeps this state across sessions.
 
 use std::cell::Cell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use tenon_client::Error;
 use tenon_client::connect::{MAX_MESSAGE, connect_for_session, random};
 use tenon_client::route::Route;
-use tenon_client::{Access, Error};
 use tenon_proto::agent::v1::agents_client::AgentsClient;
 use tenon_proto::agent::v1::{
     AgentMessage, CoordinatorMessage, Goodbye, Heartbeat, Welcome, agent_message,
     coordinator_message,
 };
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use crate::clock::now_ms;
@@ -27,6 +27,7 @@ use crate::health::Health;
 use crate::housekeeping::disk::FreeSpaceLimit;
 use crate::lease::SentHeartbeats;
 use crate::main_loop::Session;
+use crate::serve_options::ServeOptions;
 use crate::spool::SpoolError;
 use crate::user_shells::UserShells;
 
@@ -48,30 +49,6 @@ const HEARTBEAT_GRACE: Duration = Duration::from_millis(100);
 /// The interval between connection attempts after the agent's certificate has expired. A retry can
 /// only succeed if a wrong clock caused the expiry.
 const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The configuration of the agent's connection to a cluster.
-#[derive(Clone, Debug, Default)]
-pub struct ServeOptions {
-    /// The URLs of some or all coordinators, as returned by [`tenon_client::connect::urls`].
-    pub servers: Vec<String>,
-    /// The credentials with which the agent connects to the cluster, such as its certificate.
-    pub access: Access,
-    /// The disks that must have free space for the agent to accept new work. Their state is sent
-    /// with each heartbeat.
-    pub floor: FreeSpaceLimit,
-    /// The health of the backend that runs the steps. It is sent with each heartbeat, and a change
-    /// triggers a heartbeat immediately.
-    pub health: Health,
-    /// The file that stores the ID of the cluster, so that a restarted agent notices if the cluster
-    /// was replaced in the meantime.
-    pub cluster_file: Option<PathBuf>,
-    /// The ID of the cluster that the agent is known to belong to. The agent does not work for
-    /// older clusters.
-    pub cluster: Option<String>,
-    /// The URL of the latest session's coordinator, or an empty text before the first session. It may
-    /// have replaced all `servers`. Clones of the options share this value.
-    pub session_url: watch::Sender<String>,
-}
 
 /// A change of the agent's connection to the cluster that the user should see.
 #[derive(Clone, Debug, PartialEq, Eq)]

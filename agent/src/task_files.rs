@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use crate::directory_caches::start_time;
+use crate::cache_mounts::start_time;
 use crate::pod::{Bind, PodDir, PodPlan};
 
 /// The directory in which the steps of a task create its results.

@@ -1,6 +1,6 @@
 //! The annotations in which a task lists paths: its cached directories and its inputs.
 //!
-//! Both are lists that are separated by commas or line breaks. They have no effect in runs without
+//! They are lists that are separated by commas or line breaks. They have no effect in runs without
 //! [`RunContext::has_warm_caches`](crate::run_context::RunContext::has_warm_caches), so that the
 //! commands of older releases replay unchanged.
 
@@ -12,12 +12,18 @@ use tenon_tekton::params::task_replacements;
 use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::v1::{Param, ParamSpec};
 
+use crate::build_key::build_key;
+use crate::event_buffer::EventHeader;
 use crate::run::Run;
 use crate::task_cache::HIDDEN_SECRET_MARK;
 use crate::taskrun::{TaskRunState, find_step_actions};
 
 /// The annotation that lists the directories which stay warm between runs.
 pub const CACHE_PATHS: &str = "tenon.dev/cache-paths";
+/// Like [`CACHE_PATHS`], but the directories start empty after a change of the task or its images.
+pub const BUILD_CACHE_PATHS: &str = "tenon.dev/build-cache-paths";
+/// The annotation that lists the workspaces of which the agent gives a task its own clean copy.
+pub const CLEAN_COPY: &str = "tenon.dev/clean-copy";
 /// The annotation that lists the files of its workspaces that a task reads.
 pub const INPUTS: &str = "tenon.dev/inputs";
 /// The maximum number of cached directories of one task.
@@ -38,12 +44,28 @@ const RESERVED_DIRECTORIES: [&str; 4] = ["/dev", "/proc", "/sys", "/tekton"];
 const TEKTON_HOME: &str = "/tekton/home";
 pub(crate) const GIT_CLONE: &str = "git-clone";
 
-/// The entries of both annotations of a TaskRun, without variables. They are computed once, when the
+/// The entries of the annotations of a TaskRun, without variables. They are computed once, when the
 /// TaskRun first leaves the queue of its run. An error explains an invalid annotation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PathLists {
     cache_paths: Result<Vec<String>, String>,
     inputs: Result<Vec<String>, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    build: Option<BuildCaches>,
+}
+
+/// The cached directories of a task that have an automatic key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildCaches {
+    pub key: String,
+    /// A subset of the task's cached directories.
+    pub paths: Vec<String>,
+}
+
+/// Returns the annotations with lists of paths that have an effect in a run with warm caches.
+fn list_annotations(header: &EventHeader) -> impl Iterator<Item = &'static str> + use<> {
+    let newer = header.has_rules_of_generation_16().then_some(BUILD_CACHE_PATHS);
+    [CACHE_PATHS, INPUTS].into_iter().chain(newer)
 }
 
 /// Splits the value of an annotation into its entries. Lines that start with `#` are comments.
@@ -89,9 +111,7 @@ fn check_entry(entry: &str, instead_of_parent: &str) -> Result<(), String> {
 /// Checks the entries of [`CACHE_PATHS`], and returns them in a normal form. Directories inside
 /// other listed directories are omitted, because these already contain them.
 pub(crate) fn parse_cache_paths(entries: &[String]) -> Result<Vec<String>, String> {
-    if entries.len() > MAX_CACHE_PATHS {
-        return Err(format!("a task can have at most {MAX_CACHE_PATHS} cached directories"));
-    }
+    check_cache_count(entries)?;
     let mut paths: Vec<String> = Vec::new();
     for entry in entries {
         let path = parse_cache_path(entry)?;
@@ -101,6 +121,21 @@ pub(crate) fn parse_cache_paths(entries: &[String]) -> Result<Vec<String>, Strin
         }
     }
     Ok(paths)
+}
+
+/// Adds the entries of [`BUILD_CACHE_PATHS`] to the other cached directories, and returns them.
+fn add_build_paths(paths: &mut Vec<String>, entries: &[String]) -> Result<Vec<String>, String> {
+    let build = parse_cache_paths(entries)?;
+    paths.retain(|path| !build.contains(path));
+    paths.extend_from_slice(&build);
+    check_cache_count(paths).map(|()| build)
+}
+
+fn check_cache_count(paths: &[String]) -> Result<(), String> {
+    if paths.len() > MAX_CACHE_PATHS {
+        return Err(format!("a task can have at most {MAX_CACHE_PATHS} cached directories"));
+    }
+    Ok(())
 }
 
 fn parse_cache_path(entry: &str) -> Result<String, String> {
@@ -165,7 +200,7 @@ pub(crate) fn has_unclosed_bracket(pattern: &str) -> bool {
     })
 }
 
-/// Checks the value of [`CACHE_PATHS`] or [`INPUTS`] before the values of its variables are known.
+/// Checks a list of cached directories or inputs before the values of its variables are known.
 /// Returns whether it has any entries.
 pub(crate) fn check_annotation(key: &str, text: &str) -> Result<bool, String> {
     let entries = split(text)?;
@@ -240,6 +275,10 @@ impl TaskRunState {
         self.path_lists.as_ref().map_or(Ok(&[][..]), |lists| lists.cache_paths.as_deref())
     }
 
+    pub(crate) fn build_caches(&self) -> Option<&BuildCaches> {
+        self.path_lists.as_ref()?.build.as_ref()
+    }
+
     /// Returns the patterns for the inputs, if the task declares any. The error explains an invalid
     /// annotation.
     pub(crate) fn input_patterns(&self) -> Result<&[String], &String> {
@@ -247,9 +286,14 @@ impl TaskRunState {
     }
 
     /// Lets the Task's own lists of paths replace those that the TaskRun has inherited.
-    pub(crate) fn prefer_own_paths(&mut self, embedded: Option<&BTreeMap<String, String>>) {
+    pub(crate) fn prefer_own_paths(
+        &mut self,
+        header: &EventHeader,
+        embedded: Option<&BTreeMap<String, String>>,
+    ) {
         let own = embedded.unwrap_or(&self.resolved.annotations);
-        for key in [CACHE_PATHS, INPUTS] {
+        let clean_copy = header.has_rules_of_generation_16().then_some(CLEAN_COPY);
+        for key in list_annotations(header).chain(clean_copy) {
             if let Some(value) = own.get(key) {
                 self.object.metadata.annotations.insert(key.to_owned(), value.clone());
             }
@@ -260,6 +304,7 @@ impl TaskRunState {
     /// its run. Params of the task take precedence, and are substituted later.
     pub(crate) fn propagate_params_to_paths(
         &mut self,
+        header: &EventHeader,
         declared: &[ParamSpec],
         given: &[Param],
         budget: &Budget,
@@ -269,7 +314,7 @@ impl TaskRunState {
             own_given.iter().any(|param| param.name == *name)
                 || own_declared.iter().any(|param| param.name == *name && param.default.is_some())
         };
-        for key in [CACHE_PATHS, INPUTS] {
+        for key in list_annotations(header) {
             let Some(text) = self.object.metadata.annotations.get_mut(key) else { continue };
             if !text.contains("$(params") || self.resolved.annotations.contains_key(key) {
                 continue;
@@ -302,7 +347,7 @@ impl Run {
         let task_run = &self.task_runs[index];
         let annotations = &task_run.object.metadata.annotations;
         let is_supported = self.header.has_warm_caches() && !self.materials.delegated;
-        let has_lists = annotations.contains_key(CACHE_PATHS) || annotations.contains_key(INPUTS);
+        let has_lists = list_annotations(&self.header).any(|key| annotations.contains_key(key));
         if is_supported && has_lists && task_run.path_lists.is_none() {
             let lists = self.create_path_lists(task_run);
             self.task_runs[index].path_lists = lists.ok().map(Box::new);
@@ -319,15 +364,33 @@ impl Run {
             })
         };
         // Native steps have no use for the directories that a whole Pipeline lists.
-        let paths = resolve(CACHE_PATHS, native.len() == task_run.resolved.spec.steps.len())?;
+        let is_native = native.len() == task_run.resolved.spec.steps.len();
+        let paths = resolve(CACHE_PATHS, is_native)?;
         let paths = paths.and_then(|entries| parse_cache_paths(&entries));
         // The result of a clone depends on the Git server.
         let patterns = resolve(INPUTS, native.iter().any(|name| name == GIT_CLONE))?;
         let patterns = patterns.and_then(|patterns| check_inputs(&patterns).map(|()| patterns));
-        let lists = PathLists {
+        let mut lists = PathLists {
             cache_paths: paths.map_err(|why| format!("invalid annotation {CACHE_PATHS}: {why}")),
             inputs: patterns.map_err(|why| format!("invalid annotation {INPUTS}: {why}")),
+            build: None,
         };
+        if self.header.has_rules_of_generation_16()
+            && let Ok(all) = &mut lists.cache_paths
+        {
+            let entries = resolve(BUILD_CACHE_PATHS, is_native)?;
+            match entries.and_then(|entries| add_build_paths(all, &entries)) {
+                Ok(paths) if paths.is_empty() => {}
+                Ok(paths) => {
+                    let key = build_key(task_run, &self.materials)?;
+                    budget.charge(&*lists.build.insert(BuildCaches { key, paths }))?;
+                }
+                Err(why) => {
+                    lists.cache_paths =
+                        Err(format!("invalid annotation {BUILD_CACHE_PATHS}: {why}"));
+                }
+            }
+        }
         budget.charge(&(lists.cache_paths.as_ref().ok(), lists.inputs.as_ref().ok()))?;
         Ok(lists)
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::declared_paths::{MAX_CACHE_PATHS, MAX_PATH_BYTES};
+use crate::declared_paths::{BuildCaches, MAX_CACHE_PATHS, MAX_PATH_BYTES};
 use crate::event::{Event, Status};
 use crate::preparation::MAX_DURATION_MS;
 use crate::report::{MAX_ID_BYTES, MAX_MESSAGE_BYTES, truncate};
@@ -20,6 +20,7 @@ use crate::{AttemptId, Engine, VerifiedOrigin};
 pub struct DirectoryCachePlan<'a> {
     /// The paths, which are unique and contain no variables. There is at least one.
     pub paths: Vec<String>,
+    pub build: Option<&'a BuildCaches>,
     pub namespace: &'a str,
     pub origin: &'a VerifiedOrigin,
     /// The scope whose caches the attempt updates. Manual runs of a namespace share `None`.
@@ -163,6 +164,7 @@ impl Engine {
         let steps = &self.pod(attempt)?.steps;
         Some(DirectoryCachePlan {
             paths: paths.to_vec(),
+            build: task_run.build_caches(),
             namespace: &run.header.namespace,
             origin,
             scope: origin.cache_scope(),

@@ -83,6 +83,11 @@ impl EventHeader {
         self.has_warm_caches()
     }
 
+    /// Returns whether the run can have build caches, and never caches a task with a failed step.
+    pub(crate) fn has_rules_of_generation_16(&self) -> bool {
+        self.description.as_ref().and_then(|description| description.generation()) >= Some(16)
+    }
+
     /// See [`crate::run_context::RunContext::has_warm_caches`].
     pub(crate) fn has_warm_caches(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.has_warm_caches())

@@ -8,6 +8,7 @@
 
 mod admission;
 pub mod artifacts;
+mod build_key;
 pub mod claims;
 pub mod cluster_run;
 pub mod codes;

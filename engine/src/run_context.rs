@@ -53,6 +53,9 @@ pub struct RunContext {
     /// annotations for them have no effect, as in older releases.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_warm_caches: bool,
+    /// The generation of the coordinators whose rules apply to the run. `None` before generation 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u32>,
     /// The directory of the project, for local runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
@@ -85,6 +88,11 @@ impl Submission {
     /// replay without them. That generation also introduced warm caches, so one field records both.
     pub fn has_generation_15_limits(&self) -> bool {
         self.has_warm_caches()
+    }
+
+    /// See [`RunContext::generation`].
+    pub fn generation(&self) -> Option<u32> {
+        self.context.as_ref()?.generation
     }
 
     /// See [`RunContext::has_warm_caches`].
@@ -224,6 +232,10 @@ impl RunDescription {
 
     pub(crate) fn has_warm_caches(&self) -> bool {
         self.context.has_warm_caches
+    }
+
+    pub(crate) fn generation(&self) -> Option<u32> {
+        self.context.generation
     }
 
     pub(crate) fn project(&self) -> Option<&str> {

@@ -9,6 +9,8 @@ const MAX_FAILURES: usize = 50;
 const MAX_WARNINGS: usize = 10;
 /// The maximum length of names and messages from test reports, in characters. Longer ones are cut.
 const MAX_TEXT_LENGTH: usize = 500;
+/// The maximum length of the hashes of passed tests, in bytes.
+const MAX_HASHES_BYTES: usize = 4_000;
 
 /// A summary of all test reports of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -30,6 +32,9 @@ pub struct TestSummary {
     /// The reasons why test reports could not be read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Short hashes of the names of the first passed test cases. Their format is internal.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub passed_hashes: String,
 }
 
 /// A test case that failed or is flaky.
@@ -62,6 +67,7 @@ impl TestSummary {
     pub(crate) fn limit_values(&mut self) {
         self.failures.truncate(MAX_FAILURES);
         self.warnings.truncate(MAX_WARNINGS);
+        self.limit_hashes();
         for failure in &mut self.failures {
             let texts =
                 [Some(&mut failure.name), failure.file.as_mut(), Some(&mut failure.message)];
@@ -74,6 +80,11 @@ impl TestSummary {
         }
     }
 
+    fn limit_hashes(&mut self) {
+        self.passed_hashes.truncate(self.passed_hashes.floor_char_boundary(MAX_HASHES_BYTES));
+        self.passed_hashes.shrink_to_fit();
+    }
+
     /// Adds the numbers and failures of another summary. It can come from another TaskRun of a
     /// matrix or from a later attempt.
     pub fn add(&mut self, other: &TestSummary) {
@@ -81,6 +92,8 @@ impl TestSummary {
         self.failed = self.failed.saturating_add(other.failed);
         self.skipped = self.skipped.saturating_add(other.skipped);
         self.left_out = self.left_out.saturating_add(other.left_out);
+        self.passed_hashes.push_str(&other.passed_hashes);
+        self.limit_hashes();
         for failure in &other.failures {
             match self.failures.iter().position(|known| known.name == failure.name) {
                 Some(at) if self.failures[at].flaky => self.failures[at].clone_from(failure),

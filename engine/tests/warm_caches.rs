@@ -15,6 +15,7 @@ use tenon_engine::{AttemptId, Command, RunId, Submission, VerifiedOrigin, Work};
 
 const INPUTS: &str = "tenon.dev/inputs";
 const CACHE_PATHS: &str = "tenon.dev/cache-paths";
+const BUILD_CACHE_PATHS: &str = "tenon.dev/build-cache-paths";
 
 /// Creates a task that uses the workspace `source` and has these annotations.
 fn annotated(name: &str, annotations: Value) -> Value {
@@ -499,4 +500,88 @@ fn the_annotations_have_no_effect_in_the_submission_of_an_older_release() {
     sim.run_step(&attempt, "one", None);
     let stored = json!(sim.engine.cached_results().next().unwrap());
     assert!(["inputs", "durationMs", "traits"].iter().all(|key| stored.get(key).is_none()));
+}
+
+fn with_generation(generation: Option<u32>, mut run: Submission) -> Submission {
+    run.context.get_or_insert_default().generation = generation;
+    run
+}
+
+/// Returns the key of a task's build caches. The value that is named `changed` differs from its
+/// default.
+fn build_key_after_change(changed: &str) -> String {
+    let value = |name: &str| if name == changed { "b" } else { "a" };
+    let commit = value("commit").repeat(40);
+    let annotations = json!({BUILD_CACHE_PATHS: "target", "tenon.dev/cache-ignore": "ignored"});
+    let mut build = annotated("build", annotations);
+    build["params"] = json!([
+        {"name": "own", "value": "$(params['passed']) $(params.trigger-event)"},
+        {"name": "version", "value": "$(tasks.first.results.r)"},
+    ]);
+    let variables = "$(params.propagated) $(params.ignored) $(params.trigger-sender)";
+    build["taskSpec"]["steps"] = json!([{
+        "name": "s",
+        "image": value("image"),
+        "env": [{"name": "FLAGS", "value": value("variable")}],
+        "script": format!("{} {commit} {variables} $(context.pipelineRun.name)", value("script")),
+    }]);
+    let origin = VerifiedOrigin { commit, ..origins::main_branch() };
+    let mut run = origins::with(origin, run_of(vec![annotated("first", json!({})), build]));
+    let tenon_engine::RunObject::PipelineRun(object) = &mut run.run else { unreachable!() };
+    object.metadata.name = value("run").to_owned();
+    let params = ["passed", "propagated", "ignored", "unused", "trigger-event", "trigger-sender"]
+        .map(|name| json!({"name": name, "value": value(name)}));
+    object.spec.params = serde_json::from_value(json!(params)).unwrap();
+    let mut sim = Sim::new(with_generation(Some(16), run));
+    let first = sim.start_next();
+    sim.run_step(&first, value("result"), None);
+    let attempt = sim.start_next();
+    sim.engine.directory_cache_plan(&attempt).unwrap().build.unwrap().key.clone()
+}
+
+#[test]
+fn the_key_of_build_caches_changes_with_the_task_but_not_with_the_run() {
+    let key = build_key_after_change("");
+    for changed in ["image", "script", "variable", "passed", "propagated", "result"] {
+        assert_ne!(build_key_after_change(changed), key, "{changed}");
+    }
+    for changed in ["commit", "run", "ignored", "unused", "trigger-event", "trigger-sender"] {
+        assert_eq!(build_key_after_change(changed), key, "{changed}");
+    }
+}
+
+#[test]
+fn a_path_in_both_lists_is_a_build_cache_from_generation_16_on() {
+    let annotations = json!({CACHE_PATHS: "/a, /b", BUILD_CACHE_PATHS: "/a/out, /b"});
+    for (generation, expected) in [
+        (None, json!([["/a", "/b"], null])),
+        (Some(16), json!([["/a", "/a/out", "/b"], ["/a/out", "/b"]])),
+    ] {
+        let run = run_of(vec![annotated("build", annotations.clone())]);
+        let mut sim = Sim::new(with_generation(generation, run));
+        let attempt = sim.start_next();
+        let plan = sim.engine.directory_cache_plan(&attempt).unwrap();
+        assert_eq!(json!([plan.paths, plan.build.map(|build| &build.paths)]), expected);
+    }
+}
+
+#[test]
+fn an_ignored_failure_of_a_step_prevents_caching_from_generation_16_on() {
+    for (generation, expected) in [(None, CacheStatus::Stored), (Some(16), CacheStatus::NotCached)]
+    {
+        let mut build = annotated("build", json!({"tenon.dev/cache": "true"}));
+        build["taskSpec"]["steps"][0]["onError"] = json!("continue");
+        let mut sim = Sim::new(with_generation(generation, run_of(vec![build])));
+        let attempt = sim.start_next();
+        let end = StepEnd {
+            step: "s".to_owned(),
+            image_id: "sha256:1".to_owned(),
+            exit_code: 137,
+            ending: Ending::Continued,
+            ..StepEnd::default()
+        };
+        sim.step_ended(&attempt, end);
+        sim.end_with_inputs(&attempt, Outcome::Ran, None);
+        assert_eq!(sim.cache_use().status, expected);
+    }
 }

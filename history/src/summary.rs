@@ -15,6 +15,8 @@ use crate::CommitDetails;
 
 /// The maximum size in bytes of the failed tests that a summary lists for all tasks together.
 const MAX_FAILURES_BYTES: usize = 256 << 10;
+/// The maximum size in bytes of the hashes of passed tests for all tasks together.
+const MAX_HASHES_BYTES: usize = 16_000;
 /// The maximum length in bytes of the message or the Pipeline's name in a summary. Lists of runs
 /// read the summaries of all namespaces.
 const MAX_TEXT_BYTES: usize = 16 << 10;
@@ -298,6 +300,10 @@ impl Summary {
         if is_tried_again {
             tests.failures.iter_mut().for_each(|failure| failure.flaky = true);
             tests = TestSummary { failures: tests.failures, ..TestSummary::default() };
+        }
+        let hashes = self.tests.values().chain([&tests]).map(|tests| tests.passed_hashes.len());
+        if hashes.sum::<usize>() > MAX_HASHES_BYTES {
+            tests.passed_hashes.clear();
         }
         self.tests.entry(task.to_owned()).or_default().add(&tests);
         // `agent_ms` is `None` if an earlier release has started the run. Its failed tests are then

@@ -14,6 +14,7 @@ mod json;
 mod results;
 #[cfg(feature = "grpc")]
 pub mod status;
+pub mod test_names;
 
 include!(concat!(env!("OUT_DIR"), "/operations.rs"));
 

@@ -1,10 +1,8 @@
 //! Implements the native steps `tar` and `untar`.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::ffi::OsStrExt as _;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -13,18 +11,16 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use lzma_rust2::XzReader;
-use rustix::fs::{self, FileType, OFlags};
-use rustix::io::Errno;
+use rustix::fs::OFlags;
 use tar::{Archive, Builder, EntryType, Header};
+use tenon_confined::{ConfinedDir, Visit};
 
 use crate::codes;
 use crate::config::{Tar, Untar};
 use crate::error::{Error, Result};
-use crate::files::{copy_file, create_symlink, read_entries, set_executable};
+use crate::files::{copy_file, create_symlink, set_executable, walk};
 use crate::sparse::{SparseFile, copy_with_holes};
-use crate::task_directories::{
-    TaskDirectories, create_directories, create_file, open_beneath, path_error,
-};
+use crate::task_directories::{TaskDirectories, create_directories, create_file, path_error};
 
 /// The archive and compression formats that `untar` cannot read, keyed by their magic bytes.
 const UNSUPPORTED_FORMATS: [(&[u8], &str); 5] = [
@@ -67,7 +63,7 @@ fn write_archive<W: Write>(
 ) -> io::Result<W> {
     let mut archive = Builder::new(to);
     match source.metadata()?.is_dir() {
-        true => add_directory(&mut archive, &OwnedFd::from(source), Path::new(""), archive_id)?,
+        true => add_directory(&mut archive, &OwnedFd::from(source), archive_id)?,
         false => add_file(&mut archive, source, Path::new(name))?,
     }
     archive.into_inner()
@@ -94,36 +90,21 @@ fn add_file<W: Write>(archive: &mut Builder<W>, file: File, path: &Path) -> io::
 fn add_directory<W: Write>(
     archive: &mut Builder<W>,
     directory: &OwnedFd,
-    prefix: &Path,
     archive_id: (u64, u64),
 ) -> io::Result<()> {
-    for (name, kind) in read_entries(directory)? {
-        let path = prefix.join(&name);
-        match kind {
-            FileType::Directory => {
-                let inner = open_beneath(directory, &name, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
-                let found = fs::fstat(&inner)?;
-                let mut header = header(EntryType::Directory, found.st_mode, found.st_mtime);
-                archive.append_data(&mut header, path.join(""), io::empty())?;
-                add_directory(archive, &inner, &path, archive_id)?;
-            }
-            FileType::RegularFile => {
-                let file =
-                    File::from(open_beneath(directory, &name, OFlags::RDONLY | OFlags::NOFOLLOW)?);
-                let found = file.metadata()?;
-                if (found.dev(), found.ino()) != archive_id {
-                    add_file(archive, file, &path)?;
-                }
-            }
-            FileType::Symlink => {
-                let target = fs::readlinkat(directory, &name, Vec::new())?;
-                let target = OsStr::from_bytes(target.as_bytes());
-                archive.append_link(&mut header(EntryType::Symlink, 0o777, 0), &path, target)?;
-            }
-            _ => {}
+    walk(directory, |entry| {
+        let found = entry.metadata;
+        if found.is_dir() {
+            let mut header = header(EntryType::Directory, found.mode(), found.mtime());
+            archive.append_data(&mut header, entry.path.join(""), io::empty())?;
+        } else if found.is_file() && (found.dev(), found.ino()) != archive_id {
+            add_file(archive, entry.open_file()?, entry.path)?;
+        } else if found.is_symlink() {
+            let mut header = header(EntryType::Symlink, 0o777, 0);
+            archive.append_link(&mut header, entry.path, entry.read_link()?)?;
         }
-    }
-    Ok(())
+        Ok(Visit::Enter)
+    })
 }
 
 /// Runs the native step `untar`.
@@ -132,7 +113,9 @@ pub(crate) fn unpack(place: &TaskDirectories, config: &Untar) -> Result<String> 
     let source = BufReader::new(place.open(in_path, OFlags::RDONLY)?);
     let target = place.directory(out_path)?;
     let count = decompress(source)
-        .and_then(|source| extract(source, &target, strip_components.0 as usize))
+        .and_then(|source| {
+            extract(source, &ConfinedDir::from_handle(target)?, strip_components.0 as usize)
+        })
         .map_err(|error| Error::new(codes::STEP_ARCHIVE, format!("{in_path}: {error}")))?;
     Ok(format!("unpacked {count} files from {in_path} to {out_path}"))
 }
@@ -155,7 +138,7 @@ fn decompress(mut source: impl BufRead + 'static) -> io::Result<Box<dyn Read>> {
     })
 }
 
-fn extract(from: impl Read, root: &OwnedFd, strip: usize) -> io::Result<u64> {
+fn extract(from: impl Read, root: &ConfinedDir, strip: usize) -> io::Result<u64> {
     let mut archive = Archive::new(from);
     let mut count = 0;
     for entry in archive.entries()? {
@@ -167,21 +150,21 @@ fn extract(from: impl Read, root: &OwnedFd, strip: usize) -> io::Result<u64> {
         };
         let path = strip_components(&path, strip)?;
         let Some((parent, name)) = path.parent().zip(path.file_name()) else { continue };
-        let failed = |error: Errno| io::Error::other(path_error(&path.to_string_lossy(), error));
+        let failed = |error| io::Error::other(path_error(&path.to_string_lossy(), error));
         let kind = entry.header().entry_type();
         if kind.is_dir() {
-            create_directories(root.as_fd(), &path).map_err(failed)?;
+            create_directories(root, &path).map_err(failed)?;
             continue;
         }
-        let parent = create_directories(root.as_fd(), parent).map_err(failed)?;
+        let parent = create_directories(root, parent).map_err(failed)?;
         let target = entry.link_name()?.map(std::borrow::Cow::into_owned);
         match (kind, target) {
             (EntryType::Symlink, Some(target)) => {
                 create_symlink(target.as_os_str().as_encoded_bytes(), &parent, name)?;
             }
             (EntryType::Link, Some(target)) => {
-                let first = open_beneath(root, strip_components(&target, strip)?, OFlags::RDONLY);
-                copy_file(first.map_err(failed)?.into(), &parent, name)?;
+                let first = root.open_file(strip_components(&target, strip)?);
+                copy_file(first.map_err(failed)?, &parent, name)?;
             }
             _ if kind.is_file() || kind.is_contiguous() || kind.is_gnu_sparse() => {
                 let mut file = create_file(&parent, name)?;

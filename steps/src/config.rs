@@ -15,6 +15,9 @@ pub const REPOSITORY_URL_VARIABLE: &str = "TENON_REPOSITORY_URL";
 /// The environment variable of `git-clone` with the credentials for the run's own repository, in
 /// the format of [`CREDENTIALS_KEY`].
 pub const REPOSITORY_CREDENTIALS_VARIABLE: &str = "TENON_REPOSITORY_CREDENTIALS";
+/// The annotation of a checkout task with the full ref of its Git event. It is not a param, because
+/// older agents refuse unknown params.
+pub const EVENT_REF_ANNOTATION: &str = "tenon.dev/checkout-ref";
 
 /// A param of type `object`: strings by key.
 pub type Texts = BTreeMap<String, String>;
@@ -46,7 +49,7 @@ configs! {
         /// URL of the repository that contains mergeInto, if url is a fork of it [default: url]
         #[serde(default)]
         merge_url: String,
-        /// Number of commits to fetch; 0 fetches the whole history [default: 1]
+        /// Number of commits to fetch; 0 fetches the whole history of all branches and tags [default: 1]
         #[serde(default)]
         depth: Option<Count>,
         /// Create an empty branch if the branch does not exist [default: false]
@@ -58,6 +61,9 @@ configs! {
         /// Fetch submodules too [default: true]
         #[serde(default)]
         submodules: Option<Flag>,
+        /// Fetch the files of Git LFS; if false, they stay pointer files [default: true]
+        #[serde(default)]
+        lfs: Option<Flag>,
         /// Secret with username and password, token, .git-credentials or ssh-privatekey [default: the token of the run's own repository, or credentials of the ServiceAccount]
         #[serde(default)]
         secret: String,

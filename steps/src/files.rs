@@ -1,47 +1,30 @@
 //! Implements the native steps `copy`, `delete` and `file-write`.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 
-use rustix::fs::{self, AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
+use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
+use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits};
 
 use crate::codes;
 use crate::config::{Copy, Delete, FileWrite};
 use crate::error::{Error, Result};
-use crate::task_directories::{TaskDirectories, create_file, create_subdirectory, open_beneath};
+use crate::task_directories::{TaskDirectories, create_file, create_subdirectory};
 
-/// Maximum depth of subdirectories that native steps copy or delete.
-const MAX_DIRECTORY_DEPTH: usize = 128;
+/// The limits for a directory that a native step copies or packs.
+const LIMITS: WalkLimits = WalkLimits { depth: 512, entries: 100_000_000 };
 
-/// Returns the names and types of all entries of a directory, sorted by name.
-pub(crate) fn read_entries(directory: &OwnedFd) -> io::Result<Vec<(OsString, FileType)>> {
-    let mut found = Vec::new();
-    for entry in Dir::read_from(directory)? {
-        let entry = entry?;
-        let name = OsStr::from_bytes(entry.file_name().to_bytes());
-        if name == "." || name == ".." {
-            continue;
-        }
-        // Some file systems do not store the file type in the directory entry.
-        let kind = match entry.file_type() {
-            FileType::Unknown => {
-                let stat = fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
-                FileType::from_raw_mode(stat.st_mode)
-            }
-            kind => kind,
-        };
-        found.push((name.to_owned(), kind));
-    }
-    found.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-    Ok(found)
-}
-
-fn nesting_error() -> io::Error {
-    io::Error::other(format!("directories are nested more than {MAX_DIRECTORY_DEPTH} levels deep"))
+/// Walks the content of an open directory.
+pub(crate) fn walk(
+    directory: &OwnedFd,
+    mut visitor: impl FnMut(&WalkEntry<'_>) -> io::Result<Visit>,
+) -> io::Result<()> {
+    ConfinedDir::from_handle(directory)?.walk(LIMITS, &mut visitor)
 }
 
 /// Runs the native step `copy`.
@@ -57,15 +40,13 @@ pub(crate) fn copy(place: &TaskDirectories, config: &Copy) -> Result<String> {
             let message = format!("cannot copy {in_path} into itself: {out_path} is inside it");
             return Err(Error::new(codes::STEP_PATH, message));
         }
-        copy_directory(&from, &to, MAX_DIRECTORY_DEPTH, &mut count)
-            .map_err(|error| Error::file(in_path, error))?;
+        copy_directory(&from, &to, &mut count).map_err(|error| Error::file(in_path, error))?;
     } else {
-        let (parent, name) = match place.open(out_path, OFlags::DIRECTORY | OFlags::PATH) {
+        let (parent, name) = match place.existing(out_path) {
             // The destination is an existing directory: the copy gets the name of the source.
             Ok(directory) => {
                 let name = in_path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-                let directory = open_beneath(directory, ".", OFlags::DIRECTORY);
-                (directory.map_err(|error| Error::file(out_path, error))?, name.to_owned())
+                (directory, name.to_owned())
             }
             Err(_) => place.parent(out_path, true)?,
         };
@@ -81,7 +62,7 @@ fn is_same_or_inside(directory: &OwnedFd, other: &OwnedFd) -> Result<bool, Errno
     let id = |fd: &OwnedFd| fs::fstat(fd).map(|found| (found.st_dev, found.st_ino));
     let wanted = id(other)?;
     let mut at = fs::openat(directory, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-    for _ in 0..MAX_DIRECTORY_DEPTH * 2 {
+    for _ in 0..LIMITS.depth {
         let here = id(&at)?;
         if here == wanted {
             return Ok(true);
@@ -102,48 +83,40 @@ pub(crate) fn copy_file(
     name: impl AsRef<OsStr>,
 ) -> io::Result<()> {
     let mut target = create_file(parent, name)?;
-    let mode = source.metadata()?;
+    let mode = source.metadata()?.mode();
     io::copy(&mut source, &mut target)?;
-    set_executable(&target, std::os::unix::fs::MetadataExt::mode(&mode))
+    set_executable(&target, mode)
 }
 
 /// Makes `file` executable if the owner's execute bit is set in `mode`. Execute permission is
 /// granted to everyone who can read the file.
 pub(crate) fn set_executable(file: &File, mode: u32) -> io::Result<()> {
     if mode & 0o100 != 0 {
-        let own = std::os::unix::fs::MetadataExt::mode(&file.metadata()?) & 0o777;
+        let own = file.metadata()?.mode() & 0o777;
         fs::fchmod(file, Mode::from_raw_mode(own | (own & 0o444) >> 2))?;
     }
     Ok(())
 }
 
 /// Copies the content of a directory recursively. Symbolic links are copied as links, and never
-/// followed.
-fn copy_directory(from: &OwnedFd, to: &OwnedFd, depth: usize, count: &mut u64) -> io::Result<()> {
-    if depth == 0 {
-        return Err(nesting_error());
-    }
-    for (name, kind) in read_entries(from)? {
-        match kind {
-            FileType::Directory => {
-                let from = open_beneath(from, &name, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
-                copy_directory(&from, &create_subdirectory(to, &name)?, depth - 1, count)?;
-            }
-            FileType::RegularFile => {
-                let source = open_beneath(from, &name, OFlags::RDONLY | OFlags::NOFOLLOW)?;
-                copy_file(File::from(source), to, &name)?;
-                *count += 1;
-            }
-            FileType::Symlink => {
-                let target = fs::readlinkat(from, &name, Vec::new())?;
-                create_symlink(target.as_bytes(), to, &name)?;
-                *count += 1;
-            }
-            // Named pipes, sockets and devices are skipped.
-            _ => {}
+/// followed. Named pipes, sockets and devices are skipped.
+fn copy_directory(from: &OwnedFd, to: &OwnedFd, count: &mut u64) -> io::Result<()> {
+    let mut copied_parents: Vec<OwnedFd> = Vec::new();
+    walk(from, |entry| {
+        copied_parents.truncate(entry.depth);
+        let parent = copied_parents.last().unwrap_or(to);
+        if entry.metadata.is_dir() {
+            let copy = create_subdirectory(parent, entry.name)?;
+            copied_parents.push(copy);
+        } else if entry.metadata.is_file() {
+            copy_file(entry.open_file()?, parent, entry.name)?;
+            *count += 1;
+        } else if entry.metadata.is_symlink() {
+            create_symlink(entry.read_link()?.as_os_str().as_bytes(), parent, entry.name)?;
+            *count += 1;
         }
-    }
-    Ok(())
+        Ok(Visit::Enter)
+    })
 }
 
 /// Creates a symbolic link in the directory `parent`. If there is already a file with this name, it
@@ -160,8 +133,9 @@ pub(crate) fn delete(place: &TaskDirectories, config: &Delete) -> Result<Vec<Str
     let mut said = Vec::new();
     for path in &config.paths {
         let removed = match place.parent(path, false) {
-            Ok((parent, name)) => remove_recursively(&parent, name.as_ref(), MAX_DIRECTORY_DEPTH)
-                .map_err(|e| Error::file(path, e))?,
+            Ok((parent, name)) => {
+                remove_recursively(&parent, &name).map_err(|e| Error::file(path, e))?
+            }
             Err(error) if error.code == codes::STEP_FILE => false,
             Err(error) => return Err(error),
         };
@@ -178,28 +152,12 @@ pub(crate) fn delete(place: &TaskDirectories, config: &Delete) -> Result<Vec<Str
 
 /// Deletes a file, or a directory with its contents. Returns false if there is no file with this
 /// name.
-fn remove_recursively(parent: &OwnedFd, name: &OsStr, depth: usize) -> io::Result<bool> {
-    match fs::unlinkat(parent, name, AtFlags::empty()) {
-        Ok(()) => return Ok(true),
-        Err(Errno::NOENT) => return Ok(false),
-        Err(Errno::ISDIR | Errno::PERM) => {}
-        Err(error) => return Err(error.into()),
+fn remove_recursively(parent: &OwnedFd, name: &str) -> io::Result<bool> {
+    let parent = ConfinedDir::from_handle(parent)?;
+    match parent.metadata(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        _ => parent.remove_tree(name).map(|()| true),
     }
-    let directory = open_beneath(parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
-    delete_entries(&directory, depth)?;
-    fs::unlinkat(parent, name, AtFlags::REMOVEDIR)?;
-    Ok(true)
-}
-
-/// Deletes everything in a directory, but not the directory itself.
-fn delete_entries(directory: &OwnedFd, depth: usize) -> io::Result<()> {
-    if depth == 0 {
-        return Err(nesting_error());
-    }
-    for (name, _) in read_entries(directory)? {
-        remove_recursively(directory, &name, depth - 1)?;
-    }
-    Ok(())
 }
 
 impl TaskDirectories {
@@ -212,7 +170,7 @@ impl TaskDirectories {
             let owner = (Uid::from_raw(owner.st_uid), Gid::from_raw(owner.st_gid));
             // If the owner of an entry cannot be changed, the entry keeps its owner, like the files
             // of any other step.
-            let _ = change_owner(directory, owner, MAX_DIRECTORY_DEPTH);
+            let _ = change_owner(directory, owner);
         }
     }
 
@@ -220,10 +178,16 @@ impl TaskDirectories {
     /// `may_empty` is true, and are an error otherwise.
     pub fn empty_directory(&self, path: &str, may_empty: bool) -> Result<OwnedFd> {
         let directory = self.directory(path)?;
-        let failed = |error| Error::file(path, error);
-        if may_empty {
-            delete_entries(&directory, MAX_DIRECTORY_DEPTH).map_err(failed)?;
-        } else if !read_entries(&directory).map_err(failed)?.is_empty() {
+        let mut has_files = false;
+        let emptied = walk(&directory, |entry| {
+            has_files = true;
+            if may_empty {
+                entry.parent.remove_tree(entry.name)?;
+            }
+            Ok(Visit::Skip)
+        });
+        emptied.map_err(|error| Error::file(path, error))?;
+        if has_files && !may_empty {
             let message = format!(
                 "{path} is not empty; choose another path, or set deleteExisting to \"true\""
             );
@@ -235,21 +199,14 @@ impl TaskDirectories {
 
 /// Changes the owner and group of all files in a directory recursively. This is necessary if
 /// programs of another user have created them.
-fn change_owner(directory: &OwnedFd, (user, group): (Uid, Gid), depth: usize) -> io::Result<()> {
-    if depth == 0 {
-        return Err(nesting_error());
-    }
-    for (name, kind) in read_entries(directory)? {
-        let found = fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW)?;
-        if found.st_uid != user.as_raw() || found.st_gid != group.as_raw() {
-            fs::chownat(directory, &name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+fn change_owner(directory: &OwnedFd, (user, group): (Uid, Gid)) -> io::Result<()> {
+    walk(directory, |entry| {
+        if entry.metadata.uid() != user.as_raw() || entry.metadata.gid() != group.as_raw() {
+            let flags = AtFlags::SYMLINK_NOFOLLOW;
+            fs::chownat(entry.parent, entry.name, Some(user), Some(group), flags)?;
         }
-        if kind == FileType::Directory {
-            let inner = open_beneath(directory, &name, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
-            change_owner(&inner, (user, group), depth - 1)?;
-        }
-    }
-    Ok(())
+        Ok(Visit::Enter)
+    })
 }
 
 /// Runs the native step `file-write`.

@@ -1,5 +1,5 @@
-//! Restricts native steps to the directories of their task. The kernel rejects paths that leave a
-//! directory through `..` or a symbolic link (`openat2` with `RESOLVE_BENEATH`).
+//! Restricts native steps to the directories of their task. Each is a [`ConfinedDir`], which no
+//! path can leave through `..` or a symbolic link.
 //!
 //! New files and directories get the owner of their parent directory, and are writable for everyone
 //! if the parent is. Later steps can therefore change them, even if they run as another user.
@@ -7,11 +7,12 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{self, Gid, Mode, OFlags, ResolveFlags, Uid};
+use rustix::fs::{self, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
+use tenon_confined::{ConfinedDir, descriptor_path};
 
 use crate::codes;
 use crate::error::{Error, Result};
@@ -23,8 +24,8 @@ const MAX_TEXT_BYTES: u64 = 16 << 20;
 /// rejected.
 #[derive(Debug)]
 pub struct TaskDirectories {
-    /// The accessible directories, as pairs of path and file descriptor, longest path first.
-    roots: Vec<(String, OwnedFd)>,
+    /// The accessible directories with their paths, longest path first.
+    roots: Vec<(String, ConfinedDir)>,
     /// The directory against which relative paths are resolved.
     base: String,
 }
@@ -33,15 +34,14 @@ impl TaskDirectories {
     /// Allows access to the given directories, and ignores those that do not exist. Relative paths
     /// refer to `base`.
     pub fn new<'a>(roots: impl IntoIterator<Item = &'a str>, base: &str) -> TaskDirectories {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let mut paths: Vec<String> = roots.into_iter().map(normalize_path).collect();
         paths.sort_by_key(String::len);
         let mut directories = TaskDirectories { roots: Vec::new(), base: normalize_path(base) };
         for path in paths {
             // Other steps control the way to a directory that is inside of another one.
             let opened = match directories.find(&path) {
-                Ok((outer, rest)) => open_beneath(outer, &rest, flags),
-                Err(_) => fs::open(&path, flags, Mode::empty()),
+                Ok((outer, rest)) => outer.subdirectory(rest),
+                Err(_) => ConfinedDir::open(Path::new(&path)),
             };
             if let Ok(opened) = opened {
                 directories.roots.insert(0, (path, opened));
@@ -53,14 +53,14 @@ impl TaskDirectories {
     /// Fails if a link leads from the mount path of a volume to the outside. The volume could then
     /// cover private files of the step.
     pub fn check_mount_path(&self, path: &str) -> Result<()> {
-        match self.find(path).map(|(root, rest)| open_beneath(root, &rest, OFlags::PATH)) {
-            Ok(Err(Errno::XDEV)) => Err(path_error(path, Errno::XDEV)),
+        match self.find(path).map(|(root, rest)| root.find(rest)) {
+            Ok(Err(error)) if leads_outside(&error) => Err(path_error(path, error)),
             _ => Ok(()),
         }
     }
 
     /// Returns the accessible directory that contains a path, and the rest of the path.
-    fn find(&self, path: &str) -> Result<(BorrowedFd<'_>, String)> {
+    fn find(&self, path: &str) -> Result<(&ConfinedDir, String)> {
         let whole = match path.starts_with('/') {
             true => normalize_path(path),
             false => normalize_path(&format!("{}/{path}", self.base)),
@@ -70,7 +70,7 @@ impl TaskDirectories {
             let rest = if rest.is_empty() { Some(".") } else { rest.strip_prefix('/') };
             rest.map(str::to_owned)
         };
-        let found = self.roots.iter().find_map(|(root, fd)| Some((fd.as_fd(), below(root)?)));
+        let found = self.roots.iter().find_map(|(root, opened)| Some((opened, below(root)?)));
         found.filter(|_| !path.is_empty()).ok_or_else(|| {
             let roots: Vec<&str> = self.roots.iter().map(|(root, _)| root.as_str()).collect();
             let message = format!(
@@ -81,8 +81,7 @@ impl TaskDirectories {
         })
     }
 
-    /// Opens a file or directory for a native step. With `OFlags::CREATE`, creates the file if it
-    /// does not exist.
+    /// Opens an existing file or directory for a native step.
     pub(crate) fn open(&self, path: &str, flags: OFlags) -> Result<File> {
         let (root, rest) = self.find(path)?;
         open_beneath(root, &rest, flags).map(File::from).map_err(|error| path_error(path, error))
@@ -144,12 +143,15 @@ impl TaskDirectories {
     }
 }
 
-pub(crate) fn path_error(path: &str, error: Errno) -> Error {
-    let why = match error {
-        Errno::XDEV => "a symbolic link in this path leaves the directories of the task",
-        Errno::NOSYS => "native steps need Linux 5.6 or later",
-        _ => return Error::file(path, error),
-    };
+fn leads_outside(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidInput && error.raw_os_error().is_none()
+}
+
+pub(crate) fn path_error(path: &str, error: io::Error) -> Error {
+    if !leads_outside(&error) {
+        return Error::file(path, error);
+    }
+    let why = "a symbolic link in this path leaves the directories of the task, or forms a loop";
     Error::new(codes::STEP_PATH, format!("{path}: {why}"))
 }
 
@@ -166,28 +168,16 @@ fn normalize_path(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-pub(crate) fn open_beneath(
-    root: impl AsFd,
-    path: impl AsRef<OsStr>,
-    flags: OFlags,
-) -> Result<OwnedFd, Errno> {
-    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let flags = flags | OFlags::CLOEXEC;
-    let mode = if flags.contains(OFlags::CREATE) { file_mode(&root)? } else { Mode::empty() };
-    loop {
-        // The kernel returns EAGAIN if part of the path was renamed during the call.
-        match fs::openat2(&root, path.as_ref(), flags, mode, resolve) {
-            Err(Errno::AGAIN | Errno::INTR) => {}
-            opened => return opened,
-        }
-    }
+fn open_beneath(root: &ConfinedDir, path: impl AsRef<Path>, flags: OFlags) -> io::Result<OwnedFd> {
+    let entry = root.find(path)?;
+    Ok(fs::open(descriptor_path(&entry), flags | OFlags::CLOEXEC, Mode::empty())?)
 }
 
 /// Opens a directory below `root`. Creates the directory and its missing parents if necessary.
 pub(crate) fn create_directories(
-    root: BorrowedFd<'_>,
+    root: &ConfinedDir,
     path: impl AsRef<Path>,
-) -> Result<OwnedFd, Errno> {
+) -> io::Result<OwnedFd> {
     let mut at = open_beneath(root, ".", OFlags::DIRECTORY)?;
     let mut so_far = PathBuf::new();
     for part in path.as_ref().iter().filter(|part| *part != ".") {
@@ -195,7 +185,9 @@ pub(crate) fn create_directories(
         // Each path is opened from the root, because a symbolic link may point upwards as long as
         // it stays below the root.
         at = match open_beneath(root, &so_far, OFlags::DIRECTORY) {
-            Err(Errno::NOENT) => create_subdirectory(&at, part)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                create_subdirectory(&at, part)?
+            }
             opened => opened?,
         };
     }
@@ -205,15 +197,16 @@ pub(crate) fn create_directories(
 /// Opens a subdirectory, and creates it if it does not exist.
 pub(crate) fn create_subdirectory(parent: &OwnedFd, name: &OsStr) -> Result<OwnedFd, Errno> {
     let mode = directory_mode(parent)?;
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match fs::mkdirat(parent, name, mode) {
         Ok(()) => {
-            let made = open_beneath(parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
+            let made = fs::openat(parent, name, flags, Mode::empty())?;
             // The umask of the process can have removed some permissions.
             fs::fchmod(&made, mode)?;
             copy_owner(parent, &made);
             Ok(made)
         }
-        Err(Errno::EXIST) => open_beneath(parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW),
+        Err(Errno::EXIST) => fs::openat(parent, name, flags, Mode::empty()),
         Err(error) => Err(error),
     }
 }
@@ -226,7 +219,7 @@ pub(crate) fn create_file(parent: &OwnedFd, name: impl AsRef<OsStr>) -> io::Resu
         Err(error) => return Err(error.into()),
     }
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
-    let file = open_beneath(parent, name, flags)?;
+    let file = fs::openat(parent, name, flags | OFlags::CLOEXEC, file_mode(parent)?)?;
     fs::fchmod(&file, file_mode(parent)?)?;
     copy_owner(parent, &file);
     Ok(File::from(file))

@@ -263,6 +263,64 @@ fn a_cache_does_not_hide_files_of_the_checkout() {
 }
 
 #[test]
+fn a_cache_warns_about_the_files_that_it_hides() {
+    for tenon in [Tenon::containers(), Tenon::docker()] {
+        tenon.file("project/out/check.sh", "");
+        let paths = "out, /etc/skel, /tmp, .toolcache";
+        let hiding = in_workspace(task("t", paths, "echo > .toolcache"));
+        let output = tenon.run(&pipeline(&[hiding]), &["-w", "source=project"]).expect(FAILED);
+        let text = output.stderr + &output.stdout;
+        for expected in ["hides your files in out", "/etc/skel hides", "expects a file"] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+        assert!(!text.contains("/tmp hides"), "{text}");
+    }
+}
+
+#[test]
+fn each_directory_of_a_relative_path_has_its_own_files() {
+    let tenon = Tenon::containers();
+    let step = |name: &str| {
+        let script = format!("echo {name} >> out/log; echo $(cat ../*/out/log)");
+        json!({"name": name, "image": "bash", "workingDir": format!("/workspace/{name}"), "script": script})
+    };
+    let mut both = task("t", "out", "");
+    both["taskSpec"]["steps"] = json!([step("a"), step("b")]);
+    assert_eq!(run(&tenon, both.clone(), 0), "a; a b");
+    forget_pools(&tenon);
+    assert_eq!(run(&tenon, both, 0), "a a b; a a b b");
+}
+
+#[test]
+fn a_cache_is_not_saved_after_an_ignored_failure() {
+    let tenon = Tenon::containers();
+    let mut failing = task("t", "/cache", "touch /cache/half; exit 1");
+    failing["taskSpec"]["steps"][0]["onError"] = "continue".into();
+    tenon.run(&pipeline(&[failing]), &[]).expect(0);
+    let output = tenon.run(&pipeline(&[task("t", "/cache", LIST)]), &["-o", "json"]);
+    assert_eq!(output.expect(0).log(), ["has"]);
+}
+
+#[test]
+fn only_a_build_cache_starts_empty_if_a_tag_stands_for_another_image() {
+    let mut build = task(
+        "t",
+        "/cache",
+        "printf x | tee -a /cache/n >> /out/n; echo $(cat /cache/n) $(cat /out/n)",
+    );
+    build["taskSpec"]["metadata"]["annotations"]["tenon.dev/build-cache-paths"] = "/out".into();
+    let yaml = pipeline(&[build]);
+    let tenon = Tenon::docker();
+    let log_with = |image: &str| {
+        tenon.file("moved-tag", &format!("* {image}\n"));
+        tenon.run(&yaml, &["-o", "json", "--image-map", "moved-tag"]).expect(0).log()
+    };
+    assert_eq!(log_with("bash"), ["x x"]);
+    assert_eq!(log_with("bash"), ["xx xx"]);
+    assert_eq!(log_with("busybox"), ["xxx x"]);
+}
+
+#[test]
 fn parallel_tasks_on_several_agents_get_private_copies_of_a_cache() {
     let mut fleet = Fleet::start_on(Tenon::containers().allowing_its_directory(), 1, &[]);
     fleet.agent.take().unwrap().end(Signal::TERM);

@@ -140,10 +140,15 @@ impl Checkout {
     }
 
     #[track_caller]
-    fn assert_refused(&self, reason: &str) {
+    fn assert_refused(&self, commit: &str, reason: &str) {
         let log = self.output.log().join("\n");
         assert!(self.output.code == 5 && log.contains(reason), "{:#?}", self.output);
-        assert!(list_files(&self.dir).iter().all(|file| file.metadata().unwrap().len() < 10_000));
+        assert!(!self.dir.join("version.txt").exists());
+        // A server that refuses the commit can still send its branches.
+        if self.dir.join(".git").exists() {
+            let objects = git(&self.dir, &["cat-file", "--batch-all-objects", "--batch-check"]);
+            assert!(!objects.contains(commit), "{objects}");
+        }
     }
 
     /// Describes everything about the repository that later tasks can depend on.
@@ -230,7 +235,7 @@ fn the_server_decides_about_access_although_the_mirror_has_the_commit() {
     let depths = ["1", "0"].map(|depth| json!({"revision": leaked, "depth": depth}));
     for params in &depths {
         project.clone_with(params, PASSWORD, |_| {}).assert_version("leaked");
-        project.clone_with(params, "wrong", |_| {}).assert_refused("denies access");
+        project.clone_with(params, "wrong", |_| {}).assert_refused(&leaked, "denies access");
     }
 
     // The server still has the commit of the deleted branch, but does not send it.
@@ -238,7 +243,7 @@ fn the_server_decides_about_access_although_the_mirror_has_the_commit() {
     project.git(&["branch", "--quiet", "-D", "topic"]);
     project.is_strict.store(true, Ordering::SeqCst);
     for params in &depths {
-        project.clone_with(params, PASSWORD, |_| {}).assert_refused("unadvertised object");
+        project.clone_with(params, PASSWORD, |_| {}).assert_refused(&leaked, "unadvertised object");
     }
 
     // The refusals have not destroyed the mirror.
@@ -248,7 +253,7 @@ fn the_server_decides_about_access_although_the_mirror_has_the_commit() {
     project.git(&["reflog", "expire", "--expire=now", "--all"]);
     project.git(&["gc", "--quiet", "--prune=now"]);
     for params in &depths {
-        project.clone_with(params, PASSWORD, |_| {}).assert_refused("not our ref");
+        project.clone_with(params, PASSWORD, |_| {}).assert_refused(&leaked, "not our ref");
     }
 }
 

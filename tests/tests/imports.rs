@@ -9,7 +9,6 @@ use crate::repositories::world::{World, runs};
 const FAILED: i32 = 5;
 const WORKFLOW: &str = ".github/workflows/ci.yml";
 const GITLAB: &str = ".gitlab-ci.yml";
-const PIPELINE: &str = "project/.tekton/pipeline.yaml";
 
 /// A project directory next to the state directory.
 struct Project(Tenon);
@@ -43,15 +42,8 @@ impl Project {
         words.join(" ")
     }
 
-    /// Deletes the first step or task `not-imported`, as the error message tells users to do.
     fn accept_gaps(&self) {
-        let text = std::fs::read_to_string(self.0.dir().join(PIPELINE)).unwrap();
-        let (before, after) = text.split_once("- name: not-imported\n").unwrap();
-        let kept = before.trim_end_matches(' ');
-        let indentation = " ".repeat(before.len() - kept.len() + 1);
-        let rest: Vec<&str> =
-            after.lines().skip_while(|line| line.starts_with(&indentation)).collect();
-        self.0.file(PIPELINE, &format!("{kept}{}\n", rest.join("\n")));
+        self.tenon(&["init", "--accept", "all"]).expect(0);
     }
 }
 
@@ -103,14 +95,21 @@ jobs:
   shared: {uses: example/ci/.github/workflows/all.yml@v1}";
     let (project, report) = Project::import([(WORKFLOW, workflow)]);
     assert!(report.contains("The pipeline fails, because"), "{report}");
-    for (line, removable) in [(5, "the step not-imported"), (7, "the task not-imported")] {
+    assert!(report.contains("tenon init --detect"), "{report}");
+    project.tenon(&["init", "--accept", "ci.yml:1"]).expect(2);
+    for line in [5, 7] {
+        let location = format!("{WORKFLOW}:{line}");
         let log = project.tenon(&["run", "-o", "json"]).expect(FAILED).log().join("\n");
-        for part in ["@tested", &format!("\n  {WORKFLOW}:{line}: "), &format!("delete {removable}")]
-        {
+        for part in ["@tested", &format!("\n  {location}: "), "tenon init --accept"] {
             assert!(log.contains(part), "{log}");
         }
-        project.accept_gaps();
+        project.tenon(&["init", "--accept", &location]).expect(0);
     }
+    let schema = project.0.dir().join("project/.tekton/.schema.json");
+    std::fs::remove_file(&schema).unwrap();
+    let log = project.tenon(&["run"]).expect(0).stdout;
+    assert!(log.contains("skipped: it calls the workflow") && schema.exists(), "{log}");
+    project.tenon(&["init", "--force"]).expect(0);
     assert_eq!(project.result(), "green @tested");
 }
 
@@ -212,4 +211,28 @@ jobs:
 fn a_step_ends_at_its_timeout() {
     let workflow = "on: push\njobs: {test: {steps: [{run: sleep 600, timeout-minutes: 0.01}]}}";
     assert_eq!(Project::import([(WORKFLOW, workflow)]).0.result(), "red");
+}
+
+#[test]
+fn steps_share_a_machine_and_report_their_own_results() {
+    let workflow = "\
+on: pull_request
+jobs:
+  test:
+    steps:
+    - {name: Serve, run: 'mkfifo /tmp/in /tmp/out; (cat /tmp/in; echo @answer > /tmp/out) &'}
+    - {name: Ask, run: 'echo @question > /tmp/in; cat /tmp/out', timeout-minutes: 1}
+    - {name: Early, run: echo @early, if: failure()}
+    - {name: Tolerated, run: exit 2, continue-on-error: true}
+    - {name: Fail, run: '[[ a = b ]]'}
+    - {name: Report, run: echo @report, if: failure()}
+    - {name: Late, run: echo @late}
+    - {name: Clean, run: echo @clean, if: always()}";
+    let run = Project::import([(WORKFLOW, workflow)]).0.tenon(&["run"]).expect(FAILED);
+    let log = run.stdout + &run.stderr;
+    for line in ["ask] @question", "ask] @answer", "report] @report", "clean] @clean"] {
+        assert!(log.contains(line), "{log}");
+    }
+    assert!(!log.contains("Bash syntax"), "{log}");
+    assert!(!log.contains("@early") && !log.contains("@late"), "{log}");
 }

@@ -11,7 +11,7 @@ use tenon_tests::terminal::Terminal;
 use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
 
 /// Builds `src/a`, and writes a random ID, so that each real run has other outputs.
-const BUILD: &str = "mkdir -p dist; cat src/a > dist/app; echo 'ok 1 builds' > dist/tests.tap
+const BUILD: &str = "mkdir -p dist; cat src/a > dist/app; (echo 1..1; echo ok 1) > dist/tests.tap
 cat /proc/sys/kernel/random/uuid | tee dist/id";
 
 /// Returns a task of a pipeline that runs a script in the workspace `source`.

@@ -43,7 +43,7 @@ fn world(root: PathBuf, health: &'static str) -> impl Fn(&ReceivedRequest) -> Re
 }
 
 /// Returns a step that uses the native step with this name.
-fn step(name: &str, uses: &str, params: &serde_json::Value) -> serde_json::Value {
+pub fn step(name: &str, uses: &str, params: &serde_json::Value) -> serde_json::Value {
     let params = params.as_object().unwrap().iter();
     let params: Vec<_> =
         params.map(|(name, value)| json!({"name": name, "value": value})).collect();

@@ -48,7 +48,8 @@ export function applyEvent(view, event) {
 function updateTask(task, event) {
   if (event.kind === 'task-skip' && !event.taskRun) {
     const reusedFrom = event.reason === REUSED_REASON ? event.message?.split(' ').pop() : undefined;
-    return { ...task, status: event.status, why: event.reason, reusedFrom };
+    const statedReason = event.display_name?.match(/^Skipped: (.+)/)?.[1];
+    return { ...task, status: event.status, why: statedReason ?? event.reason, reusedFrom };
   }
   const runs = task.runs ?? [];
   const index = runs.findIndex((run) => run.name === event.taskRun);

@@ -13,6 +13,7 @@ import { StatusIcon } from './states.js';
 const SECTIONS = [
   { state: 'broken', title: 'Failing', iconStatus: 'failed' },
   { state: 'flaky', title: 'Flaky', description: 'These tests fail intermittently.', iconStatus: 'timeout' },
+  { state: 'not-run', title: 'Not run', description: 'These tests failed, and have since been skipped or missing.', iconStatus: 'skipped' },
   { state: 'mended', title: 'Fixed', description: 'These tests failed recently and now pass.', iconStatus: 'succeeded' },
 ];
 /** Number of recent outcomes that are shown for each test. */
@@ -35,7 +36,7 @@ export default function TestsPage() {
     ${!allTests.length && html`<div class="notice"><p>No tests have failed recently. To see the failed tests of a Task here, set its annotation${' '}
       <code>tenon.dev/test-reports</code> to the location of its test reports.</p></div>`}
     ${SECTIONS.map((section) => {
-      const rows = tests.filter((test) => test.state === section.state);
+      const rows = tests.filter((test) => (test.state === 'broken' && test.notRun ? 'not-run' : test.state) === section.state);
       return rows.length > 0 && html`<section key=${section.state} aria-label=${section.title}>
         <h2>${section.title} <span class="muted">${rows.length}${section.description && ` · ${section.description}`}</span></h2>
         <ul class="table">${rows.map((test) => html`<${TestRow} key=${`${trendsUrl(test, test.pipeline)}/${test.task}/${test.name}`} test=${test} iconStatus=${section.iconStatus} />`)}</ul>

@@ -90,6 +90,8 @@ fn install_packages(ask: bool) -> Result {
             ("faketime", "faketime"),
             // A file system with reflinks.
             ("mkfs.xfs", "xfsprogs"),
+            // Checkouts with large files.
+            ("git-lfs", "git-lfs"),
             // Examples in the manual.
             ("jq", "jq"),
             // Users with subordinate IDs.

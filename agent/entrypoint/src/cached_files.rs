@@ -14,13 +14,13 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use tenon_confined::{ConfinedDir, descriptor_path};
+use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits, descriptor_path};
 use tenon_entrypoint::cache_job::{
     Adaptation, CacheAction, CacheJob, FILES_DIR, FileOwner, Ids, OWNERS_FILE, modified_ns,
 };
 
 const CAPABILITY: &CStr = c"security.capability";
-const MAX_DEPTH: usize = 256;
+const WALK_LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 10_000_000 };
 /// The maximum memory for the list of the files in one cache, in bytes.
 const MAX_LIST_BYTES: usize = 256 << 20;
 const MAX_OWNERS_BYTES: u64 = 2 * MAX_LIST_BYTES as u64;
@@ -65,7 +65,7 @@ impl Cache<'_> {
     fn record(&self, opens: bool) -> io::Result<()> {
         let mut files = Vec::new();
         let (mut is_readable, mut bytes) = (true, 0);
-        self.walk(&mut |path, handle, found| {
+        walk(&self.directory, &mut |path, handle, found| {
             bytes += path.as_os_str().len() + size_of::<FileOwner>();
             if bytes > MAX_LIST_BYTES {
                 return Err(io::Error::other("it has too many files, or their paths are too long"));
@@ -92,7 +92,7 @@ impl Cache<'_> {
         let list = descriptor_path(&self.directory).join(OWNERS_FILE);
         lchown(list, Some(self.agent.0), Some(self.agent.1))?;
         if must_open {
-            self.walk(&mut |_, handle, found| {
+            walk(&self.directory, &mut |_, handle, found| {
                 if self.is_readable(found) { Ok(()) } else { self.give_to_agent(handle, found) }
             })?;
         }
@@ -100,7 +100,7 @@ impl Cache<'_> {
     }
 
     fn take(&self) -> io::Result<()> {
-        self.walk(&mut |_, handle, found| {
+        walk(&self.directory, &mut |_, handle, found| {
             if found.uid() == self.agent.0 { Ok(()) } else { self.give_to_agent(handle, found) }
         })
     }
@@ -140,7 +140,7 @@ impl Cache<'_> {
             self.require_root()?;
         }
         let mut linked = HashSet::new();
-        self.walk(&mut |path, handle, found| {
+        walk(&self.directory, &mut |path, handle, found| {
             let time = adaptation.times.apply(modified_ns(found));
             let is_first_name = found.is_dir() || found.nlink() == 1 || linked.insert(found.ino());
             if is_first_name && time != modified_ns(found) {
@@ -192,38 +192,19 @@ impl Cache<'_> {
         }
         Err(io::ErrorKind::PermissionDenied.into())
     }
-
-    /// Visits the mounted directory and all files below it, and follows no links.
-    fn walk(&self, visit: &mut Visitor<'_>) -> io::Result<()> {
-        let found = self.directory.metadata(FILES_DIR)?;
-        let handle = descriptor_path(&self.directory).join(FILES_DIR);
-        walk(Path::new(""), &handle, &found, 0, visit)
-    }
 }
 
 /// Receives the path of a file in the cache, a path for system calls, and the file's metadata.
 type Visitor<'a> = dyn FnMut(&Path, &Path, &Metadata) -> io::Result<()> + 'a;
 
-fn walk(
-    path: &Path,
-    handle: &Path,
-    found: &Metadata,
-    depth: usize,
-    visit: &mut Visitor<'_>,
-) -> io::Result<()> {
-    visit(path, handle, found)?;
-    if !found.is_dir() {
-        return Ok(());
-    }
-    if depth == MAX_DEPTH {
-        return Err(io::Error::other("its directories are nested too deeply"));
-    }
-    let directory = open_unless_link(handle)?;
-    for entry in fs::read_dir(descriptor_path(&directory))? {
-        let entry = entry?;
-        walk(&path.join(entry.file_name()), &entry.path(), &entry.metadata()?, depth + 1, visit)?;
-    }
-    Ok(())
+/// Visits the mounted directory of a cache and all files below it, and follows no links.
+fn walk(cache: &ConfinedDir, visit: &mut Visitor<'_>) -> io::Result<()> {
+    let top = cache.entry(FILES_DIR.as_ref())?;
+    visit(Path::new(""), &descriptor_path(cache).join(FILES_DIR), &top.metadata)?;
+    top.into_directory()?.walk(WALK_LIMITS, &mut |entry: &WalkEntry<'_>| {
+        let handle = descriptor_path(entry.parent).join(entry.name);
+        visit(entry.path, &handle, entry.metadata).map(|()| Visit::Enter)
+    })
 }
 
 /// Sets the times of files in a directory that steps may be changing.
@@ -316,14 +297,13 @@ mod tests {
     #[test]
     fn a_link_that_replaces_a_directory_during_the_walk_is_not_followed() {
         let base = tempfile::tempdir().unwrap();
-        let (cache, outside) = (base.path().join("cache"), base.path().join("outside"));
+        let (cache, outside) = (base.path().join(FILES_DIR), base.path().join("outside"));
         for directory in [&cache, &outside] {
             fs::create_dir_all(directory.join("inner")).unwrap();
         }
         let before = fs::metadata(&outside).unwrap().mode();
         let mut visited = Vec::new();
-        let top = fs::metadata(&cache).unwrap();
-        let walked = walk(Path::new(""), &cache, &top, 0, &mut |path, handle, _| {
+        let walked = walk(&ConfinedDir::open(base.path()).unwrap(), &mut |path, handle, _| {
             visited.push(path.to_owned());
             if path == Path::new("inner") {
                 fs::remove_dir(handle).unwrap();

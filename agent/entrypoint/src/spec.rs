@@ -8,7 +8,7 @@
 
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENSPEC5";
+const MAGIC: &[u8; 8] = b"TENSPEC6";
 
 /// The configuration that tells the entrypoint what to run in a container. The default value
 /// describes a step that has no command and accesses no files.
@@ -105,6 +105,13 @@ pub struct Spec {
     pub certificates: Option<Certificates>,
     /// The agent's endpoint for the spans of the command, if it has one.
     pub span_endpoint: Option<SpanEndpoint>,
+    /// Whether the command also runs if an earlier step has failed. Later steps still see that
+    /// failure.
+    pub runs_after_failure: bool,
+    /// The file that a successful command creates to be reported as skipped.
+    pub skip_file: Option<String>,
+    /// The steps that run in this container before this step, in order.
+    pub earlier_steps: Vec<Spec>,
 }
 
 /// An endpoint at which the agent accepts spans with OTLP over HTTP.
@@ -252,6 +259,9 @@ impl Spec {
             e.str(&endpoint.socket);
             e.str(&endpoint.token);
         });
+        e.bool(self.runs_after_failure);
+        e.option(self.skip_file.as_deref(), Encoder::str);
+        e.list(&self.earlier_steps, |e, step| e.bytes(&step.encode()));
         e.bytes
     }
 
@@ -318,6 +328,9 @@ impl Spec {
                 })
             })?,
             span_endpoint: d.option(|d| Ok(SpanEndpoint { socket: d.str()?, token: d.str()? }))?,
+            runs_after_failure: d.bool()?,
+            skip_file: d.option(Decoder::str)?,
+            earlier_steps: d.list(|d| Self::decode(d.bytes()?))?,
         };
         d.end()?;
         Ok(spec)
@@ -374,6 +387,9 @@ mod tests {
                 may_change_image: true,
             }),
             span_endpoint: Some(SpanEndpoint { socket: "/otlp".into(), token: "t".into() }),
+            runs_after_failure: true,
+            skip_file: Some("/tekton/job/skipped".into()),
+            earlier_steps: vec![Spec::default()],
         }
     }
 

@@ -78,23 +78,23 @@ pub fn execute_in(
     env: Vec<CString>,
 ) {
     use std::os::unix::process::CommandExt;
+    let addresses = |texts: &[CString]| -> Vec<usize> {
+        texts.iter().map(|text| text.as_ptr().expose_provenance()).chain([0]).collect()
+    };
+    let lists = [(addresses(&argv), argv), (addresses(&env), env)];
     let run = move || {
-        let pointers = |texts: &[CString]| -> Vec<*const libc::c_char> {
-            texts.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect()
-        };
-        let (argv, env) = (pointers(&argv), pointers(&env));
+        let [argv, env] = lists.each_ref().map(|(addresses, _)| addresses.as_ptr().cast());
         // SAFETY: the lists end with a null pointer, the strings end with a null byte, and all of
         // them exist until the call.
         unsafe {
             let mut none = std::mem::zeroed();
             libc::sigemptyset(&raw mut none);
             check(libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut()))?;
-            check(libc::execve(file.as_ptr(), argv.as_ptr(), env.as_ptr()))?;
+            check(libc::execve(file.as_ptr(), argv, env))?;
         }
         Ok(())
     };
-    // SAFETY: this program has only one thread when it starts a command, so the child process can
-    // allocate memory.
+    // SAFETY: the child process only makes system calls, and allocates no memory.
     unsafe { command.pre_exec(run) };
 }
 
@@ -271,6 +271,17 @@ fn set_packet_mode(writing_end: &OwnedFd, packets: bool) {
             let others = flags & !libc::O_DIRECT;
             let flags = if packets { others | libc::O_DIRECT } else { others };
             libc::fcntl(writing_end.as_raw_fd(), libc::F_SETFL, flags);
+        }
+    }
+}
+
+/// Makes writes to a pipe block again. Programs such as Node.js can leave it in non-blocking mode.
+pub fn set_blocking(writing_end: &OwnedFd) {
+    // SAFETY: fcntl does not access memory here.
+    unsafe {
+        let flags = libc::fcntl(writing_end.as_raw_fd(), libc::F_GETFL);
+        if flags >= 0 {
+            libc::fcntl(writing_end.as_raw_fd(), libc::F_SETFL, flags & !libc::O_NONBLOCK);
         }
     }
 }

@@ -65,6 +65,13 @@ impl Image {
         Ok(merged::resolve(&layers, Path::new(path), false)?.is_some())
     }
 
+    /// Returns whether the image has anything but empty directories at this path or below it.
+    pub fn has_files(&self, path: &str) -> io::Result<bool> {
+        let layers: Vec<PathBuf> =
+            self.layers.iter().map(|layer| self.layers_dir.join(layer)).collect();
+        merged::has_files(&layers, Path::new(path))
+    }
+
     /// Reads a file of the image, such as `/etc/passwd`, without mounting the layers. Symbolic links
     /// are resolved inside the image. Returns `None` if the path is not a regular file.
     pub fn read_file(&self, path: &str) -> io::Result<Option<Vec<u8>>> {

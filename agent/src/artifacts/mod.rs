@@ -3,16 +3,17 @@
 //! Each artifact becomes a snapshot in the chunk store. Steps are not trusted: files outside of the
 //! task's directories are never read, and all sizes are limited.
 
+mod omissions;
 mod reports;
 mod select;
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use select::{SelectedFiles, SkippedLinks, select_files};
-use tenon_blobs::{ChunkStore, Filter, LocalStore, Options, SearchCost};
+use omissions::Omissions;
+use select::{SelectedFiles, select_files};
+use tenon_blobs::{ChunkStore, Filter, Options, SearchCost};
 use tenon_confined::descriptor_path;
 use tenon_journal::output::format_size;
 use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, report};
@@ -23,14 +24,12 @@ use crate::mask::Masker;
 use crate::pod::PodPlan;
 use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
-use crate::workspaces::retry;
+use crate::transfers::{open_store, retry};
 
 /// The annotation of a Task that declares its artifacts.
 pub const ANNOTATION: &str = "tenon.dev/artifacts";
 /// The reason in the status of a TaskRun that has failed because a required artifact is missing.
 const MISSING_ARTIFACT: &str = "ArtifactNotSaved";
-/// The disk space in bytes that the artifacts of a local run leave free for its events.
-pub const MIN_FREE_BYTES: u64 = 100_000_000;
 
 /// The work that the artifacts of an attempt have taken so far. They share its limits.
 #[derive(Clone, Copy, Default)]
@@ -92,7 +91,7 @@ fn unsaved(plan: &PodPlan, problem: &str) -> SavedArtifact {
 
 /// Masks the Secrets of an attempt in a text that can contain file names.
 fn mask(plan: &PodPlan, text: &str) -> String {
-    Masker::new(plan.secrets.iter().map(Vec::as_slice)).mask(text)
+    Masker::for_logs(plan.secrets.iter().map(Vec::as_slice)).mask(text)
 }
 
 /// Saves one artifact. Returns `None` if no file matches its paths.
@@ -106,19 +105,19 @@ async fn save_artifact(
         return Err(request.problem.clone());
     }
     let (mounts, wanted) = (WritableMounts::from_plan(plan, &attempt.dir), request.clone());
-    let (mut links, mut total) = (SkippedLinks::default(), *work);
+    let (mut omissions, mut total) = (Omissions::default(), *work);
     let select = move || {
-        let selected = select_files(&wanted, &mounts, &mut links, &mut total.search);
+        let selected = select_files(&wanted, &mounts, &mut omissions, &mut total.search);
         let files = selected.as_ref().ok().and_then(Option::as_ref);
         let coverage = files.and_then(|it| reports::measure_coverage(it, &mut total.report_bytes));
-        (selected, coverage, links, total)
+        (selected, coverage, omissions, total)
     };
     let searched = tokio::task::spawn_blocking(select).await;
-    let (selected, coverage, links, total) = searched.map_err(|error| error.to_string())?;
+    let (selected, coverage, omissions, total) = searched.map_err(|error| error.to_string())?;
     *work = total;
     let selected = selected?;
-    if let Some(links) = links.describe() {
-        let warning = format!("warning: artifact {}: {}", request.name, mask(plan, &links));
+    for omission in omissions.warnings() {
+        let warning = format!("warning: artifact {}: {}", request.name, mask(plan, &omission));
         attempt.sink.note(&warning).await;
     }
     let Some(selected) = selected else { return Ok(None) };
@@ -138,21 +137,6 @@ async fn save_artifact(
     // A task that shares the workspace may have enlarged the files in the meantime.
     let bytes = saved.bytes.max(bytes);
     Ok(Some(SavedArtifact { bytes, covered_lines, coverable_lines, ..saved }))
-}
-
-/// Returns the chunk store of the cluster, or a store in the directory of a local run.
-pub fn open_store(
-    cluster_store: Option<Arc<dyn ChunkStore>>,
-    request: &ArtifactRequest,
-) -> Result<Arc<dyn ChunkStore>, String> {
-    match (cluster_store, request.local_directory.as_str()) {
-        (Some(store), _) => Ok(store),
-        (None, "") => Err("this agent has no storage for artifacts".to_owned()),
-        (None, directory) => match LocalStore::open(Path::new(directory), MIN_FREE_BYTES) {
-            Ok(store) => Ok(Arc::new(store)),
-            Err(error) => Err(error.to_string()),
-        },
-    }
 }
 
 /// Writes the selected files to the store as a snapshot, and looks for an HTML report among them.

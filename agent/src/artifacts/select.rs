@@ -5,21 +5,24 @@
 //! it. Symbolic links are only listed, so that the user can be told that they are missing.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use tenon_blobs::{Ignore, SearchCost, TooManyPatterns};
-use tenon_confined::ConfinedDir;
+use tenon_blobs::{Globs, Ignore, SearchCost, TooManyPatterns};
+use tenon_confined::{ConfinedDir, Visit, Visitor, WalkEntry, WalkLimits};
 use tenon_proto::agent::v1::ArtifactRequest;
 
-use crate::directory_caches::MergedDir;
+use super::omissions::Omissions;
+use crate::merged_dir::MergedDir;
 use crate::pod::Bind;
 use crate::task_files::WritableMounts;
 
 /// The maximum number of files in one artifact.
 const MAX_FILES: usize = 100_000;
-/// The maximum number of files and directories that are examined for one artifact.
-const MAX_ENTRIES: usize = 2_000_000;
-/// The maximum total length in bytes of the selected paths and of the directories to search.
+/// The limits for the files and directories that are examined for one artifact.
+const LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 2_000_000 };
+/// The maximum total length in bytes of the selected paths.
 const MAX_PATH_BYTES: usize = 64 << 20;
 /// The maximum size in bytes of the copies of a base directory in the patterns of an artifact.
 const MAX_COPIED_BYTES: usize = 1 << 20;
@@ -29,40 +32,6 @@ const ENTRY_COST: u64 = 100;
 const PARSING_COST: u64 = 10;
 /// The [`SearchCost`] of copying a file, for each component of its path.
 const COPY_COST: u64 = 4 * ENTRY_COST;
-
-/// The number of symbolic links that a message lists by name.
-const MAX_LISTED_LINKS: usize = 3;
-
-/// The symbolic links that match the paths of an artifact. They are not saved.
-#[derive(Default)]
-pub struct SkippedLinks {
-    count: usize,
-    /// The paths of the first links, relative to the root of the artifact.
-    first: Vec<PathBuf>,
-}
-
-impl SkippedLinks {
-    fn add(&mut self, path: PathBuf) {
-        self.count += 1;
-        if self.first.len() < MAX_LISTED_LINKS {
-            self.first.push(path);
-        }
-    }
-
-    /// Names the links, and says how to save them. Returns `None` if there are no links.
-    pub fn describe(&self) -> Option<String> {
-        let names = self.first.iter().map(|path| path.to_string_lossy());
-        let names: Vec<_> = names.map(|name| name.replace(char::is_control, "?")).collect();
-        let (names, advice) = (names.join(", "), "use `cp -L` or pack the files with `tar`");
-        match self.count {
-            0 => None,
-            1 => Some(format!("the symbolic link {names} is left out; {advice}")),
-            count => {
-                Some(format!("{count} symbolic links are left out, such as {names}; {advice}"))
-            }
-        }
-    }
-}
 
 /// The files that belong to an artifact.
 pub struct SelectedFiles {
@@ -75,12 +44,12 @@ pub struct SelectedFiles {
 /// Returns the files that match the paths of an artifact, or `None` if no file matches.
 ///
 /// Relative paths are searched in the working directories of the steps, then in the workspaces, and
-/// then in the results. Only the first directory with a match is used. `links` receives the
-/// matching links. All artifacts of an attempt share the `cost`.
+/// then in the results. Only the first directory with a match is used. All
+/// artifacts of an attempt share the `cost`.
 pub fn select_files(
     request: &ArtifactRequest,
     mounts: &WritableMounts,
-    links: &mut SkippedLinks,
+    omissions: &mut Omissions,
     cost: &mut SearchCost,
 ) -> Result<Option<SelectedFiles>, String> {
     let mut is_in_a_mount = false;
@@ -94,11 +63,17 @@ pub fn select_files(
             continue;
         };
         is_in_a_mount = true;
-        let mut own_links = SkippedLinks::default();
-        let selected =
-            search(&patterns, (mounts, mount), &below, request.max_bytes, &mut own_links, cost)?;
-        if selected.is_some() || links.count == 0 {
-            *links = own_links;
+        let mut own_omissions = Omissions::default();
+        let selected = search(
+            &patterns,
+            (mounts, mount),
+            &below,
+            request.max_bytes,
+            &mut own_omissions,
+            cost,
+        )?;
+        if selected.is_some() || omissions.warnings().is_empty() {
+            *omissions = own_omissions;
         }
         if let Some(selected) = selected {
             return Ok(Some(selected));
@@ -120,7 +95,7 @@ fn search(
     (mounts, mount): (&WritableMounts, &Bind),
     below: &str,
     max_bytes: u64,
-    links: &mut SkippedLinks,
+    omissions: &mut Omissions,
     cost: &mut SearchCost,
 ) -> Result<Option<SelectedFiles>, String> {
     let Ok(mount) = mount.open_directory() else { return Ok(None) };
@@ -139,15 +114,13 @@ fn search(
         root: &merged,
         container_root,
         files: BTreeMap::new(),
-        links,
-        entries: 0,
+        omissions,
+        included_parents: vec![is_included],
         path_bytes: 0,
         cost,
     };
-    let mut pending = vec![(PathBuf::new(), is_included)];
-    while let Some((directory, is_included)) = pending.pop() {
-        pending.extend(search.visit(&directory, is_included)?);
-    }
+    root.walk(LIMITS, &mut search).map_err(|error| error.to_string())?;
+    search.find_unmatched_paths()?;
     let files = search.files;
     // A snapshot has one root. An artifact that is too large is not saved, so it needs no copy.
     let fits = files.values().fold(0, |sum: u64, size| sum.saturating_add(*size)) <= max_bytes;
@@ -172,6 +145,8 @@ struct Patterns {
     ancestors: Ignore,
     /// Matches the hidden names that may be included.
     allowed_hidden: Ignore,
+    /// The paths that should each select a file: as the user has declared them, and as patterns.
+    expected: Vec<(String, String)>,
 }
 
 impl Patterns {
@@ -195,7 +170,10 @@ impl Patterns {
         let prefixes = included.iter().flat_map(|names| (1..names.len()).map(|end| &names[..end]));
         let hidden = included.iter().flatten().filter(|name| name.starts_with('.')).cloned();
         let hidden = hidden.chain(request.include_hidden.then(|| "*".to_owned()));
+        let declared = request.paths.iter().filter(|path| !path.starts_with('!')).cloned();
+        let expected = declared.zip(included.iter().map(|names| names.join("/")));
         Ok(Patterns {
+            expected: if request.ignore_missing { Vec::new() } else { expected.collect() },
             root: root.map(|(_, name)| name.clone()).collect(),
             included: to_matcher(included.iter().map(Vec::as_slice))?,
             excluded: to_matcher(excluded.iter().map(Vec::as_slice))?,
@@ -231,75 +209,103 @@ struct FileSearch<'a> {
     /// The path of the root directory in the containers, without the leading slash.
     container_root: PathBuf,
     files: BTreeMap<PathBuf, u64>,
-    links: &'a mut SkippedLinks,
-    /// The number of examined files and directories.
-    entries: usize,
-    /// The total length of the paths of `files` and of the directories that are not searched yet.
+    omissions: &'a mut Omissions,
+    /// For the root and each entered directory, whether a pattern includes all of its content.
+    included_parents: Vec<bool>,
+    /// The total length of the paths of `files`.
     path_bytes: usize,
     cost: &'a mut SearchCost,
 }
 
-impl FileSearch<'_> {
-    /// Adds the matching files of one directory. Returns the subdirectories to search, each with a
-    /// flag that says whether a pattern includes the whole subdirectory.
-    fn visit(
-        &mut self,
-        directory: &Path,
-        is_included: bool,
-    ) -> Result<Vec<(PathBuf, bool)>, String> {
-        self.path_bytes -= directory.as_os_str().len();
-        let shown = self.container_root.join(directory);
-        self.cost.add(ENTRY_COST * shown.iter().count() as u64);
-        let failed = |why: String| format!("cannot list the directory /{}: {why}", shown.display());
-        let entries = self.root.subdirectory(directory).and_then(|opened| opened.entries());
-        let (patterns, mut subdirectories) = (self.patterns, Vec::new());
-        for (name, metadata) in entries.map_err(|error| failed(error.to_string()))? {
-            self.count_entry(shown.as_os_str().len())?;
-            let (name, is_directory) = (PathBuf::from(name), metadata.is_dir());
-            let in_container = shown.join(&name);
-            let mut matches = |patterns: &Ignore, path: &Path| {
-                patterns.decide(path, is_directory, self.cost) == Some(true)
-            };
-            let is_hidden = name.to_string_lossy().starts_with('.')
-                && !matches(&patterns.allowed_hidden, &name);
-            if is_hidden || matches(&patterns.excluded, &in_container) {
-                continue;
-            }
-            let is_included = is_included || matches(&patterns.included, &in_container);
-            if is_directory && (is_included || matches(&patterns.ancestors, &in_container)) {
-                subdirectories.push((self.keep(directory.join(name))?, is_included));
-            } else if is_included && metadata.is_file() {
-                let path = self.keep(directory.join(name))?;
-                self.files.insert(path, metadata.len());
-            } else if is_included && metadata.is_symlink() {
-                self.links.add(directory.join(name));
-            }
+impl Visitor for FileSearch<'_> {
+    fn enter(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
+        let in_container = self.container_root.join(entry.path);
+        self.cost.add(ENTRY_COST + in_container.as_os_str().len() as u64);
+        self.cost.check().map_err(io::Error::other)?;
+        let (patterns, is_directory) = (self.patterns, entry.metadata.is_dir());
+        let mut matches = |patterns: &Ignore, path: &Path| {
+            patterns.decide(path, is_directory, self.cost) == Some(true)
+        };
+        if matches(&patterns.excluded, &in_container) {
+            return Ok(Visit::Skip);
         }
-        Ok(subdirectories)
+        let is_included = self.included_parents.last() == Some(&true)
+            || matches(&patterns.included, &in_container);
+        let is_hidden = entry.name.as_bytes().starts_with(b".")
+            && !matches(&patterns.allowed_hidden, Path::new(entry.name));
+        if is_hidden {
+            if is_included {
+                self.omissions.hidden.add(entry.path);
+            }
+        } else if is_directory && (is_included || matches(&patterns.ancestors, &in_container)) {
+            self.included_parents.push(is_included);
+            if !self.root.has_cached_files(&[entry.path]) {
+                return Ok(Visit::Enter);
+            }
+            self.cost.add(ENTRY_COST * entry.depth as u64);
+            return self.root.subdirectory(entry.path).map(Visit::Substitute);
+        } else if is_included && entry.metadata.is_file() {
+            self.add_file(entry).map_err(io::Error::other)?;
+        } else if is_included && entry.metadata.is_symlink() {
+            self.omissions.links.add(entry.path);
+        }
+        Ok(Visit::Skip)
     }
 
-    /// Counts a path that stays in memory.
-    fn keep(&mut self, path: PathBuf) -> Result<PathBuf, String> {
-        self.path_bytes += path.as_os_str().len();
+    fn leave(&mut self, _directory: &WalkEntry<'_>) -> io::Result<()> {
+        self.included_parents.pop();
+        Ok(())
+    }
+
+    fn unreadable(&mut self, path: &Path, error: io::Error) -> io::Result<()> {
+        let path = self.container_root.join(path);
+        Err(io::Error::other(format!("cannot list the directory /{}: {error}", path.display())))
+    }
+}
+
+impl FileSearch<'_> {
+    fn add_file(&mut self, entry: &WalkEntry<'_>) -> Result<(), String> {
+        self.path_bytes += entry.path.as_os_str().len();
         if self.path_bytes > MAX_PATH_BYTES {
             let limit = MAX_PATH_BYTES >> 20;
             return Err(format!(
                 "its paths exceed the limit of {limit} MiB; pack the files into an archive"
             ));
         }
-        Ok(path)
-    }
-
-    fn count_entry(&mut self, path_bytes: usize) -> Result<(), String> {
-        self.entries += 1;
-        if self.files.len() > MAX_FILES || self.entries > MAX_ENTRIES {
+        if self.files.len() == MAX_FILES {
             return Err(format!(
                 "the paths cover too many files; an artifact can have at most {MAX_FILES}, so use \
                  narrower paths or pack the files into an archive"
             ));
         }
-        self.cost.add(ENTRY_COST + path_bytes as u64);
-        self.cost.check().map_err(|error| error.to_string())
+        self.files.insert(entry.path.to_owned(), entry.metadata.len());
+        Ok(())
+    }
+
+    /// Records the declared paths that match neither a selected file nor one of its parents.
+    fn find_unmatched_paths(&mut self) -> Result<(), String> {
+        let expected = &self.patterns.expected;
+        if expected.len() < 2 || self.files.is_empty() {
+            return Ok(());
+        }
+        let globs = Globs::new(expected.iter().map(|(_, pattern)| pattern));
+        let globs = globs.map_err(|error| error.to_string())?;
+        let mut unmatched: BTreeMap<usize, _> = expected.iter().enumerate().collect();
+        let mut previous = PathBuf::new();
+        for file in self.files.keys().map(|path| self.container_root.join(path)) {
+            for path in file.ancestors().take_while(|path| !previous.starts_with(path)) {
+                for position in globs.matching(path.as_os_str().as_bytes(), self.cost) {
+                    unmatched.remove(&position);
+                }
+            }
+            if unmatched.is_empty() {
+                break;
+            }
+            self.cost.check().map_err(|error| error.to_string())?;
+            previous = file;
+        }
+        unmatched.values().for_each(|(path, _)| self.omissions.unmatched.add(Path::new(path)));
+        Ok(())
     }
 }
 
@@ -313,6 +319,14 @@ mod tests {
     }
 
     fn select_with_cost(paths: &str, cost: &mut SearchCost) -> Result<String, String> {
+        select_in_sample(paths, &mut Omissions::default(), cost)
+    }
+
+    fn select_in_sample(
+        paths: &str,
+        omissions: &mut Omissions,
+        cost: &mut SearchCost,
+    ) -> Result<String, String> {
         let dir = tempfile::tempdir().unwrap();
         let source = dir.path().join("source");
         for file in ["app", "dist/a.js", "dist/.env", "dist/x/b.js", "dist/x/b.map", "../outside"] {
@@ -328,7 +342,7 @@ mod tests {
         };
         let paths = paths.split(' ').map(str::to_owned).collect();
         let request = ArtifactRequest { paths, ..Default::default() };
-        let selected = select_files(&request, &mounts, &mut SkippedLinks::default(), cost)?;
+        let selected = select_files(&request, &mounts, omissions, cost)?;
         let files = selected.iter().flat_map(|it| it.files.keys());
         Ok(files.map(|path| path.to_str().unwrap()).collect::<Vec<_>>().join(" "))
     }
@@ -363,8 +377,8 @@ mod tests {
             ..WritableMounts::default()
         };
         let request = ArtifactRequest { paths: vec![".".to_owned()], ..Default::default() };
-        let (links, cost) = (&mut SkippedLinks::default(), &mut SearchCost::default());
-        let error = select_files(&request, &mounts, links, cost).err().unwrap();
+        let (omissions, cost) = (&mut Omissions::default(), &mut SearchCost::default());
+        let error = select_files(&request, &mounts, omissions, cost).err().unwrap();
         assert!(error.contains("limit of 64 MiB"), "{error}");
     }
 
@@ -385,6 +399,21 @@ mod tests {
             ("missing/*", ""),
         ] {
             assert_eq!(select(paths).unwrap(), expected, "{paths}");
+        }
+    }
+
+    #[test]
+    fn missing_and_hidden_files_are_named() {
+        for (paths, expected) in [
+            ("app dist/x dist/x/b.js **/*.map dist/x/**", ""),
+            ("bin/program app", "the path bin/program matches no file"),
+            ("app *.so dist/x !**/b.*", "2 paths match no file, such as *.so, dist/x"),
+            ("dist !**/link.js", "the hidden path .env is left out"),
+            ("dist !**/link.js !dist/.env", ""),
+        ] {
+            let mut omissions = Omissions::default();
+            select_in_sample(paths, &mut omissions, &mut SearchCost::default()).unwrap();
+            assert_eq!(omissions.warnings().concat().split(';').next(), Some(expected), "{paths}");
         }
     }
 

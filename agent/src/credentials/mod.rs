@@ -15,7 +15,7 @@ use tenon_client::{Client, Options};
 use crate::cancel::Cancel;
 use crate::codes;
 use crate::failure::Failure;
-use crate::session::ServeOptions;
+use crate::serve_options::ServeOptions;
 
 /// The sources from which an agent obtains ID tokens and external secrets. The default value has no
 /// sources, as in a local run.

@@ -5,10 +5,10 @@
 //! | `state.json`, `index`, `started` | what this agent knows about the directory |
 //! | `saved/` | the root of the snapshot |
 //! | `saved/files/` | the files that steps mount |
+//! | `saved/files/0/`, `saved/files/1/` | the mounted *parts*, if the path resolves to several directories |
 //! | `saved/origin.json`, `saved/sources`, `saved/owners` | facts about the attempt that saved them |
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -18,16 +18,17 @@ use tenon_entrypoint::cache_job::{FILES_DIR, Ids};
 use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest};
 use tokio_util::sync::CancellationToken;
 
-use super::{CACHES_DIR, blocking};
+use super::blocking;
+use super::key::AgentKey;
+use crate::cache_mounts::STARTED_FILE;
 use crate::directories::{entries, make_dir, remove_tree};
 use crate::owner::boot_id;
-use crate::pod::Bind;
+use crate::pod::{Bind, Confinement};
 use crate::pool::{Pool, PoolEntry, last_use};
 
 /// The start of the names of pools with cached directories.
 pub const POOL_PREFIX: &str = "cache-";
 const STATE_FILE: &str = "state.json";
-const STARTED_FILE: &str = "started";
 const SAVED_DIR: &str = "saved";
 const ORIGIN_FILE: &str = "origin.json";
 const SOURCES_FILE: &str = "sources";
@@ -83,6 +84,8 @@ pub struct Origin {
     /// next attempt makes all cached files older than this, so that tools rebuild them.
     #[serde(default)]
     pub replaced_ns: Option<i64>,
+    #[serde(default)]
+    pub key: AgentKey,
 }
 
 impl CacheDir {
@@ -98,10 +101,22 @@ impl CacheDir {
         self.0.join("index")
     }
 
-    pub fn create_empty(&self, has_fs_group: bool) -> io::Result<()> {
+    /// Returns the mount of one of the directories to which the cache's path resolves.
+    pub fn bind(&self, targets: &[String], index: usize) -> Bind {
+        let mut bind = Bind::new(self.files(), &targets[index], false);
+        if targets.len() > 1 {
+            bind.source.push(index.to_string());
+            bind.confinement = Some(Confinement { root: self.files(), is_directory: true });
+        }
+        bind
+    }
+
+    pub fn create_empty(&self, targets: &[String], has_fs_group: bool) -> io::Result<()> {
+        let mode = if has_fs_group { 0o2777 } else { 0o777 };
         make_dir(&self.0, 0o700)?;
         make_dir(&self.saved(), 0o755)?;
-        make_dir(&self.files(), if has_fs_group { 0o2777 } else { 0o777 })
+        make_dir(&self.files(), mode)?;
+        (0..targets.len()).try_for_each(|index| make_dir(&self.bind(targets, index).source, mode))
     }
 
     /// Returns a number that changes if something on this machine changes or deletes cached files.
@@ -129,7 +144,7 @@ impl CacheDir {
         }
     }
 
-    /// Records that later changes of the files come from steps (see [`start_time`]).
+    /// Records that later changes of the files come from steps.
     pub fn mark_started(&self) -> io::Result<()> {
         ConfinedDir::open(&self.0)?.write(STARTED_FILE, b"", 0o600)
     }
@@ -151,19 +166,6 @@ impl CacheDir {
         let origin = serde_json::from_slice(&saved.read(ORIGIN_FILE, MAX_JSON_BYTES)?)?;
         Ok((origin, saved.read(SOURCES_FILE, MAX_SOURCES_BYTES)?))
     }
-}
-
-/// Returns whether a mount is that of a cached directory.
-pub fn is_cache(bind: &Bind, caches_dir: &Path) -> bool {
-    bind.source.starts_with(caches_dir)
-}
-
-/// Returns the time at which a cached directory was ready, as seconds and nanoseconds. Files whose
-/// status has not changed since then come from earlier attempts. Returns `None` for other mounts.
-pub fn start_time(bind: &Bind, attempt_dir: &Path) -> Option<(i64, i64)> {
-    let saved = bind.source.parent().filter(|_| is_cache(bind, &attempt_dir.join(CACHES_DIR)))?;
-    let started = ConfinedDir::open(saved.parent()?).ok()?.metadata(STARTED_FILE).ok()?;
-    Some((started.ctime(), started.ctime_nsec()))
 }
 
 pub fn pool_of(data_dir: &Path, name: &str) -> io::Result<Pool> {

@@ -16,7 +16,7 @@ use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::{CacheAction, TimeShift};
 
 use super::sources::{self, Record, Records, Source, Workspace};
-use super::{CACHES_DIR, caches_dir};
+use crate::cache_mounts::{CACHES_DIR, caches_dir};
 use crate::directories::{entries, remove_tree};
 use crate::pod::PodDir;
 

@@ -1,4 +1,5 @@
-//! Directories that stay warm between runs (`tenon.dev/cache-paths`).
+//! Directories that stay warm between runs (`tenon.dev/cache-paths` and
+//! `tenon.dev/build-cache-paths`).
 //!
 //! An attempt moves a directory out of a [pool](crate::pool) into its own directory, brings it to
 //! the requested snapshot, and mounts a part of it. Afterwards it moves the directory back, and a
@@ -12,45 +13,44 @@ mod entry;
 mod eviction;
 mod file_times;
 mod holders;
-mod merged;
+mod job;
+mod key;
 mod mounts;
 mod restore;
 mod save;
 mod sources;
 mod step_changes;
 mod store;
-mod support;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::Ids;
 use tenon_proto::agent::v1::ended::Outcome;
-use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest, DirectoryCacheUse};
+use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest, DirectoryCacheUse, TaskInvocation};
 use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
 use tokio::sync::Mutex;
 
 use crate::backend::{Backend, Sink};
+use crate::cache_mounts::{self, caches_dir};
+use crate::cache_support::{IdMapping, StepUser};
 use crate::directories::remove_tree_async;
 use crate::failure::Failure;
 use crate::mask::Masker;
 use crate::pod::{PodDir, PodPlan, PullPolicy, attempt_key};
-use crate::running_attempt::Attempt;
-pub(crate) use entry::start_time;
+use crate::run_connections::note_connections;
+use crate::running_attempt::{Attempt, DirectoryCaches};
 use entry::{CacheDir, Origin};
 pub use eviction::clear;
 pub(crate) use eviction::{evict, evict_if_due};
-pub(crate) use holders::note_shared_network;
-pub(crate) use merged::MergedDir;
+use key::AgentKey;
 use mounts::MountPoints;
-pub(crate) use mounts::add_to_shell;
 pub(crate) use save::Saves;
 use sources::Workspace;
 use step_changes::SourceState;
-pub use support::{CacheSupport, IdMapping, StepUser};
 
-/// The name of the directory of an attempt that contains its caches.
-const CACHES_DIR: &str = "caches";
 const UNSUPPORTED: &str =
     "cached directories need the backend `containers`, or a Docker daemon on the agent's machine";
 
@@ -86,10 +86,28 @@ struct Cache {
     report: DirectoryCacheUse,
     /// `None` if the steps run without this cache.
     dir: Option<CacheDir>,
+    /// The distinct directories to which the path resolves in the steps, in ascending order.
+    targets: Vec<String>,
+    key: AgentKey,
     /// The reason why the directory cannot be saved. Empty if there is none.
     save_problem: String,
     /// The value of [`entry::EntryState::runs`].
     runs: Vec<String>,
+}
+
+impl Cache {
+    /// Returns whether the directory is empty, and has a name such as `.eslintcache` or `cache.db`.
+    fn may_be_meant_as_file(&self) -> bool {
+        let path = Path::new(&self.request.path);
+        let is_hidden =
+            path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        let is_empty = |dir: &CacheDir| {
+            let entries = ConfinedDir::open(&dir.files()).and_then(|files| files.entries());
+            entries.is_ok_and(|mut entries| entries.next().is_none())
+        };
+        (path.extension().is_some() || is_hidden && !path.starts_with("~"))
+            && self.dir.as_ref().is_some_and(is_empty)
+    }
 }
 
 impl AttemptCaches {
@@ -98,6 +116,8 @@ impl AttemptCaches {
             report: DirectoryCacheUse { path: request.path.clone(), ..Default::default() },
             request: request.clone(),
             dir: None,
+            targets: Vec::new(),
+            key: AgentKey::default(),
             save_problem: String::new(),
             runs: Vec::new(),
         };
@@ -114,20 +134,21 @@ impl AttemptCaches {
         for cache in &mut state.caches {
             UNSUPPORTED.clone_into(&mut cache.report.problem);
         }
-        sink.note(&format!("warning: tenon.dev/cache-paths has no effect: {UNSUPPORTED}")).await;
+        let only_builds = state.caches.iter().all(|cache| cache.request.is_build_cache);
+        let annotation = if only_builds { "build-cache-paths" } else { "cache-paths" };
+        sink.note(&format!("warning: tenon.dev/{annotation} has no effect: {UNSUPPORTED}")).await;
     }
 
-    /// Adds the mounts to the steps. Their directories are empty until [`AttemptCaches::restore`].
-    /// Fails if the images of the steps are unavailable.
-    pub(crate) async fn plan(
+    async fn add_mounts(
         &self,
         attempt: &Attempt<'_>,
+        task: &TaskInvocation,
         pod: &Pod,
         plan: &mut PodPlan,
     ) -> Result<(), Failure> {
         let state = &mut *self.state.lock().await;
         let Some(support) = self.backend.cache_support() else { return Ok(()) };
-        holders::note_connections(attempt, plan)?;
+        note_connections(attempt, plan)?;
         if state.caches.is_empty() {
             return Ok(());
         }
@@ -145,22 +166,19 @@ impl AttemptCaches {
         caches.sort_by_key(|(_, cache)| cache.request.path.len());
         for (index, cache) in caches {
             let dir = CacheDir(caches_dir(&attempt.dir).join(index.to_string()));
-            let mounted = match dir.create_empty(state.has_fs_group) {
-                Ok(()) => {
-                    let path = &cache.request.path;
-                    mounts::add(
-                        attempt,
-                        (pod, &mut *plan),
-                        &users,
-                        path,
-                        &dir,
-                        &mut state.mount_points,
-                    )
+            if cache.request.is_build_cache {
+                cache.key.set_config_maps(task, pod);
+                // The backend must identify the images exactly.
+                plan.remembering.get_or_insert_default();
+            }
+            let path = &cache.request.path;
+            let points = &mut state.mount_points;
+            match mounts::add(attempt, (pod, &mut *plan), &users, path, &dir, points) {
+                Ok(targets) => {
+                    cache.key.set_targets(&targets);
+                    cache.targets = targets;
+                    cache.dir = Some(dir);
                 }
-                Err(error) => Err(format!("cannot create its directory: {error}")),
-            };
-            match mounted {
-                Ok(()) => cache.dir = Some(dir),
                 Err(problem) => {
                     plan.warnings.push(format!("{} is not cached: {problem}", cache.request.path));
                     cache.report.problem = problem;
@@ -168,14 +186,12 @@ impl AttemptCaches {
             }
         }
         if state.has_breakpoints {
-            mounts::store_for_shells(&attempt.dir, plan)?;
+            cache_mounts::store_for_shells(&attempt.dir, plan)?;
         }
         Ok(())
     }
 
-    /// Records the state of the workspaces after the last step, and removes the mount points.
-    /// `has_run` tells whether the attempt has had no other failure than that of a step.
-    pub(crate) async fn finish(&self, attempt: &Attempt<'_>, plan: &PodPlan, has_run: bool) {
+    async fn after_steps(&self, attempt: &Attempt<'_>, plan: &PodPlan, has_run: bool) {
         let state = &mut *self.state.lock().await;
         file_times::release(&attempt.dir);
         state.secrets.extend(plan.secrets.iter().chain(&plan.external_secrets).cloned());
@@ -185,12 +201,27 @@ impl AttemptCaches {
             && !attempt.cancel.stop.is_cancelled()
             && !state.has_breakpoints
             && !attempt.options.keep;
+        if attempt.failed.get().is_some()
+            && let Some(cache) = state.caches.iter().find(|cache| cache.may_be_meant_as_file())
+        {
+            let note = format!(
+                "the cache {} is a directory, and is still empty; if the failed step expects a file \
+                 there, let it write that file into a cached directory",
+                cache.request.path
+            );
+            let note = Masker::for_logs(state.secrets.iter().map(Vec::as_slice)).mask(&note);
+            attempt.sink.note(&note).await;
+        }
         if !attempt.options.keep {
             disk_space::discard_if_nearly_full(&*self.backend, &mut state.caches).await;
         }
         let is_saved = |cache: &&mut Cache| cache.dir.is_some() && cache.request.max_bytes > 0;
         let mut caches: Vec<_> = state.caches.iter_mut().filter(is_saved).collect();
-        if state.has_succeeded && !caches.is_empty() {
+        if let Some(step) = attempt.ignored_failure.get() {
+            for cache in caches {
+                cache.save_problem = format!("step {step} has failed, so files may be incomplete");
+            }
+        } else if state.has_succeeded && !caches.is_empty() {
             let saved_ns = file_times::now_ns();
             let (workspaces, ready_ns) = (std::mem::take(&mut state.workspaces), state.ready_ns);
             let sources =
@@ -202,11 +233,13 @@ impl AttemptCaches {
                     "a step has replaced {path} with a file that is older than this cache, so \
                      tools may have ignored the change; `touch` it after `mv` or `cp -p`"
                 );
-                let problem = Masker::new(state.secrets.iter().map(Vec::as_slice)).mask(&problem);
+                let problem =
+                    Masker::for_logs(state.secrets.iter().map(Vec::as_slice)).mask(&problem);
                 let restored = caches.iter_mut().filter(|it| !it.report.snapshot.is_empty());
                 restored.for_each(|cache| cache.report.problem.clone_from(&problem));
             }
-            let origin = Origin {
+            let mut origin = Origin {
+                key: AgentKey::default(),
                 users: state.users.clone(),
                 saved_ns,
                 replaced_ns: replaced.map(|(time, _)| *time),
@@ -215,6 +248,7 @@ impl AttemptCaches {
             };
             for cache in &mut caches {
                 let Some(dir) = &cache.dir else { continue };
+                origin.key.clone_from(&cache.key);
                 let described = match &sources {
                     Ok(sources) => {
                         dir.describe(&origin, &sources.records).map_err(|it| it.to_string())
@@ -246,7 +280,7 @@ impl AttemptCaches {
         // After an infrastructure failure, a step may still be running.
         if let Some(data_dir) = self.backend.data_dir().filter(|_| has_started)
             && let Ok(dir) = PodDir::of(data_dir, &attempt_key(attempt))
-            && !mounts::is_open_to_shells(&dir)
+            && !cache_mounts::is_open_to_shells(&dir)
         {
             entry::return_unsaved(data_dir, &caches_dir(&dir));
         }
@@ -254,8 +288,34 @@ impl AttemptCaches {
     }
 }
 
-fn caches_dir(dir: &PodDir) -> PathBuf {
-    dir.root().join(CACHES_DIR)
+impl DirectoryCaches for AttemptCaches {
+    fn plan<'a>(
+        &'a self,
+        attempt: &'a Attempt<'a>,
+        task: &'a TaskInvocation,
+        pod: &'a Pod,
+        plan: &'a mut PodPlan,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(self.add_mounts(attempt, task, pod, plan))
+    }
+
+    fn restore<'a>(
+        &'a self,
+        attempt: &'a Attempt<'a>,
+        plan: &'a PodPlan,
+        image_ids: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(self.fill_all(attempt, plan, image_ids))
+    }
+
+    fn finish<'a>(
+        &'a self,
+        attempt: &'a Attempt<'a>,
+        plan: &'a PodPlan,
+        has_run: bool,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(self.after_steps(attempt, plan, has_run))
+    }
 }
 
 /// Returns a plan for looking up the images of the steps. The backend pulls newer ones later.

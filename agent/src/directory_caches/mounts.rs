@@ -1,18 +1,19 @@
 //! Finds the paths of cached directories in the steps, and creates their mount points.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Gid, Mode, Uid, chownat, fchmod, unlinkat};
-use tenon_confined::{ConfinedDir, descriptor_path};
-use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
+use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits, descriptor_path};
+use tenon_tekton::pod::Pod;
 use tenon_tekton::v1::Step;
 
-use super::entry::{CacheDir, is_cache};
-use super::{StepUser, caches_dir};
+use super::entry::CacheDir;
+use crate::cache_mounts::{caches_dir, is_cache};
+use crate::cache_support::{StepUser, resolve};
 use crate::directories::{make_dir, unique_number, user};
 use crate::pod::paths::{clean, is_below};
 use crate::pod::{Bind, ContainerPlan, PodDir, PodPlan, runs_dir};
@@ -36,7 +37,6 @@ const MAX_EMPTY_LEVELS: usize = 8;
 /// Maximum number of mount points that an attempt creates. A directory with more subdirectories does
 /// not count as empty.
 const MAX_MOUNT_POINTS: usize = 128;
-const SHELL_MOUNTS_FILE: &str = "mounts.json";
 
 /// Mounts empty directories where the images lack a parent of a cached directory. The backend would
 /// create them for root, but tools also write next to their caches.
@@ -54,7 +54,9 @@ pub fn add_missing_parents(dir: &PodDir, plan: &mut PodPlan, users: &[StepUser])
     Ok(())
 }
 
-/// Mounts a cached directory in all steps. Changes no step if this is impossible in one of them.
+/// Creates an empty cached directory, and mounts it in all steps. Changes no step if this is
+/// impossible in one of them. Returns the distinct directories to which `path` resolves, each of
+/// which gets its own part of the cache.
 pub fn add(
     attempt: &Attempt<'_>,
     (pod, plan): (&Pod, &mut PodPlan),
@@ -62,28 +64,65 @@ pub fn add(
     path: &str,
     dir: &CacheDir,
     mount_points: &mut MountPoints,
-) -> Result<(), String> {
-    let mut targets = Vec::new();
-    for ((planned, step), user) in plan.steps.iter().zip(&pod.steps).zip(users) {
-        if planned.image == NATIVE_IMAGE {
-            // A native step only fetches files, and may empty its workspace first.
-            targets.push(None);
-            continue;
-        }
-        let home = clean(planned.env.get("HOME").unwrap_or(&user.home));
-        let target = resolve(path, &home, &base_directory(planned, step));
-        check_target(&target, &home)?;
-        let containing = planned.binds.iter().filter(|bind| is_below(&target, &bind.target));
-        if let Some(bind) = containing.max_by_key(|bind| bind.target.len()) {
-            create_mount_point(attempt, bind, &target, mount_points)?;
-        }
-        targets.push(Some(target));
+) -> Result<Vec<String>, String> {
+    let own_targets = resolve_in_steps(pod, plan, users, path)?;
+    let targets = Vec::from_iter(BTreeSet::from_iter(own_targets.values().cloned()));
+    if targets.len() > MAX_MOUNT_POINTS {
+        return Err(format!("the task has more than {MAX_MOUNT_POINTS} mount points for caches"));
     }
-    for (step, target) in plan.steps.iter_mut().zip(targets) {
-        step.binds.extend(target.map(|target| Bind::new(dir.files(), &target, false)));
+    dir.create_empty(&targets, plan.fs_group.is_some())
+        .map_err(|error| format!("cannot create its directory: {error}"))?;
+    let mut mounts = Vec::new();
+    let mut warnings = BTreeSet::new();
+    for (&step, own_target) in &own_targets {
+        let planned = &plan.steps[step];
+        if users[step].hidden.contains(own_target) {
+            warnings.insert(format!(
+                "the cache {path} hides the files that the image {} has there; if steps need them, \
+                 cache a directory that is empty in the image",
+                planned.image
+            ));
+        }
+        for (index, target) in targets.iter().enumerate() {
+            let containing = planned.binds.iter().filter(|bind| is_below(target, &bind.target));
+            // In a shared volume, a step also sees the directories of other steps.
+            if let Some(bind) = containing.max_by_key(|bind| bind.target.len()) {
+                warnings.extend(create_mount_point(attempt, bind, target, mount_points)?);
+            } else if target != own_target {
+                continue;
+            }
+            mounts.push((step, dir.bind(&targets, index)));
+        }
+    }
+    for (step, bind) in mounts {
+        plan.steps[step].binds.push(bind);
+    }
+    for step in &mut plan.steps {
         step.binds.sort_by(|a, b| a.target.cmp(&b.target));
     }
-    Ok(())
+    plan.warnings.extend(warnings);
+    Ok(targets)
+}
+
+/// Returns the directory to which a cache's path resolves, by the index of the step.
+fn resolve_in_steps(
+    pod: &Pod,
+    plan: &PodPlan,
+    users: &[StepUser],
+    path: &str,
+) -> Result<BTreeMap<usize, String>, String> {
+    let mut targets = BTreeMap::new();
+    for (index, ((planned, step), user)) in plan.steps.iter().zip(&pod.steps).zip(users).enumerate()
+    {
+        // A native step only fetches files, and may empty its workspace first.
+        if !planned.is_native() {
+            let home = clean(planned.env.get("HOME").unwrap_or(&user.home));
+            let target = resolve(path, &home, &base_directory(planned, step));
+            check_target(&target, &home)?;
+            targets.insert(index, target);
+        }
+    }
+    Ok(targets)
 }
 
 /// Returns the directory at which relative paths start in a step.
@@ -94,15 +133,6 @@ fn base_directory(planned: &ContainerPlan, step: &Step) -> String {
         first.map(|mount| clean(&mount.mount_path))
     };
     planned.working_dir.clone().or_else(workspace).unwrap_or_else(|| "/workspace".to_owned())
-}
-
-/// Returns the path of a cached directory in a step.
-pub fn resolve(path: &str, home: &str, base: &str) -> String {
-    match path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/')) {
-        Some(rest) => clean(&format!("{home}/{rest}")),
-        None if path.starts_with('/') => clean(path),
-        None => clean(&format!("{base}/{path}")),
-    }
 }
 
 fn check_target(target: &str, home: &str) -> Result<(), String> {
@@ -118,12 +148,13 @@ fn check_target(target: &str, home: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Returns a warning if the cache hides files of the user.
 fn create_mount_point(
     attempt: &Attempt<'_>,
     bind: &Bind,
     target: &str,
     mount_points: &mut MountPoints,
-) -> Result<(), String> {
+) -> Result<Option<String>, String> {
     let path = Path::new(target[bind.target.len()..].trim_start_matches('/'));
     if path.as_os_str().is_empty() {
         return Err(format!("{target} is already a workspace, a volume or another cache"));
@@ -133,30 +164,40 @@ fn create_mount_point(
     }
     // The backend creates the mount point, because these directories do not have their files yet.
     if bind.size_limit.is_some() || is_cache(bind, &caches_dir(&attempt.dir)) {
-        return Ok(());
+        return Ok(None);
     }
     let is_claim = bind.source.starts_with(runs_dir(&attempt.options.data_dir));
     let existing = bind.open_directory().and_then(|root| root.subdirectory(path));
-    if is_claim && existing.is_ok_and(|directory| has_files(&directory, MAX_EMPTY_LEVELS, &mut 0)) {
+    let hides_files = existing.is_ok_and(|directory| has_files(&directory));
+    if hides_files && (is_claim || bind.source.starts_with(attempt.dir.root())) {
         return Err(format!(
             "the cache would hide the files that the checkout or an earlier task has put in {target}"
         ));
     }
     // In a claim, a mount point stays, because a restarted agent would not know who is using it.
     let created = mount_points.create(bind, path, !is_claim);
-    created.map_err(|error| format!("cannot create {target}: {error}"))
+    created.map_err(|error| format!("cannot create {target}: {error}"))?;
+    Ok(hides_files.then(|| {
+        format!(
+            "a cache hides your files in {} from the steps; if they need these files, cache another \
+             directory, or use the annotation tenon.dev/clean-copy",
+            path.display()
+        )
+    }))
 }
 
-/// Returns whether a directory contains any file, is more than `levels` levels deep, or has too many
-/// entries. Empty subdirectories do not count, because they can be the mount points of other caches.
-fn has_files(directory: &ConfinedDir, levels: usize, visited: &mut usize) -> bool {
-    let Ok(mut entries) = directory.entries() else { return true };
-    entries.any(|(name, found)| {
-        *visited += 1;
-        let inner = (found.is_dir() && levels > 0 && *visited <= MAX_MOUNT_POINTS)
-            .then(|| directory.subdirectory(name));
-        inner.and_then(Result::ok).is_none_or(|inner| has_files(&inner, levels - 1, visited))
-    })
+/// Returns whether a directory contains any file, or too many directories. Empty subdirectories do
+/// not count, because they can be the mount points of other caches.
+fn has_files(directory: &ConfinedDir) -> bool {
+    let limits = WalkLimits { depth: MAX_EMPTY_LEVELS, entries: MAX_MOUNT_POINTS };
+    let mut require_directory = |entry: &WalkEntry<'_>| -> io::Result<Visit> {
+        if entry.metadata.is_dir() {
+            Ok(Visit::Enter)
+        } else {
+            Err(io::ErrorKind::NotADirectory.into())
+        }
+    };
+    directory.walk(limits, &mut require_directory).is_err()
 }
 
 /// The mount points of an attempt's caches in its workspaces and volumes.
@@ -241,32 +282,6 @@ fn create_directories(root: &ConfinedDir, path: &Path) -> io::Result<(ConfinedDi
         }
     }
     Ok((current.into_directory()?, created))
-}
-
-/// Stores the mounts of the caches for [`add_to_shell`].
-pub fn store_for_shells(dir: &PodDir, plan: &PodPlan) -> io::Result<()> {
-    let caches = caches_dir(dir);
-    let mut mounts: BTreeMap<&str, Vec<&Bind>> = BTreeMap::new();
-    for step in &plan.steps {
-        mounts.insert(&step.name, step.binds.iter().filter(|it| is_cache(it, &caches)).collect());
-    }
-    ConfinedDir::open(&caches)?.write(SHELL_MOUNTS_FILE, &serde_json::to_vec(&mounts)?, 0o600)
-}
-
-/// Returns whether shells can mount the caches of an attempt. A shell can outlive the attempt.
-pub fn is_open_to_shells(dir: &PodDir) -> bool {
-    ConfinedDir::open(&caches_dir(dir)).and_then(|it| it.metadata(SHELL_MOUNTS_FILE)).is_ok()
-}
-
-/// Gives a shell the cached directories of a step that a breakpoint holds. `dir` is the directory
-/// of the step's attempt.
-pub fn add_to_shell(dir: &PodDir, step: &mut ContainerPlan) {
-    let stored =
-        ConfinedDir::open(&caches_dir(dir)).and_then(|it| it.read(SHELL_MOUNTS_FILE, 1 << 20));
-    let mounts = stored.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    let mut mounts: BTreeMap<String, Vec<Bind>> = mounts.unwrap_or_default();
-    step.binds.extend(mounts.remove(&step.name).unwrap_or_default());
-    step.binds.sort_by(|a, b| a.target.cmp(&b.target));
 }
 
 #[cfg(test)]

@@ -11,15 +11,17 @@ use super::disk_space::download_within_reserve;
 use super::entry::{self, CacheDir, Choice, EntryState, Origin};
 use super::file_times::{self, Baseline};
 use super::holders::Holders;
+use super::job::run_job;
 use super::store::Store;
-use super::support::{IdMapping, run_job};
-use super::{AttemptCaches, Cache, State, blocking, caches_dir, remove, sources};
+use super::{AttemptCaches, Cache, State, blocking, remove, sources};
+use crate::cache_mounts::caches_dir;
+use crate::cache_support::IdMapping;
 use crate::directories::{remove_tree, user};
 use crate::failure::Failure;
 use crate::owner::boot_id;
 use crate::pod::{PodPlan, runs_dir};
 use crate::running_attempt::Attempt;
-use crate::workspaces::millis;
+use crate::transfers::millis;
 
 /// The longest tick of the clock from which the kernel takes the times of files.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
@@ -35,16 +37,18 @@ struct Restored {
 }
 
 impl AttemptCaches {
-    /// Fills the mounted directories, and adjusts the times of the source files. Only fails if the
-    /// attempt is stopped, or if not even an empty directory can be created.
-    pub(crate) async fn restore(
+    pub(super) async fn fill_all(
         &self,
         attempt: &Attempt<'_>,
         plan: &PodPlan,
+        image_ids: &[String],
     ) -> Result<(), Failure> {
         let state = &mut *self.state.lock().await;
         if state.caches.iter().all(|cache| cache.dir.is_none()) {
             return Ok(());
+        }
+        for cache in state.caches.iter_mut().filter(|cache| cache.request.is_build_cache) {
+            cache.key.set_images(plan, image_ids);
         }
         attempt.sink.progress("restoring cached directories", 0, 0);
         let (ids, has_fs_group) = (state.ids, state.has_fs_group);
@@ -151,6 +155,7 @@ impl AttemptCaches {
         let description = dir.description();
         let (origin, mut sources) =
             description.map_err(|error| format!("it is damaged: {error}"))?;
+        cache.key.check(&origin.key)?;
         if cache.request.is_from_other_task && cache.report.snapshot == cache.request.snapshot {
             // That task may have built other things from the same files, so all count as changed.
             sources.clear();
@@ -223,7 +228,7 @@ impl AttemptCaches {
     ) -> io::Result<()> {
         let Some(dir) = &cache.dir else { return Ok(()) };
         remove(&*self.backend, &dir.0).await?;
-        dir.create_empty(has_fs_group)?;
+        dir.create_empty(&cache.targets, has_fs_group)?;
         let report = &mut cache.report;
         (report.snapshot, report.source, report.bytes) = (String::new(), String::new(), 0);
         problem.clone_into(&mut report.problem);

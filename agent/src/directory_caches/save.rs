@@ -13,11 +13,12 @@ use tenon_proto::agent::v1::{
 use tokio_util::sync::CancellationToken;
 
 use super::entry::{self, CacheDir, EntryState};
+use super::job::run_job;
 use super::restore::in_use;
 use super::store::Store;
-use super::support::{IdMapping, run_job};
 use super::{Cache, State, blocking, remove};
 use crate::backend::{Backend, Sink};
+use crate::cache_support::IdMapping;
 use crate::clock::now_ms;
 use crate::directories::{remove_tree, user};
 use crate::lease::LeaseView;
@@ -96,7 +97,8 @@ impl Saves {
         for (save, outcome) in self.pending.into_iter().zip(outcomes) {
             let PendingSave { request, entry, mut state } = save;
             let saved = outcome.unwrap_or_else(|problem| {
-                let problem = Masker::new(self.secrets.iter().map(Vec::as_slice)).mask(&problem);
+                let problem =
+                    Masker::for_logs(self.secrets.iter().map(Vec::as_slice)).mask(&problem);
                 tracing::warn!(path = %request.path, %problem, "cannot save a cached directory");
                 SavedDirectoryCache { key: request.key.clone(), problem, ..Default::default() }
             });

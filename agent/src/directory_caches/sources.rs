@@ -1,15 +1,15 @@
 //! Lists the files of the workspaces from which a cached directory is built.
 
 use std::collections::{HashMap, HashSet};
-use std::ffi::OsStr;
 use std::fs::Metadata;
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 use tenon_blobs::ChunkId;
-use tenon_confined::ConfinedDir;
+use tenon_confined::{ConfinedDir, Visit, Visitor, WalkEntry, WalkLimits};
 use tenon_entrypoint::cache_job::modified_ns;
 use tenon_tekton::k8s::Volume;
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
@@ -21,7 +21,8 @@ use crate::running_attempt::Attempt;
 
 /// The maximum number of files and directories that are listed in one workspace.
 const MAX_SOURCES: usize = 500_000;
-const MAX_DEPTH: usize = 128;
+/// After the steps, the directories also have new entries, which are not sources.
+const WALK_LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 4 * MAX_SOURCES };
 /// The maximum total length of the paths that are listed in one workspace, in bytes.
 const MAX_PATH_BYTES: usize = 32 << 20;
 /// The number of bytes after which a scan identifies all further files by their sizes and times.
@@ -163,8 +164,10 @@ struct Scan<'a> {
     /// A known file is not read if its status has last changed before this time.
     known_until_ns: i64,
     found: Vec<Source>,
-    /// The number of entries that are listed, but not visited yet.
-    waiting: usize,
+    /// The names in each directory that contains the current entry, starting with the root.
+    names: Vec<Vec<u8>>,
+    /// The positions of the links in `found`.
+    links: Vec<usize>,
     path_bytes: usize,
     read_bytes: u64,
 }
@@ -179,7 +182,8 @@ impl<'a> Scan<'a> {
             only_known: false,
             known_until_ns: i64::MIN,
             found,
-            waiting: 0,
+            names: vec![Vec::new()],
+            links: Vec::new(),
             path_bytes: 0,
             read_bytes: 0,
         }
@@ -189,65 +193,35 @@ impl<'a> Scan<'a> {
         // The mount of a single file has no sources.
         let Ok(root) = self.workspace.bind.open_directory() else { return Some(Vec::new()) };
         let top = root.find(".").ok()?.metadata;
-        self.visit_directory(&root, &root, PathBuf::new(), &top)?;
+        root.walk(WALK_LIMITS, &mut self).ok()?;
+        self.add_directory(Path::new(""), &top);
+        self.resolve_links(&root)
+    }
+
+    fn resolve_links(mut self, root: &ConfinedDir) -> Option<Vec<Source>> {
+        for index in self.links {
+            let link = &mut self.found[index];
+            link.leads_to = root.find(&link.path).ok().map(|entry| entry.path);
+            self.path_bytes += link.leads_to.as_ref().map_or(0, |path| path.as_os_str().len());
+            if self.path_bytes > MAX_PATH_BYTES {
+                return None;
+            }
+        }
         Some(self.found)
     }
 
-    fn visit_directory(
-        &mut self,
-        root: &ConfinedDir,
-        directory: &ConfinedDir,
-        path: PathBuf,
-        metadata: &Metadata,
-    ) -> Option<()> {
-        let room = MAX_SOURCES - self.waiting;
-        let mut entries: Vec<_> =
-            directory.entries().into_iter().flatten().take(room + 1).collect();
-        if entries.len() > room {
-            return None;
-        }
-        self.waiting += entries.len();
-        entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        let mut names = Vec::new();
-        for (name, found) in entries {
-            self.waiting -= 1;
-            let inner = path.join(&name);
-            // No build depends on the times of Git's objects.
-            if self.workspace.hidden.contains(&inner) || inner.ends_with(".git/objects") {
-                continue;
-            }
-            names.extend_from_slice(name.as_bytes());
-            names.push(0);
-            if self.only_known && !self.known.contains_key(&self.path_in_steps(&inner)) {
-                continue;
-            }
-            if self.found.len() >= MAX_SOURCES || self.path_bytes > MAX_PATH_BYTES {
-                return None;
-            }
-            if !found.is_dir() {
-                self.visit_file(root, directory, &name, inner, &found);
-            } else if inner.iter().count() > MAX_DEPTH {
-                return None;
-            } else if let Ok(subdirectory) = directory.subdirectory(&name) {
-                self.visit_directory(root, &subdirectory, inner, &found)?;
-            }
-        }
-        self.add(path, metadata, fingerprint(metadata, &names), None);
-        Some(())
+    fn add_directory(&mut self, path: &Path, metadata: &Metadata) {
+        let names = self.names.pop().unwrap_or_default();
+        self.add(path.to_owned(), metadata, fingerprint(metadata, &names));
     }
 
-    fn visit_file(
-        &mut self,
-        root: &ConfinedDir,
-        directory: &ConfinedDir,
-        name: &OsStr,
-        path: PathBuf,
-        metadata: &Metadata,
-    ) {
+    fn add_file(&mut self, entry: &WalkEntry<'_>) {
+        let metadata = entry.metadata;
+        let path = entry.path.to_owned();
         if metadata.is_symlink() {
-            let target = rustix::fs::readlinkat(directory, name, Vec::new()).unwrap_or_default();
-            let leads_to = root.find(&path).ok().map(|entry| entry.path);
-            return self.add(path, metadata, fingerprint(metadata, target.as_bytes()), leads_to);
+            let target = entry.read_link().unwrap_or_default();
+            self.links.push(self.found.len());
+            return self.add(path, metadata, fingerprint(metadata, target.as_os_str().as_bytes()));
         }
         let changed = changed_ns(metadata);
         let known = self.known.get(&self.path_in_steps(&path));
@@ -258,8 +232,8 @@ impl<'a> Scan<'a> {
         let digest = known.map(|known| known.fingerprint.clone()).unwrap_or_else(|| {
             let is_read = metadata.len() < self.max_hashed && self.read_bytes < MAX_READ_BYTES;
             self.read_bytes += if is_read { metadata.len() } else { 0 };
-            let file = is_read.then(|| directory.open_file(name));
-            match file.map(|file| ChunkId::of_stream(std::io::Read::take(file?, metadata.len()))) {
+            let file = is_read.then(|| entry.open_file());
+            match file.map(|file| ChunkId::of_stream(io::Read::take(file?, metadata.len()))) {
                 Some(Ok(hash)) => fingerprint(metadata, &hash.0),
                 _ => {
                     let status = format!("{} {}", metadata.len(), modified_ns(metadata));
@@ -267,10 +241,10 @@ impl<'a> Scan<'a> {
                 }
             }
         });
-        self.add(path, metadata, digest, None);
+        self.add(path, metadata, digest);
     }
 
-    fn add(&mut self, path: PathBuf, found: &Metadata, digest: Vec<u8>, leads_to: Option<PathBuf>) {
+    fn add(&mut self, path: PathBuf, found: &Metadata, digest: Vec<u8>) {
         let record = Record {
             path: self.path_in_steps(&path),
             fingerprint: digest,
@@ -278,8 +252,7 @@ impl<'a> Scan<'a> {
             inode: found.ino(),
             changed_ns: changed_ns(found),
         };
-        self.path_bytes +=
-            record.path.len() + leads_to.as_ref().map_or(0, |it| it.as_os_str().len());
+        self.path_bytes += record.path.len();
         let is_directory = found.is_dir();
         // A file with several names can also have a name outside of the workspace.
         let is_movable = self.workspace.is_own && (is_directory || found.nlink() == 1);
@@ -290,12 +263,46 @@ impl<'a> Scan<'a> {
             attributes: (found.uid(), found.gid(), found.mode(), found.nlink()),
             is_directory,
             is_movable,
-            leads_to,
+            leads_to: None,
         });
     }
 
     fn path_in_steps(&self, path: &Path) -> Vec<u8> {
         [self.workspace.bind.target.as_bytes(), b"/", path.as_os_str().as_bytes()].concat()
+    }
+}
+
+impl Visitor for Scan<'_> {
+    fn enter(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
+        // No build depends on the times of Git's objects.
+        if self.workspace.hidden.contains(entry.path) || entry.path.ends_with(".git/objects") {
+            return Ok(Visit::Skip);
+        }
+        if let Some(names) = self.names.last_mut() {
+            names.extend_from_slice(entry.name.as_bytes());
+            names.push(0);
+        }
+        if self.only_known && !self.known.contains_key(&self.path_in_steps(entry.path)) {
+            return Ok(Visit::Skip);
+        }
+        if self.found.len() >= MAX_SOURCES || self.path_bytes > MAX_PATH_BYTES {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        if entry.metadata.is_dir() {
+            self.names.push(Vec::new());
+        } else {
+            self.add_file(entry);
+        }
+        Ok(Visit::Enter)
+    }
+
+    fn leave(&mut self, directory: &WalkEntry<'_>) -> io::Result<()> {
+        self.add_directory(directory.path, directory.metadata);
+        Ok(())
+    }
+
+    fn unreadable(&mut self, _path: &Path, _error: io::Error) -> io::Result<()> {
+        Ok(())
     }
 }
 

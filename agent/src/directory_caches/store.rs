@@ -37,7 +37,7 @@ impl Store {
             return Err("this agent has no storage for caches".to_owned());
         }
         let retries = AtomicU32::new(0);
-        let done = crate::workspaces::retry(stop, lease, move |options| {
+        let done = crate::transfers::retry(stop, lease, move |options| {
             match self.open().and_then(|store| work(&*store, options)) {
                 Err(error @ (Error::NoSpace { .. } | Error::Locked { .. })) => Ok(Err(error)),
                 Err(error) if retries.fetch_add(1, Ordering::Relaxed) < MAX_RETRIES => Err(error),

@@ -13,8 +13,9 @@ use tenon_proto::agent::v1::{ArtifactRequest, CachedInputs, InputsSnapshot};
 use tokio_util::sync::CancellationToken;
 
 use super::apply::{Applier, Conflicts, find_missing_files};
+use super::links::find_hidden_targets;
 use super::listing::{Entry, append_field, append_listing, describe_differences};
-use super::messages::describe_unseen;
+use super::messages::{describe_hidden_target, describe_unseen};
 use super::node::Tree;
 use super::outputs::{OutputHash, OutputList, find_replaced, hash_output, hash_outputs};
 use super::owners::Owners;
@@ -23,8 +24,8 @@ use super::result::{self, CachedResult, Changes, Effects, open_download};
 use super::scan::{Scan, hash_files};
 use super::view::View;
 use super::workspace::Workspace;
-use crate::artifacts::{MIN_FREE_BYTES, open_store};
 use crate::directories::make_dir;
+use crate::transfers::{MIN_FREE_BYTES, open_store};
 
 /// The first input of each digest. It must change whenever stored results get another meaning.
 const DIGEST_VERSION: &[u8] = b"tenon-inputs-2";
@@ -79,6 +80,9 @@ impl State {
                 append_field(&mut fields, &mount.path);
             }
             append_listing(&mut fields, &workspace.inputs);
+            if workspace.is_discarded {
+                append_field(&mut fields, b"discarded");
+            }
         }
         ChunkId::of(&fields).to_string()
     }
@@ -115,6 +119,29 @@ impl InputFiles {
             workspace.inputs = inputs;
         }
         Ok(matched)
+    }
+
+    /// Fails if [`InputFiles::select`] has found nothing, because a check that sees no files would
+    /// succeed. Returns warnings about links whose targets the steps cannot see.
+    pub fn check_selection(&self, matched: &[bool]) -> io::Result<Vec<String>> {
+        let State { patterns, workspaces, .. } = &self.state;
+        let including = patterns.iter().zip(matched).filter(|(text, _)| !text.starts_with('!'));
+        let has_match = including.map(|(_, is_matched)| *is_matched).max().unwrap_or(true);
+        if !has_match || !workspaces.iter().any(Workspace::has_inputs) {
+            return Err(io::Error::other(
+                "its patterns select no file (separate them with commas, and write `**/` to match \
+                 in all directories)",
+            ));
+        }
+        let mut warnings = Vec::new();
+        for workspace in workspaces {
+            let selection = Selection::new(patterns, workspace).map_err(io::Error::other)?;
+            let root = self.displayed_root(workspace);
+            for (link, target) in find_hidden_targets(workspace, &selection, &self.cancel)? {
+                warnings.push(describe_hidden_target(&root.join(link), &root.join(target)));
+            }
+        }
+        Ok(warnings)
     }
 
     /// Reads the selected files in the real workspaces. This is enough to find a cached result.

@@ -1,6 +1,6 @@
 //! The notes and warnings about declared inputs that users see.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::apply::Conflicts;
 use super::files::State;
@@ -15,7 +15,7 @@ const MAX_PATTERN_WARNINGS: usize = 10;
 /// Masks the Secrets in a message with names that steps can choose, and limits its length.
 pub fn sanitize(plan: &PodPlan, message: &str) -> String {
     let secrets = plan.secrets.iter().chain(&plan.external_secrets);
-    let masked = Masker::new(secrets.map(Vec::as_slice)).mask(message);
+    let masked = Masker::for_logs(secrets.map(Vec::as_slice)).mask(message);
     masked.chars().take(MAX_MESSAGE_LENGTH).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
@@ -27,6 +27,16 @@ pub fn describe_unmatched(patterns: &[String], matched: &[bool]) -> Vec<String> 
         format!("warning: tenon.dev/inputs: \"{pattern}\" matches no file in the task's workspaces")
     });
     warnings.collect()
+}
+
+/// Returns the warning for an input that is a link to something that is not an input.
+pub fn describe_hidden_target(link: &Path, target: &Path) -> String {
+    format!(
+        "warning: tenon.dev/inputs: the link {} leads to {}, which is not an input, so the task can \
+         miss files and their changes; list that path too, or exclude the link with `!`",
+        link.display(),
+        target.display()
+    )
 }
 
 /// Returns the note for a failed task.

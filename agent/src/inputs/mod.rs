@@ -11,6 +11,7 @@
 mod access;
 mod apply;
 mod files;
+mod links;
 mod listing;
 mod messages;
 mod node;
@@ -43,10 +44,10 @@ use self::result::Effects;
 pub use self::view::View;
 use self::write_back::{apply_changes, find_changes, not_applied};
 use crate::clock::now_ms;
+use crate::containers::Containers;
 use crate::directories::remove_tree_async;
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodDir, PodPlan, VisibleFiles};
-use crate::runner::Containers;
 use crate::running_attempt::Attempt;
 
 /// The name of the subdirectory of an attempt that contains its views.
@@ -122,8 +123,14 @@ pub async fn before_steps<C: Containers>(
     } else if containers.visible_files() == VisibleFiles::Copies {
         Err(io::Error::other("the Docker daemon cannot access the files of the agent").into())
     } else {
+        let mut workspaces = workspace::find_workspaces(request, task, pod, plan);
+        for workspace in &mut workspaces {
+            workspace.is_discarded = workspace.directory().starts_with(attempt.dir.root());
+            workspace.has_user_data &= !workspace.is_discarded;
+            workspace.outlives_runs &= !workspace.is_discarded;
+        }
         let state = State {
-            workspaces: workspace::find_workspaces(request, task, pod, plan),
+            workspaces,
             miss: String::new(),
             save: request.save,
             local_directory: request.local_directory.clone(),
@@ -162,6 +169,9 @@ async fn prepare<C: Containers>(
     sink.progress("reading the inputs", 0, 0);
     let matched = worker.run(InputFiles::select).await?;
     for warning in messages::describe_unmatched(&request.patterns, &matched) {
+        sink.note(&sanitize(plan, &warning)).await;
+    }
+    for warning in worker.run(move |files| files.check_selection(&matched)).await? {
         sink.note(&sanitize(plan, &warning)).await;
     }
     let mut miss = None;
@@ -363,6 +373,8 @@ fn find_problem(
     let shell = dir.and_then(|dir| dir.metadata(SHELL_MARKER));
     if !is_successful {
         Some("the task has not succeeded".to_owned())
+    } else if let Some(step) = attempt.ignored_failure.get() {
+        Some(format!("step {step} has failed"))
     } else if attempt.adopted {
         Some("the agent was restarted while the task was running".to_owned())
     } else if state.has_breakpoints {

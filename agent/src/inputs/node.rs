@@ -48,14 +48,22 @@ impl Node {
         Ok(Node { metadata: handle.metadata()?, handle })
     }
 
+    /// Converts the result of opening an entry. Returns `None` if the entry does not exist.
+    pub fn if_found(opened: io::Result<tenon_confined::Entry>) -> io::Result<Option<Node>> {
+        match opened {
+            Ok(entry) => Ok(Some(Node { metadata: entry.metadata.clone(), handle: entry.into() })),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn directory(&self) -> io::Result<ConfinedDir> {
+        ConfinedDir::from_handle(self)
+    }
+
     /// Opens an entry of this directory. Returns `None` if it does not exist.
     pub fn child(&self, name: &OsStr) -> io::Result<Option<Node>> {
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        match fs::openat(self, name, flags, Mode::empty()) {
-            Ok(handle) => Node::new(handle.into()).map(Some),
-            Err(Errno::NOENT) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        Node::if_found(self.directory()?.entry(name))
     }
 
     /// Opens an entry below this directory. Returns `None` if it does not exist, or if one of its
@@ -78,15 +86,8 @@ impl Node {
 
     /// Returns the names in this directory in ascending order, but at most `limit` of them.
     pub fn names(&self, limit: usize) -> io::Result<Vec<OsString>> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let mut names = Vec::new();
-        for entry in fs::Dir::new(fs::openat(self, ".", flags, Mode::empty())?)?.take(limit) {
-            let entry = entry?;
-            let name = OsStr::from_bytes(entry.file_name().to_bytes());
-            if name != "." && name != ".." {
-                names.push(name.to_owned());
-            }
-        }
+        let entries = self.directory()?.entries()?.take(limit);
+        let mut names: Vec<OsString> = entries.map(|(name, _)| name).collect();
         names.sort_unstable();
         Ok(names)
     }
@@ -221,8 +222,7 @@ impl Node {
 
     /// Creates a file in this directory that only the agent can access.
     pub fn create_file(&self, name: &OsStr) -> io::Result<File> {
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        Ok(fs::openat(self, name, flags, Mode::RUSR | Mode::WUSR)?.into())
+        self.directory()?.create_new(name, 0o600)
     }
 
     /// Creates a file or a link in this directory. `content` opens the content of a file, which is

@@ -8,8 +8,8 @@ use tenon_images::{IdRange, SubordinateIds};
 use super::listing::Entry;
 use super::node::SET_ID_BITS;
 use super::result::Effects;
+use crate::cache_support::IdMapping;
 use crate::directories::user;
-use crate::directory_caches::IdMapping;
 
 /// The IDs that the users and groups of the steps have on this machine.
 #[derive(Clone, Copy, Debug)]

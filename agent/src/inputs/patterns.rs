@@ -1,7 +1,8 @@
 //! Matches the paths of a workspace against the patterns of `tenon.dev/inputs`, without I/O.
 //!
 //! A pattern matches a whole path, and a directory includes everything below it. If several patterns
-//! match a path or its parents, the last one decides.
+//! match a path or its parents, the last one decides. A name with brackets, such as `[slug]`, matches
+//! both as a class of characters and literally.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,6 +12,9 @@ use std::path::Path;
 use tenon_blobs::{Globs, SearchCost, TooManyPatterns};
 
 use super::workspace::{Workspace, as_path};
+
+/// The maximum number of ways in which the brackets of one pattern are interpreted.
+const MAX_READINGS: usize = 8;
 
 /// The patterns of a task, compiled for one workspace.
 pub struct Selection<'a> {
@@ -44,10 +48,10 @@ impl<'a> Selection<'a> {
         let (mut parents, mut parent_rules) = (Vec::new(), Vec::new());
         for (pattern, text) in only_excludes.then_some((None, ".")).into_iter().chain(listed) {
             let (includes, text) = text.strip_prefix('!').map_or((true, text), |it| (false, it));
-            for mount in &workspace.mounts {
-                let Some(names) = resolve(text, &mount.target, as_path(&mount.path)) else {
-                    continue;
-                };
+            let mounts = workspace.mounts.iter();
+            let resolved =
+                mounts.filter_map(|mount| resolve(text, &mount.target, as_path(&mount.path)));
+            for names in resolved.flat_map(readings) {
                 for length in (1..names.len()).filter(|_| includes) {
                     parents.push(names[..length].join(&b'/'));
                     parent_rules.push(rules.len());
@@ -137,6 +141,34 @@ fn resolve(pattern: &str, target: &str, mounted: &Path) -> Option<Vec<Vec<u8>>> 
         globs.push(b"*".to_vec());
     }
     Some(globs)
+}
+
+/// Returns the variants of a pattern in which the brackets of each name are either classes or
+/// literal. With too many such names, either all brackets are literal or none.
+fn readings(names: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
+    let literal: Vec<Vec<u8>> = names.iter().map(|name| escape_brackets(name)).collect();
+    let mut readings = vec![names.clone()];
+    for index in 0..names.len() {
+        if literal[index] == names[index] {
+            continue;
+        }
+        if readings.len() == MAX_READINGS {
+            return vec![names, literal];
+        }
+        for mut reading in readings.clone() {
+            reading[index].clone_from(&literal[index]);
+            readings.push(reading);
+        }
+    }
+    readings
+}
+
+/// Escapes the brackets of a glob, unless its author has already escaped something in it.
+fn escape_brackets(glob: &[u8]) -> Vec<u8> {
+    if glob.contains(&b'\\') {
+        return glob.to_vec();
+    }
+    glob.split(|byte| *byte == b'[').collect::<Vec<_>>().join(&b"\\["[..])
 }
 
 /// Returns the glob that matches exactly this name.

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use tenon_confined::{Visit, Visitor, WalkEntry, WalkLimits};
 use tenon_journal::output::format_size;
 use tokio_util::sync::CancellationToken;
 
@@ -12,11 +13,8 @@ use super::listing::{Entry, Kind};
 use super::node::{Node, Tree, at};
 use super::patterns::{Decision, Selection};
 
-/// The maximum number of nested directories.
-const MAX_DEPTH: usize = 128;
-/// The maximum number of unvisited names in a directory and its parents, including those that are
-/// not inputs.
-const MAX_NAMES: usize = 2_000_000;
+/// The entries include those that are not inputs, because a search must list them.
+const WALK_LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 5_000_000 };
 /// The maximum total length of the paths and link targets in one scan, in bytes.
 const MAX_PATH_BYTES: usize = 64 << 20;
 /// The permissions of the directories that the agent creates to mount cached directories. Whether
@@ -47,8 +45,15 @@ pub struct Scan<'a> {
     entries: Vec<Entry>,
     bytes: u64,
     path_bytes: usize,
-    /// The number of names that are listed, but not visited yet.
-    waiting: usize,
+    /// The directories that contain the current entry, starting with the outermost one.
+    parents: Vec<Parent>,
+}
+
+struct Parent {
+    decision: Decision,
+    /// The position in [`Scan::entries`].
+    index: usize,
+    is_kept_if_empty: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -72,7 +77,7 @@ impl<'a> Scan<'a> {
             entries: Vec::new(),
             bytes: 0,
             path_bytes: 0,
-            waiting: 0,
+            parents: Vec::new(),
         }
     }
 
@@ -82,63 +87,8 @@ impl<'a> Scan<'a> {
 
     /// Returns the entries, sorted by their paths. A directory comes before its content.
     pub fn run(mut self, root: &Node) -> io::Result<Vec<Entry>> {
-        self.visit(root, Path::new(""), Decision::default(), 0)?;
+        root.directory()?.walk(WALK_LIMITS, &mut self)?;
         Ok(self.entries)
-    }
-
-    fn visit(&mut self, dir: &Node, path: &Path, parent: Decision, depth: usize) -> io::Result<()> {
-        check_cancelled(self.cancel)?;
-        let room = MAX_NAMES - self.waiting;
-        let names = match dir.names(room) {
-            Err(error) if error.kind() == ErrorKind::PermissionDenied && self.skips_closed => {
-                return Ok(());
-            }
-            // Another task has removed the directory.
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            names => names.map_err(at(path))?,
-        };
-        // The limit also counts `.` and `..`.
-        if depth > MAX_DEPTH || names.len() + 2 >= room {
-            let problem = format!("has over {MAX_DEPTH} parents or {MAX_NAMES} entries");
-            return Err(io::Error::other(format!("the directory {} {problem}", path.display())));
-        }
-        self.waiting += names.len();
-        for name in names {
-            self.waiting -= 1;
-            let path = path.join(&name);
-            let (mut decision, mut is_included) = (parent, true);
-            if let Some(selection) = self.selection {
-                selection.check_cost()?;
-                decision = selection.decide(&path, parent, self.matched);
-                is_included = selection.includes(&path, decision);
-                let is_needed = is_included || selection.may_include_below(&path, decision);
-                if !is_needed || name.as_bytes().starts_with(TEMPORARY_PREFIX.as_bytes()) {
-                    continue;
-                }
-            }
-            let Some(node) = dir.child(&name).map_err(at(&path))? else { continue };
-            if !is_included && !node.metadata.is_dir() {
-                continue;
-            }
-            let mut entry = node.describe(&path).map_err(at(&path))?;
-            if !entry.is_directory() {
-                self.add(entry)?;
-            } else if self.selection.is_some_and(|selection| selection.is_covered(&path)) {
-                // The steps see the permissions of the other volume instead.
-                entry.mode = MOUNT_POINT_MODE;
-                self.add(entry)?;
-            } else {
-                let may_be_mount_point = entry.mode & MOUNT_POINT_MODE == MOUNT_POINT_MODE
-                    && self.selection.is_some_and(|selection| !selection.is_required(&path));
-                self.add(entry)?;
-                let count = self.entries.len();
-                self.visit(&node, &path, decision, depth + 1)?;
-                if self.entries.len() == count && (!is_included || may_be_mount_point) {
-                    self.entries.pop();
-                }
-            }
-        }
-        Ok(())
     }
 
     fn add(&mut self, entry: Entry) -> io::Result<()> {
@@ -157,6 +107,60 @@ impl<'a> Scan<'a> {
             self.entries.push(entry);
         }
         Ok(())
+    }
+}
+
+impl Visitor for Scan<'_> {
+    fn enter(&mut self, found: &WalkEntry<'_>) -> io::Result<Visit> {
+        check_cancelled(self.cancel)?;
+        let path = found.path;
+        let mut decision =
+            self.parents.last().map_or(Decision::default(), |parent| parent.decision);
+        let mut is_included = true;
+        if let Some(selection) = self.selection {
+            selection.check_cost()?;
+            decision = selection.decide(path, decision, self.matched);
+            is_included = selection.includes(path, decision);
+            let is_needed = is_included
+                || found.metadata.is_dir() && selection.may_include_below(path, decision);
+            if !is_needed || found.name.as_bytes().starts_with(TEMPORARY_PREFIX.as_bytes()) {
+                return Ok(Visit::Skip);
+            }
+        }
+        // Another task can have removed or replaced the entry.
+        let node = Node::if_found(found.open()).map_err(at(path))?;
+        let Some(node) = node.filter(|node| node.metadata.is_dir() == found.metadata.is_dir())
+        else {
+            return Ok(Visit::Skip);
+        };
+        let mut entry = node.describe(path).map_err(at(path))?;
+        if !entry.is_directory() {
+            return self.add(entry).map(|()| Visit::Skip);
+        }
+        if self.selection.is_some_and(|selection| selection.is_covered(path)) {
+            // The steps see the permissions of the other volume instead.
+            entry.mode = MOUNT_POINT_MODE;
+            return self.add(entry).map(|()| Visit::Skip);
+        }
+        let may_be_mount_point = entry.mode & MOUNT_POINT_MODE == MOUNT_POINT_MODE
+            && self.selection.is_some_and(|selection| !selection.is_required(path));
+        let is_kept_if_empty = is_included && !may_be_mount_point;
+        self.parents.push(Parent { decision, index: self.entries.len(), is_kept_if_empty });
+        self.add(entry).map(|()| Visit::Enter)
+    }
+
+    fn leave(&mut self, _directory: &WalkEntry<'_>) -> io::Result<()> {
+        if let Some(Parent { index, is_kept_if_empty: false, .. }) = self.parents.pop()
+            && self.entries.len() == index + 1
+        {
+            self.entries.pop();
+        }
+        Ok(())
+    }
+
+    fn unreadable(&mut self, path: &Path, error: io::Error) -> io::Result<()> {
+        let is_skipped = self.skips_closed && error.kind() == ErrorKind::PermissionDenied;
+        if is_skipped { Ok(()) } else { Err(at(path)(error)) }
     }
 }
 

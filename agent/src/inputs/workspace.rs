@@ -46,6 +46,10 @@ pub struct Workspace {
     /// Whether the directory can contain files of earlier runs.
     #[prost(bool, tag = "9")]
     pub outlives_runs: bool,
+    /// Whether the directory is deleted with the attempt, as a clean copy is. Changes to it are
+    /// neither applied nor cached.
+    #[prost(bool, tag = "10")]
+    pub is_discarded: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -70,6 +74,12 @@ impl Workspace {
     /// Returns the path of the directory. It must not be opened by this path.
     pub fn directory(&self) -> PathBuf {
         as_path(&self.base).iter().chain(as_path(&self.rest)).collect()
+    }
+
+    /// Returns whether the view has more than the directories without which containers cannot start.
+    pub fn has_inputs(&self) -> bool {
+        let is_required = |path| self.required.iter().any(|other| as_path(other).starts_with(path));
+        self.inputs.iter().any(|entry| !entry.is_directory() || !is_required(entry.path()))
     }
 
     /// Opens the real directory.

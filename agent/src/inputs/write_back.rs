@@ -12,10 +12,10 @@ use super::messages::{describe_conflicts, sanitize};
 use super::node::Sharing;
 use super::result::{Changes, Effects};
 use super::{Worker, apply, workspace};
+use crate::containers::Containers;
 use crate::directories::{make_dir, user};
 use crate::failure::Failure;
 use crate::pod::PodPlan;
-use crate::runner::Containers;
 
 /// The reason in the status of a TaskRun whose changes cannot be written to its workspace.
 const CHANGES_NOT_APPLIED: &str = "ChangesNotApplied";
@@ -29,6 +29,10 @@ pub(super) async fn find_changes<C: Containers>(
 ) -> io::Result<Vec<Changes>> {
     let mut all = Vec::new();
     for index in 0..worker.with(|files| files.state.workspaces.len()) {
+        if worker.with(|files| files.state.workspaces[index].is_discarded) {
+            all.push(Changes::default());
+            continue;
+        }
         let compare = move |files: &mut InputFiles| {
             files.view(index).changes(&files.state.workspaces[index], &files.cancel)
         };

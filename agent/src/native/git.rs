@@ -1,4 +1,4 @@
-//! The native steps `git-clone`, `git-commit` and `git-push`.
+//! Runs Git for native steps, and implements the steps `git-commit` and `git-push`.
 //!
 //! Earlier users of a repository can have added programs to its Git configuration. Therefore
 //! credentials are only available while Git uses a configuration from Tenon: either in a new
@@ -12,16 +12,14 @@ use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
 use tenon_resolve::git::{GitConfig, ProgramOutput};
-use tenon_steps::config::{GitClone, GitCommit, GitPush, Texts};
+use tenon_steps::config::{GitCommit, GitPush, Texts};
 use tenon_steps::{Error, Outcome, Result, TaskDirectories};
 use tenon_webclient::{Url, is_loopback};
 
-use super::PRIVATE_DIR;
-use super::git_merge::MergeTarget;
+use super::git_fetch::ObjectFormat;
+use super::git_modes::set_umask;
 use super::git_remote::remote_git;
-use super::git_revision::{Revision, find, is_commit_id};
-use super::mirror::{self, Mirror};
-use super::submodules::Submodules;
+use super::{PRIVATE_DIR, git_lfs};
 use crate::codes;
 
 /// The maximum number of attempts to push commits if other clients push to the same branch at the
@@ -29,9 +27,12 @@ use crate::codes;
 const MAX_PUSHES: u32 = 10;
 /// The maximum size of a Git command's output, in bytes.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
-/// The depth with which Git requests the whole history. Without a depth, Git would not request a
-/// commit that it already has, so the server could not refuse it.
-pub(super) const WHOLE_HISTORY: u32 = 0x7fff_ffff;
+/// The directory in which a clone stores the content of LFS files.
+const LFS_OBJECTS: &str = ".git/lfs/objects";
+/// The end of the error message if a server denies access.
+pub(super) const DENIED_HELP: &str = "set the param secret to the name of a Secret, or add a Secret \
+    for this host to the ServiceAccount; for the pull request of a fork, an operator can add a \
+    token with tenon repos add URL --fork-token-file FILE";
 
 /// Returns a path to an open directory that stays valid even if the directory is renamed or
 /// symbolic links change.
@@ -44,8 +45,12 @@ pub(super) fn local_git() -> GitConfig {
     let settings =
         [("safe.directory", "*"), ("commit.gpgSign", "false"), ("advice.detachedHead", "false")];
     // Earlier steps can have written a configuration to the task's own home directory.
-    let environment =
-        [("HOME", PRIVATE_DIR), ("XDG_CONFIG_HOME", PRIVATE_DIR), ("GIT_NO_LAZY_FETCH", "1")];
+    let environment = [
+        ("HOME", PRIVATE_DIR),
+        ("XDG_CONFIG_HOME", PRIVATE_DIR),
+        ("GIT_NO_LAZY_FETCH", "1"),
+        ("GIT_LFS_SKIP_SMUDGE", "1"),
+    ];
     GitConfig {
         // A repository can define a program for a transport with any name, except one with a line
         // break. Git would start it to fetch a missing object.
@@ -90,10 +95,10 @@ pub(super) fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Er
         return Error::new(codes::STEP_GIT, format!("git {what}: {why}"));
     }
     if said.is_denied() {
-        let help = "set the param secret to the name of a Secret, or add a Secret for this host to \
-            the ServiceAccount; for the pull request of a fork, an operator can add a token with \
-            tenon repos add URL --fork-token-file FILE";
-        return Error::new(codes::STEP_DENIED, format!("{url} denies access: {why}; {help}"));
+        return Error::new(
+            codes::STEP_DENIED,
+            format!("{url} denies access: {why}; {DENIED_HELP}"),
+        );
     }
     if said.has_no_revision() || said.has_no_repository() {
         return Error::new(codes::STEP_MISSING, format!("{url}: {why}"));
@@ -109,159 +114,13 @@ pub(super) fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Er
     Error::retryable(codes::STEP_UNREACHABLE, format!("{url}: {why}{help}"))
 }
 
-/// Runs the native step `git-clone`. If `is_again` is true, the step is being retried, and the
-/// files of the earlier attempt are replaced.
-pub(super) async fn clone(
-    place: &TaskDirectories,
-    config: GitClone,
-    is_again: bool,
-) -> Result<Outcome> {
-    let merge_target = MergeTarget::from_params(&config)?;
-    let GitClone {
-        url,
-        path: to,
-        revision,
-        depth,
-        create,
-        delete_existing,
-        submodules,
-        secret,
-        ..
-    } = config;
-    let remote = remote_git(&url, &secret)?;
-    let directory = place.empty_directory(&to, delete_existing.0 || is_again)?;
-    set_umask(&directory);
-    let dir = &directory_path(&directory);
-    let mirror = Mirror::open(&url);
-    // For a commit, a mirror only needs the request that fetches it.
-    let target = if is_commit_id(&revision) && mirror.as_ref().is_some_and(Mirror::has_objects) {
-        Revision::Other(revision.clone())
-    } else {
-        find(&remote, &revision, create.0 && merge_target.is_none()).await?
-    };
-    let depth = depth.map_or(1, |depth| depth.0);
-    let refspec = target.refspec();
-    let fetched = match (mirror, &refspec) {
-        (Some(mirror), Some(refspec)) => mirror.fetch(&remote, refspec, depth).await?,
-        _ => None,
-    };
-    // Other tasks can make Git run their programs in the workspace.
-    mirror::close()?;
-    init_repository(dir, &url).await?;
-    let mut branch = String::new();
-    let checkout = match target {
-        Revision::Branch(name) => {
-            branch.clone_from(&name);
-            let from = format!("refs/remotes/origin/{name}");
-            vec!["checkout".to_owned(), "--quiet".to_owned(), "-B".to_owned(), name, from]
-        }
-        Revision::Other(_) => {
-            ["checkout", "--quiet", "--detach", "FETCH_HEAD"].map(str::to_owned).to_vec()
-        }
-        Revision::New(name) => {
-            run_checked(
-                &local_git(),
-                dir,
-                &["symbolic-ref", "HEAD", &format!("refs/heads/{name}")],
-            )
+/// Writes keys and values to a section of the configuration of the repository in `dir`.
+pub(super) async fn configure(dir: &Path, section: &str, values: &[(&str, &str)]) -> Result<()> {
+    for (key, value) in values {
+        run_checked(&local_git(), dir, &["config", "--", &format!("{section}.{key}"), value])
             .await?;
-            place.restore_owner(&directory);
-            let output = vec![format!("created the branch {name} in {to}")];
-            let results = [("commit".to_owned(), String::new()), ("branch".to_owned(), name)];
-            return Ok(Outcome { output, results: results.into() });
-        }
-    };
-    let refspec = refspec.unwrap_or_default();
-    match &fetched {
-        Some(fetched) => fetched.copy_to(dir, &refspec).await?,
-        None => fetch_revision(&remote, dir, &refspec, depth).await?,
-    }
-    let remark = fetched.and_then(|mut fetched| fetched.remark.take());
-    run_checked(&local_git(), dir, &texts(&checkout)).await?;
-    let mut commit = run_checked(&local_git(), dir, &["rev-parse", "HEAD"]).await?;
-    let shown = if branch.is_empty() { revision } else { branch.clone() };
-    let mut output =
-        vec![format!("checked out {shown} of {} in {to} ({commit})", tenon_resolve::redact(&url))];
-    if let Some(target) = merge_target {
-        commit = target.merge(&remote, dir, &commit, depth).await?;
-        branch.clear();
-        output.push(format!("merged it into {} ({commit})", target.revision));
-    }
-    let submodules = match submodules.is_none_or(|it| it.0) {
-        true => Submodules { place, secret: &secret, depth }.fetch(&to, &url).await?,
-        false => 0,
-    };
-    place.restore_owner(&directory);
-    output.extend((submodules > 0).then(|| format!("fetched the submodules: {submodules}")));
-    output.extend(remark);
-    Ok(Outcome {
-        output,
-        results: [("commit".to_owned(), commit), ("branch".to_owned(), branch)].into(),
-    })
-}
-
-/// Creates an empty Git repository whose remote `origin` is `url`.
-async fn init_repository(dir: &Path, url: &str) -> Result<()> {
-    run_checked(&local_git(), dir, &["init", "--quiet", "--template=", "."]).await?;
-    for (key, value) in
-        [("remote.origin.url", url), ("remote.origin.fetch", "+refs/heads/*:refs/remotes/origin/*")]
-    {
-        run_checked(&local_git(), dir, &["config", key, value]).await?;
     }
     Ok(())
-}
-
-/// Returns the first arguments of a `git fetch` command, to which the caller appends the revision.
-/// `depth` is the number of commits to fetch, or 0 for the complete history.
-fn fetch_from(url: &str, depth: u32) -> Vec<String> {
-    let mut fetch = vec!["fetch".to_owned(), "--quiet".to_owned(), "--no-tags".to_owned()];
-    fetch.extend((depth > 0).then(|| format!("--depth={depth}")));
-    fetch.extend(["--".to_owned(), url.to_owned()]);
-    fetch
-}
-
-/// Fetches one revision of a remote repository into the repository in `dir`.
-pub(super) async fn fetch_revision(
-    remote: &GitConfig,
-    dir: &Path,
-    refspec: &str,
-    depth: u32,
-) -> Result<()> {
-    let mut fetch = fetch_from(&remote.url, depth);
-    fetch.push(refspec.to_owned());
-    run_checked(remote, dir, &texts(&fetch)).await.map(drop)
-}
-
-/// Fetches a single commit from a remote repository, and checks it out in an empty directory.
-pub(super) async fn fetch_commit(
-    remote: &GitConfig,
-    dir: &Path,
-    commit: &str,
-    depth: u32,
-) -> Result<()> {
-    init_repository(dir, &remote.url).await?;
-    if fetch_revision(remote, dir, commit, depth).await.is_err() {
-        // Some servers only allow clients to fetch branches and tags. In this case, all of them are
-        // fetched.
-        let mut all = fetch_from(&remote.url, 0);
-        all.extend(
-            ["+refs/heads/*:refs/remotes/origin/*", "+refs/tags/*:refs/tags/*"].map(str::to_owned),
-        );
-        run_checked(remote, dir, &texts(&all)).await?;
-    }
-    run_checked(&local_git(), dir, &["checkout", "--quiet", "--detach", commit]).await?;
-    Ok(())
-}
-
-fn texts(args: &[String]) -> Vec<&str> {
-    args.iter().map(String::as_str).collect()
-}
-
-/// Sets the process umask so that new files are world-writable if `directory` is world-writable.
-fn set_umask(directory: &OwnedFd) {
-    let mask = if tenon_steps::is_world_writable(directory) { 0o000 } else { 0o022 };
-    // This process has no other threads that create files.
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(mask));
 }
 
 pub(super) fn author(author: &Texts) -> Vec<(String, String)> {
@@ -299,7 +158,11 @@ pub(super) async fn commit(place: &TaskDirectories, config: &GitCommit) -> Resul
     let directory = open(place, &config.path)?;
     let dir = &directory_path(&directory);
     // This step has no credentials, so Git may read the configuration in the task's `HOME`.
-    let git = GitConfig { environment: author(&config.author), ..local_git() };
+    let mut git = GitConfig { environment: author(&config.author), ..local_git() };
+    if run(&git, dir, &["config", "filter.lfs.clean"]).await?.status.success() {
+        // Without git-lfs, Git would otherwise commit the content of large files.
+        git.settings.push(("filter.lfs.required".to_owned(), "true".to_owned()));
+    }
     run_checked(&git, dir, &["add", "--all", "--", ":/"]).await?;
     let is_changed = !run_checked(&git, dir, &["status", "--porcelain"]).await?.is_empty();
     if is_changed {
@@ -348,7 +211,11 @@ pub(super) async fn push(place: &TaskDirectories, config: &GitPush) -> Result<Ou
             })?,
         branch => branch.to_owned(),
     };
-    let beside = TemporaryRepository::new(&own, dir).await?;
+    let head = run_checked(&own, dir, &["rev-parse", "HEAD"]).await?;
+    let beside = TemporaryRepository::new(dir, ObjectFormat::of_id(&head)).await?;
+    if dir.join(LFS_OBJECTS).read_dir().is_ok_and(|mut objects| objects.next().is_some()) {
+        git_lfs::upload(&beside.0, &head, &url, secret).await?;
+    }
     let there = format!("refs/heads/{branch}");
     for _ in 0..MAX_PUSHES {
         let commit = run_checked(&own, dir, &["rev-parse", "HEAD"]).await?;
@@ -416,7 +283,7 @@ async fn rebase(own: &GitConfig, dir: &Path, beside: &Path) -> Result<()> {
 struct TemporaryRepository(PathBuf);
 
 impl TemporaryRepository {
-    async fn new(git: &GitConfig, dir: &Path) -> Result<TemporaryRepository> {
+    async fn new(dir: &Path, format: ObjectFormat) -> Result<TemporaryRepository> {
         let at = Path::new(PRIVATE_DIR).join("push.git");
         let _ = std::fs::remove_dir_all(&at);
         let failed = |error: std::io::Error| {
@@ -424,10 +291,13 @@ impl TemporaryRepository {
         };
         std::fs::create_dir(&at).map_err(failed)?;
         let beside = TemporaryRepository(at.clone());
-        run_checked(git, &at, &["init", "--quiet", "--bare", "--template=", "."]).await?;
+        format.init(&at, &["--bare"]).await?;
         let objects = dir.join(".git/objects").display().to_string() + "\n";
         std::fs::create_dir_all(at.join("objects/info")).map_err(failed)?;
         std::fs::write(at.join("objects/info/alternates"), objects).map_err(failed)?;
+        std::fs::create_dir(at.join("lfs")).map_err(failed)?;
+        std::os::unix::fs::symlink(dir.join(LFS_OBJECTS), at.join("lfs/objects"))
+            .map_err(failed)?;
         // This file lists the commits whose parents were not fetched.
         if dir.join(".git/shallow").is_file() {
             let shallow = ConfinedDir::open(&dir.join(".git"))

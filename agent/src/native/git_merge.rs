@@ -9,10 +9,10 @@ use tenon_resolve::git::GitConfig;
 use tenon_steps::config::{GitClone, Texts};
 use tenon_steps::{Error, Result};
 
-use super::git::{WHOLE_HISTORY, author, fetch_revision, git_error, local_git, run, run_checked};
-use super::git_remote::remote_git;
-use super::git_revision::{find, is_commit_id};
-use super::submodules::is_on_server_of;
+use super::git::{author, git_error, local_git, run, run_checked};
+use super::git_fetch::{WHOLE_HISTORY, local_ref};
+use super::git_remote::{is_on_server_of, remote_git};
+use super::git_revision::{Revision, find, is_commit_id};
 use crate::codes;
 
 /// The increasing depths with which both histories are fetched, until they contain the merge base.
@@ -54,6 +54,9 @@ impl MergeTarget {
         let mut git = local_git();
         run_checked(&git, dir, &["update-ref", HEAD_REF, head]).await?;
         let target = self.fetch_histories(source, dir, head, depth).await?;
+        for name in [HEAD_REF, TARGET_REF] {
+            run_checked(&git, dir, &["update-ref", "-d", name]).await?;
+        }
         let date =
             run_checked(&git, dir, &["log", "-1", "--format=@%ct +0000", head, &target, "--"])
                 .await?;
@@ -87,8 +90,10 @@ impl MergeTarget {
         let git = local_git();
         let cloned_depth = if depth == 0 { WHOLE_HISTORY } else { depth };
         let mut target = self.revision.clone();
-        if !is_commit_id(&target) {
-            target = find(&self.remote, &target, false).await?.refspec().unwrap_or(target);
+        if !is_commit_id(&target)
+            && let Revision::Existing(name) = find(&self.remote, &target, false).await?.revision
+        {
+            target = format!("+{name}:{}", local_ref(&name));
         }
         for depth in FETCH_DEPTHS.map(|depth| depth.max(cloned_depth)) {
             fetch_revision(&self.remote, dir, &target, depth).await?;
@@ -119,6 +124,12 @@ impl MergeTarget {
         );
         Error::new(codes::STEP_CONFLICT, message)
     }
+}
+
+async fn fetch_revision(remote: &GitConfig, dir: &Path, refspec: &str, depth: u32) -> Result<()> {
+    let depth = format!("--depth={depth}");
+    let args = ["fetch", "--quiet", "--no-tags", &depth, "--", &remote.url, refspec];
+    run_checked(remote, dir, &args).await.map(drop)
 }
 
 /// Returns whether two commits have a merge base that more history cannot change. A shallow history

@@ -130,6 +130,44 @@ fn allowed_protocols(url: &str) -> Result<&'static str> {
     }
 }
 
+/// Returns whether a URL is on the server of the main repository. An HTTP URL is parsed
+/// completely, because `https://a.example?@b.example/` refers to the server `a.example`.
+pub(super) fn is_on_server_of(url: &str, main_url: &str) -> bool {
+    let is_http = |url: &str| url.starts_with("http://") || url.starts_with("https://");
+    if !is_http(url) {
+        // Git decodes `%`, and takes the host from brackets, even if they are in the path.
+        let brackets = |text: &str| percent_decode_str(text).filter(|byte| *byte == b'[').count();
+        if server(url) == server(main_url) {
+            return brackets(url) == brackets(server(url));
+        }
+        return host(url) == host(main_url) && brackets(url) == 0 && !server(url).contains('%');
+    }
+    let origin = |url: &str| Url::parse(url).ok().map(|url| url.origin());
+    let main = if is_http(main_url) {
+        origin(main_url)
+    } else {
+        origin(&format!("https://{}", host(main_url)))
+    };
+    main.is_some() && origin(url) == main
+}
+
+/// Returns the user, host and port in the URL of a Git repository. In an address like `host:path`,
+/// the path begins after the first colon outside of brackets, and can contain `@`.
+fn server(url: &str) -> &str {
+    if let Some((_, rest)) = url.split_once("://") {
+        return rest.split('/').next().unwrap_or_default();
+    }
+    let end = url.find([':', '/']).unwrap_or(url.len());
+    let bracket = url.find(']').filter(|_| url[..end].contains('['));
+    &url[..bracket.map_or(end, |bracket| end.max(bracket + 1))]
+}
+
+/// Returns the host name in the URL of a Git repository, without user and port.
+pub(super) fn host(url: &str) -> &str {
+    let host = server(url).rsplit('@').next().unwrap_or_default();
+    host.split(':').next().unwrap_or_default()
+}
+
 fn private_file(name: &str, contents: &str) -> Result<()> {
     use std::io::Write as _;
     let path = Path::new(PRIVATE_DIR).join(name);
@@ -142,6 +180,29 @@ fn private_file(name: &str, contents: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_submodules_on_the_server_of_the_main_repository_get_its_secret() {
+        for main_url in ["https://a.example/app", "git@a.example:app.git"] {
+            for (url, expected) in [
+                ("https://a.example/g/lib", true),
+                ("git@a.example:g/lib", true),
+                ("https://b.example/lib", false),
+                ("https://b.example?@a.example/lib", false),
+                ("https://b.example#@a.example/lib", false),
+                ("b.example:x@a.example", false),
+                ("git@a.example:x@[b.example]:lib", false),
+                ("ssh://a.example/x%40%5Bb.example%5D/lib", false),
+                ("[b.example]:x@a.example", false),
+                ("ssh://b.example%2F@a.example/lib", false),
+                ("ssh://[b.example]@a.example/lib", false),
+                ("https://a.example:8443/lib", false),
+                ("http://a.example/lib", false),
+            ] {
+                assert_eq!(is_on_server_of(url, main_url), expected, "{url} of {main_url}");
+            }
+        }
+    }
 
     #[test]
     fn stored_credentials_only_apply_to_their_server() {

@@ -3,8 +3,13 @@
 //! The command of a native step is Tenon itself. The entrypoint handles it like any other step.
 //! This module reads the params, executes the step with retries, and writes the results.
 
+pub(crate) mod clone_access;
 mod git;
+mod git_clone;
+mod git_fetch;
+mod git_lfs;
 mod git_merge;
+mod git_modes;
 mod git_remote;
 mod git_revision;
 mod http;
@@ -37,6 +42,8 @@ use crate::codes;
 const ROOTS_VARIABLE: &str = "TENON_STEP_ROOTS";
 /// The environment variable with the directory to which a native step writes its results.
 const RESULTS_VARIABLE: &str = "TENON_STEP_RESULTS";
+/// The environment variable with the full ref of the Git event whose commit `git-clone` checks out.
+const EVENT_REF_VARIABLE: &str = "TENON_STEP_EVENT_REF";
 /// The base directory for relative paths in the params of native (built-in) steps.
 const BASE_DIR: &str = "/workspace";
 /// A writable directory that only the native step itself can access. It also contains the
@@ -177,7 +184,9 @@ async fn attempt(
     errors: u32,
 ) -> Result<Outcome> {
     match name {
-        "git-clone" => git::clone(place, tenon_steps::parse_params(params)?, errors > 0).await,
+        "git-clone" => {
+            git_clone::clone(place, &tenon_steps::parse_params(params)?, errors > 0).await
+        }
         "git-commit" => git::commit(place, &tenon_steps::parse_params(params)?).await,
         "git-push" => git::push(place, &tenon_steps::parse_params(params)?).await,
         "http" => http::request_until_expected(&tenon_steps::parse_params(params)?).await,

@@ -1,11 +1,12 @@
 //! The differences between the container plan of a native step and that of a normal step.
 
+use tenon_steps::config::EVENT_REF_ANNOTATION;
 use tenon_steps::{Need, definition};
-use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_SECRET, PARAM_PREFIX};
+use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_SECRET, PARAM_PREFIX, Pod};
 use tenon_tekton::v1::Step;
 
-use super::{RESULTS_VARIABLE, ROOTS_VARIABLE};
-use crate::pod::Env;
+use super::{EVENT_REF_VARIABLE, RESULTS_VARIABLE, ROOTS_VARIABLE};
+use crate::pod::{ContainerCommand, ContainerPlan, Env, PodPlan};
 
 /// The variables of a `podTemplate` that a native step with credentials gets, in upper or lower case.
 /// Many others, such as `PATH` or `LD_PRELOAD`, can make it run programs from a workspace.
@@ -51,6 +52,27 @@ pub(crate) fn set_environment(env: &mut Env, step: &Step, index: usize) {
     let roots: Vec<&str> = ["/workspace", "/tekton/results"].into_iter().chain(own).collect();
     env.set(ROOTS_VARIABLE, roots.join(":"));
     env.set(RESULTS_VARIABLE, format!("/tekton/run/{index}/status/results"));
+}
+
+/// Passes the ref of a Git event to the step that checks out its commit.
+pub(crate) fn pass_event_ref(pod: &Pod, plan: &mut PodPlan) {
+    if let Some(name) = pod.annotations.get(EVENT_REF_ANNOTATION)
+        && let Some(step) = plan.steps.first_mut().filter(|step| is_clone(step))
+    {
+        set_variable(step, EVENT_REF_VARIABLE, name);
+    }
+}
+
+/// Returns whether a container runs the native step `git-clone`.
+pub(super) fn is_clone(step: &ContainerPlan) -> bool {
+    let ContainerCommand::Argv(command) = &step.entry else { return false };
+    step.image == NATIVE_IMAGE && command.last().is_some_and(|name| name == "git-clone")
+}
+
+/// Adds an environment variable to the finished plan of a step.
+pub(super) fn set_variable(step: &mut ContainerPlan, name: &str, value: &str) {
+    step.env.set(name, value.to_owned());
+    step.spec.env.push((name.to_owned(), value.to_owned()));
 }
 
 /// Returns a warning for each native step that does not get a variable that configures Git.

@@ -57,6 +57,9 @@ impl NativeImageFiles {
             for helper in GIT_HELPERS.iter().map(|name| helpers.join(name)) {
                 all.add_program(helper.clone(), helper);
             }
+            if let Some(lfs) = in_path("git-lfs") {
+                all.add_program("/usr/bin/git-lfs".into(), lfs);
+            }
             for name in ["sh", "ssh"] {
                 if let Some(program) = in_path(name) {
                     // Shell scripts expect `sh` at this path.

@@ -9,13 +9,13 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use percent_encoding::percent_decode_str;
 use tenon_confined::ConfinedDir;
 use tenon_steps::{Error, Result, TaskDirectories};
-use url::Url;
 
-use super::git::{directory_path, fetch_commit, local_git, run, run_checked};
-use super::git_remote::remote_git;
+use super::git::{DENIED_HELP, configure, directory_path, git_error, local_git, run, run_checked};
+use super::git_fetch::{FetchRequest, ObjectFormat, check_out, init_clone};
+use super::git_lfs;
+use super::git_remote::{host, is_on_server_of, remote_git};
 use crate::codes;
 
 /// The maximum nesting depth of Git submodules that are fetched.
@@ -30,13 +30,21 @@ pub(super) struct Submodules<'a> {
     pub secret: &'a str,
     /// The number of commits to fetch from each submodule. 0 fetches the whole history.
     pub depth: u32,
+    /// Whether to fetch the LFS files of each submodule.
+    pub lfs: bool,
 }
 
 /// A Git submodule, as described in the file `.gitmodules`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 struct Submodule {
+    /// The section in Git's configuration, `submodule.NAME`.
+    section: String,
     path: String,
     url: String,
+    /// Whether the submodule has `update = none`.
+    is_skipped: bool,
+    /// Whether the submodule has `shallow = true`.
+    is_shallow: bool,
 }
 
 impl Submodules<'_> {
@@ -55,9 +63,14 @@ impl Submodules<'_> {
             }
             let list = ["config", "--null", "--file=.gitmodules", "--get-regexp", r"^submodule\."];
             let said = run(&local_git(), &dir, &list).await?;
-            // The command fails if the file has no entries. Then the output is empty.
-            for Submodule { path: at, url } in parse(&String::from_utf8_lossy(&said.stdout)) {
-                let Some((commit, at)) = find_commit(&dir, &at).await? else { continue };
+            // The exit code is 1 if the file has no entries.
+            if !matches!(said.status.code(), Some(0 | 1)) {
+                return Err(git_error(&local_git(), "config", &said));
+            }
+            configure(&dir, "submodule", &[("active", ".")]).await?;
+            for submodule in parse(&String::from_utf8_lossy(&said.stdout)) {
+                let Submodule { section, path, url, is_shallow, .. } = submodule;
+                let Some((commit, at)) = find_commit(&dir, &path).await? else { continue };
                 if depth == 0 {
                     let message =
                         format!("the submodule {at} is nested more than {MAX_DEPTH} levels deep");
@@ -70,19 +83,57 @@ impl Submodules<'_> {
                     );
                     Error::new(codes::STEP_SUBMODULE, message)
                 })?;
-                let secret = if is_on_server_of(&url, main_url) { self.secret } else { "" };
+                let is_same_server = is_on_server_of(&url, main_url);
+                let settings = Submodules {
+                    secret: if is_same_server { self.secret } else { "" },
+                    depth: if is_shallow { 1 } else { self.depth },
+                    ..*self
+                };
                 let to = format!("{to}/{at}");
-                let opened = self.place.directory(&to)?;
-                let (remote, inner) = (remote_git(&url, secret)?, directory_path(&opened));
-                fetch_commit(&remote, &inner, &commit, self.depth).await.map_err(|error| {
-                    let help = "skip submodules with submodules: \"false\"";
-                    Error { message: format!("the submodule {at}: {error}; {help}"), ..error }
-                })?;
+                let cloned = settings.clone_commit(&url, &commit, &to).await;
+                cloned.map_err(|error| self.explain(error, &at, is_same_server))?;
+                configure(&dir, &section, &[("url", &url)]).await?;
                 count += 1;
                 repositories.push((to, url, depth - 1));
             }
         }
         Ok(count)
+    }
+
+    /// Checks out a commit of the repository at `url` in the empty directory `to`.
+    async fn clone_commit(&self, url: &str, commit: &str, to: &str) -> Result<()> {
+        let remote = remote_git(url, self.secret)?;
+        let directory = self.place.directory(to)?;
+        let dir = &directory_path(&directory);
+        let format = ObjectFormat::of_id(commit);
+        init_clone(dir, url, format).await?;
+        if FetchRequest::new(commit, self.depth, format).fetch(&remote, dir).await.is_err() {
+            // Some servers only allow clients to fetch branches and tags.
+            FetchRequest::all_refs(format).fetch(&remote, dir).await?;
+        }
+        check_out(dir, commit).await?;
+        if self.lfs {
+            git_lfs::download(dir, url, self.secret).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the path of a submodule to its error, and the remedy that applies to it.
+    fn explain(&self, error: Error, path: &str, is_same_server: bool) -> Error {
+        let remedy = if error.code != codes::STEP_DENIED {
+            ""
+        } else if !is_same_server {
+            "add a Secret for this host to the ServiceAccount, or "
+        } else if self.secret.is_empty() {
+            "set secret: '{{ git_auth_secret }}' to use the token of a connected repository, or "
+        } else {
+            "give the credentials in the param secret access to it, or "
+        };
+        let cause = error.message.trim_end_matches(DENIED_HELP).trim_end_matches("; ");
+        let message = format!(
+            "the submodule {path}: {cause}; {remedy}skip submodules with submodules: \"false\""
+        );
+        Error { message, ..error }
     }
 }
 
@@ -111,17 +162,21 @@ fn parse(settings: &str) -> Vec<Submodule> {
         let Some((key, value)) = setting.split_once('\n') else { continue };
         let Some((name, field)) = key.rsplit_once('.') else { continue };
         let at = found.iter().position(|(known, _)| *known == name).unwrap_or_else(|| {
-            found.push((name, Submodule { path: String::new(), url: String::new() }));
+            found.push((name, Submodule { section: name.to_owned(), ..Submodule::default() }));
             found.len() - 1
         });
         match field {
             "path" => value.clone_into(&mut found[at].1.path),
             "url" => value.clone_into(&mut found[at].1.url),
+            "update" => found[at].1.is_skipped = value == "none",
+            "shallow" => found[at].1.is_shallow = value == "true",
             _ => {}
         }
     }
     let submodules = found.into_iter().map(|(_, submodule)| submodule);
-    submodules.filter(|it| !it.path.is_empty() && !it.url.is_empty()).collect()
+    submodules
+        .filter(|entry| !entry.is_skipped && !entry.path.is_empty() && !entry.url.is_empty())
+        .collect()
 }
 
 /// Resolves the `url` from `.gitmodules` to the URL from which the submodule is fetched.
@@ -165,44 +220,6 @@ fn resolve(parent: &str, url: &str) -> Option<String> {
     Some(format!("{base}{border}{rest}"))
 }
 
-/// Returns whether a submodule's URL is on the server of the main repository. An HTTP URL is parsed
-/// completely, because `https://a.example?@b.example/` refers to the server `a.example`.
-pub(super) fn is_on_server_of(url: &str, main_url: &str) -> bool {
-    let is_http = |url: &str| url.starts_with("http://") || url.starts_with("https://");
-    if !is_http(url) {
-        // Git decodes `%`, and takes the host from brackets, even if they are in the path.
-        let brackets = |text: &str| percent_decode_str(text).filter(|byte| *byte == b'[').count();
-        if server(url) == server(main_url) {
-            return brackets(url) == brackets(server(url));
-        }
-        return host(url) == host(main_url) && brackets(url) == 0 && !server(url).contains('%');
-    }
-    let origin = |url: &str| Url::parse(url).ok().map(|url| url.origin());
-    let main = if is_http(main_url) {
-        origin(main_url)
-    } else {
-        origin(&format!("https://{}", host(main_url)))
-    };
-    main.is_some() && origin(url) == main
-}
-
-/// Returns the user, host and port in the URL of a Git repository. In an address like `host:path`,
-/// the path begins after the first colon outside of brackets, and can contain `@`.
-fn server(url: &str) -> &str {
-    if let Some((_, rest)) = url.split_once("://") {
-        return rest.split('/').next().unwrap_or_default();
-    }
-    let end = url.find([':', '/']).unwrap_or(url.len());
-    let bracket = url.find(']').filter(|_| url[..end].contains('['));
-    &url[..bracket.map_or(end, |bracket| end.max(bracket + 1))]
-}
-
-/// Returns the host name in the URL of a Git repository, without user and port.
-fn host(url: &str) -> &str {
-    let host = server(url).rsplit('@').next().unwrap_or_default();
-    host.split(':').next().unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,33 +254,15 @@ mod tests {
     }
 
     #[test]
-    fn only_submodules_on_the_server_of_the_main_repository_get_its_secret() {
-        for main_url in ["https://a.example/app", "git@a.example:app.git"] {
-            for (url, expected) in [
-                ("https://a.example/g/lib", true),
-                ("git@a.example:g/lib", true),
-                ("https://b.example/lib", false),
-                ("https://b.example?@a.example/lib", false),
-                ("https://b.example#@a.example/lib", false),
-                ("b.example:x@a.example", false),
-                ("git@a.example:x@[b.example]:lib", false),
-                ("ssh://a.example/x%40%5Bb.example%5D/lib", false),
-                ("[b.example]:x@a.example", false),
-                ("ssh://b.example%2F@a.example/lib", false),
-                ("ssh://[b.example]@a.example/lib", false),
-                ("https://a.example:8443/lib", false),
-                ("http://a.example/lib", false),
-            ] {
-                assert_eq!(is_on_server_of(url, main_url), expected, "{url} of {main_url}");
-            }
-        }
-    }
-
-    #[test]
     fn incomplete_submodule_entries_are_ignored() {
         let settings =
             "submodule.a.b.path\nvendor/a b\0submodule.a.b.url\n../a.git\0submodule.c.path\nc\0";
-        let expected = Submodule { path: "vendor/a b".to_owned(), url: "../a.git".to_owned() };
+        let expected = Submodule {
+            section: "submodule.a.b".to_owned(),
+            path: "vendor/a b".to_owned(),
+            url: "../a.git".to_owned(),
+            ..Submodule::default()
+        };
         assert_eq!(parse(settings), [expected]);
     }
 }

@@ -43,6 +43,8 @@ pub struct MachineContext {
     pub keeps_files: bool,
     /// Which containers can run in a user namespace whose IDs have no rights on the machine.
     pub user_isolation: UserIsolation,
+    /// The directories of the volumes that the agent has already filled, by volume name.
+    pub prepared_volumes: BTreeMap<String, PathBuf>,
 }
 
 impl MachineContext {
@@ -190,6 +192,7 @@ pub fn build(
         charge_copies(&copies, &planned)?;
         plan.sidecars.push(planned);
     }
+    super::job::apply(pod, dir, &mut plan)?;
     context.budget.check().map_err(PodRefusal::from)?;
     machine.policy.isolate(pod, &mut plan, machine.user_isolation)?;
     super::limits::apply(&mut plan, dir, machine, pod, &volumes);

@@ -279,7 +279,8 @@ fn entry(
             }));
         }
         let name = scripts::file_name(context.attempt, sidecar, index);
-        let text = scripts::text(script);
+        let in_job_shell = super::job::script_text(context.pod, script).filter(|_| !sidecar);
+        let text = in_job_shell.unwrap_or_else(|| scripts::text(script));
         ConfinedDir::open(&context.dir.scripts())?.write(&name, text.as_bytes(), 0o755)?;
         let mut argv = vec![format!("/tekton/scripts/{name}")];
         argv.extend(expanded(args));

@@ -17,6 +17,7 @@ mod env;
 mod expand;
 mod fs_group;
 mod generated_files;
+mod job;
 mod limits;
 mod materials;
 pub(crate) mod paths;
@@ -43,7 +44,7 @@ pub use plan::{
 };
 pub use token_files::TokenFile;
 pub(crate) use volume_errors::path_error;
-pub use volumes::user_directories;
+pub use volumes::{find_stored_files, user_directories};
 
 /// The directory in a container that contains the instructions for the entrypoint.
 pub const SPEC_DIR: &str = "/tekton/.spec";

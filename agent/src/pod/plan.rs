@@ -29,6 +29,10 @@ pub struct PodPlan {
     pub hostname: String,
     /// The plans of the steps, in order.
     pub steps: Vec<ContainerPlan>,
+    /// For each step, the index of the last step in its container, after which the container is
+    /// named. Empty if each step has its own container.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub container_owners: Vec<usize>,
     /// The plans of the sidecars.
     pub sidecars: Vec<ContainerPlan>,
     /// Additional lines for the file `/etc/hosts` in the containers. Each line consists of an IP
@@ -81,6 +85,12 @@ impl PodPlan {
     /// Returns the plans of all containers: first the steps, then the sidecars.
     pub fn containers(&self) -> impl Iterator<Item = &ContainerPlan> + Clone {
         self.steps.iter().chain(&self.sidecars)
+    }
+
+    /// Returns the name of the container in which a step runs.
+    pub fn container_of<'a>(&'a self, step: &'a ContainerPlan) -> &'a str {
+        let owner = step.step_index().and_then(|index| self.container_owners.get(index));
+        &owner.and_then(|owner| self.steps.get(*owner)).unwrap_or(step).container
     }
 
     /// Returns whether the containers need rights that only exist in the machine's user namespace.

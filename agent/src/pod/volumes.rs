@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::step_files::check_mount_point;
 use tenon_tekton::budget::Budget;
-use tenon_tekton::k8s::{HostPathVolumeSource, Volume};
+use tenon_tekton::k8s::{CsiVolumeSource, HostPathVolumeSource, Volume};
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 
 use super::build::{BuildError, MachineContext, VisibleFiles};
@@ -187,6 +187,9 @@ fn make_one(
     volume: &Volume,
     budget: &Budget,
 ) -> Result<VolumeLocation, BuildError> {
+    if let Some(source) = machine.prepared_volumes.get(&volume.name) {
+        return Ok(VolumeLocation::new(source.clone(), false));
+    }
     let name = safe_name(&volume.name)?;
     if let Some(source) = generated_files::write_volume(dir, pod, materials, volume, budget)? {
         return Ok(VolumeLocation::generated(source));
@@ -219,13 +222,7 @@ fn make_one(
     if let Some(csi) = &volume.csi
         && csi.driver == DIRECTORY_DRIVER
     {
-        let path = csi.volume_attributes.get("path");
-        let source = PathBuf::from(path.map(String::as_str).unwrap_or_default());
-        if !source.is_absolute() || ConfinedDir::open(&source).is_err() {
-            let message = format!("\"{}\" is not a directory", source.display());
-            return Err(missing(volume, &message));
-        }
-        let source = real(&source)?;
+        let source = local_directory(volume, csi)?;
         if !machine.can_mount(&source) {
             return Err(remote_directory_error(volume, &source));
         }
@@ -248,6 +245,35 @@ fn make_one(
     make_dir(&source, 0o777)?;
     let size_limit = if in_memory { size_limit(machine, pod, volume) } else { None };
     Ok(VolumeLocation { size_limit, ..VolumeLocation::new(source, false) })
+}
+
+/// Returns the real path of a directory that is bound to a workspace. The policy must still check it.
+fn local_directory(volume: &Volume, csi: &CsiVolumeSource) -> Result<PathBuf, BuildError> {
+    let path = csi.volume_attributes.get("path");
+    let source = PathBuf::from(path.map(String::as_str).unwrap_or_default());
+    if !source.is_absolute() || ConfinedDir::open(&source).is_err() {
+        return Err(missing(volume, &format!("\"{}\" is not a directory", source.display())));
+    }
+    Ok(real(&source)?)
+}
+
+/// Returns the real path of a claim or a local directory, or `None` for other volumes. The directory
+/// of a claim may not exist yet.
+pub fn find_stored_files(
+    machine: &MachineContext,
+    volume: &Volume,
+) -> Result<Option<PathBuf>, BuildError> {
+    if let Some(claim) = &volume.persistent_volume_claim {
+        let source = machine.claims.directory(&claim.claim_name)?;
+        // Tasks can create links below a directory that they may mount.
+        let is_replaceable = machine.policy.outermost_parent(&source).is_some();
+        return Ok(Some(if is_replaceable { source } else { real(&source)? }));
+    }
+    let csi = volume.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER);
+    let Some(csi) = csi else { return Ok(None) };
+    let source = local_directory(volume, csi)?;
+    machine.policy.check_path(&format!("the volume \"{}\"", volume.name), &source)?;
+    Ok(Some(source))
 }
 
 /// Returns the size in bytes of the file system for an in-memory `emptyDir` volume.

@@ -19,7 +19,8 @@ use tokio::sync::mpsc;
 use super::inotify::{Inotify, Waker};
 use super::lines::OutputPosition;
 use super::mark::{self, Mark, PendingMark};
-use super::masker::{AttemptMasker, MaskFile};
+use super::mask_commands::MaskCommands;
+use super::masker::{AttemptMasker, MaskFile, OVERFLOW_WARNING};
 use super::tail::{ChunkState, RecordTail};
 use crate::mask::Masker;
 use crate::pod::ContainerPlan;
@@ -166,12 +167,15 @@ pub fn follow(
     let mut mask_files: Vec<_> = records.iter().map(|it| MaskFile::beside(&it.path)).collect();
     // After a restart of the agent, steps that have already ended may have added values.
     mask_files.iter_mut().for_each(|file| file.load_changes(&secrets));
+    let mask_commands =
+        records.iter().map(|record| MaskCommands::resume(&record.path, &secrets)).collect();
     let (masker, tails) = (secrets.current(), followed);
     let mut work = FollowerThread {
         inotify,
         commands: commands.clone(),
         secrets,
         mask_files,
+        mask_commands,
         masker,
         out,
         tails,
@@ -192,6 +196,7 @@ struct FollowerThread {
     commands: Arc<Mutex<FollowerCommands>>,
     secrets: AttemptMasker,
     mask_files: Vec<MaskFile>,
+    mask_commands: Vec<MaskCommands>,
     /// The masker for the values that were known when output was last read.
     masker: Masker,
     out: mpsc::Sender<RecordEvent>,
@@ -238,7 +243,6 @@ impl FollowerThread {
             }
             // All data is read before the end of the container is handled.
             while !self.tails[index].has_ended && self.tails[index].read()? {
-                self.update_masker();
                 if self.read_frames(index).is_err() {
                     return Ok(Err(ReceiverDropped));
                 }
@@ -266,11 +270,18 @@ impl FollowerThread {
         let running = self.mask_files.iter_mut().zip(&self.tails).filter(|(_, it)| !it.has_ended);
         running.for_each(|(file, _)| file.load_changes(&self.secrets));
         self.masker = self.secrets.current();
+        if self.secrets.has_overflowed() {
+            for tail in &mut self.tails {
+                tail.pack.replacement.get_or_insert(OVERFLOW_WARNING);
+            }
+        }
     }
 
     fn read_frames(&mut self, index: usize) -> Result<(), ReceiverDropped> {
         let first = self.tails[index].unread_from();
         let (buffer, unread) = self.tails[index].take_unread();
+        self.mask_commands[index].scan(&buffer[..unread], &self.secrets);
+        self.update_masker();
         let mut reader = frame::Reader::new(&buffer[..unread]);
         let taken = loop {
             let at = first + reader.used() as u64;
@@ -363,6 +374,8 @@ impl FollowerThread {
     }
 
     fn finish_output(&mut self, index: usize) -> Result<(), ReceiverDropped> {
+        self.mask_commands[index].finish(&self.secrets);
+        self.update_masker();
         let tail = &mut self.tails[index];
         let mut packer =
             ChunkPacker { index, pack: &mut tail.pack, out: &self.out, receiver_dropped: false };
@@ -406,6 +419,7 @@ impl ChunkPacker<'_> {
             pack.skip -= 1;
             return;
         }
+        let text = pack.replacement.as_mut().map_or(text, |next| std::mem::replace(next, "***"));
         if !pack.chunk.is_empty() && pack.chunk.raw_len() + text.len() > MAX_CHUNK_BYTES {
             self.flush();
         }
@@ -486,6 +500,48 @@ mod tests {
         let mut bytes = Vec::new();
         frames.iter().for_each(|frame| frame.encode(&mut bytes));
         OpenOptions::new().create(true).append(true).open(path).unwrap().write_all(&bytes).unwrap();
+    }
+
+    /// Returns the log for a new record file. Pieces that start with `!` go to stderr.
+    fn log_of(path: &Path, pieces: &[&str]) -> String {
+        fs::write(path, "").unwrap();
+        for piece in pieces {
+            let stream =
+                if piece.starts_with('!') { frame::Stream::Stderr } else { frame::Stream::Stdout };
+            write(path, &[Frame::Output { time_ms: 1, stream, bytes: piece.as_bytes() }]);
+        }
+        write(path, &[Frame::Ended { time_ms: 2, ended: Ended::default() }]);
+        let (lines, _, _) = take(path, Mark::default(), &AttemptMasker::default(), usize::MAX);
+        lines.into_iter().map(|(.., text)| text).collect::<Vec<_>>().join("|")
+    }
+
+    #[test]
+    fn add_mask_hides_its_line_and_its_value_even_after_a_restart() {
+        for (pieces, expected) in [
+            (&["a\n::add-mask::s3cr3t\r\nis s3cr3t\n", "!s3cr3t\n"][..], "a|is ***|!***"),
+            (&[":", "!a\n", ":add-mask::s3c", "!b\n", "r3t\n"], "!a|!b"),
+            (
+                &["!+ echo '::add-mask::s3cr3t'\n", "  ::add-mask::s3cr3t"],
+                "!+ echo '::add-mask::***",
+            ),
+            (&["::add-mask::first-line%0As3cr3t\n::add-mask::\n"], ""),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("record");
+            assert_eq!(log_of(&path, pieces), expected);
+            assert_eq!(log_of(&path, &["s3cr3t"]), "***", "{pieces:?}");
+        }
+    }
+
+    #[test]
+    fn values_that_cannot_be_masked_cause_a_warning() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("record");
+        assert!(log_of(&path, &["::add-mask::ab\n"]).contains("too short"));
+        let many: String = (0..1_000).map(|number| format!("::add-mask::{number}\n")).collect();
+        let log = log_of(&path, &[&many, "::add-mask::s3cr3t\ns3cr3t\n"]);
+        assert!(log.starts_with(OVERFLOW_WARNING) && !log.contains("s3cr3t"));
+        assert_eq!(log_of(&path, &["a\ns3cr3t\n"]), format!("{OVERFLOW_WARNING}|***"));
     }
 
     fn piece() -> impl Strategy<Value = String> {

@@ -1,4 +1,4 @@
-//! Splits an output stream into lines, and masks Secrets.
+//! Splits an output stream into lines, masks Secrets, and hides `::add-mask::` commands.
 //!
 //! A newline ends a line and is removed; carriage returns are kept. Lines longer than 64 KiB are
 //! returned in parts. All parts but the last are marked as partial. Invalid UTF-8 is replaced by
@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 use std::io::BufRead as _;
 
 use super::mark::IncompleteLine;
+use super::mask_commands::{find_command, find_unfinished_command, hide_command};
+use super::masker::MAX_REQUESTED_VALUE_BYTES;
 use crate::mask::Masker;
 
 /// The maximum length of an output line in bytes. Longer lines are returned in parts.
@@ -125,7 +127,7 @@ impl LineSplitter {
     /// Flushes the buffered partial line to `line` before the other output stream prints. Bytes
     /// that could be the start of a Secret stay buffered.
     pub fn interrupt(&mut self, masker: &Masker, mut line: impl FnMut(i64, bool, &str)) {
-        let safe = masker.safe_length_after(self.before, &self.pending);
+        let safe = self.safe_length(masker);
         let safe = char_boundary(&self.pending, safe);
         if safe == 0 {
             return;
@@ -133,6 +135,15 @@ impl LineSplitter {
         self.mask_pending(masker, safe);
         line(self.pending_since, true, &String::from_utf8_lossy(&self.masked));
         self.continued = true;
+    }
+
+    /// Returns the number of buffered bytes that can be part of neither a Secret nor a command.
+    fn safe_length(&self, masker: &Masker) -> usize {
+        // After a longer command, the whole output is hidden.
+        let from = self.pending.len().saturating_sub(MAX_REQUESTED_VALUE_BYTES * 3 / 2);
+        let command = find_unfinished_command(&self.pending[from..]);
+        let end = command.map_or(self.pending.len(), |start| from + start);
+        masker.safe_length_after(self.before, &self.pending[..end])
     }
 
     /// Moves the first `length` buffered bytes to `self.masked`, masking any Secrets in them.
@@ -170,8 +181,15 @@ impl LineSplitter {
         let masked = std::mem::take(&mut self.masked);
         let text = masked.strip_suffix(b"\n").unwrap_or(&masked);
         let mut time = self.pending_since;
+        let has_command = find_command(text).is_some();
         for one in split_lines(text) {
-            let mut rest = one;
+            let shown = if has_command { hide_command(one) } else { Some(one.into()) };
+            // A line whose start was already returned needs an end.
+            let is_continued = std::mem::take(&mut self.continued);
+            if shown.is_none() && !is_continued {
+                continue;
+            }
+            let mut rest = shown.as_deref().unwrap_or_default();
             while rest.len() > LONGEST_LINE {
                 let (part, after) = rest.split_at(char_boundary(rest, LONGEST_LINE));
                 line(time, true, &String::from_utf8_lossy(part));
@@ -180,7 +198,6 @@ impl LineSplitter {
             line(time, false, &String::from_utf8_lossy(rest));
             time = time_ms;
         }
-        self.continued = false;
         self.before = None;
         self.masked = masked;
     }
@@ -189,7 +206,7 @@ impl LineSplitter {
     /// could be the start of a Secret stay buffered.
     fn return_parts(&mut self, masker: &Masker, line: &mut impl FnMut(i64, bool, &str)) {
         while self.pending.len() > LONGEST_LINE + masker.longest() {
-            let safe = masker.safe_length_after(self.before, &self.pending).max(1);
+            let safe = self.safe_length(masker).max(1);
             self.mask_pending(masker, char_boundary(&self.pending, safe));
             let masked = std::mem::take(&mut self.masked);
             let mut rest = &masked[..];

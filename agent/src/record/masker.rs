@@ -1,8 +1,8 @@
 //! The masker of a running attempt, which can learn new secret values at any time.
 //!
 //! *Late* values are those that the coordinators do not know: ID tokens, external secrets, and the
-//! values that steps write to their mask files. The agent must therefore also remove them from
-//! results, which the coordinators store.
+//! values that steps write to their mask files or print after `::add-mask::`. The agent must
+//! therefore also remove them from results, which the coordinators store.
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
@@ -19,6 +19,16 @@ use crate::mask::Masker;
 pub const MASK_FILE: &str = "mask";
 /// Maximum number of bytes that are read from a mask file.
 const MAX_MASK_FILE_BYTES: u64 = 1 << 20;
+/// Maximum number of values in the `::add-mask::` commands of an attempt.
+const MAX_REQUESTED_VALUES: usize = 1_000;
+/// Maximum total length of these values, in bytes.
+pub(super) const MAX_REQUESTED_BYTES: usize = 256 << 10;
+/// Maximum length of one of these values, in bytes. A command must fit into one part of a line.
+pub(super) const MAX_REQUESTED_VALUE_BYTES: usize = 32 << 10;
+/// The line that explains why the output of a task is hidden.
+pub(super) const OVERFLOW_WARNING: &str = "warning: the remaining output is hidden, because the \
+    task masks too much; the limits are 1,000 values of 32 KiB and 256 KiB in total for add-mask, \
+    and 1 MiB for $TENON_MASK_FILE";
 
 /// The secret values of an attempt. All clones share the same values.
 #[derive(Clone, Default)]
@@ -30,13 +40,16 @@ struct State {
     late: BTreeSet<Vec<u8>>,
     /// The masker for both the initial and the late values.
     all: Masker,
+    /// The values of `::add-mask::` commands, as the steps have printed them.
+    requested: BTreeSet<Vec<u8>>,
+    has_overflowed: bool,
 }
 
 impl AttemptMasker {
     /// Creates a masker for the secret values that the coordinators know.
     pub fn new(initial: &[Vec<u8>]) -> AttemptMasker {
         let all = Masker::for_logs(initial.iter().map(Vec::as_slice));
-        let state = State { initial: initial.to_vec(), late: BTreeSet::new(), all };
+        let state = State { initial: initial.to_vec(), all, ..State::default() };
         AttemptMasker(Arc::new(Mutex::new(state)))
     }
 
@@ -60,6 +73,35 @@ impl AttemptMasker {
         self.add(text.split(|byte| *byte == b'\n').map(<[u8]>::to_vec));
     }
 
+    /// Adds the values of `::add-mask::` commands, up to the first one that exceeds a limit. Returns
+    /// those that are new.
+    pub(super) fn add_requested(&self, values: impl IntoIterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
+        let mut state = self.state();
+        let mut new_values = Vec::new();
+        for value in values.into_iter().filter(|value| !value.is_empty()) {
+            if !state.has_overflowed && state.requested.insert(value.clone()) {
+                state.has_overflowed = value.len() > MAX_REQUESTED_VALUE_BYTES
+                    || state.requested.len() > MAX_REQUESTED_VALUES
+                    || state.requested.iter().map(Vec::len).sum::<usize>() > MAX_REQUESTED_BYTES;
+                new_values.push(value);
+            }
+        }
+        drop(state);
+        // GitHub's toolkit escapes these characters, but `echo` does not.
+        let unescape = |value: &Vec<u8>| {
+            let text = String::from_utf8_lossy(value);
+            text.replace("%0D", "\r").replace("%0A", "\n").replace("%25", "%").into_bytes()
+        };
+        self.add(new_values.iter().flat_map(|value| [value.clone(), unescape(value)]));
+        new_values
+    }
+
+    /// Returns whether the steps have asked to mask more than the limits allow. Their output can then
+    /// contain values that this masker does not know.
+    pub(super) fn has_overflowed(&self) -> bool {
+        self.state().has_overflowed
+    }
+
     /// Returns a masker for all values that are known at this moment.
     pub fn current(&self) -> Masker {
         self.state().all.clone()
@@ -72,7 +114,7 @@ impl AttemptMasker {
 
     /// Replaces the late secret values in the results, artifacts and message of a step with `***`.
     pub fn mask_results(&self, step: &mut StepEnded) {
-        let masker = Masker::new(self.state().late.iter().map(Vec::as_slice));
+        let masker = Masker::for_logs(self.state().late.iter().map(Vec::as_slice));
         let results = step.task_results.values_mut().chain(step.step_results.values_mut());
         let others = [&mut step.message, &mut step.step_artifacts, &mut step.task_artifacts];
         for text in results.chain(others) {
@@ -108,6 +150,7 @@ impl MaskFile {
             return;
         }
         self.seen = state;
+        masker.state().has_overflowed |= entry.metadata.len() > MAX_MASK_FILE_BYTES;
         let mut text = Vec::new();
         if let Err(error) = file.and_then(|it| it.take(MAX_MASK_FILE_BYTES).read_to_end(&mut text))
         {

@@ -4,6 +4,7 @@ mod follow;
 mod inotify;
 mod lines;
 pub mod mark;
+mod mask_commands;
 mod masker;
 mod reports;
 mod tail;

@@ -45,6 +45,8 @@ pub(super) struct ChunkState {
     /// The number of lines to skip at the start of the current frame, because an earlier reader has
     /// already reported them.
     pub skip: u32,
+    /// The text that replaces the next line, if the output can no longer be masked.
+    pub replacement: Option<&'static str>,
     /// The file offset up to which output has been reported and persisted. The disk space before it
     /// can be freed.
     kept: Arc<AtomicU64>,
@@ -109,6 +111,7 @@ impl RecordTail {
                 chunk: ChunkBuilder::new(),
                 first_line_ms: 0,
                 skip: mark.reported_lines,
+                replacement: None,
                 kept: Arc::new(AtomicU64::new(first)),
                 mark,
             },

@@ -1,4 +1,6 @@
 //! The event loop that starts the containers of an attempt, reports their progress, and stops them.
+//!
+//! Its indexes count steps and sidecars. Those of the backend differ if steps share a container.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -9,6 +11,7 @@ use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::shared_containers::backend_indexes;
 use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan, PodRefusal};
@@ -38,7 +41,7 @@ pub(super) async fn run_containers<C: Containers>(
     marks: &BTreeMap<u32, Mark>,
     started: Vec<bool>,
 ) -> Result<(), Failure> {
-    let mut drive = ContainerLoop::new(containers, plan, masker, marks, started)?;
+    let mut drive = ContainerLoop::new(containers, plan, masker, marks, &started)?;
     match drive.run().await {
         Ok(()) if drive.stopping => Err(Failure::Stopped),
         Ok(()) => Ok(()),
@@ -52,6 +55,8 @@ pub(super) async fn run_containers<C: Containers>(
 /// The state of one container in a running attempt.
 pub(super) struct ContainerState<'a> {
     pub plan: &'a ContainerPlan,
+    /// The index by which the backend knows the container.
+    pub backend_index: usize,
     pub started: bool,
     /// Whether the command of the container has started.
     pub command_started: bool,
@@ -113,7 +118,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         plan: &'a PodPlan,
         masker: AttemptMasker,
         marks: &BTreeMap<u32, Mark>,
-        started: Vec<bool>,
+        started: &[bool],
     ) -> Result<ContainerLoop<'a, C>, Failure> {
         let attempt = backend.attempt();
         let records = RecordFile::of_all(plan.containers(), marks);
@@ -122,26 +127,32 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let follower = record::follow(&records, masker.clone(), out)?;
         let gate_open = plan.sidecars.is_empty() || attempt.dir.is_gate_open();
         let container =
-            |((plan, record), started): ((&'a ContainerPlan, &RecordFile), bool)| ContainerState {
-                plan,
-                started,
-                command_started: record.from.start_reported,
-                end_reported: record.from.end_reported,
-                exit: None,
-                vanished: false,
-                // If an earlier process has started the sidecar, the head start is already over.
-                ready: gate_open || record.from.start_reported && !probe::has_ready_signal(plan),
-                own_signal: None,
+            |((plan, record), backend_index): ((&'a ContainerPlan, &RecordFile), usize)| {
+                ContainerState {
+                    plan,
+                    backend_index,
+                    started: started[backend_index],
+                    command_started: record.from.start_reported,
+                    end_reported: record.from.end_reported,
+                    exit: None,
+                    vanished: false,
+                    // If an earlier process has started the sidecar, the head start is already over.
+                    ready: gate_open
+                        || record.from.start_reported && !probe::has_ready_signal(plan),
+                    own_signal: None,
+                }
             };
         let containers: Vec<_> =
-            plan.containers().zip(&records).zip(started).map(container).collect();
+            plan.containers().zip(&records).zip(backend_indexes(plan)).map(container).collect();
         let steps = plan.steps.len();
         // Sidecars wait for native steps, and the first step waits for both.
         let native = (0..steps).filter(|&index| plan.steps[index].is_native());
-        let order = backend.first_container().into_iter().chain(native);
+        let first_step_in =
+            |wanted: usize| containers.iter().position(|state| state.backend_index == wanted);
+        let order = backend.first_container().and_then(first_step_in).into_iter().chain(native);
         let order = order.chain(steps..containers.len()).chain(0..steps);
         let mut to_start = VecDeque::new();
-        for index in order {
+        for index in order.filter_map(|index| first_step_in(containers[index].backend_index)) {
             if !containers[index].started && !to_start.contains(&index) {
                 to_start.push_back(index);
             }
@@ -195,6 +206,12 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         Ok(())
     }
 
+    /// Returns the indexes of the steps, or of the sidecar, that run in a container of the backend.
+    pub(super) fn members(&self, backend_index: usize) -> Vec<usize> {
+        let all = 0..self.containers.len();
+        all.filter(|&index| self.containers[index].backend_index == backend_index).collect()
+    }
+
     fn sidecars(&self) -> Range<usize> {
         self.steps..self.containers.len()
     }
@@ -213,12 +230,17 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         while cancel.lease.holds()
             && !cancel.stop.is_cancelled()
             && self.starting.len() < MAX_PARALLEL_STARTS
-            && !self.starting.iter().any(|&index| Some(index) == first)
+            && !self
+                .starting
+                .iter()
+                .any(|&index| Some(self.containers[index].backend_index) == first)
             && let Some(position) = self.to_start.iter().position(|&index| self.may_start(index))
             && let Some(index) = self.to_start.remove(position)
         {
             self.starting.push(index);
-            let start = async move { FinishedWork::Started(index, backend.start(index).await) };
+            let backend_index = self.containers[index].backend_index;
+            let start =
+                async move { FinishedWork::Started(index, backend.start(backend_index).await) };
             self.work.push(start.boxed());
         }
     }
@@ -291,8 +313,10 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
 
     fn cancel_starts(&mut self) {
         self.stopping = true;
-        for index in self.to_start.drain(..) {
-            self.follower.mark_dead(index);
+        for index in std::mem::take(&mut self.to_start) {
+            for member in self.members(self.containers[index].backend_index) {
+                self.follower.mark_dead(member);
+            }
         }
     }
 
@@ -301,8 +325,9 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             FinishedWork::Started(index, result) => {
                 self.starting.retain(|&starting| starting != index);
                 result?;
-                self.containers[index].started = true;
-                self.send_signals(vec![index]).await;
+                let members = self.members(self.containers[index].backend_index);
+                members.iter().for_each(|&member| self.containers[member].started = true);
+                self.send_signals(members).await;
             }
             FinishedWork::Ready(index) => self.mark_ready(index)?,
             FinishedWork::Evicted(refusal) => return Err(refusal.into()),
@@ -328,14 +353,21 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
 
     async fn handle_event(&mut self, event: ContainerEvent) -> Result<(), Failure> {
         match event {
-            ContainerEvent::Exited(index, code) => self.handle_exit(index, code)?,
-            ContainerEvent::Vanished(index) => {
-                self.containers[index].vanished = true;
-                self.handle_exit(index, None)?;
+            ContainerEvent::Exited(container, code) => {
+                for index in self.members(container) {
+                    self.handle_exit(index, code)?;
+                }
             }
-            ContainerEvent::NotStarted(index) => {
-                self.containers[index].started = false;
-                self.to_start.push_back(index);
+            ContainerEvent::Vanished(container) => {
+                for index in self.members(container) {
+                    self.containers[index].vanished = true;
+                    self.handle_exit(index, None)?;
+                }
+            }
+            ContainerEvent::NotStarted(container) => {
+                let members = self.members(container);
+                members.iter().for_each(|&index| self.containers[index].started = false);
+                self.to_start.extend(members.first());
                 if self.stopping {
                     self.cancel_starts();
                 }
@@ -361,7 +393,9 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
     fn possibly_unsignalled(&self) -> Vec<usize> {
         let all = 0..self.containers.len();
         all.filter(|&index| {
-            !self.containers[index].command_started && self.current_signal(index).is_some()
+            let has_started = |member: &usize| self.containers[*member].command_started;
+            self.current_signal(index).is_some()
+                && !self.members(self.containers[index].backend_index).iter().any(has_started)
         })
         .collect()
     }
@@ -373,20 +407,21 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
     /// Sends each of the given containers the stop signal that is currently due for it, if any.
     pub(super) fn send_signals(&self, indexes: Vec<usize>) -> BoxFuture<'a, ()> {
         let backend = self.backend;
-        let mut signals = Vec::new();
-        for index in indexes {
-            signals.extend(self.current_signal(index).map(|signal| backend.signal(index, signal)));
-        }
+        let find_due = |index: usize| {
+            Some((self.containers[index].backend_index, self.current_signal(index)?))
+        };
+        let due: BTreeMap<usize, Signal> = indexes.into_iter().filter_map(find_due).collect();
+        let signals = due.into_iter().map(|(container, signal)| backend.signal(container, signal));
         join_all(signals).map(drop).boxed()
     }
 
     /// Starts the probes that check whether a running sidecar is ready and healthy.
     pub(super) fn start_probes(&mut self, index: usize) -> Result<(), Failure> {
         let (backend, lease) = (self.backend, &self.attempt.cancel.lease);
-        let ContainerState { plan, ready, .. } = self.containers[index];
+        let ContainerState { plan, ready, backend_index, .. } = self.containers[index];
         if plan.probes.liveness.is_some() {
             let until_unhealthy = async move {
-                let sidecar = backend.sidecar_access(index).await;
+                let sidecar = backend.sidecar_access(backend_index).await;
                 lease.run_while_valid(probe::wait_until_unhealthy(plan, &*sidecar)).await;
                 FinishedWork::ToEnd(index)
             };
@@ -396,7 +431,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             return self.mark_ready(index);
         }
         let until_ready = async move {
-            let sidecar = backend.sidecar_access(index).await;
+            let sidecar = backend.sidecar_access(backend_index).await;
             match lease.run_while_valid(probe::wait_until_ready(plan, &*sidecar)).await {
                 true => FinishedWork::Ready(index),
                 false => FinishedWork::ToKill(index),
@@ -423,9 +458,9 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let backend = self.backend;
         self.sidecars_until = Some(Instant::now() + SIDECAR_GRACE_PERIOD);
         for index in self.running(self.sidecars()) {
-            let plan = self.containers[index].plan;
+            let ContainerState { plan, backend_index, .. } = self.containers[index];
             let before_stop = async move {
-                probe::run_pre_stop(plan, &*backend.sidecar_access(index).await).await;
+                probe::run_pre_stop(plan, &*backend.sidecar_access(backend_index).await).await;
                 FinishedWork::ToEnd(index)
             };
             self.work.push(before_stop.boxed());

@@ -10,17 +10,12 @@
 mod event_loop;
 pub mod images;
 mod results;
+mod shared_containers;
 mod shell;
 
 use std::collections::BTreeMap;
-use std::future::{Future, pending, ready};
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
-use futures_util::future::BoxFuture;
-use futures_util::stream::BoxStream;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tenon_proto::agent::v1::{AttemptId, Ran, TaskInvocation, ended::Outcome};
 use tenon_tekton::pod::Pod;
@@ -28,189 +23,23 @@ use tenon_tekton::pod::Pod;
 use crate::artifacts::save_artifacts;
 use crate::backend::{BackendOptions, Sink};
 use crate::cancel::Cancel;
+use crate::clean_copy::CleanCopies;
+pub use crate::containers::{ContainerEvent, Containers, Signal};
 use crate::credentials::external_secrets;
 use crate::credentials::id_tokens::TokenWriter;
-use crate::directory_caches::IdMapping;
 use crate::failure::Failure;
+use crate::native::clone_access;
 use crate::owner::disown_directory;
 use crate::pod::{
-    self, Claims, DefaultEnv, MachineContext, MemoryBudget, PodDir, PodPlan, VisibleFiles,
-    attempt_key, runs_dir,
+    self, Claims, MachineContext, MemoryBudget, PodDir, PodPlan, VisibleFiles, attempt_key,
+    runs_dir,
 };
-use crate::probe::SidecarAccess;
-use crate::record::{AttemptMasker, ContainerDetails, Mark, RecordFile, mark};
+use crate::record::{AttemptMasker, Mark, mark};
 use crate::running_attempt::Attempt;
 use crate::step_spans::SpanServers;
 use crate::{entrypoint_binary, inputs, test_reports};
+use shared_containers::{backend_indexes, backend_plan};
 pub use shell::{InteractiveContainers, open_shell, shell_options};
-
-/// A signal for a container.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signal {
-    /// SIGTERM: asks the container to end.
-    Term,
-    /// SIGKILL: ends the container immediately.
-    Kill,
-}
-
-/// An event that a backend reports about a container of an attempt. The first value is the index of
-/// the container.
-#[derive(Debug)]
-pub enum ContainerEvent {
-    /// The container has exited, and its record file is complete. The second value is the exit
-    /// code, or `None` if it is unknown.
-    Exited(usize, Option<i32>),
-    /// The container exited while the agent was not running, and its exit code is unknown.
-    Vanished(usize),
-    /// The agent has asked the backend to start the container, but it is not running.
-    NotStarted(usize),
-    /// Signals to containers may have been lost, so the agent must send them again.
-    SignalsLost,
-}
-
-/// The containers of one attempt, as managed by a backend. Each container has an index: first the
-/// steps, then the sidecars.
-pub trait Containers: Send + Sync {
-    /// The state that a restarted agent needs to find the containers again. It is saved with the
-    /// attempt's plan.
-    type Saved: Serialize + DeserializeOwned + Send + Sync;
-    /// Whether signals sent before a container's command has started can be lost. If so, the agent
-    /// resends them.
-    const LOSES_SIGNALS: bool;
-
-    /// Returns the attempt that the containers belong to.
-    fn attempt(&self) -> &Attempt<'_>;
-    /// Returns whether the containers can access the files of this machine, or only copies.
-    fn visible_files(&self) -> VisibleFiles;
-
-    /// Returns the user directories that containers can access directly, even when the agent's own
-    /// files have to be copied ([`VisibleFiles::Copies`]).
-    fn find_user_directories(
-        &self,
-        _wanted: Vec<PathBuf>,
-    ) -> impl Future<Output = Vec<PathBuf>> + Send {
-        ready(Vec::new())
-    }
-    /// Returns the environment variables that containers get if the task does not set them itself.
-    fn default_env(&self) -> DefaultEnv {
-        DefaultEnv::default()
-    }
-
-    /// Returns the memory of the machine on which the containers run in bytes, if it is known.
-    fn machine_memory(&self) -> Option<u64> {
-        pod::machine_memory()
-    }
-    /// Returns which containers can run in a user namespace whose IDs have no rights on the
-    /// machine.
-    fn user_isolation(&self) -> crate::policy::UserIsolation {
-        crate::policy::UserIsolation::None
-    }
-
-    /// Returns whether the containers run in images, rather than with the programs of the machine.
-    fn has_images(&self) -> bool {
-        false
-    }
-    /// Returns the current image ID of each container, and pulls missing images. Returns an empty
-    /// list if the containers have no images.
-    fn image_ids(
-        &self,
-        _plan: &PodPlan,
-    ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send {
-        ready(Ok(Vec::new()))
-    }
-    /// Returns how the files that the containers create appear on this machine.
-    fn id_mapping(&self, _plan: &PodPlan) -> IdMapping {
-        IdMapping::default()
-    }
-    /// Runs the subcommand `what` of the entrypoint on a directory, as the root user of containers.
-    /// `note` is the file with its other arguments. Returns whether it has succeeded.
-    fn run_as_root(
-        &self,
-        _what: &str,
-        _directory: &Path,
-        _note: &Path,
-    ) -> impl Future<Output = bool> + Send {
-        ready(false)
-    }
-
-    /// Checks whether everything that the containers need is available, such as their images.
-    /// Returns the data for [`Containers::create`].
-    fn prepare(
-        &mut self,
-        plan: &PodPlan,
-    ) -> impl Future<Output = Result<Self::Saved, Failure>> + Send;
-    /// Creates the containers of the attempt, but does not start them.
-    fn create(
-        &mut self,
-        plan: &PodPlan,
-        saved: Self::Saved,
-    ) -> impl Future<Output = Result<(), Failure>> + Send;
-    /// Finds the attempt's existing containers after an agent restart. Returns, for each container,
-    /// whether it was started.
-    fn find(
-        &mut self,
-        plan: &PodPlan,
-        saved: Self::Saved,
-    ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
-
-    /// Returns the index of the container that must be running before the others can start, or
-    /// `None` if the order does not matter.
-    fn first_container(&self) -> Option<usize> {
-        None
-    }
-    /// Starts the container with this index. For a native step, also waits until its volumes are
-    /// mounted.
-    fn start(&self, index: usize) -> impl Future<Output = Result<(), Failure>> + Send;
-    /// Sends a signal to a running container. Does nothing if the container has already ended.
-    fn signal(&self, index: usize, signal: Signal) -> impl Future<Output = ()> + Send;
-    /// Returns a stream of the events of all containers in the attempt.
-    fn events(&self) -> BoxStream<'_, Result<ContainerEvent, Failure>>;
-    /// Waits until the backend fails, so that containers can no longer be started or stopped. Never
-    /// returns if this cannot happen.
-    fn wait_for_failure(&self) -> impl Future<Output = Failure> + Send {
-        pending()
-    }
-    /// Returns an object through which probes and lifecycle hooks can access a running sidecar.
-    fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>>;
-    /// Returns details about an exited container for reporting, such as its ID. `may` indicates
-    /// that the container may have run out of memory.
-    fn exit_details(
-        &self,
-        index: usize,
-        may: bool,
-    ) -> impl Future<Output = ContainerDetails> + Send;
-
-    /// Starts to copy the record files, which contain the output of the containers, to this
-    /// machine. Does nothing if the containers write them here.
-    fn copy_records(&self, _records: &[RecordFile]) -> io::Result<()> {
-        Ok(())
-    }
-    /// Allows the first step to start. Called when all sidecars are ready.
-    fn open_gate(&self) -> io::Result<()> {
-        self.attempt().dir.open_gate()
-    }
-    /// Creates the exit marker of `step`. Native steps with credentials start only after all
-    /// earlier steps have one.
-    fn mark_as_exited(&self, step: usize) -> io::Result<()> {
-        self.attempt().dir.mark_as_exited(step)
-    }
-    /// Lets the next step start after `step` has exited. This is needed because a killed step
-    /// cannot signal its successor itself.
-    fn unblock_after(&self, step: usize) -> io::Result<()> {
-        self.attempt().dir.unblock_after(step)
-    }
-
-    /// Kills all containers after an error of the backend, and fetches the rest of their output.
-    /// Returns the index and exit code of each container whose end was observed.
-    fn abort(&self) -> impl Future<Output = Vec<(usize, Option<i32>)>> + Send;
-    /// Removes all containers of the attempt, and waits until none of them can run any more. If the
-    /// user asked to keep them for inspection, returns their names instead of removing them.
-    fn end(
-        &mut self,
-        plan: &PodPlan,
-        ran: &Result<(), Failure>,
-    ) -> impl Future<Output = String> + Send;
-}
 
 /// The data that a restarted agent needs to continue an attempt. It can contain Secrets, so it is
 /// only stored in memory.
@@ -235,8 +64,7 @@ pub async fn run<'a, C: InteractiveContainers + 'a>(
         Ok(dir) => dir,
         Err(error) => return Failure::from(error).into_outcome(&options.data_dir),
     };
-    let attempt =
-        Attempt { options, id, key, dir, sink, cancel, adopted: false, failed: OnceLock::new() };
+    let attempt = Attempt::new(options, id, key, dir, sink, cancel);
     let (mut containers, mut plan) = (containers(attempt), PodPlan::default());
     let ran = begin(&mut containers, task, &mut plan).await;
     if ran.is_ok() {
@@ -260,16 +88,8 @@ pub async fn adopt<'a, C: Containers + 'a>(
         Ok(dir) => dir,
         Err(error) => return Failure::from(error).into_outcome(&options.data_dir),
     };
-    let attempt = Attempt {
-        options,
-        id: id.clone(),
-        key,
-        dir,
-        sink,
-        cancel,
-        adopted: true,
-        failed: OnceLock::new(),
-    };
+    let attempt =
+        Attempt { adopted: true, ..Attempt::new(options, id.clone(), key, dir, sink, cancel) };
     let (mut containers, mut plan) = (containers(attempt), PodPlan::default());
     let ran = resume(&mut containers, marks, &mut plan).await;
     end(containers, &plan, ran).await
@@ -280,35 +100,41 @@ async fn begin<C: Containers>(
     task: &TaskInvocation,
     plan: &mut PodPlan,
 ) -> Result<(), Failure> {
-    let pod = Pod::from_json(&task.pod_json).map_err(|error| Failure::Refused {
+    let mut pod = Pod::from_json(&task.pod_json).map_err(|error| Failure::Refused {
         reason: "PodCreationFailed".to_owned(),
         message: format!("the Pod specification of the TaskRun is invalid: {error}"),
     })?;
-    let place = machine_context(containers, task, &pod).await;
+    let mut place = machine_context(containers, task, &pod).await;
     let attempt = containers.attempt();
     let sources = attempt.sink.credential_sources();
     let resolved = external_secrets::resolve(&sources, task, attempt.cancel).await?;
-    let built = pod::build(&attempt.dir, &place, &resolved.task, &pod);
+    let copies = CleanCopies::create(attempt, &mut place, &mut pod, None).await?;
+    let built = pod::build(&attempt.dir, &place, &resolved.task, &copies.replace_volumes(&pod));
     *plan = built.map_err(|error| resolved.explain(error))?;
     plan.artifacts.clone_from(&task.artifacts);
     if place.visible_files != VisibleFiles::Copies {
         crate::native::mirror::offer(attempt, task, &pod, plan).await;
     }
+    crate::native::plan::pass_event_ref(&pod, plan);
+    clone_access::prepare(attempt, task, containers.user_source(), plan).await?;
     if pod.breakpoints.is_some() {
         pod::breakpoints::save(&attempt.dir, &resolved.task)?;
     }
     plan.external_secrets = resolved.values;
     plan.external_secrets.extend(task.late_secrets.iter().cloned().map(String::into_bytes));
     if let Some(caches) = attempt.sink.directory_caches() {
-        caches.plan(attempt, &pod, plan).await?;
+        caches.plan(attempt, task, &pod, plan).await?;
     }
+    copies.grant_access(&*containers, plan).await?;
     inputs::before_steps(&*containers, task, &pod, plan).await?;
     let (masker, tokens) = create_masker_and_token_writer(attempt, plan);
     tokens.write_first_tokens(plan, place.visible_files, attempt.cancel).await?;
     // A hermetic step must not be able to send anything, and a socket cannot be copied.
     let can_send_spans = !pod.hermetic && place.visible_files != VisibleFiles::Copies;
     let forwarder = attempt.sink.span_forwarder().filter(|_| can_send_spans);
-    let _span_servers = unless_failed(forwarder.map(|it| it.open(attempt, task, plan, &masker)));
+    let _span_servers = unless_failed(
+        forwarder.map(|spans| spans.open((&attempt.id, &attempt.dir), task, plan, &masker)),
+    );
     for warning in &plan.warnings {
         tracing::warn!(task_run = %attempt.id.task_run, "{warning}");
         attempt.sink.note(&format!("warning: {warning}")).await;
@@ -342,16 +168,20 @@ async fn create_and_run<C: Containers>(
     plan: &PodPlan,
     masker: AttemptMasker,
 ) -> Result<(), Failure> {
-    let of_backend = containers.prepare(plan).await?;
+    let of_backend = containers.prepare(&backend_plan(plan)).await?;
     let attempt = containers.attempt();
     if let Some(caches) = attempt.sink.directory_caches() {
-        caches.restore(attempt, plan).await?;
+        let ids = containers.prepared_image_ids(&of_backend);
+        let indexes = backend_indexes(plan).into_iter();
+        let image_ids: Vec<String> = indexes.filter_map(|index| ids.get(index).cloned()).collect();
+        caches.restore(attempt, plan, &image_ids).await?;
     }
+    test_reports::before_steps(attempt, plan).await?;
     if attempt.options.owner.is_agent() {
         attempt.dir.save(&Saved { plan, of_backend: &of_backend })?;
         attempt.dir.begin(&attempt.id)?;
     }
-    containers.create(plan, of_backend).await?;
+    containers.create(&backend_plan(plan), of_backend).await?;
     let started = vec![false; plan.containers().count()];
     event_loop::run_containers(containers, plan, masker, &BTreeMap::new(), started).await
 }
@@ -375,6 +205,7 @@ async fn machine_context<C: Containers>(
         memory: MemoryBudget::new(&options.policy, containers.machine_memory()),
         keeps_files: options.keep || options.on_failure.is_some(),
         user_isolation: containers.user_isolation(),
+        prepared_volumes: BTreeMap::new(),
     }
 }
 
@@ -393,8 +224,10 @@ async fn resume<C: Containers>(
     }
     let attempt = containers.attempt();
     let forwarder = attempt.sink.span_forwarder();
-    let _span_servers = unless_failed(forwarder.map(|it| it.reopen(attempt, plan, &masker)));
-    let started = containers.find(plan, saved.of_backend).await?;
+    let _span_servers = unless_failed(
+        forwarder.map(|spans| spans.reopen((&attempt.id, &attempt.dir), plan, &masker)),
+    );
+    let started = containers.find(&backend_plan(plan), saved.of_backend).await?;
     let ran = tokio::select! {
         ran = event_loop::run_containers(containers, plan, masker.clone(), marks, started) => ran,
         never = tokens.keep_renewing(&plan.token_files, true) => match never {},
@@ -416,7 +249,7 @@ async fn end<C: Containers>(
         let saved = save_artifacts(containers.attempt(), plan).await;
         ran = ran.and(saved.map(|artifacts| reports.artifacts = artifacts));
     }
-    let kept = containers.end(plan, &ran).await;
+    let kept = containers.end(&backend_plan(plan), &ran).await;
     let applied = inputs::after_steps(&containers, plan, ran.is_ok(), reports).await;
     ran = ran.and(applied);
     let Attempt { options, id, dir, sink, .. } = containers.attempt();
@@ -441,6 +274,6 @@ async fn end<C: Containers>(
 
 /// Decodes and encodes the saved state of an attempt whose backend saves a `B`.
 #[cfg(test)]
-pub(crate) fn rewrite_saved<B: Serialize + DeserializeOwned>(json: &[u8]) -> Vec<u8> {
+pub(crate) fn rewrite_saved<B: Serialize + serde::de::DeserializeOwned>(json: &[u8]) -> Vec<u8> {
     crate::stored_formats::rewrite::<Saved<PodPlan, B>>(json)
 }

@@ -71,6 +71,10 @@ impl<C: Containers> ContainerLoop<'_, C> {
         if !container.started {
             return Ended { exit_code: 1, ending: Ending::Cancelled, ..Ended::default() };
         }
+        let is_shared = self.members(container.backend_index).len() > 1;
+        if is_shared && !container.command_started && self.attempt.failed.get().is_some() {
+            return Ended { exit_code: 1, ending: Ending::Skipped, ..Ended::default() };
+        }
         let code = container.exit.flatten().unwrap_or(KILLED_EXIT_CODE);
         let message = match damage {
             Some(damage) => format!("the record file of the container is damaged: {damage}"),
@@ -90,13 +94,21 @@ impl<C: Containers> ContainerLoop<'_, C> {
         marked: PendingMark,
     ) -> Result<(), Failure> {
         let by_signal = !(0..128).contains(&ended.exit_code) && ended.ending == Ending::Error;
-        let mut details = self.backend.exit_details(index, by_signal && !self.killing).await;
+        let backend_index = self.containers[index].backend_index;
+        let mut details =
+            self.backend.exit_details(backend_index, by_signal && !self.killing).await;
+        if self.members(backend_index).last() == Some(&index) {
+            self.backend.mark_as_ended(backend_index);
+        }
         details.stopping = self.stopping;
         let container = &mut self.containers[index];
         container.end_reported = true;
         let (plan, has_exited) = (container.plan, container.exit.is_some());
         if !plan.is_sidecar() && matches!(ended.ending, Ending::Error | Ending::TimeoutExceeded) {
             self.attempt.failed.get_or_init(|| (index, ended.exit_code));
+        }
+        if ended.ending == Ending::Continued {
+            self.attempt.ignored_failure.get_or_init(|| plan.name.clone());
         }
         if ended.ending == Ending::Error && ended.message.is_empty() {
             self.token_warning.clone_into(&mut ended.message);
@@ -148,8 +160,10 @@ impl<C: Containers> ContainerLoop<'_, C> {
     /// the end of a container was not observed, no result is reported for it.
     pub(super) async fn abort(&mut self) {
         self.killing = true;
-        for (index, code) in self.backend.abort().await {
-            self.containers[index].exit.get_or_insert(code);
+        for (container, code) in self.backend.abort().await {
+            for index in self.members(container) {
+                self.containers[index].exit.get_or_insert(code);
+            }
         }
         for index in 0..self.containers.len() {
             self.follower.mark_dead(index);

@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 
 use super::{Containers, machine_context};
 use crate::backend::{BackendOptions, Sink};
+use crate::clean_copy::CleanCopies;
 use crate::codes;
 use crate::error::BackendError;
 use crate::failure::Failure;
@@ -69,7 +70,7 @@ async fn converse<C: InteractiveContainers>(
     order: &ShellRequest,
     streams: Streams,
 ) -> Result<i32, Failure> {
-    let root = containers.save_file_system(key, &step.container, is_held).await;
+    let root = containers.save_file_system(key, plan.container_of(step), is_held).await;
     let plan = plan_command(plan, step, order);
     let ran = within_size_limits(&plan.size_limits, streams, |streams| {
         containers.converse(&plan, root.as_deref(), order.terminal, streams)
@@ -280,28 +281,32 @@ impl ShellDirs {
         let id = self.task.attempt.clone().unwrap_or_default();
         let earlier = attempt_key(&id);
         let (dir, key) = (self.dir.clone(), self.key.clone());
-        let failed = std::sync::OnceLock::new();
         let cancel = &order.cancel;
         if cancel.stop.is_cancelled() {
             return Err(Failure::Stopped);
         }
-        let attempt = Attempt { options, id, key, dir, sink, cancel, adopted: false, failed };
+        let attempt = Attempt::new(options, id, key, dir, sink, cancel);
         let mut containers = containers(attempt);
-        let pod = Pod::from_json(&self.task.pod_json).map_err(io::Error::other)?;
-        let place = machine_context(&containers, &self.task, &pod).await;
-        let mut plan = pod::build(&self.dir, &place, &self.task, &pod)?;
+        let mut pod = Pod::from_json(&self.task.pod_json).map_err(io::Error::other)?;
+        let mut place = machine_context(&containers, &self.task, &pod).await;
         let kept = PodDir::of(&options.data_dir, &earlier)?;
         // If the containers run on another machine, the kept files are on that machine and belong
         // to another process.
         let is_kept =
             ConfinedDir::open(kept.root()).is_ok() && place.visible_files != VisibleFiles::Copies;
+        let of_task = is_kept.then_some(&kept);
+        let copies =
+            CleanCopies::create(containers.attempt(), &mut place, &mut pod, of_task).await?;
+        let mut plan = pod::build(&self.dir, &place, &self.task, &copies.replace_volumes(&pod))?;
+        copies.grant_access(&containers, &mut plan).await?;
+        plan.warnings.extend(copies.describe_for_shell());
         let name = self.held.as_ref().map_or(&order.step, |held| &held.step);
         let step = plan.steps.iter().find(|step| step.name == *name);
         let mut step = step.cloned().ok_or_else(|| io::Error::other("the step does not exist"))?;
         if is_kept {
             self.use_kept_files(&kept, &mut step)?;
             self.limit_kept_files(&kept, &mut plan.size_limits);
-            crate::directory_caches::add_to_shell(&kept, &mut step);
+            crate::cache_mounts::add_to_shell(&kept, &mut step);
             crate::inputs::redirect_shell(&kept, &mut step)?;
         } else {
             self.put(&order.left)?;

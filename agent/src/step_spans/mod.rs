@@ -23,14 +23,13 @@ pub use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequ
 use serde::{Deserialize, Serialize};
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::SpanEndpoint;
-use tenon_proto::agent::v1::TaskInvocation;
+use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tokio::net::UnixListener;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 
 use crate::pod::{ContainerPlan, PodDir, PodPlan, SPEC_DIR};
 use crate::record::{AttemptMasker, MaskFile};
-use crate::running_attempt::Attempt;
 use crate::{AgentMetrics, http_server};
 use endpoint::{Budget, Endpoint};
 use rewrite::SpanOrigin;
@@ -103,7 +102,7 @@ impl SpanForwarder {
     /// Opens the endpoints of a new attempt, and adds them to its plan.
     pub(crate) fn open(
         &self,
-        attempt: &Attempt<'_>,
+        (id, dir): (&AttemptId, &PodDir),
         task: &TaskInvocation,
         plan: &mut PodPlan,
         masker: &AttemptMasker,
@@ -111,20 +110,20 @@ impl SpanForwarder {
         let random: [u8; 16] = tenon_trust::random_bytes().map_err(io::Error::other)?;
         let settings =
             Settings { token: tenon_trust::hex(&random), traceparents: task.traceparents.clone() };
-        let private = ConfinedDir::open(attempt.dir.private())?;
+        let private = ConfinedDir::open(dir.private())?;
         private.write(SETTINGS_FILE, &serde_json::to_vec(&settings)?, 0o600)?;
-        self.listen(attempt, &settings, plan, masker)
+        self.listen((id, dir), &settings, plan, masker)
     }
 
     /// Opens the endpoints of an attempt again after a restart of the agent, if it had any.
     pub(crate) fn reopen(
         &self,
-        attempt: &Attempt<'_>,
+        (id, dir): (&AttemptId, &PodDir),
         plan: &mut PodPlan,
         masker: &AttemptMasker,
     ) -> io::Result<SpanServers> {
-        match ConfinedDir::open(attempt.dir.private())?.read(SETTINGS_FILE, MAX_SETTINGS_BYTES) {
-            Ok(json) => self.listen(attempt, &serde_json::from_slice(&json)?, plan, masker),
+        match ConfinedDir::open(dir.private())?.read(SETTINGS_FILE, MAX_SETTINGS_BYTES) {
+            Ok(json) => self.listen((id, dir), &serde_json::from_slice(&json)?, plan, masker),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SpanServers::default()),
             Err(error) => Err(error),
         }
@@ -132,7 +131,7 @@ impl SpanForwarder {
 
     fn listen(
         &self,
-        attempt: &Attempt<'_>,
+        (id, dir): (&AttemptId, &PodDir),
         settings: &Settings,
         plan: &mut PodPlan,
         masker: &AttemptMasker,
@@ -142,11 +141,10 @@ impl SpanForwarder {
         for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
             let kind = if container.is_sidecar() { "sidecar" } else { "step" };
             let traceparent = settings.traceparents.get(&format!("{kind}-{}", container.name));
-            let origin = traceparent.and_then(|traceparent| {
-                SpanOrigin::new(traceparent, &attempt.id, kind, &container.name)
-            });
+            let origin = traceparent
+                .and_then(|traceparent| SpanOrigin::new(traceparent, id, kind, &container.name));
             let Some(origin) = origin else { continue };
-            let listener = create_socket(&attempt.dir, container)?;
+            let listener = create_socket(dir, container)?;
             let endpoint = Arc::new(Endpoint {
                 forwarder: self.clone(),
                 token: settings.token.clone(),

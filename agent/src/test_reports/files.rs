@@ -1,41 +1,65 @@
 //! Finds test reports by glob patterns in the directories of an attempt.
 
-use std::io::ErrorKind;
+use std::collections::HashSet;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
-use tenon_blobs::{Globs, SearchCost};
+use tenon_blobs::SearchCost;
+use tenon_confined::{Entry, Visit, Visitor, WalkEntry, WalkLimits};
 
 use super::encoding::decode;
-use crate::pod::Bind;
+use super::pattern::Pattern;
+use super::start_time::StartTime;
 use crate::task_files::WritableMounts;
 
-/// The maximum number of files and directories that are examined in a search for test reports.
-const MAX_ENTRIES: usize = 20_000;
-/// The length of a pattern, in bytes, that counts as one further examined entry.
-const BYTES_PER_ENTRY: usize = 64;
-/// The maximum number of test reports that are read after a task.
-const MAX_REPORTS: usize = 1_000;
-/// The maximum number of warnings about patterns without a match.
-const MAX_UNMATCHED: usize = 100;
+/// The limits for the search of one pattern.
+const LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 2_000_000 };
+/// The [`SearchCost`] of examining a file, and of parsing or resolving one byte of a path.
+const ENTRY_COST: u64 = 100;
+/// The maximum total length in bytes of the paths of the reports, and of the links to search.
+const MAX_PATH_BYTES: usize = 8 << 20;
+/// The maximum number of warnings about the search.
+const MAX_WARNINGS: usize = 100;
 /// The maximum size of a single test report, in bytes.
 const MAX_REPORT_BYTES: u64 = 32 << 20;
-/// The maximum depth of subdirectories in which test reports are searched.
-const MAX_DEPTH: usize = 16;
 
-/// A test report that was found by a pattern.
-pub struct ReportFile {
-    /// The path of the report in the container.
-    pub name: String,
-    mount: Bind,
-    /// The path of the report relative to the mount.
-    path: String,
+/// The files among which test reports are searched.
+pub struct TaskFiles {
+    pub mounts: WritableMounts,
+    /// The working directories of the steps.
+    pub working_dirs: HashSet<String>,
+    pub start: StartTime,
 }
 
-impl ReportFile {
-    /// Returns the text of the test report, or an error message if the file cannot be read.
-    pub fn text(&self) -> Result<String, String> {
-        let mount = self.mount.open_directory();
-        match mount.and_then(|mount| mount.read(&self.path, MAX_REPORT_BYTES)) {
+/// The result of a search for test reports.
+#[derive(Default)]
+pub struct FoundReports {
+    /// The sorted paths of the reports in the containers.
+    pub paths: Vec<String>,
+    pub warnings: Vec<String>,
+    /// The reason why the search has ended early.
+    pub error: Option<io::Error>,
+}
+
+impl TaskFiles {
+    /// Finds the files that match the patterns and that the attempt has written.
+    ///
+    /// Relative patterns are searched in all working directories of the steps. Without a match
+    /// there, they are searched in the workspaces and then in the results, up to the first match.
+    pub fn find_reports(&self, patterns: &str) -> FoundReports {
+        let mut search = Search::default();
+        let mut patterns = patterns.split([',', ' ', '\n']).filter(|pattern| !pattern.is_empty());
+        let error = patterns.try_for_each(|pattern| search.add_pattern(self, pattern)).err();
+        search.paths.sort();
+        FoundReports { paths: search.paths, warnings: search.warnings, error }
+    }
+
+    /// Returns the text of a test report, or an error message if the file cannot be read.
+    pub fn read_report(&self, path: &str) -> Result<String, String> {
+        let (mount, rest) = self.mounts.find(path).ok_or("it is not in a volume")?;
+        match mount.open_directory().and_then(|mount| mount.read(rest, MAX_REPORT_BYTES)) {
             Ok(bytes) => Ok(decode(&bytes)),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => {
                 Err(format!("it is larger than {} MiB", MAX_REPORT_BYTES >> 20))
@@ -43,157 +67,214 @@ impl ReportFile {
             Err(error) => Err(error.to_string()),
         }
     }
+
+    /// Opens a path of the containers. Links cannot leave their mount.
+    fn open(&self, path: &str, cost: &mut SearchCost) -> io::Result<Entry> {
+        cost.add(ENTRY_COST * path.len() as u64);
+        let (mount, rest) = self.mounts.find(path).ok_or(ErrorKind::NotFound)?;
+        mount.open_directory()?.find(rest)
+    }
 }
 
-/// Returns all test reports that match the patterns, sorted by name.
-///
-/// Relative patterns are searched in the working directories of the steps, then in the workspaces,
-/// and then in the results. Only the first directory with a match is used.
-pub fn find(
-    patterns: &str,
-    places: &WritableMounts,
-    warnings: &mut Vec<String>,
-) -> Vec<ReportFile> {
-    let mut found = Vec::new();
-    let mut left = MAX_ENTRIES;
-    for pattern in patterns.split([',', ' ', '\n']).filter(|pattern| !pattern.is_empty()) {
-        let before = found.len();
-        let (none, is_absolute) = ([String::new()], pattern.starts_with('/'));
-        let bases: &[String] = if is_absolute { &none } else { &places.bases };
+#[derive(Default)]
+struct Search {
+    paths: Vec<String>,
+    warnings: Vec<String>,
+    /// The devices and inodes of the reports, so that none is counted twice.
+    known_files: HashSet<(u64, u64)>,
+    path_bytes: usize,
+    cost: SearchCost,
+    /// Whether the current pattern has matched a report.
+    has_match: bool,
+    /// The first file that matches the current pattern, but is older than the attempt.
+    stale: Option<String>,
+}
+
+impl Search {
+    fn add_pattern(&mut self, files: &TaskFiles, pattern: &str) -> io::Result<()> {
+        self.has_match = false;
         // Names such as `[id]` are common, so brackets are only wildcards if no such name exists.
-        let wildcards = ["*?"].into_iter().chain(pattern.contains('[').then_some("*?["));
-        for (wildcards, base) in wildcards.flat_map(|set| bases.iter().map(move |base| (set, base)))
-        {
-            if left == 0 {
+        self.search_bases(files, pattern, &['*', '?'])?;
+        if !self.has_match && pattern.contains('[') {
+            self.search_bases(files, pattern, &['*', '?', '['])?;
+        }
+        if let Some(path) = self.stale.take() {
+            self.warn(format!("test reports from before this task are ignored, such as {path}"));
+        } else if !self.has_match {
+            self.warn(format!("no test report matches {pattern}"));
+        }
+        Ok(())
+    }
+
+    fn search_bases(
+        &mut self,
+        files: &TaskFiles,
+        pattern: &str,
+        wildcards: &[char],
+    ) -> io::Result<()> {
+        let root = [String::new()];
+        let bases: &[String] = if pattern.starts_with('/') { &root } else { &files.mounts.bases };
+        for base in bases {
+            if self.has_match && !files.working_dirs.contains(base) {
                 break;
             }
-            left -= left.min(1 + (base.len() + pattern.len()) / BYTES_PER_ENTRY);
-            search(places, &format!("{base}/{pattern}"), wildcards, &mut left, &mut found);
-            if found.len() > before {
-                break;
+            self.charge(ENTRY_COST * (base.len() + pattern.len()) as u64)?;
+            if let Some(pattern) = Pattern::parse(&format!("{base}/{pattern}"), wildcards) {
+                self.walk(files, &pattern)?;
             }
         }
-        if found.len() == before && warnings.len() < MAX_UNMATCHED {
-            warnings.push(format!("no test report matches {pattern}"));
+        Ok(())
+    }
+
+    fn walk(&mut self, files: &TaskFiles, pattern: &Pattern) -> io::Result<()> {
+        let mut pending = vec![(pattern.directory.clone(), vec![0])];
+        while let Some((root, positions)) = pending.pop() {
+            let opened = files.open(&root, &mut self.cost).and_then(Entry::into_directory);
+            let Ok(directory) = opened else { continue };
+            let positions = vec![positions];
+            let mut walk =
+                PatternWalk { search: self, files, pattern, root, positions, links: &mut pending };
+            directory.walk(LIMITS, &mut walk)?;
+        }
+        Ok(())
+    }
+
+    fn charge(&mut self, cost: u64) -> io::Result<()> {
+        self.cost.add(cost);
+        self.cost.check().map_err(io::Error::other)
+    }
+
+    /// Counts a path that stays in memory.
+    fn keep(&mut self, path: &str) -> io::Result<String> {
+        self.path_bytes += path.len();
+        if self.path_bytes > MAX_PATH_BYTES {
+            let limit = MAX_PATH_BYTES >> 20;
+            return Err(io::Error::other(format!("their paths exceed the limit of {limit} MiB")));
+        }
+        Ok(path.to_owned())
+    }
+
+    fn warn(&mut self, warning: String) {
+        if self.warnings.len() < MAX_WARNINGS {
+            self.warnings.push(warning);
         }
     }
-    found.sort_by(|one, other| one.name.cmp(&other.name));
-    found.dedup_by(|one, other| one.name == other.name);
-    if found.len() > MAX_REPORTS || left == 0 {
-        let count = found.len();
-        found.truncate(MAX_REPORTS);
-        warnings.push(format!(
-            "there are too many test reports: only {} of at least {count} were read",
-            found.len()
-        ));
-    }
-    found
 }
 
-/// Searches for files that match a pattern with an absolute path. Only the characters in
-/// `wildcards` have a special meaning.
-fn search(
-    places: &WritableMounts,
-    pattern: &str,
-    wildcards: &str,
-    left: &mut usize,
-    found: &mut Vec<ReportFile>,
-) {
-    let mut parts: Vec<&str> =
-        pattern.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    parts.dedup_by(|one, other| *one == "**" && *other == "**");
-    if parts.last() == Some(&"**") {
-        parts.push("*");
-    }
-    let fixed = parts.iter().take_while(|part| !part.contains(|c| wildcards.contains(c))).count();
-    // The last part is the file name, even if it contains no wildcard.
-    let fixed = fixed.min(parts.len().saturating_sub(1));
-    let directory = format!("/{}", parts[..fixed].join("/"));
-    if parts.is_empty() || parts.contains(&"..") || *left == 0 {
-        return;
-    }
-    let Some((mount, rest)) = places.find(&directory) else { return };
-    let parts = &parts[fixed..];
-    // Compiling the patterns counts as work too.
-    *left = left.saturating_sub(parts.len());
-    let to_glob = |part: &&str| {
-        let glob = part.replace('\\', "\\\\");
-        if wildcards.contains('[') { glob } else { glob.replace('[', "\\[") }
-    };
-    let globs = parts.iter().rev().map(|part| Globs::new([to_glob(part)]));
-    let Ok(globs) = globs.collect() else { return };
-    let walk = DirectorySearch { places, mount, directory: &directory, rest: &rest, globs };
-    walk.visit("", parts, MAX_DEPTH, left, found);
+/// The search for one pattern below one directory.
+struct PatternWalk<'a> {
+    search: &'a mut Search,
+    files: &'a TaskFiles,
+    pattern: &'a Pattern,
+    /// The path of the directory in the containers.
+    root: String,
+    /// For the root and each entered directory, the positions in the pattern for its entries.
+    positions: Vec<Vec<usize>>,
+    /// The links that match a directory of the pattern other than `**`, with their positions.
+    links: &'a mut Vec<(String, Vec<usize>)>,
 }
 
-struct DirectorySearch<'a> {
-    places: &'a WritableMounts,
-    mount: &'a Bind,
-    /// The path in containers of the directory in which the search starts.
-    directory: &'a str,
-    /// The path of the directory in which the search starts, relative to the mount.
-    rest: &'a str,
-    /// The patterns for the names below this directory, starting with the file name.
-    globs: Vec<Globs>,
+impl PatternWalk<'_> {
+    fn path_in_container(&self, path: &Path) -> String {
+        format!("{}/{}", self.root.trim_end_matches('/'), path.display())
+    }
+
+    fn add_report(&mut self, path: String, entry: &WalkEntry<'_>) -> io::Result<()> {
+        let search = &mut *self.search;
+        let target = entry.metadata.is_symlink().then(|| self.files.open(&path, &mut search.cost));
+        let target = target.and_then(Result::ok);
+        let metadata = target.as_ref().map_or(entry.metadata, |target| &target.metadata);
+        if metadata.is_dir() {
+            return Ok(());
+        }
+        if !self.files.start.precedes(metadata) {
+            search.stale.get_or_insert(path);
+            return Ok(());
+        }
+        search.has_match = true;
+        if search.known_files.insert((metadata.dev(), metadata.ino())) {
+            let path = search.keep(&path)?;
+            search.paths.push(path);
+        }
+        Ok(())
+    }
 }
 
-impl DirectorySearch<'_> {
-    fn visit(
-        &self,
-        below: &str,
-        parts: &[&str],
-        depth: usize,
-        left: &mut usize,
-        found: &mut Vec<ReportFile>,
-    ) {
-        let Some((part, next)) = parts.split_first().filter(|_| depth > 0) else { return };
-        if *part == "**" {
-            self.visit(below, next, depth, left, found);
-        }
-        let cache = self.places.find(&format!("{}/{below}", self.directory));
-        let cache = cache.filter(|(mount, _)| self.places.start_time(mount).is_some());
-        let (mount, rest) = cache.unwrap_or((self.mount, format!("{}/{below}", self.rest)));
-        let Ok(directory) = mount.open_directory().and_then(|it| it.subdirectory(&rest)) else {
-            return;
-        };
-        let started = self.places.start_time(mount);
-        let mut names: Vec<(String, bool)> = Vec::new();
-        for (name, metadata) in directory.entries().into_iter().flatten() {
-            if *left == 0 {
-                break;
+impl Visitor for PatternWalk<'_> {
+    fn enter(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
+        let path = self.path_in_container(entry.path);
+        self.search.charge(ENTRY_COST + path.len() as u64)?;
+        let Some(positions) = self.positions.last() else { return Ok(Visit::Skip) };
+        let progress =
+            self.pattern.advance(positions, entry.name.as_bytes(), &mut self.search.cost);
+        if !entry.metadata.is_dir() {
+            if entry.metadata.is_symlink() && !progress.advanced.is_empty() {
+                self.links.push((self.search.keep(&path)?, progress.advanced));
             }
-            *left -= 1;
-            // A cached directory can contain the reports of earlier runs.
-            let changed = (metadata.ctime(), metadata.ctime_nsec());
-            if !metadata.is_dir() && started.is_some_and(|started| changed <= started) {
-                continue;
+            if progress.is_complete {
+                self.add_report(path, entry)?;
             }
-            names.extend(name.into_string().ok().map(|name| (name, metadata.is_dir())));
+            return Ok(Visit::Skip);
         }
-        names.sort();
-        // Each entry is compared with only one name, so the limit for entries also limits this cost.
-        let cost = &mut SearchCost::default();
-        for (name, is_dir) in names {
-            let path = if below.is_empty() { name.clone() } else { format!("{below}/{name}") };
-            match *part {
-                "**" if is_dir => self.visit(&path, parts, depth - 1, left, found),
-                "**" => {}
-                _ if self.globs[next.len()].matching(name.as_bytes(), cost).is_empty() => {}
-                _ if !next.is_empty() => self.visit(&path, next, depth - 1, left, found),
-                _ if !is_dir => found.push(ReportFile {
-                    name: format!("{}/{path}", self.directory.trim_end_matches('/')),
-                    mount: mount.clone(),
-                    path: format!("{rest}/{name}"),
-                }),
-                _ => {}
-            }
+        let mut positions = [progress.advanced, progress.repeated].concat();
+        if positions.is_empty() {
+            return Ok(Visit::Skip);
         }
+        positions.sort_unstable();
+        positions.dedup();
+        self.positions.push(positions);
+        let mount = self.files.mounts.find(&path).filter(|(_, rest)| rest.is_empty());
+        let mounted = mount.and_then(|(mount, _)| mount.open_directory().ok());
+        Ok(mounted.map_or(Visit::Enter, Visit::Substitute))
+    }
+
+    fn leave(&mut self, _directory: &WalkEntry<'_>) -> io::Result<()> {
+        self.positions.pop();
+        Ok(())
+    }
+
+    fn unreadable(&mut self, path: &Path, error: io::Error) -> io::Result<()> {
+        let path = self.path_in_container(path);
+        self.search.warn(format!("cannot search {path} for test reports: {error}"));
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
     use super::*;
+    use crate::pod::Bind;
+
+    fn task_files(mounts: WritableMounts) -> TaskFiles {
+        let working_dirs = mounts.bases.iter().cloned().collect();
+        TaskFiles { mounts, working_dirs, start: StartTime(UNIX_EPOCH) }
+    }
+
+    #[test]
+    fn each_new_report_is_found_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let deep = format!("z/{}r.xml", "d/".repeat(20));
+        for file in ["api/r.xml", "node_modules/0", "web/r.xml", &deep] {
+            std::fs::create_dir_all(dir.path().join(file).parent().unwrap()).unwrap();
+            std::fs::write(dir.path().join(file), "").unwrap();
+        }
+        let module = |number: u32| dir.path().join(format!("node_modules/{number}"));
+        (1..10_500).for_each(|number| std::fs::hard_link(module(0), module(number)).unwrap());
+        std::os::unix::fs::symlink("api", dir.path().join("link")).unwrap();
+        let binds = vec![Bind::new(dir.path().to_owned(), "/w", false)];
+        let bases = vec!["/w/api".to_owned(), "/w/web".to_owned()];
+        let mut files = task_files(WritableMounts { binds, bases, ..Default::default() });
+        for (pattern, count) in
+            [("r.xml", 2), ("/w/**/r.xml", 3), ("../l*/r.xml", 1), ("/w/l*/r.xml r.xml", 2)]
+        {
+            assert_eq!(files.find_reports(pattern).paths.len(), count, "{pattern}");
+        }
+        files.start = StartTime(SystemTime::now() + Duration::from_secs(2));
+        let found = files.find_reports("r.xml");
+        assert!(found.paths.is_empty() && found.warnings[0].contains("before this task"));
+    }
 
     #[test]
     fn patterns_match_only_files_of_the_task() {
@@ -209,11 +290,12 @@ mod tests {
             bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
             ..WritableMounts::default()
         };
+        let files = task_files(places);
         let names = |patterns: &str| {
-            let mut warnings = Vec::new();
-            let found = find(patterns, &places, &mut warnings);
-            let texts = found.iter().map(|it| (it.name.clone(), it.text().is_ok()));
-            (texts.collect::<Vec<_>>(), warnings.len())
+            let found = files.find_reports(patterns);
+            let texts =
+                found.paths.iter().map(|path| (path.clone(), files.read_report(path).is_ok()));
+            (texts.collect::<Vec<_>>(), found.warnings.len())
         };
         let one = ("/workspace/source/a/target/reports/one.xml".to_owned(), true);
         assert_eq!(names("a/target/reports/*.xml"), (vec![one.clone()], 0));
@@ -221,7 +303,7 @@ mod tests {
         assert_eq!(names("**/*.*").0.len(), 3);
         assert_eq!(names("away.xml"), (vec![("/workspace/source/away.xml".to_owned(), false)], 0));
         assert_eq!(names("../outside.xml /etc/* nothing.xml"), (Vec::new(), 3));
-        assert_eq!(names(&"nothing.xml ".repeat(1_000)), (Vec::new(), MAX_UNMATCHED));
+        assert_eq!(names(&"nothing.xml ".repeat(1_000)), (Vec::new(), MAX_WARNINGS));
     }
 
     #[test]
@@ -233,6 +315,7 @@ mod tests {
         }
         let binds = vec![Bind::new(dir.path().to_owned(), "/w", false)];
         let places = WritableMounts { binds, bases: vec!["/w".to_owned()], ..Default::default() };
+        let files = task_files(places);
         for (pattern, expected) in [
             ("[id]/*.xml", "/w/[id]/a.xml"),
             ("[h-j]/[0-9].xml", "/w/i/7.xml"),
@@ -241,9 +324,7 @@ mod tests {
             ("{x}\\.*", "/w/{x}\\.tap"),
             ("é*.txt", "/w/éüé.txt"),
         ] {
-            let found = find(pattern, &places, &mut Vec::new());
-            let names: Vec<&str> = found.iter().map(|report| report.name.as_str()).collect();
-            assert_eq!(names.join(" "), expected, "{pattern}");
+            assert_eq!(files.find_reports(pattern).paths.join(" "), expected, "{pattern}");
         }
     }
 }

@@ -2,17 +2,22 @@
 //! of their nesting. For security, only XML's five predefined entities and character references are
 //! expanded.
 
+use std::collections::HashMap;
+
 use quick_xml::Reader;
 use quick_xml::escape::unescape;
 use quick_xml::events::{BytesStart, Event};
-use tenon_proto::agent::v1::{TestFailure, Tested};
+use tenon_proto::agent::v1::TestFailure;
+use tenon_proto::test_names::FAILED_SUITE;
 
-use super::{MAX_CASES, ReportError, add_failure};
+use super::results::{ReportError, TestResults};
 
 /// The maximum number of nested elements.
 const MAX_DEPTH: usize = 256;
 /// The maximum length in bytes of a file name that a suite passes on to its test cases.
 const MAX_INHERITED_BYTES: usize = 1 << 10;
+/// The maximum number of failed tests that wait for a repetition in their suite.
+const MAX_PENDING_FAILURES: usize = 1_000;
 
 /// A test case in a JUnit report whose XML element has not ended yet.
 #[derive(Default)]
@@ -26,104 +31,212 @@ struct TestCase {
     text: String,
 }
 
+/// A `testsuite` or `testsuites` element that has not ended yet.
+struct Suite {
+    /// The errors that belong to the suite itself, such as a failed import.
+    own: TestCase,
+    /// Whether its attributes count failures or errors.
+    declares_failures: bool,
+    /// Whether an element in it describes a failure.
+    contains_failures: bool,
+}
+
+/// The name, file and line of a test.
+type TestKey = (String, String, Option<u32>);
+
+#[derive(Default)]
+struct Parser {
+    results: TestResults,
+    suites: Vec<Suite>,
+    case: Option<TestCase>,
+    depth: usize,
+    is_junit: bool,
+    /// Only the text of the first failure of a test case is needed.
+    wants_text: bool,
+    /// The failures in the current suite. They become flaky if the same test then passes.
+    pending: Vec<TestFailure>,
+    /// The positions in `pending` of the tests that have not passed yet.
+    failing: HashMap<TestKey, Vec<usize>>,
+}
+
 /// Parses a test report in JUnit format.
-pub fn parse(text: &str) -> Result<Tested, ReportError> {
+pub fn parse(text: &str) -> Result<TestResults, ReportError> {
     let mut reader = Reader::from_str(text);
-    let mut tested = Tested::default();
-    let mut case: Option<TestCase> = None;
-    // For each open test suite, the file that it or a parent suite specifies.
-    let mut suites: Vec<String> = Vec::new();
-    let (mut has_root, mut depth) = (false, 0_usize);
-    // Only the text of the first failure of a test case is needed.
-    let mut wants_text = false;
-    loop {
-        let event = reader.read_event();
-        let event =
-            event.map_err(|why| error_at(text, reader.error_position(), why.to_string()))?;
-        let (tag, is_empty) = match event {
-            Event::Start(tag) => (tag, false),
-            Event::Empty(tag) => (tag, true),
-            Event::Text(part) if wants_text => {
-                add_text(&mut case, &String::from_utf8_lossy(&part));
-                continue;
-            }
-            Event::CData(part) if wants_text => {
-                add_text(&mut case, &String::from_utf8_lossy(&part));
-                continue;
-            }
-            Event::GeneralRef(name) if wants_text => {
-                let written = format!("&{};", String::from_utf8_lossy(&name));
-                add_text(&mut case, &unescape(&written).unwrap_or(written.as_str().into()));
-                continue;
-            }
-            Event::End(tag) => {
-                depth = depth.saturating_sub(1);
-                match tag.local_name().as_ref() {
-                    b"testcase" => close(&mut tested, case.take()),
-                    b"testsuite" => _ = suites.pop(),
-                    _ => {}
+    let mut parser = Parser::default();
+    let read = parser.read(&mut reader);
+    // If a report is cut off, its last test may have failed, but has not passed.
+    parser.case.take_if(|case| !case.failed);
+    parser.end_case();
+    parser.list_pending();
+    let Err(why) = read else { return Ok(parser.results) };
+    let before = text.bytes().take(usize::try_from(reader.buffer_position()).unwrap_or(usize::MAX));
+    let line = 1 + before.filter(|byte| *byte == b'\n').count();
+    Err(parser.results.into_error(line, why, parser.is_junit))
+}
+
+impl Parser {
+    fn read(&mut self, reader: &mut Reader<&[u8]>) -> Result<(), String> {
+        reader.config_mut().expand_empty_elements = true;
+        loop {
+            match reader.read_event().map_err(|error| error.to_string())? {
+                Event::Start(_) if self.depth == MAX_DEPTH => {
+                    return Err(format!(
+                        "the elements are nested deeper than the limit of {MAX_DEPTH} levels"
+                    ));
                 }
-                wants_text = false;
-                continue;
+                Event::Start(tag) => self.start_element(&tag),
+                Event::End(tag) => self.end_element(tag.local_name().as_ref()),
+                Event::Text(part) => self.add_text(&part),
+                Event::CData(part) => self.add_text(&part),
+                Event::GeneralRef(name) if self.wants_text => {
+                    let written = format!("&{};", String::from_utf8_lossy(&name));
+                    self.add_text(unescape(&written).unwrap_or(written.as_str().into()).as_bytes());
+                }
+                Event::Eof if self.depth > 0 => return Err("the document is incomplete".to_owned()),
+                Event::Eof if self.is_junit => return Ok(()),
+                Event::Eof => {
+                    let advice = "let the tests write JUnit XML or TAP";
+                    return Err(format!("the format of this XML file is not JUnit; {advice}"));
+                }
+                _ => {}
             }
-            Event::Eof => break,
-            _ => continue,
-        };
-        has_root = true;
-        depth += usize::from(!is_empty);
-        if depth > MAX_DEPTH {
-            let why =
-                format!("the elements are nested deeper than the limit of {MAX_DEPTH} levels");
-            return Err(error_at(text, reader.buffer_position(), why));
         }
+    }
+
+    /// Returns the test case or suite to which a failure at the current position belongs.
+    fn current(&mut self) -> Option<&mut TestCase> {
+        self.case.as_mut().or(self.suites.last_mut().map(|suite| &mut suite.own))
+    }
+
+    fn inherited_file(&self) -> String {
+        self.suites.last().map(|suite| suite.own.failure.file.clone()).unwrap_or_default()
+    }
+
+    fn add_text(&mut self, text: &[u8]) {
+        if self.wants_text
+            && let Some(case) = self.current()
+        {
+            case.text.push_str(&String::from_utf8_lossy(text));
+        }
+    }
+
+    fn start_element(&mut self, tag: &BytesStart<'_>) {
+        self.depth += 1;
         match tag.local_name().as_ref() {
-            b"testsuite" if !is_empty => {
-                let file = attribute(&tag, b"file").or_else(|| suites.last().cloned());
-                // A shortened name could end in the middle of a Secret, which would escape masking.
-                suites.push(file.filter(|it| it.len() <= MAX_INHERITED_BYTES).unwrap_or_default());
-            }
+            b"testsuite" | b"testsuites" => self.start_suite(tag),
             b"testcase" => {
-                let file = suites.last().cloned().unwrap_or_default();
-                let skipped = is_not_run(&tag);
-                case =
-                    Some(TestCase { failure: named(&tag, file), skipped, ..TestCase::default() });
-                if is_empty {
-                    close(&mut tested, case.take());
-                }
+                self.end_case();
+                self.is_junit = true;
+                self.case = Some(TestCase {
+                    failure: named(tag, self.inherited_file()),
+                    failed: has_value(tag, b"status", &["fail", "failed", "failure", "error"]),
+                    skipped: is_not_run(tag),
+                    ..TestCase::default()
+                });
             }
-            name => {
-                let Some(case) = &mut case else { continue };
-                match name {
-                    b"failure" | b"error" => case.failed = true,
-                    b"skipped" => case.skipped = true,
-                    b"flakyFailure" | b"flakyError" | b"rerunFailure" | b"rerunError" => {
-                        case.retried = true;
-                    }
-                    _ => continue,
-                }
-                let has_failure = !case.failure.message.is_empty() || !case.text.is_empty();
-                if !has_failure && name != b"skipped" {
-                    case.failure.message = attribute(&tag, b"message").unwrap_or_default();
-                    wants_text = !is_empty;
-                }
-            }
+            name => self.start_outcome(name, tag),
         }
     }
-    if !has_root || depth > 0 {
-        let why = if has_root { "the document is incomplete" } else { "there is no XML element" };
-        return Err(ReportError { line: text.lines().count().max(1), why: why.to_owned() });
+
+    fn start_outcome(&mut self, name: &[u8], tag: &BytesStart<'_>) {
+        let Some(case) = self.current() else { return };
+        match name {
+            b"failure" | b"error" => case.failed = true,
+            b"skipped" => case.skipped = true,
+            b"flakyFailure" | b"flakyError" | b"rerunFailure" | b"rerunError" => {
+                case.retried = true
+            }
+            _ => return,
+        }
+        if name != b"skipped" && case.failure.message.is_empty() && case.text.is_empty() {
+            case.failure.message = attribute(tag, b"message").unwrap_or_default();
+            self.wants_text = true;
+        }
     }
-    Ok(tested)
-}
 
-fn error_at(text: &str, position: u64, why: String) -> ReportError {
-    let before = text.bytes().take(usize::try_from(position).unwrap_or(usize::MAX));
-    ReportError { line: 1 + before.filter(|byte| *byte == b'\n').count(), why }
-}
+    fn start_suite(&mut self, tag: &BytesStart<'_>) {
+        self.list_pending();
+        self.is_junit = true;
+        let mut failure = named(tag, self.inherited_file());
+        failure.name = format!("{FAILED_SUITE} {}", failure.name).trim_end().to_owned();
+        // A shortened name could end in the middle of a Secret, which would escape masking.
+        if failure.file.len() > MAX_INHERITED_BYTES {
+            failure.file.clear();
+        }
+        let count = |name: &[u8]| attribute(tag, name)?.trim().parse::<u32>().ok();
+        self.suites.push(Suite {
+            own: TestCase { failure, ..TestCase::default() },
+            declares_failures: count(b"failures").max(count(b"errors")) > Some(0),
+            contains_failures: false,
+        });
+    }
 
-fn add_text(case: &mut Option<TestCase>, text: &str) {
-    if let Some(case) = case {
-        case.text.push_str(text);
+    fn end_element(&mut self, name: &[u8]) {
+        self.depth = self.depth.saturating_sub(1);
+        self.wants_text = false;
+        match name {
+            b"testcase" => self.end_case(),
+            b"testsuite" | b"testsuites" => self.end_suite(),
+            _ => {}
+        }
+    }
+
+    fn end_suite(&mut self) {
+        let Some(Suite { mut own, declares_failures, contains_failures }) = self.suites.pop()
+        else {
+            return;
+        };
+        if declares_failures && !contains_failures && !own.failed {
+            own.failed = true;
+            own.text.push_str("the suite counts failures or errors, but does not name them");
+        }
+        if let Some(parent) = self.suites.last_mut() {
+            parent.contains_failures |= contains_failures;
+        }
+        if own.failed {
+            self.count(own);
+        }
+        self.list_pending();
+    }
+
+    fn end_case(&mut self) {
+        if let Some(case) = self.case.take() {
+            self.count(case);
+        }
+    }
+
+    fn count(&mut self, case: TestCase) {
+        let TestCase { mut failure, failed, skipped, retried, text } = case;
+        let key = (failure.name.clone(), failure.file.clone(), failure.line);
+        if let Some(suite) = self.suites.last_mut() {
+            suite.contains_failures |= failed || retried;
+        }
+        if failed {
+            self.results.failed += 1;
+            self.failing.entry(key).or_default().push(self.pending.len());
+        } else if skipped {
+            self.results.skipped += 1;
+        } else {
+            self.results.add_passed(&failure.name);
+            let earlier = self.failing.remove(&key).filter(|_| !failure.name.is_empty());
+            for position in earlier.into_iter().flatten() {
+                self.pending[position].flaky = true;
+                self.results.failed -= 1;
+            }
+        }
+        if failed || retried && !skipped {
+            failure.flaky = !failed;
+            failure.message = join_message(&failure.message, &text);
+            self.pending.push(failure);
+        }
+        if self.pending.len() == MAX_PENDING_FAILURES {
+            self.list_pending();
+        }
+    }
+
+    fn list_pending(&mut self) {
+        self.failing.clear();
+        self.pending.drain(..).for_each(|failure| self.results.list_failure(failure));
     }
 }
 
@@ -142,28 +255,12 @@ fn join_message(message: &str, text: &str) -> String {
 /// Returns whether a test case was disabled or skipped, according to its attributes. GoogleTest
 /// reports such tests like this.
 fn is_not_run(case: &BytesStart<'_>) -> bool {
-    let has = |name: &[u8], values: &[&str]| {
-        attribute(case, name).is_some_and(|value| values.contains(&&*value.to_ascii_lowercase()))
-    };
-    has(b"status", &["notrun", "disabled", "skipped"]) || has(b"result", &["suppressed", "skipped"])
+    has_value(case, b"status", &["notrun", "disabled", "skipped"])
+        || has_value(case, b"result", &["suppressed", "skipped"])
 }
 
-fn close(tested: &mut Tested, case: Option<TestCase>) {
-    let Some(TestCase { mut failure, failed, skipped, retried, text }) = case else { return };
-    if tested.passed + tested.failed + tested.skipped >= MAX_CASES {
-        tested.left_out += 1;
-        return;
-    }
-    match (failed, skipped) {
-        (true, _) => tested.failed += 1,
-        (_, true) => tested.skipped += 1,
-        _ => tested.passed += 1,
-    }
-    if failed || retried && !skipped {
-        failure.flaky = !failed;
-        failure.message = join_message(&failure.message, &text);
-        add_failure(tested, failure);
-    }
+fn has_value(tag: &BytesStart<'_>, name: &[u8], values: &[&str]) -> bool {
+    attribute(tag, name).is_some_and(|value| values.contains(&&*value.to_ascii_lowercase()))
 }
 
 fn named(tag: &BytesStart<'_>, suite_file: String) -> TestFailure {
@@ -294,9 +391,27 @@ at line 7</error><system-out>noise</system-out></testcase>
     }
 
     #[test]
-    fn excess_test_cases_are_only_counted() {
-        let cases = "<testcase name=\"x\"/>".repeat(MAX_CASES as usize + 7);
-        let tested = parse(&format!("<testsuite>{cases}</testsuite>")).unwrap();
-        assert_eq!((tested.passed, tested.left_out), (MAX_CASES, 7));
+    fn a_late_failure_is_counted_and_named() {
+        let flaky = "<testcase name='y'><flakyFailure/></testcase>".repeat(60);
+        let passed = "<testcase/>".repeat(10_000);
+        let last = "<testcase name='last'><failure/></testcase>";
+        let tested = parse(&format!("<testsuite>{flaky}{passed}{last}</testsuite>")).unwrap();
+        assert_eq!((tested.passed, tested.failed), (10_060, 1));
+        assert!(tested.failures.iter().any(|test| test.name == "last"));
+    }
+
+    #[test]
+    fn a_test_that_fails_and_then_passes_in_its_suite_is_flaky() {
+        let (fails, passes) = ("<testcase name='a'><failure/></testcase>", "<testcase name='a'/>");
+        for (cases, is_flaky) in [
+            ([fails, fails, passes], true),
+            ([passes, fails, ""], false),
+            ([fails, "</testsuite><testsuite>", passes], false),
+            ([fails, "<testcase name='a' line='9'/>", ""], false),
+        ] {
+            let report = format!("<testsuite failures='1'>{}</testsuite>", cases.concat());
+            let tested = parse(&report).unwrap();
+            assert_eq!((tested.failed == 0, tested.failures[0].flaky), (is_flaky, is_flaky));
+        }
     }
 }

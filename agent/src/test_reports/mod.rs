@@ -2,15 +2,25 @@
 //! `tenon.dev/test-reports` contains the paths of the reports.
 //!
 //! Steps are not trusted: files outside of the task's directories are never read, and all sizes are
-//! limited. An unreadable report causes a warning, but does not affect the result of the task.
+//! limited. A missing, stale or unreadable report causes a warning, and a summary with an incomplete
+//! report always has a failure. Neither affects the result of the task.
 
 mod encoding;
 mod files;
 mod junit;
+mod pattern;
+mod results;
+mod start_time;
 mod tap;
 
+use std::io;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use files::TaskFiles;
+use start_time::StartTime;
 use tenon_excerpt::find_in_text;
 use tenon_proto::agent::v1::{TestFailure, Tested, report};
+use tenon_proto::test_names::{self, INCOMPLETE_REPORT, MAX_HASHES};
 
 use crate::clock::now_ms;
 use crate::mask::Masker;
@@ -19,36 +29,26 @@ use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
 
 pub use encoding::decode;
+pub use results::{ReportError, TestResults};
 
-/// The maximum number of test cases that are counted in one test report.
-const MAX_CASES: u32 = 10_000;
 /// The size in bytes of a task's test reports after which no further report is read.
 const MAX_TOTAL_BYTES: usize = 1 << 30;
 /// The maximum number of warnings in the summary of a task's test reports.
 const MAX_WARNINGS: usize = 10;
-/// The maximum number of failed tests in the summary of a task's test reports.
-const MAX_FAILURES: usize = 50;
+/// The maximum number of warnings in the log of a task.
+const MAX_LOGGED_WARNINGS: usize = 200;
 /// The maximum length of a message in the summary of a task's test reports, in characters.
 const MAX_TEXT_LENGTH: usize = 500;
 
-/// An error that makes a test report unreadable.
-#[derive(Debug)]
-pub struct ReportError {
-    /// The line of the report that contains the error, starting at 1.
-    pub line: usize,
-    pub why: String,
-}
-
-fn add_failure(tested: &mut Tested, failure: TestFailure) {
-    if tested.failures.len() < MAX_FAILURES {
-        tested.failures.push(failure);
-    }
-}
-
 /// Parses a test report in JUnit or TAP format.
-pub fn parse(text: &str) -> Result<Tested, ReportError> {
+pub fn parse(text: &str) -> Result<TestResults, ReportError> {
     let text = text.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('<') { junit::parse(text) } else { tap::parse(text) }
+}
+
+/// Records that the files of an attempt are ready, so that only later reports count.
+pub(crate) async fn before_steps(attempt: &Attempt<'_>, plan: &PodPlan) -> io::Result<()> {
+    if plan.test_reports.is_empty() { Ok(()) } else { StartTime::record(attempt.dir.root()).await }
 }
 
 /// Reads the test reports that an attempt has written, and sends their summary to the coordinators.
@@ -57,10 +57,16 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     if plan.test_reports.is_empty() {
         return None;
     }
-    let (patterns, places) =
-        (plan.test_reports.clone(), WritableMounts::from_plan(plan, &attempt.dir));
-    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
-    let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places, &masker)).await;
+    // Without a recorded time, an earlier release has started the attempt, or no step has run.
+    let fallback = StartTime(if attempt.adopted { UNIX_EPOCH } else { SystemTime::now() });
+    let files = TaskFiles {
+        mounts: WritableMounts::from_plan(plan, &attempt.dir),
+        working_dirs: plan.steps.iter().filter_map(|step| step.working_dir.clone()).collect(),
+        start: StartTime::read(attempt.dir.root()).unwrap_or(fallback),
+    };
+    let patterns = plan.test_reports.clone();
+    let masker = Masker::for_logs(plan.secrets.iter().map(Vec::as_slice));
+    let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &files, masker)).await;
     let mut tested = read.unwrap_or_default();
     for warning in &tested.warnings {
         // The warning can contain a file name from the step, which must not add a line.
@@ -91,71 +97,141 @@ fn shorten_text(text: &str, masker: &Masker) -> String {
 }
 
 /// Reads all test reports of a task, and returns their combined summary.
-fn read_reports(patterns: &str, places: &WritableMounts, masker: &Masker) -> Tested {
-    let mut warnings = Vec::new();
-    let files = files::find(patterns, places, &mut warnings);
-    let warnings = warnings.iter().map(|warning| shorten_text(warning, masker)).collect();
-    let mut all = Tested { warnings, ..Tested::default() };
+fn read_reports(patterns: &str, files: &TaskFiles, masker: Masker) -> Tested {
+    let found = files.find_reports(patterns);
+    let mut summary = Summary { masker, ..Summary::default() };
+    if let Some(error) = found.error {
+        summary.add_gap(&format!("cannot find all test reports: {error}; use narrower patterns"));
+    }
+    found.warnings.iter().for_each(|warning| summary.warn(warning));
     let mut total_bytes = 0;
-    for file in files {
+    for path in found.paths {
         if total_bytes > MAX_TOTAL_BYTES {
-            all.warnings.push(format!(
+            summary.add_gap(&format!(
                 "the test reports are larger than {} GiB: the remaining ones were ignored",
                 MAX_TOTAL_BYTES >> 30
             ));
             break;
         }
-        let text = file.text();
-        total_bytes += text.as_ref().map_or(0, String::len);
-        let warning = match text {
-            Ok(text) => add_report(&mut all, &text, masker),
-            Err(why) => Some(format!(": {why}")),
-        };
-        let warning = warning.map(|rest| format!("test report {}{rest}", file.name));
-        all.warnings.extend(warning.map(|warning| shorten_text(&warning, masker)));
+        match files.read_report(&path) {
+            Ok(text) => {
+                total_bytes += text.len();
+                summary.add_report(&path, &text);
+            }
+            Err(why) => summary.add_gap(&format!("test report {path}: {why}")),
+        }
     }
-    all
+    summary.finish()
 }
 
-/// Adds a report to the summary, which keeps only short texts. If there is a warning, returns the
-/// part that follows the report's name.
-fn add_report(all: &mut Tested, text: &str, masker: &Masker) -> Option<String> {
-    let one = match parse(text) {
-        Ok(one) => one,
-        Err(ReportError { line, why }) => return Some(format!(":{line}: {why}")),
-    };
-    all.passed += one.passed;
-    all.failed += one.failed;
-    all.skipped += one.skipped;
-    all.left_out += one.left_out;
-    for failure in one.failures.into_iter().take(MAX_FAILURES - all.failures.len()) {
-        all.failures.push(TestFailure {
-            name: shorten_text(&failure.name, masker),
-            file: shorten_text(&failure.file, masker),
-            message: shorten_message(&masker.mask(&failure.message)),
-            ..failure
-        });
+/// The combined results of a task's reports. It keeps only short and masked texts.
+#[derive(Default)]
+struct Summary {
+    masker: Masker,
+    results: TestResults,
+    warnings: Vec<String>,
+    /// The first reason why results are missing.
+    gap: Option<String>,
+}
+
+impl Summary {
+    fn warn(&mut self, warning: &str) {
+        if self.warnings.len() < MAX_LOGGED_WARNINGS {
+            self.warnings.push(shorten_text(warning, &self.masker));
+        }
     }
-    (one.left_out > 0)
-        .then(|| format!(" has more than {MAX_CASES} test cases: {} were ignored", one.left_out))
+
+    fn add_gap(&mut self, reason: &str) {
+        self.gap.get_or_insert_with(|| shorten_text(reason, &self.masker));
+        self.warn(reason);
+    }
+
+    fn add_report(&mut self, path: &str, text: &str) {
+        let one = parse(text).unwrap_or_else(|error| {
+            let warning = format!("test report {path}:{}: {}", error.line, error.why);
+            if error.is_incomplete {
+                self.add_gap(&warning);
+            } else {
+                self.warn(&warning);
+            }
+            *error.results
+        });
+        let (all, masker) = (&mut self.results, &self.masker);
+        all.passed = all.passed.saturating_add(one.passed);
+        all.failed = all.failed.saturating_add(one.failed);
+        all.skipped = all.skipped.saturating_add(one.skipped);
+        let names = one.passed_names.iter().take(MAX_HASHES - all.passed_names.len());
+        all.passed_names.extend(names.map(|name| shorten_text(name, masker)));
+        for failure in one.failures {
+            all.list_failure(TestFailure {
+                name: shorten_text(&failure.name, masker),
+                file: shorten_text(&failure.file, masker),
+                message: shorten_message(&masker.mask(&failure.message)),
+                ..failure
+            });
+        }
+    }
+
+    fn finish(mut self) -> Tested {
+        if let Some(gap) = self.gap.filter(|_| self.results.failed == 0) {
+            self.results.add_placeholder(INCOMPLETE_REPORT, gap, 1);
+        }
+        let TestResults { passed, failed, skipped, failures, passed_names } = self.results;
+        let mut warnings = self.warnings;
+        if passed == 0 && failed == 0 && warnings.is_empty() {
+            warnings.push(format!("according to the reports, no test ran ({skipped} skipped)"));
+        }
+        let passed_hashes = passed_names.iter().map(|name| test_names::hash(name)).collect();
+        Tested { passed, failed, skipped, left_out: 0, failures, warnings, passed_hashes }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::results::MAX_FAILURES;
     use super::*;
 
     #[test]
     fn only_short_and_masked_texts_are_kept_between_reports() {
         let masker = Masker::new([&b"hunter2-password"[..]]);
-        let long = format!("{}hunter2-password{}", "a".repeat(490), "b".repeat(100_000));
-        let mut all = Tested::default();
+        let long = format!("{}hunter2-password{}", "a".repeat(490), "b".repeat(1_000));
+        let mut summary = Summary { masker, ..Summary::default() };
         for _ in 0..60 {
-            let report = format!("not ok {long}\n  file: {long}\n  message: {long}");
-            assert_eq!(add_report(&mut all, &report, &masker), None);
+            summary.add_report("r", &format!("not ok {long}\n  file: {long}\n  message: {long}"));
         }
+        let all = summary.results;
         assert_eq!((all.failed, all.failures.len()), (60, MAX_FAILURES));
-        for text in all.failures.iter().flat_map(|it| [&it.name, &it.file, &it.message]) {
+        for text in all.failures.iter().flat_map(|test| [&test.name, &test.file, &test.message]) {
             assert!(text.len() <= MAX_TEXT_LENGTH && !text.contains("hunter"), "{text}");
+        }
+    }
+
+    #[test]
+    fn missing_results_never_look_like_a_success() {
+        for (report, passed, failure, warning) in [
+            ("1..3\nok\nnot ok 2 b\nBail out! no disk", 1, "b", "aborted: no disk"),
+            ("ok\n    Bail out!", 1, INCOMPLETE_REPORT, "aborted"),
+            ("TAP version 13\nok", 1, INCOMPLETE_REPORT, "no plan"),
+            ("ok", 1, "", "no plan"),
+            ("1..2\nok\n1..1\nok", 2, "the plan", ""),
+            ("1..0", 0, "", "no test ran"),
+            ("", 0, "", "neither JUnit XML nor TAP"),
+            ("<TestRun><UnitTestResult outcome='Failed'/></TestRun>", 0, "", "not JUnit"),
+            ("<testsuites/>", 0, "", "no test ran"),
+            ("<testsuite><testcase/><testcase>", 1, INCOMPLETE_REPORT, "incomplete"),
+            ("<testsuite><testcase name='a'><failure>no", 0, "a", "incomplete"),
+            ("<testsuite name='s' errors='1'><error/></testsuite>", 0, "the test suite s", ""),
+            ("<testsuite name='s' errors='1'/>", 0, "the test suite s", ""),
+            ("<testsuite><testcase name='a' status='failed'/></testsuite>", 0, "a", ""),
+        ] {
+            let mut summary = Summary::default();
+            summary.add_report("r", report);
+            let tested = summary.finish();
+            let names: String = tested.failures.iter().map(|test| &*test.name).collect();
+            let expected = (passed, u32::from(!failure.is_empty()), failure);
+            assert_eq!((tested.passed, tested.failed, &*names), expected, "{report}");
+            assert_eq!(tested.warnings.is_empty(), warning.is_empty(), "{report}");
+            assert!(tested.warnings.concat().contains(warning), "{report}");
         }
     }
 }

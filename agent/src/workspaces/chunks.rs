@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::codes;
-use crate::session::ServeOptions;
+use crate::serve_options::ServeOptions;
 
 /// The maximum number of chunk IDs in one request to a coordinator.
 const MAX_IDS_PER_REQUEST: usize = 4096;

@@ -15,17 +15,15 @@ mod unsaved;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use tenon_backoff::Backoff;
-use tenon_blobs::{ChunkStore, Error, Options, SnapshotId, SnapshotIndex, is_unfinished};
+use tenon_blobs::{ChunkStore, Error, SnapshotId, SnapshotIndex, is_unfinished};
 use tenon_proto::agent::v1::claim_use::From;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
     AttemptId, ClaimUse, Infra, RunSpec, Stopped, TaskInvocation, Transfer, WorkspaceUse,
 };
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, RwLock};
-use tokio_util::sync::CancellationToken;
 
 use crate::attempt_sink::AttemptSink;
 use crate::backend::{Backend, Sink};
@@ -33,17 +31,12 @@ use crate::cancel::Cancel;
 use crate::codes;
 use crate::directories::{make_dir, remove_tree_async, unique_number, user};
 use crate::error::BackendError;
-use crate::lease::LeaseView;
 use crate::owner::{Owner, own_directory};
 use crate::pod::claims;
+use crate::transfers::{millis, retry};
 pub(crate) use chunks::CoordinatorChunks;
 use marker::Marker;
 use notes::Notes;
-
-/// The maximum time for which saving or restoring a workspace is retried after temporary errors.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The delays between attempts to save or restore a workspace.
-const BACKOFF: Backoff = Backoff::from_millis(250, 5_000);
 
 /// Saves and restores persistent workspaces (claims) on this agent, so that tasks on different
 /// agents can share files.
@@ -382,50 +375,6 @@ impl ClaimStore {
             duration_ms: millis(began),
         })
     }
-}
-
-/// Retries an operation after transient errors until it succeeds, `stop` fires, or
-/// [`RETRY_TIMEOUT`] expires. The timeout is not enforced while the agent is disconnected from the
-/// cluster.
-pub(crate) async fn retry<T: Send + 'static>(
-    stop: &CancellationToken,
-    lease: &LeaseView,
-    work: impl Fn(&Options) -> tenon_blobs::Result<T> + Send + Sync + 'static,
-) -> tenon_blobs::Result<T> {
-    let (began, work) = (Instant::now(), Arc::new(work));
-    let mut delays = BACKOFF.delays();
-    loop {
-        let (options, work) = (Options::default(), work.clone());
-        let cancel = options.cancel.clone();
-        let mut working = tokio::task::spawn_blocking(move || work(&options));
-        let done = tokio::select! {
-            done = &mut working => done,
-            () = stop.cancelled() => {
-                cancel.store(true, std::sync::atomic::Ordering::Relaxed);
-                working.await
-            }
-        };
-        let done = done.unwrap_or_else(|error| {
-            let action = "work on a workspace".to_owned();
-            Err(Error::Remote { action, reason: error.to_string() })
-        });
-        match done {
-            Err(error)
-                if error.is_transient() && (began.elapsed() < RETRY_TIMEOUT || !lease.holds()) =>
-            {
-                tracing::debug!(%error, "a workspace operation has failed; retrying");
-                tokio::select! {
-                    () = tokio::time::sleep(delays.next_delay()) => {}
-                    () = stop.cancelled() => return Err(Error::Cancelled),
-                }
-            }
-            done => return done,
-        }
-    }
-}
-
-pub(crate) fn millis(since: Instant) -> u64 {
-    u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The reason why an attempt cannot use its claims.

@@ -153,6 +153,9 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Coordinator(_) => usage_errors::warn_about_variables(&command, "coordinator"),
         _ => {}
     }
+    if matches!(cli.command, Command::Run(_) | Command::Validate(_)) {
+        project::restore_schema();
+    }
     match cli.command {
         Command::Run(mut args) => {
             args.typed = matches

@@ -115,7 +115,7 @@ fn format_group(tests: &[TestView]) -> String {
         .map(|test| {
             let place = format!("{}/{}/{}", test.namespace, test.pipeline, test.task);
             let often = format!("{} of {}", test.failed, test.runs);
-            [test.state.clone(), test.since.clone(), often, place, test.name.clone()]
+            [format_state(test), test.since.clone(), often, place, test.name.clone()]
         })
         .collect();
     let table = format_table(&["STATE", "SINCE", "FAILED", "TASK", "TEST"], &rows);
@@ -133,8 +133,13 @@ fn format_source(test: &TestView) -> String {
     escape_controls(&parts.join(", ")).into_owned()
 }
 
+fn format_state(test: &TestView) -> String {
+    let suffix = if test.not_run.is_some() { ", not run" } else { "" };
+    format!("{}{suffix}", test.state)
+}
+
 fn format_test(test: &TestView) -> String {
-    let mut text = format!("{}  {}\n", escape_controls(&test.name), test.state);
+    let mut text = format!("{}  {}\n", escape_controls(&test.name), format_state(test));
     let mut line = |name: &str, value: &str| {
         if !value.is_empty() {
             text.push_str(&format!("  {name:<9}{}\n", escape_controls(value)));
@@ -144,6 +149,11 @@ fn format_test(test: &TestView) -> String {
     line("task", &format!("{}/{}/{}", test.namespace, test.pipeline, test.task));
     line("since", &format!("{}  run {}", test.since, test.since_run));
     line("failed", &format!("in {} of {} runs", test.failed, test.runs));
+    match test.not_run {
+        Some(1) => line("not run", "skipped or missing in the latest run"),
+        Some(count) => line("not run", &format!("skipped or missing in the latest {count} runs")),
+        None => {}
+    }
     let place = test.line.map_or_else(|| test.file.clone(), |line| format!("{}:{line}", test.file));
     line("file", &place);
     for (number, part) in test.message.lines().enumerate() {

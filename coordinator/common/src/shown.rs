@@ -12,6 +12,7 @@ use tenon_history::{CommitDetails, RunStatus, Summary};
 use tenon_proto::control::v1::{
     CachedTask, Run, RunOrigin, RunTests, RunUsage, TaskCounts, TaskTests, TestCase,
 };
+use tenon_proto::test_names::has_passed;
 
 /// Converts the summary of a run to the type that the API returns.
 pub fn summary(summary: &Summary) -> Run {
@@ -92,22 +93,27 @@ pub fn summary_with_origin(
 }
 
 fn task_tests((task, tests): (&String, &TestSummary)) -> TaskTests {
-    let failure = |it: &TestFailure| TestCase {
-        name: it.name.clone(),
-        file: it.file.clone().unwrap_or_default(),
-        line: it.line,
-        message: it.message.clone(),
-        flaky: it.flaky,
-        known_flaky: false,
-    };
-    TaskTests {
+    let counts = TaskTests {
         task: task.clone(),
         passed: tests.passed,
         failed: tests.failed,
         skipped: tests.skipped,
         left_out: tests.left_out,
-        failures: tests.failures.iter().map(failure).collect(),
-    }
+        failures: Vec::new(),
+        passed_hashes: (!tests.passed_hashes.is_empty()).then(|| tests.passed_hashes.clone()),
+    };
+    let convert = |failure: &TestFailure| TestCase {
+        name: failure.name.clone(),
+        file: failure.file.clone().unwrap_or_default(),
+        line: failure.line,
+        message: failure.message.clone(),
+        // The failure of an earlier attempt remains if the last attempt did not run the test.
+        flaky: failure.flaky && has_passed(&counts, &failure.name) != Some(false),
+        known_flaky: false,
+    };
+    let failures: Vec<TestCase> = tests.failures.iter().map(convert).collect();
+    let named = failures.iter().filter(|failure| !failure.flaky).count() as u32;
+    TaskTests { failed: counts.failed.max(named), failures, ..counts }
 }
 
 /// Converts the result of a cached task to the type that the API returns.

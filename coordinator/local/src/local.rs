@@ -380,6 +380,7 @@ impl RunSubmitter {
         prepared.submission.origin = Some(Box::new(origin));
         let context = prepared.submission.context.get_or_insert_default();
         context.has_warm_caches = true;
+        context.generation = Some(tenon_replica::command::GENERATION);
         context.project.clone_from(&self.project);
         let (done, finished) = oneshot::channel();
         let run_id = prepared.submission.run_id;

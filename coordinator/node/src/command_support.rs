@@ -11,7 +11,8 @@ use tenon_consensus::Role;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_replica::Coordinator;
 use tenon_replica::command::{
-    ARTIFACTS, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS, WARM_CACHES,
+    ARTIFACTS, BUILD_CACHES, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS,
+    WARM_CACHES,
 };
 use tenon_replica::coordinator::RequestError;
 use tokio::time::timeout;
@@ -62,7 +63,7 @@ impl Handle {
         // Members that already support this generation are not asked again. Every submission needs
         // these generations, and must not wait for a member that is known to be down.
         let is_for_submission =
-            [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT, WARM_CACHES].contains(&generation);
+            [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT, WARM_CACHES, BUILD_CACHES].contains(&generation);
         let is_skipped = |id| {
             member.supports(id, generation) || (is_for_submission && member.is_unreachable(id))
         };
@@ -95,6 +96,15 @@ impl Handle {
     ) -> Result<bool, RequestError> {
         let has_begun = |it: &Coordinator| it.replica().has_runs_with_warm_caches().ok();
         self.can_submit_with(member, WARM_CACHES, has_begun).await
+    }
+
+    /// Returns the value of `RunContext::generation` for new runs.
+    pub(crate) async fn generation_of_new_runs(
+        &self,
+        member: &MemberNode,
+    ) -> Result<Option<u32>, RequestError> {
+        let has_begun = |own: &Coordinator| own.replica().has_runs_with_build_caches().ok();
+        Ok(self.can_submit_with(member, BUILD_CACHES, has_begun).await?.then_some(BUILD_CACHES))
     }
 
     /// Returns whether submissions can use an optional feature of this generation. `has_begun` says

@@ -126,7 +126,9 @@ impl Handle {
             let run = prepared.submission.run_id;
             context.url =
                 self.has_public_url().then(|| format!("{}/runs/{run}", self.public_url()));
-            context.has_warm_caches = self.can_use_warm_caches(&member).await?;
+            context.generation = self.generation_of_new_runs(&member).await?;
+            context.has_warm_caches =
+                context.generation.is_some() || self.can_use_warm_caches(&member).await?;
             prepared.submission.context = Some(context);
         }
         origin.correct_labels(&mut prepared.submission.run.metadata_mut().labels);

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_engine::PipelineKey;
 use tenon_proto::control::v1::{Run, TaskTests, TestCase};
+use tenon_proto::test_names::{has_passed, is_placeholder};
 
 use crate::{is_unrepresentative, pipeline_key};
 
@@ -50,6 +51,9 @@ pub struct TestView {
     /// The state of the test: `broken` if it fails, `flaky` if it fails only sometimes, `mended` if
     /// it failed and passes again.
     pub state: String,
+    /// The number of newest runs that did not run the test, as far as their reports show.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_run: Option<u32>,
     /// The time when the test started to fail: the end of the first run of its latest series of
     /// failures (RFC 3339).
     pub since: String,
@@ -102,6 +106,8 @@ struct Report {
     run: String,
     ended_at: String,
     failures: BTreeMap<String, TestCase>,
+    /// The summary without its failures.
+    counts: TaskTests,
     is_main_branch: bool,
     /// Whether the report names only some of the failed tests. In this case, the outcome of all
     /// other tests is unknown.
@@ -229,24 +235,59 @@ impl Report {
             ended_at: run.ended_at.clone().unwrap_or_default(),
             is_main_branch: run.main_branch,
             failures: selected.map(|it| (it.name.clone(), it.clone())).collect(),
-            is_cut: (tests.failed as usize) > named,
+            counts: TaskTests {
+                task: String::new(),
+                failures: Vec::new(),
+                passed_hashes: tests.passed_hashes.clone(),
+                ..*tests
+            },
+            is_cut: (tests.failed as usize) > named || tests.left_out > 0,
         }
     }
 
-    /// The outcome of a test, or `None` if it is unknown.
-    fn status(&self, name: &str) -> Option<&'static str> {
+    /// Returns the outcome of a test, or `None` if it did not run or its outcome is unknown.
+    /// `failing` is a report in which the test has failed.
+    fn status(&self, name: &str, failing: &Report) -> Option<&'static str> {
         match self.failures.get(name) {
             Some(failure) if failure.flaky => Some("flaky"),
             Some(_) => Some("failed"),
             None if self.is_cut => None,
-            None => Some("passed"),
+            None => has_passed(&self.counts, name)
+                .unwrap_or_else(|| self.covers(failing, name))
+                .then_some("passed"),
         }
+    }
+
+    /// Returns whether at least as many tests ran as in `failing`, and no more were skipped.
+    fn covers(&self, failing: &Report, name: &str) -> bool {
+        let ran = |counts: &TaskTests| u64::from(counts.passed) + u64::from(counts.failed);
+        if is_placeholder(name) {
+            return ran(&self.counts) >= u64::from(failing.counts.passed);
+        }
+        ran(&self.counts) >= ran(&failing.counts) && self.counts.skipped <= failing.counts.skipped
     }
 }
 
+/// Returns the known outcomes of a test, starting with the newest.
+fn known_outcomes<'a>(name: &str, reports: &'a [Report]) -> Vec<(&'a Report, &'static str)> {
+    let has_failed = |report: &&Report| report.failures.contains_key(name);
+    let Some(mut failing) = reports.iter().rfind(has_failed) else { return Vec::new() };
+    let mut outcomes = Vec::new();
+    for report in reports.iter().rev() {
+        if has_failed(&report) {
+            failing = report;
+        }
+        outcomes.extend(report.status(name, failing).map(|status| (report, status)));
+    }
+    outcomes.reverse();
+    outcomes
+}
+
 fn summarize_test(name: &str, reports: &[Report], base: TestView) -> Option<TestView> {
-    let with_status = |report| Some((report, Report::status(report, name)?));
-    let outcomes: Vec<(&Report, &str)> = reports.iter().filter_map(with_status).collect();
+    let outcomes = known_outcomes(name, reports);
+    let (newest, _) = outcomes.first()?;
+    let newer = reports.iter().take_while(|report| report.run != newest.run);
+    let not_run = newer.take_while(|report| !report.is_cut).count() as u32;
     let last = outcomes.iter().position(|(_, status)| *status != "passed")?;
     // Find the first run of the latest series of failures.
     let first = outcomes[last..].iter().take_while(|(_, status)| *status == "failed").count();
@@ -267,6 +308,7 @@ fn summarize_test(name: &str, reports: &[Report], base: TestView) -> Option<Test
     Some(TestView {
         name: name.to_owned(),
         state: state.to_owned(),
+        not_run: (not_run > 0).then_some(not_run),
         since: first.ended_at.clone(),
         since_run: first.run.clone(),
         failed: outcomes.iter().filter(|(_, status)| *status == "failed").count() as u32,
@@ -282,6 +324,7 @@ fn summarize_test(name: &str, reports: &[Report], base: TestView) -> Option<Test
 #[cfg(test)]
 mod tests {
     use tenon_proto::control::v1::RunTests;
+    use tenon_proto::test_names::hash;
 
     use super::*;
 
@@ -299,8 +342,13 @@ mod tests {
                 })
                 .collect();
             let failed = failures.iter().filter(|it| !it.flaky).count() as u32;
-            let tests =
-                TaskTests { task: "test".to_owned(), failed, failures, ..TaskTests::default() };
+            let tests = TaskTests {
+                task: "test".to_owned(),
+                passed: 9 - failed,
+                failed,
+                failures,
+                ..TaskTests::default()
+            };
             found.add(&Run {
                 id: number.to_string(),
                 pipeline: "build".to_owned(),
@@ -345,6 +393,35 @@ mod tests {
             history.add(&Run { repository, main_branch: true, tests, ..Run::default() });
         }
         assert!(history.summarize(3).tests.iter().all(|test| test.repository == "shop"));
+    }
+
+    #[test]
+    fn a_test_that_no_longer_runs_is_not_mended() {
+        assert_eq!(hash("a"), "DCnI", "stored hashes must stay valid");
+        let failures = vec![TestCase { name: "pays".to_owned(), ..TestCase::default() }];
+        let failing = TaskTests { passed: 1, failed: 1, failures, ..TaskTests::default() };
+        for (passed, skipped, names, is_mended) in [
+            (2, 0, "other pays", true),
+            (1, 1, "pays", true),
+            (1, 1, "other", false),
+            (2, 0, "other new", false),
+            (0, 0, "", false),
+            // Without enough hashes, the numbers decide.
+            (2, 0, "", true),
+            (2, 1, "other", false),
+            (1, 0, "", false),
+        ] {
+            let passed_hashes = Some(names.split_whitespace().map(hash).collect());
+            let latest = TaskTests { passed, skipped, passed_hashes, ..TaskTests::default() };
+            let mut history = TestHistory::default();
+            for (id, task) in [("2", latest), ("1", failing.clone())] {
+                let tests = Some(RunTests { tasks: vec![task] });
+                history.add(&Run { id: id.to_owned(), tests, ..Run::default() });
+            }
+            let test = history.told().tests.remove(0);
+            let expected = if is_mended { ("mended", None) } else { ("broken", Some(1)) };
+            assert_eq!((&*test.state, test.not_run), expected, "{passed} {skipped} {names}");
+        }
     }
 
     #[test]

@@ -201,6 +201,7 @@ fn tested_from_wire(tested: proto::Tested) -> TestSummary {
         left_out: tested.left_out,
         failures: tested.failures.into_iter().map(failure).collect(),
         warnings: tested.warnings,
+        passed_hashes: tested.passed_hashes,
     }
 }
 

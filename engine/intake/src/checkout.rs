@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_engine::{RunObject, Submission};
 use tenon_steps::Flag;
+use tenon_steps::config::EVENT_REF_ANNOTATION;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, Severity, Source, Span, parse_embedded_tree};
 use tenon_tekton::object::Object;
@@ -24,7 +25,7 @@ use crate::codes;
 /// The annotation of a PipelineRun that names the workspace for the commit of a Git event.
 pub const CHECKOUT_ANNOTATION: &str = "tenon.dev/checkout";
 /// The params of `git-clone` that the annotation can set.
-const OPTIONS: [&str; 4] = ["depth", "secret", "submodules", "timeout"];
+const OPTIONS: [&str; 5] = ["depth", "lfs", "secret", "submodules", "timeout"];
 const TASK_NAME: &str = "checkout";
 /// The maximum length of the annotation in bytes.
 const MAX_ANNOTATION_BYTES: usize = 1 << 10;
@@ -36,6 +37,9 @@ pub struct RunRepository {
     pub url: String,
     /// The complete commit ID.
     pub commit: String,
+    /// The full ref that the checkout creates for the commit, such as `refs/heads/main`.
+    #[serde(default)]
+    pub event_ref: String,
     /// The target of the pull request. `None` for other events, or if the run requests no merge.
     pub merge_target: Option<MergeTarget>,
 }
@@ -90,6 +94,10 @@ impl Checkout {
                 )));
             }
         }
+        if checkout.options.iter().all(|(name, _)| name != "depth") {
+            // Like `git clone`, the checkout has the whole history by default.
+            checkout.options.push(("depth".to_owned(), "0".to_owned()));
+        }
         Ok(Some(checkout))
     }
 
@@ -125,10 +133,14 @@ impl Checkout {
             "resolver": tenon_steps::RESOLVER,
             "params": [{"name": "name", "value": "git-clone"}],
         });
+        // Tekton would replace a variable in the name of a branch.
+        let event_ref =
+            if repository.event_ref.contains("$(") { "" } else { &repository.event_ref };
         let task = json!({
             "name": TASK_NAME,
             "workspaces": [{"name": "source", "workspace": self.workspace}],
             "taskSpec": {
+                "metadata": {"annotations": {EVENT_REF_ANNOTATION: event_ref}},
                 "workspaces": [{"name": "source"}],
                 "steps": [{"name": "clone", "ref": reference, "params": params}],
             },
@@ -293,8 +305,8 @@ spec:
     fn all_tasks_of_a_git_event_wait_for_the_checkout() {
         let url = "https://git.test/app".to_owned();
         let repository =
-            Some(RunRepository { url, commit: "c0ffee".to_owned(), merge_target: None });
-        let request = RunRequest { repository, ..request("{workspace: code, depth: 0}") };
+            Some(RunRepository { url, commit: "c0ffee".to_owned(), ..RunRepository::default() });
+        let request = RunRequest { repository, ..request("code") };
         let tasks = prepare_tasks(&request).unwrap();
         let order: Vec<_> =
             tasks.iter().map(|task| (&*task.name, task.run_after.join(""))).collect();
@@ -316,7 +328,7 @@ spec:
             let merge_target =
                 target_url.map(|url| MergeTarget { url: url.into(), commit: "ba5e".into() });
             let repository =
-                RunRepository { url: "app".into(), commit: "c0ffee".into(), merge_target };
+                RunRepository { url: "app".into(), merge_target, ..RunRepository::default() };
             let checkout = Checkout { workspace: "code".into(), merges, options: Vec::new() };
             let spec = checkout.create_task(&repository).unwrap().task_spec.unwrap().task_spec;
             let added: Vec<&str> =

@@ -9,6 +9,9 @@ use super::workspaces::copy_directories;
 use super::{RequestNotice, RunRequest};
 use crate::codes;
 
+/// The annotation of a job as JSON. A script cannot match, because its quotes are escaped.
+const JOB_ANNOTATION: &str = r#""tenon.dev/job":"true""#;
+
 /// Marks the run for execution on a Kubernetes cluster, if required. Returns an error if the run
 /// cannot be executed there. Tekton's own restrictions are checked by the engine.
 pub(super) fn mark_for_cluster(
@@ -23,8 +26,17 @@ pub(super) fn mark_for_cluster(
     if !submission.delegated {
         return Ok(());
     }
+    crate::job_steps::merge_job_steps(submission)?;
+    crate::copy_steps::add_copy_steps(submission)?;
     copy_directories(&mut submission.run);
-    if let Err(ConversionError::Impossible(why)) = submission.as_one_object() {
+    let object = submission.as_one_object();
+    if object.as_ref().is_ok_and(|json| json.contains(JOB_ANNOTATION)) {
+        let why = "the steps of a task with tenon.dev/job cannot be merged for Tekton: put the \
+                   annotation on the Task and move the settings of its steps to stepTemplate, or \
+                   use another backend";
+        return Err(Error::request("backend", codes::INVALID_FOR_CLUSTER, why.to_owned()));
+    }
+    if let Err(ConversionError::Impossible(why)) = object {
         return Err(Error::request("backend", codes::INVALID_FOR_CLUSTER, why));
     }
     for name in submission.service_accounts.keys() {

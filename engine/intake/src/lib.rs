@@ -9,13 +9,16 @@
 pub mod as_code;
 mod checkout;
 mod choose;
+mod clean_copies;
 mod cluster;
 pub mod codes;
 mod complete;
+mod copy_steps;
 mod documents;
 mod draft;
 mod error;
 pub mod flags;
+mod job_steps;
 mod limited_secrets;
 mod materials;
 mod missing;
@@ -44,6 +47,7 @@ use tenon_tekton::{mask, missing_objects, references};
 
 pub use checkout::{CHECKOUT_ANNOTATION, RunRepository, has_checkout};
 pub use choose::task_names;
+pub use clean_copies::{clean_copies, own_clean_copies};
 pub use documents::{LoadedDocuments, check};
 pub use draft::RequestDraft;
 pub use error::{Error, Result};

@@ -338,6 +338,21 @@ fn an_annotation_or_an_option_selects_the_kubernetes_cluster() {
 }
 
 #[test]
+fn on_kubernetes_a_step_creates_the_clean_copy() {
+    let task = "apiVersion: tekton.dev/v1\nkind: Task\n\
+        metadata: {name: t, annotations: {tenon.dev/clean-copy: w}}\n\
+        spec: {workspaces: [{name: w}], steps: [{image: x, script: ls $(workspaces.w.path)}]}";
+    let mut request = RunRequest { for_cluster: Some(true), ..request(task) };
+    request.workspaces = vec![("w".to_owned(), sent("abc"))];
+    let submission = prepared(&request).0.unwrap().remove(0).submission;
+    assert!(crate::clean_copies(&submission).contains("w"));
+    let spec = &submission.tasks["t"].spec;
+    assert_eq!(spec.steps[0].args[0], spec.workspaces[0].mount_path);
+    assert_eq!(spec.steps[1].script, "ls /workspace/w");
+    assert_eq!(spec.step_template.as_ref().unwrap().volume_mounts[0].mount_path, "/workspace/w");
+}
+
+#[test]
 fn diagnostics_do_not_multiply_the_input() {
     use serde_json::json;
     let (long, names) = ("x".repeat(10_000), || (0..500).map(|number| format!("k{number}")));

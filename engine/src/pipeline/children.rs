@@ -144,9 +144,15 @@ impl Run {
         );
         if self.header.has_warm_caches() {
             let embedded = state.task.task_spec.as_ref();
-            task_run.prefer_own_paths(embedded.map(|embedded| &embedded.metadata.annotations));
+            let own = embedded.map(|embedded| &embedded.metadata.annotations);
+            task_run.prefer_own_paths(&self.header, own);
             let declared = pipeline.spec.as_ref().map_or(&[][..], |spec| &spec.params[..]);
-            task_run.propagate_params_to_paths(declared, &pipeline.object.spec.params, budget);
+            let given = &pipeline.object.spec.params;
+            task_run.propagate_params_to_paths(&self.header, declared, given, budget);
+        }
+        if let Some(build) = &state.build {
+            let hash = build.hash_with_results(finished_tasks(pipeline), &self.materials)?;
+            task_run.build_definition = Some(hash);
         }
         task_run.pipeline_task = Some(index);
         task_run.level = self.level;

@@ -14,6 +14,7 @@ use super::counters::TaskCounters;
 use super::finish::PipelineCondition;
 use super::skip::SkipReason;
 use crate::Time;
+use crate::build_key::BuildDefinition;
 use crate::command::CancelMode;
 use crate::rerun::{KeptTask, KeptTaskRun};
 use crate::taskrun::TaskRunState;
@@ -53,6 +54,9 @@ pub(crate) struct PipelineTaskState {
     pub(crate) task: PipelineTask,
     /// The Task that the PipelineTask runs. `None` for custom tasks and child Pipelines.
     pub(crate) resolved: Option<Arc<ResolvedTask>>,
+    /// `None` unless the task lists build caches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) build: Option<Box<BuildDefinition>>,
     pub(crate) children: Vec<Child>,
     /// The number of TaskRuns or other children of the task that have not ended.
     pub(crate) running: usize,
@@ -89,6 +93,7 @@ impl PipelineTaskState {
         PipelineTaskState {
             task,
             resolved,
+            build: None,
             children: Vec::new(),
             running: 0,
             some_failed: false,

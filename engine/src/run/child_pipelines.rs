@@ -282,7 +282,8 @@ impl Run {
         let spec = referenced.or(embedded.as_ref());
         let found = match spec {
             Some(spec) => {
-                resolve(state, &name, spec, (&library.tasks, &library.pipelines), materials, None)
+                let objects = (&library.tasks, &library.pipelines);
+                resolve(state, &name, spec, objects, (&self.header, materials), None)
             }
             None => Ok(()),
         };

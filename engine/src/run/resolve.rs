@@ -16,6 +16,8 @@ use tenon_tekton::v1::{Param, Pipeline, PipelineRun, PipelineSpec, PipelineTask,
 use super::RunInputs;
 use super::child_pipelines::is_pipeline;
 use super::submit::Tasks;
+use crate::build_key::BuildDefinition;
+use crate::event_buffer::EventHeader;
 use crate::pipeline::{PipelineState, PipelineTaskState};
 use crate::rerun::Rerun;
 use crate::resolved::{
@@ -150,7 +152,7 @@ pub(super) fn resolve(
     pipeline: &str,
     spec: &PipelineSpec,
     (tasks, pipelines): (&Tasks, &Pipelines),
-    materials: &RunInputs,
+    (header, materials): (&EventHeader, &RunInputs),
     rerun: Option<&Rerun>,
 ) -> Result<(), Rejection> {
     let budget = &materials.budget;
@@ -184,6 +186,14 @@ pub(super) fn resolve(
         return Err(Rejection::user("PipelineValidationFailed", message));
     }
     check_tasks(&state.object, original, &spec, &resolved, &materials.flags, budget)?;
+    let mut builds = BTreeMap::new();
+    if header.has_rules_of_generation_16() {
+        for task in original.tasks.iter().chain(&original.finally) {
+            let Some(found) = resolved.get(&task.name) else { continue };
+            let build = BuildDefinition::new((&state.object, original), task, found, materials)?;
+            builds.extend(build.map(|build| (task.name.as_str(), build)));
+        }
+    }
     state.workspaces = workspaces;
     state.dag_len = spec.tasks.len();
     state.order = graph.topological_order();
@@ -193,6 +203,7 @@ pub(super) fn resolve(
         state.index.insert(task.name.clone(), state.tasks.len());
         let name = task.name.clone();
         let mut task = PipelineTaskState::new(task, found);
+        task.build = builds.remove(name.as_str());
         let kept = rerun.and_then(|rerun| rerun.keep.get(&name));
         if let Some(kept) = kept.filter(|_| state.tasks.len() < state.dag_len) {
             task.use_earlier_result(kept.clone());

@@ -257,7 +257,7 @@ fn submit_task_run(
     let mut state = TaskRunState::new(id, object, task, Arc::new(resolved), minutes);
     state.object.spec.status = String::new();
     if run.header.has_warm_caches() {
-        state.prefer_own_paths(None);
+        state.prefer_own_paths(&run.header, None);
     }
     let description = state.description.clone();
     let index = run.add_task_run(state);
@@ -346,7 +346,8 @@ fn submit_pipeline_run(
             let outcome = match spec.filter(|_| runs) {
                 Some(spec) => {
                     let rerun = run.materials.rerun.as_ref();
-                    resolve(&mut state, &name, spec, (tasks, pipelines), &run.materials, rerun)
+                    let of_run = (&run.header, &run.materials);
+                    resolve(&mut state, &name, spec, (tasks, pipelines), of_run, rerun)
                 }
                 None => Ok(()),
             };

@@ -1,6 +1,6 @@
 //! Validation of the cache and artifact annotations in documents, before a run is submitted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::Object;
 use tenon_tekton::load::{Diagnostic, Document, Severity};
@@ -8,7 +8,8 @@ use tenon_tekton::v1::{PipelineSpec, Step, TaskSpec};
 
 use super::recipe::{CACHE, MODE, OFF, REFRESH, check_spec};
 use crate::declared_paths::{
-    CACHE_PATHS, GIT_CLONE, INPUTS, check_annotation, has_unclosed_bracket, split,
+    BUILD_CACHE_PATHS, CACHE_PATHS, CLEAN_COPY, GIT_CLONE, INPUTS, check_annotation,
+    has_unclosed_bracket, split,
 };
 use crate::{artifacts, codes};
 
@@ -99,6 +100,14 @@ fn check_task(
         let path = format!("{before}metadata.annotations[{key}]");
         add_warning((codes::ARTIFACTS_ANNOTATION, message, path));
     }
+    if let Some(name) = spec.and_then(|spec| find_undeclared_copy(annotations, spec)) {
+        let message = format!(
+            "the annotation {CLEAN_COPY} names {name:?}, but the task declares no such workspace: \
+             use a name from its field `workspaces`"
+        );
+        let path = format!("{before}metadata.annotations[{CLEAN_COPY}]");
+        add_warning((codes::CACHE_ANNOTATION, message, path));
+    }
     let mut has_inputs = check_path_lists(annotations, before, add_warning);
     if has_inputs && spec.is_some_and(|spec| spec.steps.iter().any(is_git_clone)) {
         has_inputs = false;
@@ -132,6 +141,7 @@ fn check_path_lists(
         })
     };
     check(CACHE_PATHS, "no directory is cached");
+    check(BUILD_CACHE_PATHS, "no directory is cached");
     let has_inputs = check(INPUTS, "the task always runs");
     let patterns = annotations.get(INPUTS).filter(|_| has_inputs).and_then(|text| split(text).ok());
     if let Some(pattern) = patterns.iter().flatten().find(|pattern| has_unclosed_bracket(pattern)) {
@@ -143,6 +153,14 @@ fn check_path_lists(
         add_warning((codes::CACHE_ANNOTATION, message, path));
     }
     has_inputs
+}
+
+/// Returns a name in [`CLEAN_COPY`] that is not a workspace of the task. A task that declares no
+/// workspaces can get them from its run.
+fn find_undeclared_copy(annotations: &BTreeMap<String, String>, spec: &TaskSpec) -> Option<String> {
+    let declared: BTreeSet<&String> = spec.workspaces.iter().map(|own| &own.name).collect();
+    let names = split(annotations.get(CLEAN_COPY)?).ok()?;
+    names.into_iter().find(|name| !declared.is_empty() && !declared.contains(name))
 }
 
 fn is_git_clone(step: &Step) -> bool {

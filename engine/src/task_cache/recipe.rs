@@ -29,6 +29,7 @@ use super::{CachedResult, HIDDEN_SECRET_MARK, TaskTraits};
 use crate::VerifiedOrigin;
 use crate::claims::Files;
 use crate::claims::claim_key;
+use crate::declared_paths::CLEAN_COPY;
 use crate::ids::hash;
 use crate::run::Run;
 use crate::shared::SharedClaims;
@@ -59,7 +60,7 @@ const TEST_REPORTS: &str = "tenon.dev/test-reports";
 const KEY_VERSION: u32 = 1;
 
 /// The number of operations to convert one byte to JSON and to hash it.
-const OPERATIONS_PER_HASHED_BYTE: usize = 8;
+pub(crate) const OPERATIONS_PER_HASHED_BYTE: usize = 8;
 
 /// The cache key of a task, and the files in its workspaces when the key was computed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -180,6 +181,11 @@ impl Run {
         if let Some(paths) = task_run.cache_paths().ok().filter(|paths| !paths.is_empty()) {
             counts["cachePaths"] = json!(paths);
         }
+        if let Some(workspaces) = annotations.get(CLEAN_COPY)
+            && self.header.has_rules_of_generation_16()
+        {
+            counts["cleanCopy"] = json!(workspaces);
+        }
         // With files or values that are not in the key, a cloned project could forge the result.
         if let Some(project) = self.header.project().filter(|_| self.header.has_warm_caches())
             && (counts.get("cachePaths").is_some() || !ignored.is_empty())
@@ -292,7 +298,7 @@ fn declared_outputs(task_run: &TaskRunState, budget: &Budget) -> Result<serde_js
 }
 
 /// Returns the names in the annotation [`IGNORE`], which do not affect the cache key.
-pub(super) fn ignored_names(annotations: &BTreeMap<String, String>) -> BTreeSet<&str> {
+pub(crate) fn ignored_names(annotations: &BTreeMap<String, String>) -> BTreeSet<&str> {
     let names = annotations.get(IGNORE).into_iter().flat_map(|names| names.split(','));
     names.map(str::trim).filter(|name| !name.is_empty()).collect()
 }

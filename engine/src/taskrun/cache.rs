@@ -252,6 +252,12 @@ impl TaskRunState {
 
     fn new_cache_entry(&self, ctx: &Context<'_>, duration_ms: i64) -> Result<CachedResult, String> {
         let ticket = self.memo.as_ref().ok_or("the cache was not searched for the task")?;
+        let mut ends = self.attempt.steps.iter().filter_map(|step| step.end.as_ref());
+        if let Some((_, failed)) = ends.find(|(_, end)| end.exit_code != 0)
+            && ctx.header.has_rules_of_generation_16()
+        {
+            return Err(format!("step {} has failed", failed.step));
+        }
         let (workspaces, inputs) = self.cached_files(ticket)?;
         let pod = self.attempt.pod.as_ref().ok_or("the task has not run")?;
         let images = self.images(pod)?;

@@ -161,6 +161,9 @@ pub(crate) struct TaskRunState {
     /// The cached directories and the declared inputs. `None` if the task lists neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) path_lists: Option<Box<PathLists>>,
+    /// The hash of the PipelineTask for the key of its build caches, if it lists any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) build_definition: Option<String>,
 }
 
 impl TaskRunState {
@@ -199,6 +202,7 @@ impl TaskRunState {
             counted: Usage::default(),
             memo: None,
             path_lists: None,
+            build_definition: None,
         }
     }
 

@@ -89,7 +89,11 @@ impl TaskRunState {
                 self.attempt.prepared = Some(prepared);
                 AttemptChange::None
             }
-            Report::Tested { tests, .. } => {
+            Report::Tested { mut tests, .. } => {
+                // Older coordinators do not know this field.
+                if !ctx.header.has_rules_of_generation_16() {
+                    tests.passed_hashes.clear();
+                }
                 self.attempt.tests = Some(tests);
                 AttemptChange::None
             }

@@ -1,5 +1,6 @@
 //! The error codes of this crate. The comments become `docs/reference/errors.md`.
 
+pub const INIT_ACCEPT: &str = "init/accept"; // A difference cannot be accepted, because the pipeline does not list it or was edited.
 pub const INIT_ACTION: &str = "init/action"; // An action of GitHub Actions cannot be translated.
 pub const INIT_COMMAND: &str = "init/command"; // A command is not used, because it may deploy or needs a missing program.
 pub const INIT_CONDITION: &str = "init/condition"; // A condition cannot be translated exactly.

@@ -89,9 +89,9 @@ pub fn runs_checks(script: &str) -> bool {
         let mut parts = word.split(|c: char| !c.is_ascii_alphabetic());
         parts.any(|part| CHECK_WORDS.split(' ').any(|listed| listed == part))
     };
-    shell::commands(script)
-        .iter()
-        .any(|words| !HARMLESS_PROGRAMS.contains(&words[0].as_str()) && words.iter().any(is_check))
+    // `twine check` only prepares an upload.
+    let is_other = |program: &str| program == "twine" || HARMLESS_PROGRAMS.contains(&program);
+    shell::commands(script).iter().any(|words| !is_other(&words[0]) && words.iter().any(is_check))
 }
 
 /// Returns whether a script does nothing but upload a coverage report. Creating the report does not

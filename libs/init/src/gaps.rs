@@ -2,32 +2,52 @@
 //!
 //! A *gap* is a part of a CI file that can affect the result, but that is not translated exactly. A
 //! task with gaps ends with a step that lists them and fails. Gaps that belong to no task, such as
-//! omitted jobs, get a task of their own. Users accept the gaps by deleting that step or task.
+//! omitted jobs, get a task of their own. `crate::accept` removes the gaps that users accept.
 
 use std::collections::BTreeSet;
 
 use crate::pipeline::{Pipeline, SOURCE, Step, Task, VARIABLE_MARK, reserve_name};
-use crate::{Note, shell};
+use crate::project::Project;
+use crate::{ACCEPTED_PATH, Difference, Note, shell};
 
 /// The name of the failing step, and of the task for gaps that belong to no other task.
-const NAME: &str = "not-imported";
+pub const NAME: &str = "not-imported";
+/// The first and the last lines of the failing step's script.
+pub const START_OF_LIST: [&str; 2] = [
+    "cat >&2 <<'END'",
+    "`tenon init` could not translate these parts, which can affect the result:",
+];
+pub const END_OF_LIST: [&str; 2] = ["END", "exit 1"];
+pub const TASK_COMMENT: &str = "`tenon init --accept all` removes this task.";
 /// The image of the additional task, unless it can share the image of another task.
 const DEFAULT_IMAGE: &str = "busybox:1.37";
 
 /// Adds the failing steps to a pipeline. Returns the gaps that fail a run with the default params,
-/// and adds all gaps to `notes`.
-pub fn add_failing_steps(pipeline: &mut Pipeline, notes: &mut Vec<Note>) -> Vec<Note> {
+/// and adds all gaps to `notes`. Gaps that the project has accepted only become notes.
+pub fn add_failing_steps(
+    project: &Project<'_>,
+    pipeline: &mut Pipeline,
+    notes: &mut Vec<Note>,
+) -> Vec<Note> {
+    let record = project.text(ACCEPTED_PATH);
+    let accepted: BTreeSet<&str> = record.lines().map(str::trim).collect();
+    let of_tasks = pipeline.tasks.iter_mut().map(|task| (task.name.as_str(), &mut task.gaps));
+    for (task, gaps) in of_tasks.chain([(NAME, &mut pipeline.gaps)]) {
+        notes.extend(gaps.iter().cloned());
+        gaps.retain(|gap| {
+            let difference = Difference::parse(task, &to_script_line(gap));
+            difference.is_none_or(|difference| !accepted.contains(difference.record().as_str()))
+        });
+    }
     let mut failing = BTreeSet::new();
     for task in pipeline.tasks.iter_mut().filter(|task| !task.gaps.is_empty()) {
-        task.steps.push(failing_step(&task.gaps, &format!("the step {NAME} of this task")));
-        notes.extend(task.gaps.iter().cloned());
+        task.steps.push(failing_step(&task.gaps));
         if !task.is_disabled && !task.may_fail {
             failing.extend(task.gaps.iter().cloned());
         }
     }
     if !pipeline.gaps.is_empty() {
         pipeline.tasks.push(failing_task(pipeline));
-        notes.extend(pipeline.gaps.iter().cloned());
         failing.extend(pipeline.gaps.iter().cloned());
     }
     failing.into_iter().collect()
@@ -39,37 +59,37 @@ fn failing_task(pipeline: &Pipeline) -> Task {
     let enabled = || pipeline.tasks.iter().filter(|task| !task.is_disabled);
     let awaited: BTreeSet<&String> = enabled().flat_map(|task| &task.run_after).collect();
     let last = enabled().map(|task| &task.name).filter(|name| !awaited.contains(name));
-    let mut images = enabled().map(|task| task.image.as_str());
-    let image = images.find(|image| !image.contains(VARIABLE_MARK)).unwrap_or(DEFAULT_IMAGE);
     let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();
     let name = reserve_name(NAME, &mut used);
     Task {
-        comments: vec!["To accept what was not imported, delete this whole task.".to_owned()],
+        comments: vec![TASK_COMMENT.to_owned()],
         run_after: last.cloned().collect(),
         is_source_read_only: true,
-        image: image.to_owned(),
+        image: shared_image(pipeline).to_owned(),
         working_dir: SOURCE.to_owned(),
-        steps: vec![failing_step(&pipeline.gaps, &format!("the task {name}"))],
+        steps: vec![failing_step(&pipeline.gaps)],
         name,
         ..Task::default()
     }
 }
 
-/// Creates a step that lists gaps and fails. `removable` names the part of the pipeline that users
-/// delete to accept the gaps.
-fn failing_step(gaps: &[Note], removable: &str) -> Step {
-    let mut lines = vec![
-        "cat >&2 <<'END'".to_owned(),
-        "`tenon init` could not translate these parts, which can affect the result:".to_owned(),
-    ];
+/// Returns an image for a task that only needs a shell. If possible, another task uses it too.
+pub fn shared_image(pipeline: &Pipeline) -> &str {
+    let enabled = pipeline.tasks.iter().filter(|task| !task.is_disabled);
+    let mut images = enabled.filter_map(|task| {
+        let of_matrix = task.matrix.first().and_then(|params| params.get("image"));
+        Some(of_matrix.unwrap_or(&task.image)).filter(|image| !image.contains(VARIABLE_MARK))
+    });
+    images.next().map_or(DEFAULT_IMAGE, String::as_str)
+}
+
+/// Creates a step that lists gaps and fails.
+fn failing_step(gaps: &[Note]) -> Step {
+    let mut lines = Vec::from(START_OF_LIST.map(str::to_owned));
     let sorted: BTreeSet<&Note> = gaps.iter().collect();
     lines.extend(sorted.into_iter().map(|gap| format!("  {}", to_script_line(gap))));
-    lines.extend([
-        "Add what you need of them to .tekton/pipeline.yaml.".to_owned(),
-        format!("Then, or to accept the difference, delete {removable}."),
-        "END".to_owned(),
-        "exit 1".to_owned(),
-    ]);
+    let advice = "Add what you need of them to the pipeline. Then run `tenon init --accept all`.";
+    lines.extend([advice].into_iter().chain(END_OF_LIST).map(str::to_owned));
     Step::new(NAME, &lines)
 }
 

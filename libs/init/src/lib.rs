@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accept;
 pub mod codes;
 mod deployment;
 mod detect;
@@ -14,7 +15,9 @@ mod import;
 mod pipeline;
 mod project;
 mod render;
+mod repository;
 mod shell;
+mod tool_caches;
 mod toolchain;
 mod triggers;
 mod versions;
@@ -23,7 +26,8 @@ use std::fmt;
 
 use serde::Serialize;
 
-use detect::dockerfile;
+pub use accept::{ACCEPTED_PATH, Acceptance, Difference, accept};
+use detect::{dockerfile, services};
 pub use import::{GITHUB_DIRECTORY, GITLAB_FILE};
 use pipeline::Pipeline;
 pub use project::{MAX_SOURCE_FILES, Project, is_generated_directory};
@@ -42,15 +46,15 @@ pub enum Origin<'a> {
 /// A new pipeline, and a description of how it was created.
 #[derive(Debug)]
 pub struct Plan {
-    /// The Pipeline as YAML.
+    /// The Pipeline as YAML. A monorepo has one document for each service.
     pub pipeline: String,
-    /// The PipelineRun that starts the Pipeline for pushes and pull requests, as YAML.
+    /// The PipelineRun that starts each Pipeline for pushes and pull requests, as YAML.
     pub triggers: String,
     pub found: Vec<TaskOrigin>,
     /// Notes about anything in the project's files that the generated pipeline omits or handles
     /// differently.
     pub notes: Vec<Note>,
-    /// The notes that make the pipeline fail until the user has deleted the steps that list them.
+    /// The notes that make the pipeline fail until the user accepts them.
     pub gaps: Vec<Note>,
     /// The keys of the Secret `ci` that the tasks read.
     pub secrets: Vec<String>,
@@ -109,14 +113,21 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
         }
         Origin::BuildFiles => None,
     };
+    let is_detected = pipeline.is_none();
     let mut pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
     gaps.extend(import::source_search::find_gaps(project, &pipeline));
     pipeline.gaps.extend(gaps);
-    let gaps = gaps::add_failing_steps(&mut pipeline, &mut notes);
+    let gaps = gaps::add_failing_steps(project, &mut pipeline, &mut notes);
     let triggers = triggers::create_run(project, origin, &pipeline, &mut notes);
     notes.sort();
     notes.dedup();
-    let (text, secrets) = (render::render(&pipeline, &notes), pipeline.secrets());
+    let services = if is_detected { services::split(project, &pipeline) } else { Vec::new() };
+    let (text, triggers) = if services.is_empty() {
+        (render::render(&pipeline, &notes), triggers)
+    } else {
+        render_services(project, &services, &notes)
+    };
+    let secrets = pipeline.secrets();
     let image_build_options = dockerfile::run_options(&pipeline);
     let Pipeline { found, mut programs, .. } = pipeline;
     programs.sort_unstable();
@@ -131,4 +142,20 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
         programs,
         image_build_options,
     })
+}
+
+/// Returns the Pipelines and the PipelineRuns of a monorepo as YAML.
+fn render_services(
+    project: &Project<'_>,
+    services: &[services::Service],
+    notes: &[Note],
+) -> (String, String) {
+    let mut pipelines = Vec::new();
+    let mut runs = Vec::new();
+    for (index, service) in services.iter().enumerate() {
+        let is_last = index + 1 == services.len();
+        pipelines.push(render::render(&service.pipeline, if is_last { notes } else { &[] }));
+        runs.push(triggers::create_service_run(project, service));
+    }
+    (pipelines.join("---\n"), runs.join("---\n"))
 }

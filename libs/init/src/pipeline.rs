@@ -18,17 +18,29 @@ pub const RUN_ID: &str = "\0(context.pipelineRun.uid)";
 /// The parent of the cached directories. It is below `/workspace`, so that the steps of a task also
 /// share these directories on Tekton, which does not keep them.
 pub const CACHE: &str = "/workspace/cache";
+/// The param that allows tasks to reuse the project's own compiled files. Its default is `false`.
+pub const INCREMENTAL_PARAM: &str = "incremental";
 /// Maximum length of a generated name. It is below Tekton's limit of 63 characters to leave room
 /// for suffixes.
 const MAX_NAME_LENGTH: usize = 50;
 
 #[derive(Debug, Default)]
 pub struct Pipeline {
+    /// The name of one of several pipelines, or `None` for the only one.
+    pub name: Option<String>,
     pub tasks: Vec<Task>,
+    pub skipped: Vec<SkippedTask>,
     pub found: Vec<TaskOrigin>,
     pub programs: Vec<&'static str>,
     /// The untranslated parts of the CI files that belong to no task.
     pub gaps: Vec<Note>,
+}
+
+/// A task that never runs. It shows in each run that a job is omitted.
+#[derive(Debug)]
+pub struct SkippedTask {
+    pub name: String,
+    pub reason: String,
 }
 
 /// The values of the params in one combination of a matrix.
@@ -47,7 +59,20 @@ pub struct Task {
     pub may_fail: bool,
     pub retries: u32,
     pub timeout_seconds: Option<u32>,
+    /// Further conditions that must all hold for the task to run.
+    pub when: Vec<When>,
+    /// True if the task checks nothing in a run without an event.
+    pub is_secondary: bool,
+    pub results: Vec<&'static str>,
     pub is_source_read_only: bool,
+    /// True if the task works on its own copy of the project.
+    pub has_clean_copy: bool,
+    /// The path of the workspace with the project, or `None` for the default path.
+    pub source_path: Option<&'static str>,
+    /// True if the steps share a container and run in Tenon's job shell.
+    pub is_job: bool,
+    /// True if the task passes files on to other tasks, or receives files from them.
+    pub exchanges_files: bool,
     /// True if the steps request privileged containers.
     pub is_privileged: bool,
     pub image: String,
@@ -60,12 +85,19 @@ pub struct Task {
     pub test_reports: Vec<String>,
     /// The directories that are kept for later runs of the task.
     pub cache_paths: Vec<String>,
-    /// The patterns of all files that the task reads. Empty if they are unknown.
-    pub inputs: Vec<&'static str>,
+    /// The directories with compiled files, which are only reused by tasks with the same definition.
+    pub build_cache_paths: Vec<String>,
     /// The untranslated parts of the job that can affect its result.
     pub gaps: Vec<Note>,
     /// The variables of an imported job. `None` if the job starts without the project's files.
     pub variables: Option<JobVariables>,
+}
+
+/// A `when` expression of a task.
+#[derive(Clone, Debug, PartialEq)]
+pub enum When {
+    In { input: String, values: Vec<String> },
+    NotIn { input: String, values: Vec<String> },
 }
 
 /// Files that Tenon saves at the end of a task, so that users can download them.
@@ -87,9 +119,14 @@ pub enum EnvValue {
     Param(String),
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
-    pub name: &'static str,
+    pub name: String,
+    /// The original name of an imported step, if `name` cannot represent its letters.
+    pub display_name: Option<String>,
+    /// True if a failure of the step does not fail the task.
+    pub may_fail: bool,
+    pub runs_after_failure: bool,
     /// The step's image, or `None` to use the task's image.
     pub image: Option<&'static str>,
     /// True if the step runs as root, whichever user its image selects.
@@ -98,9 +135,9 @@ pub struct Step {
 }
 
 impl Step {
-    pub fn new(name: &'static str, lines: &[impl AsRef<str>]) -> Step {
+    pub fn new(name: &str, lines: &[impl AsRef<str>]) -> Step {
         let script = lines.iter().flat_map(|line| [line.as_ref(), "\n"]).collect();
-        Step { name, image: None, is_root: false, script }
+        Step { name: name.to_owned(), script, ..Step::default() }
     }
 }
 
@@ -158,12 +195,6 @@ impl Pipeline {
 }
 
 impl Task {
-    pub fn add_cache_path(&mut self, path: String) {
-        if !self.cache_paths.contains(&path) {
-            self.cache_paths.push(path);
-        }
-    }
-
     pub fn has_env(&self, name: &str) -> bool {
         self.env.iter().any(|(other, _)| other == name)
     }

@@ -1,8 +1,11 @@
 //! Read-only access to the files of a project.
 
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use tenon_tekton::budget::Budget;
+
+use crate::repository::Repository;
 
 /// Maximum number of files that are searched for the variables of a CI system.
 pub const MAX_SOURCE_FILES: usize = 20_000;
@@ -15,6 +18,7 @@ pub struct Project<'a> {
     paths: Vec<String>,
     source_files: Vec<String>,
     read: &'a dyn Fn(&str) -> Result<String, String>,
+    repository: OnceCell<Repository>,
     /// Limits the import of all CI files of the project.
     pub(crate) budget: Rc<Budget>,
 }
@@ -27,7 +31,14 @@ impl<'a> Project<'a> {
     pub fn new(mut paths: Vec<String>, read: &'a dyn Fn(&str) -> Result<String, String>) -> Self {
         paths.sort();
         let source_files = Vec::new();
-        Project { prefix: String::new(), paths, source_files, read, budget: Rc::default() }
+        Project {
+            prefix: String::new(),
+            paths,
+            source_files,
+            read,
+            repository: OnceCell::new(),
+            budget: Rc::default(),
+        }
     }
 
     /// Sets the files that are searched for the variables of a CI system. By default, only the files
@@ -35,6 +46,10 @@ impl<'a> Project<'a> {
     /// fail.
     pub fn with_source_files(self, source_files: Vec<String>) -> Self {
         Project { source_files, ..self }
+    }
+
+    pub(crate) fn repository(&self) -> &Repository {
+        self.repository.get_or_init(|| Repository::read(self))
     }
 
     pub(crate) fn source_files(&self) -> &[String] {
@@ -49,11 +64,19 @@ impl<'a> Project<'a> {
 
     pub(crate) fn subdirectory(&self, name: &str) -> Project<'a> {
         let prefix = format!("{name}/");
-        let paths = self.paths().filter_map(|path| path.strip_prefix(&prefix));
+        let start = self.paths.partition_point(|path| *path < prefix);
+        let paths = self.paths.iter().skip(start).map_while(|path| path.strip_prefix(&prefix));
         let paths = paths.map(str::to_owned).collect();
         let prefix = format!("{}{prefix}", self.prefix);
         let budget = Rc::clone(&self.budget);
-        Project { prefix, paths, source_files: Vec::new(), read: self.read, budget }
+        Project {
+            prefix,
+            paths,
+            source_files: Vec::new(),
+            read: self.read,
+            repository: OnceCell::new(),
+            budget,
+        }
     }
 
     pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
@@ -67,6 +90,14 @@ impl<'a> Project<'a> {
 
     pub(crate) fn has(&self, name: &str) -> bool {
         self.paths.binary_search_by(|path| path.as_str().cmp(name)).is_ok()
+    }
+
+    /// Returns whether a lock file exists, and is not listed in the `.gitignore` of this directory or
+    /// of the root. Tasks do not see ignored files.
+    pub(crate) fn has_lock_file(&self, name: &str) -> bool {
+        let is_rule = |line: &str| line.trim().trim_start_matches('/') == name;
+        let rules = || self.text(".gitignore") + "\n" + &self.source_text(".gitignore");
+        self.has(name) && !rules().lines().any(is_rule)
     }
 
     /// Returns the first of these files that exists.

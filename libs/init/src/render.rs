@@ -1,12 +1,20 @@
 //! Formats a pipeline as YAML for people to edit: with comments, and with fields in the usual order.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use crate::import::exchange;
 use crate::pipeline::{
-    EnvValue, Params, Pipeline, Probe, Sidecar, Task, VARIABLE_MARK, param_reference,
+    EnvValue, INCREMENTAL_PARAM, Params, Pipeline, Probe, Sidecar, SkippedTask, Step, Task,
+    VARIABLE_MARK, When, param_reference,
 };
+use crate::triggers::EVENT_PARAMS;
 use crate::{Note, shell};
 
+/// The length up to which a list of mappings is written on one line.
+const MAX_INLINE_LENGTH: usize = 112;
+/// The scripts of steps that users have no reason to edit.
+const FIXED_COMMANDS: [&str; 2] = ["replaced_by_task", "remove_own_crates || true"];
 /// The first words of all Tekton variables, such as `params` in `$(params.url)`.
 const VARIABLE_PREFIXES: [&str; 12] = [
     "params",
@@ -23,27 +31,22 @@ const VARIABLE_PREFIXES: [&str; 12] = [
     "step",
 ];
 
-/// Returns the text of the pipeline file. The notes become comments at its end.
+/// Returns the text of the pipeline file. The notes that no skipped step prints become comments at
+/// its end.
 pub fn render(pipeline: &Pipeline, notes: &[Note]) -> String {
-    let first = pipeline.tasks.iter().find(|task| !task.is_disabled);
+    let first = pipeline.tasks.iter().find(|task| !task.is_disabled && !task.is_secondary);
     let mut out = Writer(String::from("# yaml-language-server: $schema=.schema.json\n"));
-    if let Some(Task { name, .. }) = first {
-        out.line(0, "#");
+    if let Some(name) = &pipeline.name {
+        out.comment(0, &format!("`tenon run --pipeline {name}` runs only this pipeline."));
+    } else if let Some(Task { name, .. }) = first {
         out.comment(0, &format!("`tenon run` runs all tasks. `tenon run --task {name}` runs one."));
     }
-    out.line(0, "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata:\n  name: ci\nspec:");
-    let has_disabled = pipeline.tasks.iter().any(|task| task.is_disabled);
-    if has_disabled || !pipeline.params().is_empty() {
-        out.line(2, "params:");
-    }
-    if has_disabled {
-        out.line(2, "- name: enable\n  description: The names of disabled tasks that should run");
-        out.line(4, "type: array\ndefault: []");
-    }
-    for name in pipeline.params() {
-        out.line(2, &format!("- name: {}\n  default: \"\"", quote(name)));
-    }
-    out.line(2, "workspaces:\n- name: source\n  description: The directory of the project");
+    out.line(0, "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata:");
+    out.field(2, "name", pipeline.name.as_deref().unwrap_or("ci"));
+    out.trigger_variables(pipeline);
+    out.line(0, "spec:");
+    out.params(pipeline);
+    out.line(2, "workspaces: [{name: source, description: The directory of the project}]");
     out.line(2, "tasks:");
     for (index, task) in pipeline.tasks.iter().enumerate() {
         if index > 0 {
@@ -51,6 +54,13 @@ pub fn render(pipeline: &Pipeline, notes: &[Note]) -> String {
         }
         out.task(task);
     }
+    let image = crate::gaps::shared_image(pipeline);
+    pipeline.skipped.iter().for_each(|task| out.skipped_task(task, image));
+    let steps = pipeline.tasks.iter().flat_map(|task| &task.steps);
+    let lines = steps.flat_map(|step| step.script.lines());
+    let shown: BTreeSet<&str> = lines.filter_map(|line| line.strip_prefix("skip_step ")).collect();
+    let is_shown = |note: &&Note| shown.contains(shell::quote(&note.to_string()).as_str());
+    let notes: Vec<&Note> = notes.iter().filter(|note| !is_shown(note)).collect();
     if !notes.is_empty() {
         out.0.push('\n');
         out.comment(0, "`tenon init` omitted or changed these parts of the project's files:");
@@ -80,18 +90,79 @@ impl Writer {
         self.line(indent, &format!("{key}: {}", quote(value)));
     }
 
+    /// Appends a list whose items are already formatted, unless it is empty.
+    fn items(&mut self, indent: usize, key: &str, items: &[String]) {
+        let inline = format!("{key}: [{}]", items.join(", "));
+        if inline.len() > MAX_INLINE_LENGTH {
+            self.line(indent, &format!("{key}:\n- {}", items.join("\n- ")));
+        } else if !items.is_empty() {
+            self.line(indent, &inline);
+        }
+    }
+
+    /// Defines the YAML anchor through which all jobs receive the event. It is outside of the tasks,
+    /// so that users can delete any of them.
+    fn trigger_variables(&mut self, pipeline: &Pipeline) {
+        let jobs = pipeline.tasks.iter().filter(|task| task.is_job);
+        if !jobs.flat_map(|task| &task.env).any(|(_, value)| is_from_event(value)) {
+            return;
+        }
+        self.line(2, "annotations:\n  trigger-variables: &trigger |");
+        let declared = pipeline.params();
+        for (name, _) in EVENT_PARAMS.iter().filter(|(name, _)| declared.contains(name)) {
+            let variable = shell::to_variable_name(name).to_ascii_uppercase();
+            self.line(6, &format!("{variable}=$(params.{name})"));
+        }
+    }
+
+    fn params(&mut self, pipeline: &Pipeline) {
+        let mut params = Vec::new();
+        if pipeline.tasks.iter().any(|task| task.is_disabled) {
+            let description = "description: The names of disabled tasks that should run";
+            params.push(format!("{{name: enable, type: array, default: [], {description}}}"));
+        }
+        for name in pipeline.params() {
+            let default = if name == INCREMENTAL_PARAM { "false" } else { "" };
+            params.push(format!("{{name: {}, default: \"{default}\"}}", quote_in_brackets(name)));
+        }
+        if !params.is_empty() {
+            self.line(2, &format!("params:\n- {}", params.join("\n- ")));
+        }
+    }
+
+    fn conditions(&mut self, task: &Task) {
+        let enable = task.is_disabled.then(|| When::In {
+            input: task.name.clone(),
+            values: vec![param_reference("enable[*]")],
+        });
+        let conditions = enable.iter().chain(&task.when).map(|condition| {
+            let (input, operator, values) = match condition {
+                When::In { input, values } => (input, "in", values),
+                When::NotIn { input, values } => (input, "notin", values),
+            };
+            let input = quote_in_brackets(input);
+            format!("{{input: {input}, operator: {operator}, values: {}}}", list(values))
+        });
+        self.items(4, "when", &conditions.collect::<Vec<_>>());
+    }
+
+    fn skipped_task(&mut self, task: &SkippedTask, image: &str) {
+        self.0.push('\n');
+        self.field(2, "- name", &task.name);
+        let reason = shell::separate_braces(&task.reason, " ");
+        self.field(4, "displayName", &format!("Skipped: {reason}"));
+        self.line(4, "when: [{input: omitted, operator: notin, values: [omitted]}]");
+        let image = quote_in_brackets(image);
+        self.line(4, &format!("taskSpec: {{steps: [{{image: {image}, script: exit 1}}]}}"));
+    }
+
     fn task(&mut self, task: &Task) {
         task.comments.iter().for_each(|comment| self.comment(2, comment));
         self.field(2, "- name", &task.name);
         if !task.run_after.is_empty() {
             self.line(4, &format!("runAfter: {}", list(&task.run_after)));
         }
-        if task.is_disabled {
-            let input = quote(&task.name);
-            self.line(4, "when:");
-            let values = "[\"$(params.enable[*])\"]";
-            self.line(4, &format!("- {{input: {input}, operator: in, values: {values}}}"));
-        }
+        self.conditions(task);
         // Tekton rejects a task that has both fields.
         if task.may_fail {
             self.line(4, "onError: continue");
@@ -106,34 +177,50 @@ impl Writer {
             None => {}
         }
         self.matrix(&task.matrix);
-        self.line(4, "workspaces:\n- name: source");
+        let mut workspaces = vec!["{name: source}".to_owned()];
+        if task.exchanges_files {
+            let path = exchange::DIRECTORY;
+            workspaces.push(format!("{{name: artifacts, workspace: source, subPath: {path}}}"));
+        }
+        self.items(4, "workspaces", &workspaces);
         self.line(4, "taskSpec:");
         self.task_spec(task);
     }
 
     fn matrix(&mut self, combinations: &[Params]) {
-        let Some(first) = combinations.first() else { return };
-        self.line(4, "matrix:");
-        if let (1, Some(name)) = (first.len(), first.keys().next()) {
-            let values: Vec<String> =
-                combinations.iter().flat_map(Params::values).cloned().collect();
-            self.line(6, &format!("params:\n- name: {}\n  value: {}", quote(name), list(&values)));
+        if combinations.is_empty() {
             return;
+        }
+        let param = |name: &str, value: &str| format!("{{name: {}, value: {value}}}", quote(name));
+        self.line(4, "matrix:");
+        if let Some(axes) = find_axes(combinations) {
+            let params = axes.iter().map(|(name, values)| param(name, &list(values)));
+            return self.items(6, "params", &params.collect::<Vec<_>>());
         }
         self.line(6, "include:");
         for (index, params) in combinations.iter().enumerate() {
-            self.line(6, &format!("- name: combination-{}\n  params:", index + 1));
-            for (name, value) in params {
-                let (name, value) = (quote(name), quote_in_brackets(value));
-                self.line(8, &format!("- {{name: {name}, value: {value}}}"));
+            let params = params.iter().map(|(name, value)| param(name, &quote_in_brackets(value)));
+            let params: Vec<String> = params.collect();
+            let name = format!("name: combination-{}", index + 1);
+            let inline = format!("- {{{name}, params: [{}]}}", params.join(", "));
+            if inline.len() <= MAX_INLINE_LENGTH {
+                self.line(6, &inline);
+            } else {
+                self.line(6, &format!("- {name}"));
+                self.items(8, "params", &params);
             }
         }
     }
 
     fn annotations(&mut self, task: &Task) {
+        let always = task.steps.iter().filter(|step| step.runs_after_failure);
+        let always: Vec<&str> = always.map(|step| step.name.as_str()).collect();
         let lists = [
-            ("tenon.dev/inputs", task.inputs.join(", ")),
+            ("tenon.dev/job", if task.is_job { "true" } else { "" }.to_owned()),
+            ("tenon.dev/always-run", always.join(", ")),
+            ("tenon.dev/clean-copy", if task.has_clean_copy { "source" } else { "" }.to_owned()),
             ("tenon.dev/cache-paths", task.cache_paths.join(", ")),
+            ("tenon.dev/build-cache-paths", task.build_cache_paths.join(", ")),
             ("tenon.dev/test-reports", task.test_reports.join(", ")),
         ];
         if !task.artifacts.is_empty() || lists.iter().any(|(_, value)| !value.is_empty()) {
@@ -157,14 +244,17 @@ impl Writer {
 
     fn task_spec(&mut self, task: &Task) {
         self.annotations(task);
-        if let Some(params) = task.matrix.first() {
-            self.line(6, "params:");
-            params.keys().for_each(|name| self.field(6, "- name", name));
-        }
-        self.line(6, "workspaces:\n- name: source");
-        if task.is_source_read_only {
-            self.line(8, "readOnly: true");
-        }
+        let results = task.results.iter().map(|name| format!("{{name: {name}}}"));
+        self.items(6, "results", &results.collect::<Vec<_>>());
+        let names = task.matrix.first().into_iter().flat_map(Params::keys);
+        let params: Vec<String> = names.map(|name| format!("{{name: {}}}", quote(name))).collect();
+        self.items(6, "params", &params);
+        let path = task.source_path.map(|path| format!(", mountPath: {path}")).unwrap_or_default();
+        let is_read_only = task.is_source_read_only || task.has_clean_copy;
+        let access = if is_read_only { ", readOnly: true" } else { "" };
+        let mut workspaces = vec![format!("{{name: source{path}{access}}}")];
+        workspaces.extend(task.exchanges_files.then(|| "{name: artifacts}".to_owned()));
+        self.items(6, "workspaces", &workspaces);
         if !task.sidecars.is_empty() {
             self.line(6, "sidecars:");
             task.sidecars.iter().for_each(|sidecar| self.sidecar(sidecar));
@@ -175,16 +265,34 @@ impl Writer {
         if task.is_privileged {
             self.line(8, "securityContext: {privileged: true}");
         }
-        self.env(&task.env);
+        self.env(&task.env, task.is_job);
         self.line(6, "steps:");
-        for step in &task.steps {
-            self.field(6, "- name", step.name);
-            if let Some(image) = step.image {
-                self.field(8, "image", image);
-            }
-            if step.is_root {
-                self.line(8, "securityContext: {runAsUser: 0}");
-            }
+        task.steps.iter().for_each(|step| self.step(step, task.is_job));
+    }
+
+    fn step(&mut self, step: &Step, is_job: bool) {
+        let command = to_tekton_text(step.script.trim_end_matches('\n'));
+        // Brackets are only used for generated commands, because most edits would need quotes there.
+        let is_generated = FIXED_COMMANDS.contains(&command.as_str());
+        if is_generated && *step == Step::new(&step.name, &[&command]) {
+            return self.line(6, &format!("- {{name: {}, script: {command}}}", quote(&step.name)));
+        }
+        self.field(6, "- name", &step.name);
+        if let Some(name) = &step.display_name {
+            self.field(8, "displayName", &shell::separate_braces(name, " "));
+        }
+        if let Some(image) = step.image {
+            self.field(8, "image", image);
+        }
+        if step.is_root {
+            self.line(8, "securityContext: {runAsUser: 0}");
+        }
+        if step.may_fail {
+            self.line(8, "onError: continue");
+        }
+        if is_job && is_plain_command(&command) {
+            self.line(8, &format!("script: {command}"));
+        } else {
             self.script(&step.script);
         }
     }
@@ -210,7 +318,7 @@ impl Writer {
                 self.line(8, &format!("{key}: {}", list(&words)));
             }
         }
-        self.env(&sidecar.env);
+        self.env(&sidecar.env, false);
         let probe = match &sidecar.probe {
             Some(Probe::Command(command)) => {
                 format!("exec: {{command: [sh, \"-c\", {}]}}", quote_in_brackets(command))
@@ -224,11 +332,15 @@ impl Writer {
         );
     }
 
-    fn env(&mut self, env: &[(String, EnvValue)]) {
-        if !env.is_empty() {
-            self.line(8, "env:");
+    fn env(&mut self, env: &[(String, EnvValue)], is_job: bool) {
+        let (of_event, others): (Vec<_>, Vec<_>) =
+            env.iter().partition(|(_, value)| is_job && is_from_event(value));
+        let mut items = Vec::new();
+        // The event comes first, because `$(NAME)` in a value expands to an earlier variable.
+        if !of_event.is_empty() {
+            items.push("{name: TRIGGER_VARIABLES, value: *trigger}".to_owned());
         }
-        for (name, value) in env {
+        for (name, value) in others {
             let value = match value {
                 EnvValue::Text(text) => {
                     format!("value: {}", quote_in_brackets(&escape_expansion(text)))
@@ -241,9 +353,36 @@ impl Writer {
                     quote(key)
                 ),
             };
-            self.line(8, &format!("- {{name: {}, {value}}}", quote_in_brackets(name)));
+            items.push(format!("{{name: {}, {value}}}", quote_in_brackets(name)));
         }
+        self.items(8, "env", &items);
     }
+}
+
+fn is_from_event(value: &EnvValue) -> bool {
+    matches!(value, EnvValue::Param(name) if EVENT_PARAMS.iter().any(|(known, _)| known == name))
+}
+
+/// Returns the values of each param, if a matrix consists of all their combinations.
+fn find_axes(combinations: &[Params]) -> Option<Vec<(&String, Vec<String>)>> {
+    let mut axes = Vec::new();
+    for name in combinations.first()?.keys() {
+        let mut seen = BTreeSet::new();
+        let values = combinations.iter().filter_map(|params| params.get(name));
+        axes.push((name, values.filter(|value| seen.insert(*value)).cloned().collect::<Vec<_>>()));
+    }
+    let count = axes.iter().try_fold(1_usize, |count, (_, values)| count.checked_mul(values.len()));
+    (count == Some(combinations.len())).then_some(axes)
+}
+
+/// Returns whether a command can follow `script:` without quotes.
+fn is_plain_command(text: &str) -> bool {
+    (text.starts_with(|c: char| c.is_ascii_alphabetic()) || text.starts_with("./"))
+        && text.chars().all(|c| c.is_ascii_graphic() || c == ' ')
+        && (text.contains([' ', '/']) || quote(text) == text)
+        && !text.ends_with([' ', ':'])
+        && !text.contains(": ")
+        && !text.contains(" #")
 }
 
 /// Prevents Kubernetes from expanding `$(NAME)` and `$$` in arguments and environment variables.
@@ -292,7 +431,7 @@ fn is_printable(c: char) -> bool {
 }
 
 /// Formats a string as a YAML scalar. Adds quotes if a parser might otherwise misread it.
-fn quote(text: &str) -> String {
+pub fn quote(text: &str) -> String {
     let text = to_tekton_text(text);
     let keywords = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
     let is_plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || "/$".contains(c))

@@ -49,12 +49,6 @@ pub fn comment(text: &str) -> String {
     lines.join("\n")
 }
 
-/// Returns the definition of a shell function, without the directives for ShellCheck.
-pub fn function_text(code: &str) -> String {
-    let lines = code.lines().filter(|line| !line.trim_start().starts_with("# shellcheck "));
-    lines.collect::<Vec<_>>().join("\n")
-}
-
 pub fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
@@ -92,6 +86,22 @@ pub fn commands(script: &str) -> Vec<Vec<String>> {
             words.skip_while(is_prefix).map(str::to_owned).collect::<Vec<_>>()
         });
     commands.filter(|words| !words.is_empty()).collect()
+}
+
+/// Returns whether a command certainly leaves the variables, options and directory of its shell
+/// unchanged.
+pub fn is_self_contained(command: &str) -> bool {
+    const SHELL_WORDS: &str = ". alias builtin case cd command declare eval exec exit export for \
+        function hash if let mapfile popd printf pushd read readarray readonly return set shopt \
+        source time trap typeset ulimit umask unset until wait while";
+    command.split(" && ").all(|part| {
+        let program = part.split_whitespace().next().unwrap_or_default();
+        !part.contains(['\n', ';', '&', '|', '\\', '<', '(', '{', '`'])
+            && ['"', '\''].iter().all(|mark| part.matches(*mark).count() % 2 == 0)
+            && quote(program) == program
+            && !program.contains('=')
+            && SHELL_WORDS.split_whitespace().all(|word| word != program)
+    })
 }
 
 /// Returns whether a script starts one of these programs.

@@ -1,7 +1,9 @@
-//! Facts about the official images of programming languages: their tags, the locations of their
-//! package caches, and the programs that they lack.
+//! Facts about the official images of programming languages: their tags, and the programs that they
+//! lack.
 
-use crate::pipeline::{CACHE, EnvValue, Step, Task};
+use std::collections::BTreeSet;
+
+use crate::pipeline::Step;
 use crate::project::Project;
 use crate::{shell, versions};
 
@@ -22,27 +24,6 @@ pub const GENERAL_IMAGE: &str = "buildpack-deps:noble";
 pub const COMPOSER_DIRECTORY: &str = "/workspace/bin";
 /// The Java releases with long-term support. Only their images are maintained.
 const JAVA_RELEASES: [u32; 5] = [8, 11, 17, 21, 25];
-
-/// The directories below [`CACHE`] that are kept between runs, as `(language, tool, directory)`. A
-/// directory without a tool is kept in all tasks of its language.
-const CACHED_DIRECTORIES: [(Language, &str, &str); 16] = [
-    (Language::Rust, "", "cargo/registry"),
-    (Language::Rust, "", "cargo/git"),
-    (Language::Python, "", "pip"),
-    (Language::Python, "uv ", "uv"),
-    (Language::Python, "poetry", "pypoetry/artifacts"),
-    (Language::Python, "pre-commit", "pre-commit"),
-    (Language::Node, "", "npm"),
-    (Language::Node, "yarn", "yarn"),
-    (Language::Node, "pnpm", "pnpm"),
-    (Language::Node, "cypress", "Cypress"),
-    (Language::Go, "", "go"),
-    (Language::Java, "", "maven"),
-    (Language::Java, "gradle", "gradle/caches"),
-    (Language::Java, "gradle", "gradle/wrapper"),
-    (Language::Php, "", "composer"),
-    (Language::Ruby, "", "bundler"),
-];
 
 /// Programs that many official images lack, each with the Debian packages that provide it.
 const SYSTEM_PACKAGES: [(&str, &str); 28] = [
@@ -84,7 +65,7 @@ impl Language {
     /// first.
     pub fn programs(self) -> &'static [&'static str] {
         match self {
-            Self::Rust => &["cargo", "rustc", "rustup"],
+            Self::Rust => &["cargo", "rustc", "rustup", "install_crate"],
             Self::Python => &["python3", "python", "pip", "pip3", "pipx", "pytest", "tox", "uv"],
             Self::Node => &["node", "npm", "npx", "yarn", "pnpm"],
             Self::Go => &["go", "gofmt"],
@@ -146,52 +127,6 @@ impl Language {
             parse(entries.find(|(tool, _)| tools.contains(tool))?.1)
         })
     }
-
-    /// Moves the package caches below [`CACHE`], and keeps them for later runs. `text` is searched
-    /// for the names of optional tools.
-    ///
-    /// Only the listed subdirectories are kept. Their parents can contain credentials, which pull
-    /// requests must not read, and installed programs that belong to one commit.
-    pub fn configure_cache(self, task: &mut Task, text: &str) {
-        let variables: &[(&str, &str)] = match self {
-            Self::Rust => &[("CARGO_HOME", "/cargo")],
-            Self::Python => &[("PIP_CACHE_DIR", "/pip"), ("XDG_CACHE_HOME", "")],
-            Self::Node => &[("npm_config_cache", "/npm"), ("XDG_CACHE_HOME", "")],
-            Self::Go => &[("GOMODCACHE", "/go/modules"), ("GOCACHE", "/go/build")],
-            Self::Java => &[("GRADLE_USER_HOME", "/gradle")],
-            Self::Php => &[("COMPOSER_CACHE_DIR", "/composer")],
-            Self::Ruby => &[("BUNDLE_USER_CACHE", "/bundler")],
-        };
-        let mut set = |name, value: &str| task.set_default_env(name, EnvValue::Text(value.into()));
-        variables.iter().for_each(|(name, path)| set(name, &format!("{CACHE}{path}")));
-        match self {
-            Self::Java => {
-                set("MAVEN_OPTS", &format!("-Dmaven.repo.local={CACHE}/maven"));
-                // The image sets this variable to a path, which older `mvnw` scripts pass to Maven.
-                set("MAVEN_CONFIG", "");
-            }
-            Self::Node => {
-                if text.contains("yarn") {
-                    set("YARN_GLOBAL_FOLDER", &format!("{CACHE}/yarn/berry"));
-                }
-                // By default, pnpm creates its store in the project. Version 11 renamed the variable.
-                if text.contains("pnpm") {
-                    set("npm_config_store_dir", &format!("{CACHE}/pnpm"));
-                    set("pnpm_config_store_dir", &format!("{CACHE}/pnpm"));
-                }
-            }
-            // Go would skip tests even if a program or server that they use has changed.
-            Self::Go => set("GOFLAGS", "-count=1"),
-            Self::Php => set("COMPOSER_ALLOW_SUPERUSER", "1"),
-            Self::Ruby => set("BUNDLE_GLOBAL_GEM_CACHE", "true"),
-            _ => {}
-        }
-        for (language, tool, directory) in CACHED_DIRECTORIES {
-            if language == self && text.contains(tool) {
-                task.add_cache_path(format!("{CACHE}/{directory}"));
-            }
-        }
-    }
 }
 
 /// Returns the oldest maintained Java release that can build code for a version such as `1.8`.
@@ -219,38 +154,30 @@ pub const USE_NPM_TOOLS: &str = "export PATH=\"/workspace/tools/node_modules/.bi
 /// `--prefix`, which would make npm ignore its global configuration file.
 pub fn install_npm_tool(package: &str) -> String {
     let package = shell::quote(package);
-    format!("(mkdir -p /workspace/tools && cd /workspace/tools && npm install {package})")
-}
-
-/// Returns shell functions that make `npm ci` and `npm install` start from the packages of an earlier
-/// run.
-///
-/// The functions cache an archive of the freshly installed packages. A cached `node_modules` could
-/// contain files that a build has added, and hide that a later commit no longer creates them.
-pub fn reuse_npm_packages() -> String {
-    shell::function_text(include_str!("reuse_packages.sh"))
-}
-
-/// Returns a shell command that deletes the packages that `mvn install` has added to a cached
-/// directory. They could replace a module that the current commit no longer builds.
-pub fn remove_installed_maven_packages() -> String {
     format!(
-        "find {CACHE} -name maven-metadata-local.xml 2>/dev/null | \
-         while IFS= read -r _path; do rm -rf \"${{_path%/*}}\"; done || true"
+        "(mkdir -p /workspace/tools && cd /workspace/tools && npm install --no-audit {package})"
     )
+}
+
+/// Returns the content of `package.json`, or null if the file is missing or invalid.
+pub fn read_package(project: &Project<'_>) -> serde_json::Value {
+    let text = project.text("package.json");
+    // An import ends at its next step if this exceeds the budget.
+    let _ = project.budget.charge_operations(32 * text.len());
+    serde_json::from_str(&text).unwrap_or_default()
 }
 
 /// Returns the npm package spec for the `yarn` or `pnpm` version that the project needs.
 ///
 /// Corepack is not used because newer images lack it and it fails with many registry mirrors.
 pub fn package_manager_package(project: &Project<'_>, manager: &str) -> String {
-    let text = project.text("package.json");
-    // An import ends at its next step if this exceeds the budget.
-    let _ = project.budget.charge_operations(32 * text.len());
-    let package: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let package = read_package(project);
     let declared = package["packageManager"].as_str().and_then(|it| it.strip_prefix(manager));
     let version = declared.and_then(|it| versions::truncate(it.trim_start_matches('@'), 3));
-    match (manager, version) {
+    let engine = &package["devEngines"]["packageManager"];
+    let range =
+        engine["version"].as_str().filter(|_| manager == "pnpm" && engine["name"] == manager);
+    match (manager, version.or(range.map(str::to_owned))) {
         ("yarn", Some(version)) if !version.starts_with("1.") => {
             format!("@yarnpkg/cli-dist@{version}")
         }
@@ -290,6 +217,9 @@ pub fn install_missing_programs(script: &str, image: &str) -> Vec<String> {
     };
     let commands = shell::commands(script);
     let is_used = |program: &str| commands.iter().any(|words| words[0] == program);
-    let missing = SYSTEM_PACKAGES.iter().filter(|(it, _)| is_used(it) && !is_included(it));
+    let mut seen = BTreeSet::new();
+    let missing = SYSTEM_PACKAGES.iter().filter(|(program, packages)| {
+        is_used(program) && !is_included(program) && seen.insert(*packages)
+    });
     missing.map(|(program, packages)| install_if_missing(program, packages)).collect()
 }

@@ -48,9 +48,14 @@ fn development_dependencies_are_installed() {
     let package = "[build-system]\n[project.optional-dependencies]\ntest = ['a']\ngpu = ['b']";
     for (files, expected) in [
         (&[("pyproject.toml", package)][..], "-e '.[test]'"),
-        (&[("pyproject.toml", "[project]\ndependencies = ['a>=1']")], "pip install --quiet 'a>=1'"),
+        (
+            &[("pyproject.toml", "[project]\ndependencies = ['a>=1']")],
+            "pip install -r pyproject.toml",
+        ),
         (&[("pyproject.toml", "[dependency-groups]\ndev = ['a']")], "--group dev"),
-        (&[("pyproject.toml", ""), ("uv.lock", "")], "uv sync --frozen"),
+        (&[("pyproject.toml", ""), ("uv.lock", "")], "uv sync --locked"),
+        (&[("Pipfile", ""), ("Pipfile.lock", "")], "pipenv install --dev --deploy"),
+        (&[("pyproject.toml", ""), ("requirements/all.txt", "")], "-r requirements/all.txt"),
         (&[("pyproject.toml", "[tool.poetry]")], "poetry install"),
         (
             &[("requirements.txt", ""), ("requirements-dev.txt", "")],
@@ -63,7 +68,6 @@ fn development_dependencies_are_installed() {
             "{}",
             created.plan.pipeline
         );
-        assert!(created.cache_paths("python").contains(&"/workspace/cache/python"));
     }
 }
 
@@ -71,7 +75,7 @@ fn development_dependencies_are_installed() {
 fn existing_commands_become_separate_steps() {
     let scripts = r#"{"scripts": {"build": "tsc", "test": "jest", "lint": "eslint ."}}"#;
     let node = create(&[("package.json", scripts), ("pnpm-lock.yaml", "")]);
-    assert!(node.script("node", "install").contains("npm install pnpm@10"));
+    assert!(node.script("node", "install").contains(" pnpm@10"));
     for step in ["build", "test", "lint"] {
         assert!(node.script("node", step).ends_with(&format!("pnpm run {step}\n")));
     }
@@ -108,9 +112,21 @@ fn a_make_target_that_needs_docker_or_publishes_is_not_used() {
 }
 
 #[test]
-fn subdirectories_are_searched_if_the_top_has_no_language() {
-    let top = create(&[("Cargo.toml", ""), ("Dockerfile", ""), ("web/package.json", "{}")]);
-    assert_eq!(top.names(), ["rust", "dockerfile"]);
+fn directories_get_a_task_unless_another_task_includes_them() {
+    let tested = r#"{"scripts": {"test": "jest"}}"#;
+    let workspace = r#"{"workspaces": ["apps/*"]}"#;
+    for (files, expected) in [
+        (
+            &[("Cargo.toml", ""), ("web/package.json", tested), ("site/package.json", "{}")][..],
+            "rust node-web",
+        ),
+        (&[("Cargo.toml", "[workspace]"), ("services/a/Cargo.toml", "")], "rust"),
+        (&[("package.json", "{}"), ("services/a/package.json", tested)], "node node-services-a"),
+        (&[("package.json", workspace), ("apps/a/package.json", tested)], "node"),
+        (&[("a/b/go.mod", ""), ("a/b/testdata/go.mod", ""), ("examples/c/go.mod", "")], "go-a-b"),
+    ] {
+        assert_eq!(create(files).names().join(" "), expected);
+    }
     let below =
         create(&[("Back: end #1/go.mod", ""), ("back-end-1/go.mod", ""), ("日本/go.mod", "")]);
     assert_eq!(below.names(), ["go-back-end-1", "go-back-end-1-2", "go"]);
@@ -121,14 +137,10 @@ fn subdirectories_are_searched_if_the_top_has_no_language() {
 fn all_python_tests_run_whatever_their_files_are_called() {
     let class = "import unittest\nclass Sum(unittest.TestCase):\n    def test_sum(self): pass\n";
     let function = "from unittest import mock\ndef test_sum(): pass\n";
-    let pytest = "python3 -m pytest -p no:cacheprovider";
     for (tests, expected) in [
-        (&[("tests.py", class), ("app/testing.py", "")][..], "python3 -m unittest discover"),
-        (&[("tests/test_a.py", class)], "python3 -m unittest discover -s tests"),
-        (&[("a/test_a.py", class), ("b/test_b.py", class)], pytest),
-        (&[("sum_test.py", class)], pytest),
-        (&[("test_a.py", function)], pytest),
-        (&[("tests/sums.py", function)], "-o 'python_files=test_*.py *_test.py sums.py'"),
+        (&[("tests.py", class), ("app/testing.py", "")][..], "=test_*.py *_test.py tests.py'"),
+        (&[("tests/test_a.py", class)], "pytest -o 'python_files=test*.py *_test.py'"),
+        (&[("tests/sums.py", function)], "=test*.py *_test.py sums.py'"),
     ] {
         let created = create(&[tests, &[("requirements.txt", "")]].concat());
         let script = created.script("python", "test");
@@ -138,7 +150,7 @@ fn all_python_tests_run_whatever_their_files_are_called() {
 }
 
 #[test]
-fn a_project_without_tests_is_reported_and_has_no_test_step() {
+fn a_project_without_tests_looks_for_them_in_each_run() {
     for (file, text, task) in [
         ("requirements.txt", "", "python"),
         ("package.json", "{}", "node"),
@@ -150,7 +162,7 @@ fn a_project_without_tests_is_reported_and_has_no_test_step() {
     ] {
         let created = create(&[(file, text)]);
         created.assert_note(file, "no tests were found");
-        assert_eq!(created.script(task, "test"), "");
+        assert!(created.script(task, "test").ends_with("else echo 'No tests have run.'; fi\n"));
     }
 }
 
@@ -202,4 +214,44 @@ fn invalid_build_files_are_reported_with_their_line() {
     let created = create(&[("package.json", "{\n,"), ("pyproject.toml", "a = 1\nb =")]);
     created.assert_note("package.json:2:", "not valid JSON");
     created.assert_note("pyproject.toml:2:", "not valid TOML");
+}
+
+#[test]
+fn tests_that_are_added_later_run_or_fail_the_task() {
+    let created = create(&[("a.c", ""), ("Makefile", "all:\n")]);
+    let script = format!("make() {{ return 7; }}\n{}", created.script("c", "test"));
+    for (file, text, code) in [("b.c", "", 0), ("Makefile", "check: all\n", 7), ("test_a.c", "", 1)]
+    {
+        assert_eq!(run_with_file(&script, file, text), Some(code), "{file}");
+    }
+}
+
+/// Runs a script in a directory with one file, and returns its exit code.
+pub fn run_with_file(script: &str, file: &str, text: &str) -> Option<i32> {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join(file), text).unwrap();
+    let mut command = std::process::Command::new("sh");
+    command.args(["-ec", script]).current_dir(&directory).output().unwrap().status.code()
+}
+
+#[test]
+fn a_python_linter_only_runs_if_the_project_selects_its_version() {
+    let settings = ("pyproject.toml", "[tool.ruff]");
+    let unlisted = create(&[settings, ("requirements/gpu.txt", "")]);
+    unlisted.assert_note("pyproject.toml:1:", "ruff is not among");
+    unlisted.assert_note("requirements/gpu.txt:1:", "not installed");
+    assert_eq!(unlisted.script("python", "lint"), "");
+    let listed = create(&[settings, ("requirements-dev.txt", "ruff==0.5.0")]);
+    assert!(listed.script("python", "lint").contains("ruff check"));
+    let hooks = "- repo: https://example.com/ruff-pre-commit\n  rev: v0.14.2\n";
+    let hook = create(&[settings, (".pre-commit-config.yaml", hooks)]);
+    assert!(hook.script("python", "install").contains("ruff==0.14.2"));
+}
+
+#[test]
+fn tools_and_dependencies_are_installed_once() {
+    let cmake = create(&[("CMakeLists.txt", "enable_testing()")]).commands("c");
+    assert_eq!(cmake.matches("apt-get install").count(), 1, "{cmake}");
+    let tox = create(&[("setup.py", ""), ("tox.ini", "[testenv]")]).commands("python");
+    assert!(tox.contains("tox tox-uv") && !tox.contains("-e ."), "{tox}");
 }

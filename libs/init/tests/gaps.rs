@@ -41,17 +41,17 @@ fn unknown_parts_of_a_step_fail_the_task() {
         ("run: ./ship, if: github.ref_name == 'main'", "only for some branches"),
         ("uses: a/b@v1, if: \"startsWith(github.ref, 'refs/tags')\"", "only for some branches"),
         ("run: make, if: github.event.pull_request.draft", "only for some branches"),
-        ("run: make test, if: github.event.pull_request.draft", "pull_request.draft"),
         ("run: 'make ${{ github.run_number }}'", "`github.run_number`"),
         ("run: make $GITHUB_RUN_NUMBER", "$GITHUB_RUN_NUMBER"),
         ("run: \"make '${{ github.head_ref }}'\"", "would become code"),
         ("run: make, continue-on-error: '${{ !github.head_ref }}'", "is not constant"),
+        ("run: nvm install 18", "`nvm`"),
+        ("run: docker run app", "no Docker daemon"),
         ("run: make, shell: pwsh", "shell pwsh"),
         ("run: make $GITHUB_REPOSITORY", "$GITHUB_REPOSITORY"),
         ("run: make GITHUB_ACTOR=$GITHUB_ACTOR", "$GITHUB_ACTOR"),
         ("run: make test && coveralls", "may deploy"),
         ("run: npx jest --coverage && npx codecov", "may deploy"),
-        ("uses: actions/checkout@v4, with: {submodules: true}", "input `submodules`"),
         ("uses: actions/checkout@v4, with: {ref: stable}", "`ref` is ignored"),
         ("uses: actions/cache@v4, with: {path: a, key: a, fail-on-cache-miss: true}", "cache-miss"),
     ] {
@@ -69,21 +69,17 @@ fn unknown_parts_of_a_job_fail_the_pipeline() {
     for (job, cause) in [
         ("a: {uses: ./.github/workflows/b.yml", "calls the workflow"),
         ("a: {snapshot: x", "key `snapshot`"),
-        ("a: {runs-on: windows-latest", "Windows"),
         ("a: {runs-on: ubuntu-24.04-arm", "runner `ubuntu-24.04-arm`"),
         ("a: {runs-on: {group: large}", "key `group`"),
         ("a: {needs: missing", "unknown job"),
-        ("a: {if: github.event_name == 'push'", "only for some branches"),
         ("a: {strategy: {matrix: '${{ fromJSON(vars.M) }}'}", "computed at run time"),
         ("a: {container: {image: debian, options: --user 1}", "key `options`"),
         ("a: {services: {db: {image: redis, options: --read-only}}", "`--read-only`"),
         ("a: {services: {db: {image: redis, env: {A: '{{ revision }}'}}}", "double braces"),
-        ("e2e: {if: \"startsWith(github.head_ref, 'feature/')\"", "only for some branches"),
         ("a: {if: vars.RUN_TESTS == 'true'", "the params that replace `vars`"),
         ("a: {if: \"startsWith(github.ref, 'refs/tags/')\"", "only for some branches"),
         ("test: {environment: staging", "-p enable=test"),
         ("ci: {name: Test and publish", "-p enable=ci"),
-        ("e2e: {if: \"github.ref == 'refs/heads/main'\"", "only for some branches"),
     ] {
         let created = import_job(&format!("{job}, steps: [{{run: make}}]}}"));
         assert_fails(&created, &format!("{WORKFLOW}:4:"), cause);
@@ -223,7 +219,6 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("a: {script: [make], artifacts: {untracked: true}}", "key `untracked`"),
         ("a: {script: [make], image: {name: debian, entrypoint: [/start]}}", "`entrypoint`"),
         ("a: {script: [make], services: ['docker:dind']}", "service docker:dind"),
-        ("a: {script: [make], variables: {GIT_SUBMODULE_STRATEGY: normal}}", "GIT_SUBMODULE"),
         ("a: {script: [make], rules: [{changes: [a], allow_failure: false}]}", "several rules"),
         ("variables: {A: '$[[ inputs.a ]]'}", "is not replaced"),
         ("variables: {AFTER_SCRIPT_IGNORE_ERRORS: 'false'}", "AFTER_SCRIPT"),
@@ -273,7 +268,7 @@ nightly-test: {script: [make], rules: [{if: $CI_COMMIT_BRANCH && $NIGHTLY}]}";
 #[test]
 fn the_result_of_a_job_that_github_may_skip_is_unknown() {
     let jobs = "\
-a: {needs: first, if: needs.first.outputs.full, steps: [{run: make}]}
+a: {if: github.head_ref != 'docs', steps: [{run: make}]}
   b: {needs: a, if: always(), steps: [{run: 'test ${{ needs.a.result }} = success'}]}";
     assert_fails(&import_job(jobs), &format!("{WORKFLOW}:5:"), "`needs.a.result`");
 }
@@ -318,5 +313,5 @@ fn a_project_without_tests_is_reported() {
         create(&[(file, "")]).assert_note(".tekton/pipeline.yaml", "no tests were found");
     }
     let created = create(&[("package.json", "{}")]);
-    assert!(created.script("node", "no-tests").contains("No tests have run"));
+    assert!(created.script("node", "test").contains("No tests have run"));
 }

@@ -38,7 +38,7 @@ fn a_matrix_with_include_and_exclude_keeps_its_linux_combinations() {
         json!(values),
         json!([["", "python:3.10"], ["-x", "python:3.11"], ["", "pypy:3.10"]])
     );
-    assert!(created.script("test", "run").contains("pytest $(params.flags)\n"));
+    assert!(created.commands("test").contains("pytest $(params.flags)\n"));
     created.assert_note(&format!("{FILE}:6:"), "2 of 5 combinations, because it needs Windows");
 }
 
@@ -54,7 +54,7 @@ fn combinations_with_different_steps_become_separate_tasks() {
   windows: {runs-on: windows-latest, needs: test, steps: [{run: dir}]}
   report: {needs: windows, steps: [{run: echo done}]}",
     );
-    assert_eq!(created.names(), ["test", "test-full", "report", "not-imported"]);
+    assert_eq!(created.names(), ["test", "test-full", "report", "windows"]);
     assert_eq!(created.task("test")["matrix"]["params"][0]["value"], json!(["fast", "normal"]));
     assert_eq!(created.execute("test-full", &[]).1, ["full", "more"]);
     assert_eq!(created.task("report")["runAfter"], json!(["test", "test-full"]));
@@ -123,7 +123,7 @@ fn text_from_the_workflow_stays_text() {
         "called",
     ];
     assert_eq!(created.execute("test", &[]).1, expected);
-    assert!(!created.script("test", "run").contains("$(params."));
+    assert!(!created.commands("test").contains("$(params."));
     created.assert_note(&format!("{FILE}:3:"), "a space is inserted");
 }
 

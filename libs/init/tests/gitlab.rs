@@ -44,8 +44,8 @@ lint: {needs: [], script: [make lint]}",
     assert_eq!(created.task("unit")["runAfter"], json!(["compile"]));
     assert_eq!(created.task("lint")["runAfter"], json!(null));
     assert_eq!(created.task("summary")["runAfter"], json!(["lint", "unit"]));
-    assert!(created.script("unit", "run").contains("\nreceive_artifacts compile\n"));
-    assert!(!created.script("lint", "run").contains("receive_artifacts"));
+    assert!(created.commands("unit").contains("\nreceive_artifacts compile\n"));
+    assert!(!created.commands("lint").contains("receive_artifacts"));
 }
 
 #[test]

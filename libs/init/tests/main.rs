@@ -2,15 +2,20 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod accept;
 mod caches;
+mod calls;
+mod conditions;
 mod detection;
 mod events;
 mod gaps;
 mod github;
 mod gitlab;
+mod installers;
 mod limits;
 mod reuse;
 mod runner_tools;
+mod steps;
 mod triggers;
 
 use std::process::Command;
@@ -43,7 +48,9 @@ fn try_create(files: &[(&str, &str)], origin: Origin<'_>) -> Result<Created, Vec
     loaded.diagnostics.extend(references::check(&loaded.bundle));
     let error = loaded.diagnostics.iter().find(|it| it.severity == Severity::Error);
     assert!(error.is_none(), "{}\n{}", error.unwrap().render(false), plan.pipeline);
-    let tasks = parse_tree(&plan.pipeline).unwrap()["spec"]["tasks"].as_array().unwrap().clone();
+    let tasks_of =
+        |text: &str| parse_tree(text).unwrap()["spec"]["tasks"].as_array().unwrap().clone();
+    let tasks = plan.pipeline.split("\n---\n").flat_map(tasks_of).collect();
     Ok(Created { plan, tasks })
 }
 
@@ -85,10 +92,20 @@ impl Created {
         self.annotation(task, "tenon.dev/cache-paths").split_terminator(", ").collect()
     }
 
+    fn steps(&self, task: &str) -> &[Value] {
+        self.task(task)["taskSpec"]["steps"].as_array().unwrap()
+    }
+
     /// Returns the script of a step, or an empty string if the task has no such step.
     fn script(&self, task: &str, step: &str) -> &str {
-        let mut steps = self.task(task)["taskSpec"]["steps"].as_array().unwrap().iter();
-        steps.find(|it| it["name"] == step).map_or("", |it| it["script"].as_str().unwrap())
+        let found = self.steps(task).iter().find(|other| other["name"] == step);
+        found.map_or("", |step| step["script"].as_str().unwrap())
+    }
+
+    /// Returns the scripts of all steps of a task.
+    fn commands(&self, task: &str) -> String {
+        let scripts = self.steps(task).iter().map(|step| step["script"].as_str().unwrap());
+        scripts.flat_map(|script| [script.trim_end(), "\n"]).collect()
     }
 
     #[track_caller]
@@ -101,21 +118,39 @@ impl Created {
         );
     }
 
-    /// Executes the script of an imported job in an empty directory. Returns its exit code and the
-    /// lines that it has printed, without the titles of steps.
+    /// Executes the steps of an imported job in an empty directory, as if its gaps were accepted.
+    /// Returns its exit code and the lines that it has printed, without those of skipped steps.
     fn execute(&self, task: &str, env: &[(&str, &str)]) -> (i32, Vec<String>) {
-        let directory = tempfile::tempdir().unwrap();
-        let mut command = Command::new("bash");
-        command.args(["-c", self.script(task, "run")]).current_dir(&directory);
-        for variable in self.task(task)["taskSpec"]["stepTemplate"]["env"].as_array().unwrap() {
-            let value =
-                variable["value"].as_str().filter(|it| !it.starts_with("$(params.trigger-"));
-            command.env(variable["name"].as_str().unwrap(), value.unwrap_or_default());
+        let [directory, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [shell, script] = ["shell", "step"].map(|name| state.path().join(name));
+        std::fs::write(&shell, tenon_job_shell::SHELL).unwrap();
+        let variables = self.task(task)["taskSpec"]["stepTemplate"]["env"].as_array();
+        let (mut code, mut lines) = (0, Vec::new());
+        for step in self.steps(task).iter().skip_while(|step| step["name"] != "prepare") {
+            let mut always = self.annotation(task, "tenon.dev/always-run").split(", ");
+            if step["name"] == "not-imported"
+                || code != 0 && !always.any(|name| step["name"] == name)
+            {
+                continue;
+            }
+            std::fs::write(&script, step["script"].as_str().unwrap()).unwrap();
+            let mut command = Command::new("bash");
+            command.args([&shell, &script]).current_dir(&directory).env("TMPDIR", directory.path());
+            for variable in variables.into_iter().flatten() {
+                let value =
+                    variable["value"].as_str().filter(|text| !text.contains("$(params.trigger-"));
+                command.env(variable["name"].as_str().unwrap(), value.unwrap_or_default());
+            }
+            command.env("TENON_JOB_STATE", state.path());
+            command.env("TENON_JOB_FAILED", if code == 0 { "" } else { "true" });
+            let output = command.envs(env.iter().copied()).output().unwrap();
+            if std::fs::remove_file(state.path().join("skipped")).is_err() {
+                lines.extend(String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned));
+            }
+            if code == 0 && step["onError"].is_null() {
+                code = output.status.code().unwrap();
+            }
         }
-        let output =
-            command.env("TMPDIR", directory.path()).envs(env.iter().copied()).output().unwrap();
-        let text = String::from_utf8(output.stdout).unwrap();
-        let lines = text.lines().filter(|line| !line.starts_with("--- "));
-        (output.status.code().unwrap(), lines.map(str::to_owned).collect())
+        (code, lines)
     }
 }

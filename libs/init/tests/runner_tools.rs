@@ -17,7 +17,7 @@ fn compilers_and_locales_in_variables_are_installed() {
         ("{env: {LC_ALL: en_US.utf8}, steps: [{run: make}]}", "localedef -i en_US"),
     ] {
         let created = import(job);
-        assert!(created.script("job", "run").contains(expected), "{}", created.plan.pipeline);
+        assert!(created.commands("job").contains(expected), "{}", created.plan.pipeline);
     }
 }
 

@@ -172,3 +172,31 @@ fn pull_requests_are_merged_unless_all_checkouts_select_the_head() {
         }
     }
 }
+
+#[test]
+fn a_service_only_ignores_the_services_that_it_does_not_use() {
+    let created = create(&[
+        ("services/api/main.c", "#include \"../auth/auth.h\""),
+        ("services/auth/main.c", "#include \"../store/store.h\""),
+        ("services/store/main.c", ""),
+        ("services/web/main.c", ""),
+        ("shared/log/main.c", ""),
+    ]);
+    assert_eq!(created.plan.triggers.matches("kind: PipelineRun").count(), 5);
+    assert_events(
+        &created,
+        &[
+            "push main services/api/main.c",
+            "pull main services/store/store.h",
+            "pull main shared/log/main.c",
+            "pull main services/web/main.c schema.sql",
+            "pull main services/web-new/main.c",
+            "no pull main services/web/main.c",
+            "no push topic services/api/main.c",
+        ],
+    );
+    let script = format!("gcc() {{ :; }}\n{}", created.script("c-services-api", "build"));
+    for (text, code) in [("../auth/a.h", 0), ("../web/a.h", 1), ("from services.web import a", 1)] {
+        assert_eq!(crate::detection::run_with_file(&script, "new.c", text), Some(code), "{text}");
+    }
+}

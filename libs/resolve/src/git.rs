@@ -13,8 +13,9 @@ use crate::process;
 
 pub use crate::process::{ProcessLimits, ProgramOutput};
 
-/// A credential helper that returns the credentials from the environment.
-const CREDENTIAL_HELPER: &str = r#"!f() { test "$1" = get && printf 'username=%s\npassword=%s\n' "$TENON_GIT_USER" "$TENON_GIT_PASSWORD"; }; f"#;
+/// A credential helper that returns the credentials from the environment. The names of the variables
+/// must not contain `GIT_`, because some versions of git-lfs write such variables to their logs.
+const CREDENTIAL_HELPER: &str = r#"!f() { test "$1" = get && printf 'username=%s\npassword=%s\n' "$TENON_LOGIN_USER" "$TENON_LOGIN_PASSWORD"; }; f"#;
 
 /// Environment variables that point `git` at a particular repository. They are unset, so that
 /// inherited values do not affect Tenon's own `git` commands.
@@ -46,6 +47,7 @@ const ACCESS_DENIED_ERRORS: [&str; 7] = [
 ];
 const MISSING_REVISION_ERRORS: [&str; 4] =
     ["couldn't find remote ref", "unadvertised object", "invalid refspec", "not our ref"];
+const OBJECT_FORMAT_ERRORS: [&str; 2] = ["mismatched algorithms", "repository's object format"];
 const MISSING_REPOSITORY_ERRORS: [&str; 4] = [
     "not found",
     "does not exist",
@@ -55,6 +57,12 @@ const MISSING_REPOSITORY_ERRORS: [&str; 4] = [
 /// The messages of curl with OpenSSL and with GnuTLS for an untrusted server certificate.
 const CERTIFICATE_ERRORS: [&str; 3] =
     ["SSL certificate problem", "certificate verification failed", "server verification failed"];
+
+/// The commands that make a repository without objects and refs use SHA-256.
+pub const SWITCH_TO_SHA256: [[&str; 3]; 2] = [
+    ["config", "core.repositoryFormatVersion", "1"],
+    ["config", "extensions.objectFormat", "sha256"],
+];
 
 /// The configuration of `git` for one repository.
 #[derive(Clone, Default)]
@@ -138,8 +146,8 @@ impl GitConfig {
         settings.extend(own_settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
         if let Some((user, password)) = &self.login {
             command
-                .env("TENON_GIT_USER", user)
-                .env("TENON_GIT_PASSWORD", password)
+                .env("TENON_LOGIN_USER", user)
+                .env("TENON_LOGIN_PASSWORD", password)
                 .env("GIT_ASKPASS", "");
             // Use only our credential helper, and only for the host of the URL.
             settings.push(("credential.helper".to_owned(), String::new()));
@@ -180,7 +188,12 @@ impl ProgramOutput {
 
     /// Whether the repository does not contain the requested branch, tag or commit.
     pub fn has_no_revision(&self) -> bool {
-        self.has_error(&MISSING_REVISION_ERRORS)
+        self.has_error(&MISSING_REVISION_ERRORS) || self.has_other_object_format()
+    }
+
+    /// Whether the server uses another hash function than the local repository.
+    pub fn has_other_object_format(&self) -> bool {
+        self.has_error(&OBJECT_FORMAT_ERRORS)
     }
 
     /// Whether the certificate of the server is not trusted.

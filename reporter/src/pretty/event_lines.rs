@@ -115,7 +115,7 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
             let why = match status {
                 Status::Succeeded => None,
                 _ if is_explained => event.reason.clone(),
-                _ => reason_and_message(event),
+                _ => super::tasks::stated_skip_reason(event).or_else(|| reason_and_message(event)),
             };
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
             let cached = cache_lines::status_suffix(event);

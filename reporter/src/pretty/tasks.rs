@@ -17,6 +17,12 @@ use super::text::{duration, truncate};
 /// Maximum width of a task's displayed name on a terminal, in columns.
 const MAX_LABEL_WIDTH: usize = 48;
 
+/// Returns the reason in the display name of a skipped task, such as `Skipped: it needs Windows`.
+pub fn stated_skip_reason(event: &Event) -> Option<String> {
+    let name = event.display_name.as_ref().filter(|_| event.kind == Kind::TaskSkip)?;
+    Some(escape_controls(name.strip_prefix("Skipped: ")?).into())
+}
+
 /// A row in the task display. It represents either a TaskRun or a task for which no TaskRun was
 /// created.
 #[derive(Clone, Debug)]
@@ -200,7 +206,7 @@ impl Tasks {
                     Some(started) => Some(event.time.0 - started.0),
                     None => event.duration_ms,
                 };
-                row.reason.clone_from(&event.reason);
+                row.reason = stated_skip_reason(event).or_else(|| event.reason.clone());
                 row.message.clone_from(&event.message);
                 row.slow_pulls = slow_pulls(event);
                 row.cache_hit = super::cache_lines::describe_hit(event);
@@ -292,7 +298,10 @@ pub fn label(task: &str, matrix: Option<&MatrixCell>, columns: usize) -> String 
     let Some(cell) = matrix else {
         return truncate(task, longest).into_owned();
     };
-    let param = |(name, value)| format!("{name}={}", escape_controls(&value_text(value)));
+    // The `echo` of many shells would turn `\n` back into a line break.
+    let param = |(name, value)| {
+        format!("{name}={}", escape_controls(&value_text(value).replace('\n', "↵")))
+    };
     let params: Vec<String> = cell.params.iter().map(param).collect();
     let room = longest.saturating_sub(task.len() + 2).max(8);
     let mut params = params.join(",");

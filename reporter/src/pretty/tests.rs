@@ -400,3 +400,10 @@ fn progress_rows_fit_the_terminal() {
         }
     }
 }
+
+#[test]
+fn a_matrix_value_with_a_line_break_takes_one_line() {
+    let params = BTreeMap::from([("v".into(), "a\nb".into())]);
+    let cell = MatrixCell { parent: "m".into(), index: 0, of: 1, params };
+    assert_eq!(super::label("m", Some(&cell), 80), "m(v=a↵b)");
+}

@@ -62,7 +62,7 @@ pub fn check(document: &Document) -> Vec<Diagnostic> {
 fn check_node(document: &Document, key: &str, node: &Node, found: &mut Vec<Diagnostic>) {
     match &node.value {
         Value::Seq(items) => items.iter().for_each(|item| check_node(document, key, item, found)),
-        Value::Map(entries) => {
+        Value::Map(entries) if !is_job(node) => {
             if let Some(script) = node.get("script")
                 && ["steps", "sidecars", "spec"].contains(&key)
                 && let Value::String(text) = &script.value
@@ -74,6 +74,12 @@ fn check_node(document: &Document, key: &str, node: &Node, found: &mut Vec<Diagn
         }
         _ => {}
     }
+}
+
+/// Returns whether an object has the annotation with which its scripts run in Bash if possible.
+fn is_job(node: &Node) -> bool {
+    let annotations = node.get("metadata").and_then(|metadata| metadata.get("annotations"));
+    annotations.and_then(|all| all.get("tenon.dev/job")?.as_str()) == Some("true")
 }
 
 fn check_script(document: &Document, node: &Node, script: &str, image: &str) -> Option<Diagnostic> {

@@ -8,8 +8,7 @@ use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, Tenon, finish};
 
 /// An image map that replaces public images with those from `cargo xtask images`.
-const IMAGES: &str =
-    "*/python:* tenon-test/python\n*/node:* tenon-test/node\n*/busybox:* tenon-test/busybox\n";
+const IMAGES: &str = "*/node:* tenon-test/node\n*/busybox:* tenon-test/busybox\n";
 
 /// A project directory next to the state directory.
 struct Project(Tenon);
@@ -36,13 +35,6 @@ impl Project {
     }
 }
 
-const PYTHON: [(&str, &str); 2] = [
-    ("pyproject.toml", "[project]\nname = \"sums\"\nversion = \"1\"\n"),
-    (
-        "tests/test_sum.py",
-        "import unittest\n\nclass Sum(unittest.TestCase):\n    def test_it(self):\n        self.assertEqual(1 + 1, 2)\n",
-    ),
-];
 const NODE: [(&str, &str); 2] = [
     ("package.json", "{\"name\": \"sums\", \"version\": \"1.0.0\"}\n"),
     ("sum.test.js", "require('node:test')('sum', () => require('node:assert').equal(1 + 1, 2));\n"),
@@ -71,7 +63,6 @@ fn a_first_pipeline_runs_green_as_it_is() {
         let images = tenon.file("images", IMAGES).display().to_string();
         tenon.with_env("TENON_IMAGE_MAP", &images)
     };
-    runs_green(docker(), &PYTHON, "python");
     runs_green(docker(), &NODE, "node");
     runs_green(docker(), &[("notes.txt", "")], "hello");
     runs_green(Tenon::host(), &[C], "c");
@@ -100,12 +91,12 @@ fn a_dockerfile_needs_rights_but_does_not_prevent_the_tests() {
 
 #[test]
 fn from_a_first_pipeline_to_a_failure_and_on_from_there() {
-    let broken = ("app/main.c", "int main(void) { return nothing; }\n");
-    let project = Project::new(Tenon::host(), &[broken, ("tool/main.c", C.1)]);
+    let broken = ("core/main.c", "int main(void) { return nothing; }\n");
+    let project = Project::new(Tenon::host(), &[broken, ("lib/main.c", C.1)]);
     let said = project.tenon(&["init"]).expect(0);
     for line in [
-        "found C or C++ (app/main.c): task c-app\n",
-        "found C or C++ (tool/main.c): task c-tool\n",
+        "found C or C++ (core/main.c): task c-core\n",
+        "found C or C++ (lib/main.c): task c-lib\n",
         "Now run it:\n  tenon run\n",
     ] {
         assert!(said.stdout.contains(line), "{}", said.stdout);
@@ -119,8 +110,8 @@ fn from_a_first_pipeline_to_a_failure_and_on_from_there() {
         let events = again.events().into_iter().filter(|event| event["kind"] == kind);
         events.map(|event| event["task"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    assert_eq!((of("task-skip"), of("task-end")), (vec!["c-tool".into()], vec!["c-app".into()]));
-    let alone = project.tenon(&["run", "--task", "c-app", "-o", "json"]).expect(0);
+    assert_eq!((of("task-skip"), of("task-end")), (vec!["c-lib".into()], vec!["c-core".into()]));
+    let alone = project.tenon(&["run", "--task", "c-core", "-o", "json"]).expect(0);
     let starts = alone.events().into_iter().filter(|event| event["kind"] == "task-start");
     assert_eq!(starts.count(), 1);
 }

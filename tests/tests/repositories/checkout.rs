@@ -4,6 +4,7 @@ use tenon_tests::{CommandOutput, finish};
 
 use super::reviews::{push_to_fork, wait_for_run};
 use super::world::{FORK_TOKEN, Repository, World, runs};
+use crate::resolvers::git::run as git;
 
 const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
 
@@ -114,6 +115,49 @@ fn the_files_from_init_test_the_working_directory_here_and_the_commit_after_a_pu
     assert!(is_refused("unknown-token"));
     world.is_away("/o/app.git/info/refs");
     assert!(is_refused("fork-token"));
+}
+
+#[test]
+fn an_event_of_a_sha256_repository_has_its_branch_the_target_and_the_tags() {
+    let run = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: refs
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[pull_request]'
+    pipelinesascode.tekton.dev/on-target-branch: '[main]'
+    tenon.dev/checkout: source
+spec:
+  workspaces: [{name: source, volumeClaimTemplate: {spec: {}}}]
+  pipelineSpec:
+    tasks:
+    - name: show
+      workspaces: [{name: source}]
+      taskSpec:
+        steps:
+        - image: alpine/git
+          workingDir: /workspace/source
+          script: echo `git branch --show-current; git merge-base origin/main @ | xargs git describe`
+";
+    let world = World::start();
+    let app = world.repository("app", &["--forge", "github"], &[]);
+    let served = git(&app.work, &["remote", "get-url", "origin"]);
+    std::fs::remove_dir_all(&served).unwrap();
+    std::fs::remove_dir_all(app.work.join(".git")).unwrap();
+    git(&app.work, &["init", "--object-format=sha256", "-b", "main", "--bare", &served]);
+    git(&app.work, &["init", "--object-format=sha256", "-b", "main"]);
+    git(&app.work, &["remote", "add", "origin", &served]);
+    app.commit("main", &[(".tekton/run.yaml", run)], "Begin");
+    git(&app.work, &["tag", "--message=Release", "v1"]);
+    git(&app.work, &["push", "origin", "v1"]);
+    app.commit("topic-1", &[], "Propose it");
+    app.commit("main", &[], "Move on");
+    let delivery = app.changed("opened", &app.request(1, "main", &[]));
+    assert_log(&world, &wait_for_run(&world, "app", &delivery), "succeeded", "topic-1 v1");
+
+    // Without an event, no commit ID reveals the object format.
+    let checks = world.fleet.ask(&["repos", "test", "app"]).stdout;
+    assert!(checks.contains("refs") && !checks.contains("has no branch"), "{checks}");
 }
 
 #[test]

@@ -53,6 +53,22 @@ const SECRET: &str =
     "---\napiVersion: v1\nkind: Secret\nmetadata: {name: access}\nstringData: {token: tok/en+1}\n";
 
 #[test]
+fn a_sha256_repository() {
+    let tenon = tenon();
+    tenon.file("served/app/hello.yaml", TASK);
+    let (root, work) = (tenon.dir().join("served"), tenon.dir().join("served/app"));
+    run(&work, &["init", "--object-format=sha256", "-b", "main"]);
+    run(&work, &["add", "."]);
+    run(&work, &["commit", "-m", "Add a task"]);
+    let server = Server::start(move |request| git(&root, request));
+    let url = format!("{}/app", server.url);
+    for revision in [&run(&work, &["rev-parse", "HEAD"]), "main"] {
+        let params = json!({"url": url, "pathInRepo": "hello.yaml", "revision": revision});
+        tenon.run(&task_run("git", &params), &[]).expect(0);
+    }
+}
+
+#[test]
 fn a_private_repository_over_https() {
     let tenon = tenon();
     let (root, commit) = repository(&tenon);

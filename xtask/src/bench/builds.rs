@@ -31,7 +31,7 @@ spec:
 pub fn run(ask: bool) -> Result<Vec<Measure>> {
     let tenon = find_or_build_tenon(PROFILE)?;
     let _daemon = docker_daemon::ensure_running(ask)?;
-    let testbed = Testbed::start(&cache_dir()?, ask)?;
+    let testbed = Testbed::start(&cache_dir()?, &["busybox", "node"], ask)?;
     testbed.install(&tenon)?;
     Ok(vec![
         node_build(&testbed, Backend::Containers, 1.05)?,

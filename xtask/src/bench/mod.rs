@@ -32,9 +32,9 @@ Suites:
     --quick        Measure for a shorter time (control-plane and fleet)
     --only NAME    Only this measurement; can be repeated (control-plane and fleet)
   planning       The placement of tasks on agents, without a cluster
-  push           From `git push` to the commit status, compared with a warm local checkout
+  push           From `git push` to the commit status, compared with a fresh local clone
     --quick        Measure only once, and with a smaller cache
-    --only NAME    Only change, readme, new-agent, image, large-cache or parallel; can be repeated
+    --only NAME    Only rust, node, readme, image, large-cache or parallel; can be repeated
   web            The web page in Chromium
     --quick        Measure for a shorter time, and with less data
     --only NAME    Only this measurement, such as `repositories`; can be repeated

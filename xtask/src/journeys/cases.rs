@@ -9,29 +9,35 @@ pub struct Example {
     /// A file with a test, and an expected value in it. Changing the value breaks the test.
     pub test: (&'static str, &'static str),
     pub builds_image: bool,
+    /// The stages of the Dockerfile that the pipeline needs.
+    pub images: &'static [&'static str],
 }
 
 const EXAMPLES: [Example; 4] = [
     Example {
         name: "python",
+        images: &["python", "postgres"],
         evidence: &["Ran 2 tests"],
         test: ("tests/test_inventory.py", "{\"chisel"),
         builds_image: false,
     },
     Example {
         name: "node",
+        images: &["node"],
         evidence: &["pass 2"],
         test: ("tests/slug.test.js", "\"mortise-tenon"),
         builds_image: false,
     },
     Example {
         name: "rust",
+        images: &["rust"],
         evidence: &["2 passed"],
         test: ("tests/latest.rs", "Some(\"v1.10.0"),
         builds_image: false,
     },
     Example {
         name: "image",
+        images: &["python-slim", "buildah"],
         evidence: &["Ran 2 tests", "user: app, owner of the packages: app, result: 1.5 MB"],
         test: ("tests/test_size.py", "\"2.5 kB"),
         builds_image: true,

@@ -1,4 +1,5 @@
-//! `cargo xtask journeys`: runs the projects in `examples/` as their users would.
+//! `cargo xtask journeys`: runs the projects in `examples/`, and the pipelines that `tenon init`
+//! generates, as their users would.
 //!
 //! The steps use realistic images from a registry with TLS and a password, and download real
 //! dependencies. A journey that this machine cannot run is reported as skipped, never as passed.
@@ -7,14 +8,17 @@ pub mod cases;
 mod images;
 mod machine;
 pub mod process;
+mod recipes;
 pub mod session;
 pub mod testbed;
+pub mod toolchain;
 
 use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use self::cases::{Account, Backend, Case, Setup, list_cases, matches_filter};
+use self::recipes::{Project, RecipeCase};
 use self::session::Session;
 use self::testbed::{Testbed, address_in_steps, port};
 use crate::command::{Result, read_output};
@@ -69,9 +73,9 @@ impl Report {
         self.0.push((name, outcome, start.elapsed()));
     }
 
-    fn skip(&mut self, cases: &[Case], reason: &str) {
-        for case in cases {
-            self.record(case.name(), || Outcome::Skipped(reason.to_owned()));
+    fn skip(&mut self, names: impl Iterator<Item = String>, reason: &str) {
+        for name in names {
+            self.record(name, || Outcome::Skipped(reason.to_owned()));
         }
     }
 
@@ -104,14 +108,17 @@ pub fn run(args: &[String], ask: bool) -> Result {
         return serve(&cache, ask);
     }
     let mut cases = list_cases();
+    let mut edits = recipes::list_cases();
     let mut machines = MACHINES.to_vec();
     let is_selected = |name: &str| {
         filters.is_empty() || filters.iter().any(|filter| matches_filter(name, filter))
     };
     cases.retain(|case| is_selected(&case.name()));
+    edits.retain(|case| is_selected(&case.name()));
     machines.retain(|(name, _)| is_selected(name));
     let machine_names = machines.iter().map(|(name, _)| (*name).to_owned());
-    let names: Vec<String> = cases.iter().map(Case::name).chain(machine_names).collect();
+    let names = cases.iter().map(Case::name).chain(edits.iter().map(RecipeCase::name));
+    let names: Vec<String> = names.chain(machine_names).collect();
     let is_unused = |filter: &&String| !names.iter().any(|name| matches_filter(name, filter));
     if let Some(filter) = filters.iter().find(is_unused) {
         return Err(format!("no journey matches \"{filter}\"; --list prints their names"));
@@ -126,6 +133,12 @@ pub fn run(args: &[String], ask: bool) -> Result {
     if !cases.is_empty() {
         run_cases(&cases, &tenon, &cache, ask, &mut report);
     }
+    if !edits.is_empty()
+        && let Err(reason) = run_recipes(&edits, &tenon, &cache, ask, &mut report)
+    {
+        eprintln!("{reason}");
+        report.skip(edits.iter().map(RecipeCase::name), "containers or images are not available");
+    }
     for (name, check) in machines {
         report.record(name.to_owned(), || check(&tenon, &cache, ask).into());
     }
@@ -135,12 +148,16 @@ pub fn run(args: &[String], ask: bool) -> Result {
 fn run_cases(cases: &[Case], tenon: &Path, cache: &Path, ask: bool, report: &mut Report) {
     let needs_docker = cases.iter().any(|case| case.setup.backend == Backend::Docker);
     let docker = if needs_docker { docker_daemon::ensure_running(ask) } else { Ok(None) };
-    let testbed = Testbed::start(cache, ask);
+    let images: Vec<&str> = cases.iter().flat_map(|case| case.example.images).copied().collect();
+    let testbed = Testbed::start(cache, &images, ask);
     let testbed = match testbed.and_then(|testbed| testbed.install(tenon).map(|()| testbed)) {
         Ok(testbed) => testbed,
         Err(error) => {
             eprintln!("{error}");
-            return report.skip(cases, "the images or the registry are not available");
+            return report.skip(
+                cases.iter().map(Case::name),
+                "the images or the registry are not available",
+            );
         }
     };
     for cases in cases.chunk_by(|first, second| first.setup == second.setup) {
@@ -150,7 +167,7 @@ fn run_cases(cases: &[Case], tenon: &Path, cache: &Path, ask: bool, report: &mut
             _ => check_machine(&testbed, setup),
         };
         if let Err(reason) = supported {
-            report.skip(cases, &reason);
+            report.skip(cases.iter().map(Case::name), &reason);
             continue;
         }
         let session = Session::start(&testbed, setup);
@@ -161,6 +178,34 @@ fn run_cases(cases: &[Case], tenon: &Path, cache: &Path, ask: bool, report: &mut
             });
         }
     }
+}
+
+/// Runs the journeys of generated pipelines. Returns an error if this machine cannot run them.
+fn run_recipes(
+    cases: &[RecipeCase],
+    tenon: &Path,
+    cache: &Path,
+    ask: bool,
+    report: &mut Report,
+) -> Result {
+    let _daemon = docker_daemon::ensure_running(ask)?;
+    let images: Vec<&str> = cases.iter().map(|case| case.recipe.image).collect();
+    let testbed = Testbed::start(cache, &images, ask)?;
+    testbed.install(tenon)?;
+    let setup = Setup { backend: Backend::Containers, account: Account::Root, uses_cluster: false };
+    check_machine(&testbed, setup)?;
+    for cases in cases.chunk_by(|first, second| first.recipe == second.recipe) {
+        let mut project = None;
+        for case in cases {
+            report.record(case.name(), || {
+                match project.get_or_insert_with(|| Project::create(&testbed, case.recipe)) {
+                    Ok(project) => project.check(case.edit).into(),
+                    Err(error) => Outcome::Failed(error.clone()),
+                }
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Returns an error if the account cannot use the backend on this machine. The check does not
@@ -177,7 +222,7 @@ fn check_machine(testbed: &Testbed, Setup { account, backend, .. }: Setup) -> Re
 
 /// Serves the images until the standard input ends, and prints the settings for using them.
 fn serve(cache: &Path, ask: bool) -> Result {
-    let testbed = Testbed::start(cache, ask)?;
+    let testbed = Testbed::start(cache, &images::list_stages(), ask)?;
     let mirror = testbed.start_mirror()?;
     for (name, value) in testbed.variables() {
         println!("export {name}='{}'", value.display());

@@ -13,9 +13,9 @@ use crate::command::Result;
 use crate::files::{read_file, write_file};
 
 const CLUSTER_START_TIMEOUT: Duration = Duration::from_secs(180);
-const RUN_TIMEOUT: Duration = Duration::from_secs(900);
+pub const RUN_TIMEOUT: Duration = Duration::from_secs(900);
 /// The exit code of `tenon run` if a task has failed.
-const TASK_FAILED: i32 = 5;
+pub const TASK_FAILED: i32 = 5;
 /// The suffix that is added to a test's expected value to break the test. Test runners print the
 /// suffix when they report the difference.
 const BROKEN_MARK: &str = "-broken-on-purpose";
@@ -121,7 +121,7 @@ pub fn find_server(output: &str) -> Option<String> {
     objects.find_map(|object| object["server"].as_str().map(str::to_owned))
 }
 
-fn last_lines(output: &str) -> String {
+pub fn last_lines(output: &str) -> String {
     let lines: Vec<&str> = output.lines().collect();
     lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
 }

@@ -12,6 +12,7 @@ use std::process::Command;
 
 use super::cases::{Account, Backend};
 use super::images;
+use super::toolchain::{commit_all, git};
 use crate::command::{
     Result, cargo, command, list_files, read_output, repository, run, target_dir,
 };
@@ -19,6 +20,7 @@ use crate::debian_packages;
 use crate::files::{create_dir, read_file, write_file};
 use crate::registry::{Registry, RegistryOptions, format_client_config};
 
+pub const PIPELINE_FILE: &str = ".tekton/pipeline.yaml";
 /// The name under which steps reach the loopback interface of the machine.
 pub const HOST_NAME_IN_STEPS: &str = "host.tenon.internal";
 /// The user ID and the group ID of `nobody`.
@@ -95,8 +97,8 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    /// Builds the images if necessary, and starts the registry.
-    pub fn start(cache: &Path, ask: bool) -> Result<Testbed> {
+    /// Builds the images of these stages of the Dockerfile if necessary, and starts the registry.
+    pub fn start(cache: &Path, stages: &[&str], ask: bool) -> Result<Testbed> {
         if !rustix::process::geteuid().is_root() {
             return Err("this task requires root".to_owned());
         }
@@ -104,7 +106,7 @@ impl Testbed {
         debian_packages::install_missing(ask, &programs)?;
         // The ordinary user must be able to read the files of the testbed.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-        let images = images::prepare(cache, ask)?;
+        let images = images::prepare(cache, stages, ask)?;
         let storage = TemporaryDirectory::create(cache)?;
         copy_storage(&images, &storage.0)?;
         let dir = TemporaryDirectory::create(&std::env::temp_dir())?;
@@ -212,6 +214,16 @@ impl Testbed {
         }
         change_owner(&project, account)?;
         Ok(project)
+    }
+
+    /// Commits the files in `dir` to a new repository, runs `tenon init`, and returns the pipeline.
+    pub fn generate_pipeline(&self, dir: &Path) -> Result<String> {
+        git(dir, &["init", "--quiet", "--initial-branch=main"])?;
+        commit_all(dir, "Create the project")?;
+        let mut init = self.tenon(Account::Root, Backend::Containers);
+        init.current_dir(dir).arg("init");
+        read_output(init)?;
+        read_file(&dir.join(PIPELINE_FILE))
     }
 
     /// Creates a command that runs the installed Tenon. The process ends if this program is killed.

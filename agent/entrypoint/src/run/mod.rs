@@ -1,4 +1,4 @@
-//! The command `run`, which runs a step or sidecar.
+//! The command `run`, which runs a sidecar, a step, or the steps that share a container.
 //!
 //! When a step ends, it writes its files in a fixed order: first `exitCode`, then the last frame of
 //! the record, and finally the post file, which starts the next step. Therefore, the result of a
@@ -26,6 +26,7 @@ mod usage;
 use std::path::Path;
 use std::process::ExitCode;
 
+use tenon_entrypoint::frame::Usage;
 use tenon_entrypoint::{Mode, Spec};
 
 pub use self::shell::shell;
@@ -33,39 +34,78 @@ pub use self::shell::shell;
 use self::record::Record;
 use crate::sys::Signals;
 
-/// The container's signal source and its record file, which receives the output and the result.
+/// The state of the container, and the record file that receives the output and the result of its
+/// current step.
 struct Context {
     signals: Signals,
     record: Record,
+    /// The output pipes of the previous step, to which its background processes still write.
+    outputs: Option<[supervise::Output; 2]>,
+    /// The resources that the earlier steps of this container have used.
+    reported_usage: Usage,
+    /// Whether another step will run in this container.
+    has_later_steps: bool,
+    /// Whether the current step runs although an earlier step has failed.
+    follows_failure: bool,
+    /// Whether the container has received a signal to end.
+    is_stopped: bool,
 }
 
-/// Runs the step or sidecar that a spec file describes, and returns the exit code of the container.
+/// Runs the steps or the sidecar that a spec file describes, and returns the exit code of the
+/// container.
 pub fn run(spec_file: &Path) -> ExitCode {
-    match start(spec_file) {
-        Ok((spec, mut context)) => {
-            let code = match spec.mode {
-                Mode::Step => step::run(spec, &mut context),
-                Mode::Sidecar => sidecar::run(&spec, &mut context),
-            };
-            // An exit code has eight bits, so -1 becomes 255.
-            ExitCode::from(code.to_le_bytes()[0])
-        }
+    match run_container(spec_file) {
+        // An exit code has eight bits, so -1 becomes 255.
+        Ok(code) => ExitCode::from(code.to_le_bytes()[0]),
         Err(message) => {
-            // There is no record yet, so the message can only be printed to the container's log.
+            // There is no record, so the message can only be printed to the container's log.
             eprintln!("tenon-entrypoint: {message}");
             ExitCode::from(125)
         }
     }
 }
 
-fn start(spec_file: &Path) -> Result<(Spec, Context), String> {
+fn run_container(spec_file: &Path) -> Result<i32, String> {
     let signals = Signals::take_over().map_err(|e| format!("cannot take over signals: {e}"))?;
-    let spec = read(spec_file)?;
+    let mut spec = read(spec_file)?;
     // Some Docker daemons start containers with a soft limit of 1024 open files.
     crate::resource_limits::raise_open_files();
-    let record = Record::open(spec.record.as_ref())
-        .map_err(|e| format!("cannot open {}: {e}", spec.record))?;
-    Ok((spec, Context { signals, record }))
+    let mut context = Context {
+        signals,
+        record: open_record(&spec)?,
+        outputs: None,
+        reported_usage: Usage::default(),
+        has_later_steps: true,
+        follows_failure: false,
+        is_stopped: false,
+    };
+    for earlier in std::mem::take(&mut spec.earlier_steps) {
+        let last_record = std::mem::replace(&mut context.record, open_record(&earlier)?);
+        step::run(with_container_settings(earlier, &spec), &mut context);
+        context.record = last_record;
+    }
+    context.has_later_steps = false;
+    Ok(match spec.mode {
+        Mode::Step => step::run(spec, &mut context),
+        Mode::Sidecar => sidecar::run(&spec, &mut context),
+    })
+}
+
+fn open_record(spec: &Spec) -> Result<Record, String> {
+    Record::open(spec.record.as_ref()).map_err(|e| format!("cannot open {}: {e}", spec.record))
+}
+
+/// Gives a step the settings that depend on the image and the backend of its container.
+fn with_container_settings(step: Spec, container: &Spec) -> Spec {
+    Spec {
+        own_cgroup: container.own_cgroup,
+        others_files: container.others_files,
+        no_network: container.no_network,
+        non_root: container.non_root,
+        stop_signal: container.stop_signal,
+        certificates: container.certificates.clone(),
+        ..step
+    }
 }
 
 /// Reads the instructions in a spec file, and deletes the file because it can contain secrets.

@@ -52,8 +52,7 @@ impl SpanRelay {
         Some((relay, Command { argv: command.argv.clone(), env }))
     }
 
-    /// Relays connections until this process ends. Call it only after the command has started,
-    /// because a process with several threads cannot fork safely.
+    /// Relays connections until this process ends.
     pub fn start(self) {
         let relay = Arc::new(self);
         for _ in 0..MAX_CONNECTIONS {

@@ -39,6 +39,9 @@ const FULL_DISK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a step in this container, and returns the exit code of the container.
 pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
+    if context.is_stopped {
+        return stopped(&spec, context);
+    }
     let mut env = Command::environment(&spec);
     let mut warnings = Vec::new();
     if let Err(why) = prepare(&spec) {
@@ -53,6 +56,10 @@ pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
     match gate {
         Ok(Gate::Open) => {}
         Ok(Gate::Failed) if spec.breaks_on_failure => {}
+        Ok(Gate::Failed) if spec.runs_after_failure => {
+            context.follows_failure = true;
+            env.insert("TENON_JOB_FAILED".into(), "true".into());
+        }
         Ok(Gate::Failed) => {
             return never_ran(
                 &spec,
@@ -145,6 +152,11 @@ pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
         message = format!("killed by {}", signal::describe(number));
     }
     let mut outcome = Outcome::from_result(result, spec.on_error);
+    context.is_stopped |= was_stopped;
+    let is_skipped = spec.skip_file.as_ref().is_some_and(|file| std::fs::remove_file(file).is_ok());
+    if is_skipped && outcome.ending == Ending::Completed {
+        outcome.ending = Ending::Skipped;
+    }
     let has_failed = outcome.shown_exit_code != 0
         && !matches!(result, CommandResult::TimedOut | CommandResult::Cancelled);
     if spec.breaks_on_failure && has_failed && !was_stopped {
@@ -263,6 +275,7 @@ fn fail(spec: &Spec, context: &mut Context, started_ms: i64, why: &str) -> i32 {
 }
 
 fn stopped(spec: &Spec, context: &mut Context) -> i32 {
+    context.is_stopped = true;
     let message = "Stopped before it began";
     never_ran(spec, context, Ending::Cancelled, 128 + libc::SIGTERM, message)
 }
@@ -271,6 +284,10 @@ fn stopped(spec: &Spec, context: &mut Context) -> i32 {
 /// in the final frame of the record file.
 fn never_ran(spec: &Spec, context: &mut Context, ending: Ending, exit_code: i32, why: &str) -> i32 {
     let runs_next_steps = exit_code == 0;
+    if context.outputs.is_some() && !context.has_later_steps {
+        // The processes of earlier steps must not change the files that the agent now collects.
+        usage::end_children();
+    }
     let now = sys::now_ms();
     let ended =
         Ended { exit_code, ending, started_ms: now, message: why.to_owned(), ..Ended::default() };
@@ -278,7 +295,7 @@ fn never_ran(spec: &Spec, context: &mut Context, ending: Ending, exit_code: i32,
         write_exit_code(spec, "0", &context.record).unwrap_or_else(|why| context.record.log(&why));
     }
     context.record.write(&Frame::Ended { time_ms: now, ended });
-    write_post_file(spec, runs_next_steps, &context.record)
+    write_post_file(spec, runs_next_steps, context)
         .unwrap_or_else(|why| eprintln!("tenon-entrypoint: {why}"));
     exit_code
 }
@@ -335,10 +352,10 @@ fn finish(
         step_artifacts: results.step_artifacts,
         task_artifacts: results.task_artifacts,
         message: std::mem::take(message),
-        usage: usage::final_usage(spec.own_cgroup),
+        usage: usage::step_usage(spec.own_cgroup, context),
     };
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });
-    if let Err(why) = write_post_file(spec, runs_next_steps, &context.record) {
+    if let Err(why) = write_post_file(spec, runs_next_steps, context) {
         eprintln!("tenon-entrypoint: {why}");
         return 1;
     }
@@ -352,7 +369,9 @@ fn write_exit_code(spec: &Spec, code: &str, record: &Record) -> Result<(), Strin
     }
 }
 
-fn write_post_file(spec: &Spec, runs_next_steps: bool, record: &Record) -> Result<(), String> {
+fn write_post_file(spec: &Spec, runs_next_steps: bool, context: &Context) -> Result<(), String> {
+    let record = &context.record;
+    let runs_next_steps = runs_next_steps && !context.follows_failure;
     match &spec.post_file {
         Some(file) if runs_next_steps => write_file(Path::new(file), "", record),
         Some(file) => write_file(&PathBuf::from(format!("{file}.err")), "", record),

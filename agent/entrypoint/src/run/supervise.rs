@@ -86,11 +86,11 @@ impl Countdown {
 }
 
 /// An output stream of the command, which is read from a pipe.
-struct Output {
+pub struct Output {
     stream: Stream,
     pipe: Option<File>,
     /// The write end of the pipe, which the command prints to.
-    writing_end: Option<OwnedFd>,
+    writing_end: OwnedFd,
     /// Whether the capacity of the pipe was increased.
     is_wide: bool,
     copy: Option<OutputCopy>,
@@ -121,16 +121,19 @@ pub fn run(
         OutputCopy::open(spec.stdout_path.as_deref(), spec)?,
         OutputCopy::open(spec.stderr_path.as_deref(), spec)?,
     ];
-    let pipe =
-        || sys::pipe().map_err(|e| format!("cannot create a pipe: {}", sys::describe_error(&e)));
-    let (stdout, stdout_end) = pipe()?;
-    let (stderr, stderr_end) = pipe()?;
+    let pipe_error = |e: io::Error| format!("cannot create a pipe: {}", sys::describe_error(&e));
+    let create = |stream| Output::new(stream).map_err(pipe_error);
+    let mut outputs = match context.outputs.take() {
+        Some(outputs) => outputs,
+        None => [create(Stream::Stdout)?, create(Stream::Stderr)?],
+    };
+    let stdout_end = outputs[0].writing_end.try_clone().map_err(pipe_error)?;
+    let stderr_end = outputs[1].writing_end.try_clone().map_err(pipe_error)?;
     let _watch = limits.cancel_file.map(|file| DirectoryWatch::new(directory_of(file)));
-    let [stdout_copy, stderr_copy] = copies;
-    let outputs = [
-        Output::new(Stream::Stdout, stdout, &stdout_end, stdout_copy),
-        Output::new(Stream::Stderr, stderr, &stderr_end, stderr_copy),
-    ];
+    for (output, copy) in outputs.iter_mut().zip(copies) {
+        output.copy = copy;
+        sys::set_blocking(&output.writing_end);
+    }
     let endpoint = spec.span_endpoint.as_ref();
     let (relay, with_relay) = endpoint.and_then(|it| SpanRelay::listen(it, command)).unzip();
     let group = with_relay.as_ref().unwrap_or(command).start(stdout_end, stderr_end)?;
@@ -201,15 +204,23 @@ impl Supervised {
             };
             let mut waited = [
                 PollEntry::new(context.signals.fd()),
-                PollEntry::optional(readable(&self.outputs[0])),
+                // In this order, stdout is ready if it was written before the data in stderr.
                 PollEntry::optional(readable(&self.outputs[1])),
+                PollEntry::optional(readable(&self.outputs[0])),
             ];
             sys::wait(&mut waited, timeout);
-            let [_, stdout_ready, stderr_ready] = waited;
+            let [_, stderr_ready, stdout_ready] = waited;
 
             self.handle_signals(context);
             context.record.flush();
-            let ready = [stdout_ready, stderr_ready].map(|ready| ready.is_ready() || is_delayed);
+            let mut ready =
+                [stdout_ready, stderr_ready].map(|ready| ready.is_ready() || is_delayed);
+            if self.outputs[0].is_wide {
+                ready[1] &= self.outputs[1].is_bulk() || self.outputs[1].readable_bytes() > 0;
+                if ready[1] {
+                    self.outputs[0].read_backlog(context);
+                }
+            }
             for index in self.reading_order() {
                 if ready[index]
                     && !context.record.is_behind()
@@ -256,12 +267,13 @@ impl Supervised {
     }
 
     /// Records the output that the command has left in the pipes when it ended. Later output of
-    /// background processes is ignored.
+    /// background processes belongs to the next step of the container, if there is one.
     fn finish(mut self, context: &mut Context) -> Finished {
-        let mut left = self
-            .outputs
-            .each_ref()
-            .map(|output| output.pipe.as_ref().map_or(0, sys::readable_bytes));
+        if self.outputs[0].is_wide {
+            context.record.flush_fully();
+            self.outputs[0].read_backlog(context);
+        }
+        let mut left = self.outputs.each_ref().map(Output::readable_bytes);
         while left.iter().any(|left| *left > 0) {
             for index in self.reading_order() {
                 if left[index] > 0 {
@@ -274,7 +286,8 @@ impl Supervised {
             }
         }
         context.record.flush_fully();
-        let copy_error = self.outputs.into_iter().find_map(|output| output.copy?.error);
+        let copy_error = self.outputs.iter_mut().find_map(|output| output.copy.take()?.error);
+        context.outputs = context.has_later_steps.then_some(self.outputs);
         Finished {
             exit: self.exit.expect("known because watching ends with it"),
             timed_out: self.timed_out,
@@ -286,19 +299,19 @@ impl Supervised {
 }
 
 impl Output {
-    fn new(stream: Stream, pipe: File, writing_end: &OwnedFd, copy: Option<OutputCopy>) -> Self {
-        Self {
+    fn new(stream: Stream) -> io::Result<Self> {
+        let (pipe, writing_end) = sys::pipe()?;
+        Ok(Self {
             stream,
             pipe: Some(pipe),
-            // An error only means that the pipe keeps its small size.
-            writing_end: writing_end.try_clone().ok(),
+            writing_end,
             is_wide: false,
-            copy,
+            copy: None,
             inside_line: false,
             successive_reads: 0,
             last_read: Instant::now(),
             has_more: false,
-        }
+        })
     }
 
     fn is_bulk(&self) -> bool {
@@ -308,6 +321,22 @@ impl Output {
     /// Returns whether the next read can be postponed to batch up more output.
     fn can_delay_read(&self) -> bool {
         self.is_bulk() && !self.has_more && self.pipe.is_some()
+    }
+
+    fn readable_bytes(&self) -> usize {
+        self.pipe.as_ref().map_or(0, sys::readable_bytes)
+    }
+
+    /// Records the current content of the pipe. Otherwise a value in stderr could overtake the
+    /// `::add-mask::` command for it, which waits behind other output in stdout.
+    fn read_backlog(&mut self, context: &mut Context) {
+        let mut left = self.readable_bytes();
+        while left > 0
+            && !context.record.is_behind()
+            && let count @ 1.. = self.read(context)
+        {
+            left = left.saturating_sub(count);
+        }
     }
 
     /// Reads output from the pipe once, and returns the number of bytes. Closes the pipe if it has
@@ -335,9 +364,8 @@ impl Output {
             self.successive_reads = 0;
         }
         let is_bulk = self.successive_reads >= BULK_MODE_READS;
-        if is_bulk != self.is_wide
-            && let Some(writing_end) = &self.writing_end
-        {
+        if is_bulk != self.is_wide {
+            let writing_end = &self.writing_end;
             self.is_wide = match is_bulk {
                 true => {
                     sys::widen(pipe, writing_end);

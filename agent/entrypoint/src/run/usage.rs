@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tenon_entrypoint::frame::Usage;
 
+use super::Context;
 use crate::sys;
 
 /// The path of the cgroup file system in a container.
@@ -19,10 +20,30 @@ const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// Kills the remaining processes of the container, and returns the resources that it has used.
 /// `own_group` says whether the files in [`CGROUP_DIRECTORY`] describe only this container.
 pub fn final_usage(own_group: bool) -> Usage {
-    let mut usage = Usage::default();
     // The kernel only counts child processes that have ended. If a shell is stopped together with
     // its children, it can end before them.
-    if end_children() {
+    read_usage(own_group, end_children())
+}
+
+/// Returns the resources that the container has used since its previous step. The memory peak is
+/// that of all steps so far. Background processes keep running until the last step has ended.
+pub fn step_usage(own_group: bool, context: &mut Context) -> Usage {
+    let total =
+        if context.has_later_steps { read_usage(own_group, true) } else { final_usage(own_group) };
+    let before = std::mem::replace(&mut context.reported_usage, total);
+    let subtract =
+        |total: Option<u64>, before: Option<u64>| Some(total?.saturating_sub(before.unwrap_or(0)));
+    Usage {
+        cpu_micros: subtract(total.cpu_micros, before.cpu_micros),
+        memory_peak: total.memory_peak,
+        io_read: subtract(total.io_read, before.io_read),
+        io_write: subtract(total.io_write, before.io_write),
+    }
+}
+
+fn read_usage(own_group: bool, counts_children: bool) -> Usage {
+    let mut usage = Usage::default();
+    if counts_children {
         usage = children_usage();
         if let Ok(text) = fs::read_to_string("/proc/self/io") {
             (usage.io_read, usage.io_write) = parse_io(&text);
@@ -42,7 +63,7 @@ pub fn final_usage(own_group: bool) -> Usage {
 }
 
 /// Kills the remaining processes of the container, and returns whether all children have ended.
-fn end_children() -> bool {
+pub fn end_children() -> bool {
     let deadline = Instant::now() + KILL_TIMEOUT;
     while sys::has_running_children() {
         if Instant::now() >= deadline || !sys::kill_rest_of_container() {

@@ -1,5 +1,6 @@
 //! Looks up paths in a stack of unpacked layers as overlayfs would, without mounting them.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::io;
@@ -12,6 +13,8 @@ use crate::error::if_exists;
 pub(crate) const OPAQUE_ATTRIBUTE: &str = "user.overlay.opaque";
 /// Maximum number of symbolic links in one path. Linux has the same limit.
 pub(crate) const MAX_LINKS: usize = 40;
+/// Maximum number of entries that [`has_files`] examines. A larger directory counts as having files.
+const MAX_EXAMINED_ENTRIES: usize = 1_000;
 
 /// A file, directory or link that is visible in the merged layers.
 pub(crate) struct VisibleEntry {
@@ -86,6 +89,28 @@ pub(crate) fn resolve(
         }
     }
     lookup(layers, &resolved)
+}
+
+/// Returns whether the merged `layers` have anything but directories at a path or below it.
+pub(crate) fn has_files(layers: &[PathBuf], path: &Path) -> io::Result<bool> {
+    let Some(top) = resolve(layers, path, true)? else { return Ok(false) };
+    let resolved = layers.iter().find_map(|layer| top.path.strip_prefix(layer).ok());
+    let mut pending: BTreeSet<PathBuf> = resolved.into_iter().map(Path::to_owned).collect();
+    for _ in 0..MAX_EXAMINED_ENTRIES {
+        let Some(path) = pending.pop_first() else { return Ok(false) };
+        let Some(visible) = lookup(layers, &path)? else { continue };
+        if !visible.metadata.is_dir() || pending.len() > MAX_EXAMINED_ENTRIES {
+            return Ok(true);
+        }
+        for layer in layers.chunks(1) {
+            let directory = lookup(layer, &path)?.filter(|entry| entry.metadata.is_dir());
+            let Some(directory) = directory else { continue };
+            for entry in fs::read_dir(directory.path)?.take(MAX_EXAMINED_ENTRIES) {
+                pending.insert(path.join(entry?.file_name()));
+            }
+        }
+    }
+    Ok(true)
 }
 
 /// Returns the components of a path in reverse order, keeping only names and `..`.

@@ -25,10 +25,12 @@ use super::pinned_mounts::PinnedMounts;
 use super::remote::RelayConnection;
 use super::sidecar::DockerSidecar;
 use super::{DockerBackend, error, labels};
+use crate::backend::Backend as _;
+use crate::cache_support::{CacheSupport as _, IdMapping};
 use crate::clock::now_ms;
-use crate::directory_caches::{CacheSupport as _, IdMapping};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
+use crate::native::clone_access::UserSource;
 use crate::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::record::{ContainerDetails, RecordFile};
@@ -245,6 +247,10 @@ impl Containers for DockerContainers<'_> {
         &self.attempt
     }
 
+    fn user_source(&self) -> UserSource<'_> {
+        self.backend.cache_support().map_or(UserSource::Unknown, UserSource::Images)
+    }
+
     fn visible_files(&self) -> VisibleFiles {
         self.backend.visible_files()
     }
@@ -294,6 +300,10 @@ impl Containers for DockerContainers<'_> {
         }
         creation::write_specs(plan, &images)?;
         Ok(SavedImages { images })
+    }
+
+    fn prepared_image_ids(&self, saved: &SavedImages) -> Vec<String> {
+        saved.images.iter().map(|image| image.id.clone()).collect()
     }
 
     async fn create(&mut self, plan: &PodPlan, saved: SavedImages) -> Result<(), Failure> {
@@ -404,13 +414,16 @@ impl Containers for DockerContainers<'_> {
         if !oom_killed && may_be_oom {
             oom_killed = self.is_oom_killed(container).await;
         }
-        container.may_be_running.store(false, Ordering::Relaxed);
         ContainerDetails {
             image_id: container.image_id.clone(),
             container_id: format!("docker://{}", container.id),
             oom_killed,
             ..ContainerDetails::default()
         }
+    }
+
+    fn mark_as_ended(&self, index: usize) {
+        self.containers[index].may_be_running.store(false, Ordering::Relaxed);
     }
 
     fn copy_records(&self, records: &[RecordFile]) -> io::Result<()> {

@@ -44,9 +44,9 @@ use futures_util::future::{BoxFuture, join_all};
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
 use crate::backend::{Backend, BackendOptions, Sink};
+use crate::cache_support::CacheSupport;
 use crate::cancel::Cancel;
 use crate::codes;
-use crate::directory_caches::CacheSupport;
 pub use crate::entrypoint_binary::place as place_entrypoint;
 use crate::error::BackendError;
 use crate::health::Health;
@@ -382,6 +382,7 @@ impl Backend for DockerBackend {
                 }
             };
             crate::inputs::remove_views(&dir).await;
+            crate::clean_copy::remove(&dir).await;
             self.remove_directories(&dir).await;
         })
     }

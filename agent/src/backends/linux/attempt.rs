@@ -25,9 +25,10 @@ use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
 use super::sidecar::HostSidecar;
 use super::{HostBackend, launch_request, launcher_files};
 use crate::backend::Backend as _;
-use crate::directory_caches::{CacheSupport as _, IdMapping};
+use crate::cache_support::{CacheSupport as _, IdMapping};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
+use crate::native::clone_access::UserSource;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
 use crate::policy::{HOST_NAME, UserIsolation};
 use crate::probe::SidecarAccess;
@@ -276,6 +277,10 @@ impl Containers for HostContainers<'_> {
         &self.attempt
     }
 
+    fn user_source(&self) -> UserSource<'_> {
+        self.backend.cache_support().map_or(UserSource::Plan, UserSource::Images)
+    }
+
     fn visible_files(&self) -> VisibleFiles {
         VisibleFiles::Everything
     }
@@ -351,6 +356,10 @@ impl Containers for HostContainers<'_> {
             orders.push(request.encode());
         }
         Ok(LaunchPlan { launcher: self.backend.launcher(), orders, outlives, images })
+    }
+
+    fn prepared_image_ids(&self, _saved: &LaunchPlan) -> Vec<String> {
+        self.image_locks.ids()
     }
 
     async fn create(&mut self, plan: &PodPlan, saved: LaunchPlan) -> Result<(), Failure> {

@@ -42,9 +42,9 @@ use tenon_entrypoint::{Launch, ShiftedHost};
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
 use crate::backend::{Backend, BackendOptions, Sink};
+use crate::cache_support::CacheSupport;
 use crate::cancel::Cancel;
 use crate::directories::{check_mount_options, make_dir, remove_tree, remove_tree_async};
-use crate::directory_caches::CacheSupport;
 use crate::error::BackendError;
 use crate::housekeeping::orphans::Orphans;
 use crate::housekeeping::{DataInUse, claims as claims_of};
@@ -336,6 +336,7 @@ impl Backend for HostBackend {
                 return;
             }
             crate::inputs::remove_views(&dir).await;
+            crate::clean_copy::remove(&dir).await;
             if let Err(error) = self.remove_attempt(&dir).await {
                 tracing::warn!(%error, "cannot remove the directory of an attempt");
             }

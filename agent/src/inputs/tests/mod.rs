@@ -115,6 +115,12 @@ impl Project {
         files.apply_cached(result, &files.download(result)?).map(drop)
     }
 
+    fn check_selection(&self) -> std::io::Result<Vec<String>> {
+        let mut files = self.begin();
+        let matched = files.select()?;
+        files.check_selection(&matched)
+    }
+
     fn input_paths(&self) -> String {
         let files = self.begin();
         let paths: Vec<_> = files.state.inputs().map(|it| it.path().to_str().unwrap()).collect();
@@ -187,6 +193,55 @@ fn patterns_select_files_and_the_directories_that_lead_to_them() {
     project.workspace.mount_points = vec![b"src/gen".to_vec()];
     assert_eq!(project.input_paths(), "src src/a.rs src/gen");
     assert_eq!(project.begin().select().unwrap(), [true, false, true]);
+}
+
+#[test]
+fn brackets_also_match_literally() {
+    let files = ["app/[id]/a.ts", "app/[[...all]]/b.ts", "app/x/c.ts"];
+    for (patterns, expected) in [
+        ("app/[id]", "app app/[id] app/[id]/a.ts"),
+        ("**/[id]/*.[jt]s", "app app/[id] app/[id]/a.ts"),
+        ("app/[[...all]]", "app app/[[...all]] app/[[...all]]/b.ts"),
+        ("app/[xy]", "app app/x app/x/c.ts"),
+    ] {
+        assert_eq!(Project::new(patterns, &files).input_paths(), expected, "{patterns}");
+    }
+}
+
+#[test]
+fn patterns_must_select_something() {
+    for (patterns, is_accepted) in [
+        ("*.js", false),
+        ("/src", false),
+        ("src test", false),
+        ("src/lib, !src", false),
+        ("!src", false),
+        ("!docs", true),
+        ("src, optional", true),
+    ] {
+        let mut project = Project::new(patterns, &["src/lib/a.js"]);
+        project.workspace.required = vec![b"src/lib".to_vec()];
+        assert_eq!(project.check_selection().is_ok(), is_accepted, "{patterns}");
+    }
+}
+
+#[test]
+fn a_link_to_files_that_are_not_inputs_gets_a_warning() {
+    for (patterns, target, warnings) in [
+        ("src", "../shared", 1),
+        ("src", "/workspace/source/shared/b", 1),
+        ("src, shared", "../alias/b", 1),
+        ("src, shared, alias", "../alias/b", 0),
+        ("src", "./a", 0),
+        ("src", "../missing", 0),
+        ("src", "/usr/bin", 0),
+        ("src", "link", 0),
+    ] {
+        let project = Project::new(patterns, &["src/a", "shared/b"]);
+        symlink("shared", project.real().join("alias")).unwrap();
+        symlink(target, project.real().join("src/link")).unwrap();
+        assert_eq!(project.check_selection().unwrap().len(), warnings, "{patterns}: {target}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -15,17 +16,19 @@ use super::{
     URL_HASH_VARIABLE, hash,
 };
 use crate::codes;
-use crate::native::git::{WHOLE_HISTORY, fetch_revision, local_git, run_checked};
+use crate::native::git::{local_git, run_checked};
+use crate::native::git_fetch::{FetchRequest, ObjectFormat, WHOLE_HISTORY};
 use crate::native::git_revision::list_refs;
 
-/// The number of packs or revisions at which a mirror is reduced to the latest revision.
-const MAX_FETCHES: usize = 64;
-const WANTED_REF: &str = "refs/mirror/wanted";
+/// The number of packs at which a mirror is reduced to the latest clone.
+const MAX_PACKS: usize = 64;
+/// The maximum number of commits and tags that a mirror reports to the server.
+const MAX_TIPS: usize = 20_000;
 
 /// The mirror that the agent has offered to this step.
 pub(in crate::native) struct Mirror(Offer);
 
-/// A private repository with exactly the objects of one revision. It is deleted when the value is
+/// A private repository with exactly the objects of one clone. It is deleted when the value is
 /// dropped.
 pub(in crate::native) struct Fetched {
     repository: PathBuf,
@@ -41,40 +44,37 @@ impl Mirror {
         serde_json::from_slice(&offer).ok().map(Mirror)
     }
 
-    pub fn has_objects(&self) -> bool {
+    fn has_objects(&self) -> bool {
         !self.0.manifest.tips.is_empty()
     }
 
-    /// Fetches `refspec` from the server. Fails only if the server is unreachable or denies access
+    /// Fetches from the server. Fails only if the server is unreachable or denies access
     /// to the repository. After any other problem, it returns `None`, and the caller fetches without
     /// a mirror.
     pub async fn fetch(
         &self,
         remote: &GitConfig,
-        refspec: &str,
-        depth: u32,
+        request: &FetchRequest,
     ) -> Result<Option<Fetched>> {
         let remote = &with_pack_settings(remote.clone());
         let mut remark = None;
         if self.has_objects() {
-            if let Ok(fetched) = self.fetch_new_objects(remote, refspec, depth).await {
+            if let Ok(fetched) = self.fetch_new_objects(remote, request).await {
                 return Ok(Some(fetched));
             }
             list_refs(remote, &[]).await?;
             remark = Some("the agent's mirror was unusable, and is replaced".to_owned());
         }
-        Ok(self.fetch_everything(remote, refspec, depth, remark).await.ok())
+        Ok(self.fetch_everything(remote, request, remark).await.ok())
     }
 
     async fn fetch_everything(
         &self,
         remote: &GitConfig,
-        refspec: &str,
-        depth: u32,
+        request: &FetchRequest,
         remark: Option<String>,
     ) -> Result<Fetched> {
-        let fetched = Fetched::create(remark).await?;
-        fetch_revision(remote, &fetched.repository, refspec, depth).await?;
+        let fetched = Fetched::create(remote, request, remark).await?;
         // The clone does not depend on the update of the mirror.
         let _ = self.save(&fetched.repository, Manifest::default());
         Ok(fetched)
@@ -83,36 +83,34 @@ impl Mirror {
     async fn fetch_new_objects(
         &self,
         remote: &GitConfig,
-        refspec: &str,
-        depth: u32,
+        request: &FetchRequest,
     ) -> Result<Fetched> {
         let known = &self.0.manifest;
         let combined = links_dir().join("combined.git");
-        create_repository(&combined).await?;
+        create_repository(&combined, request.format).await?;
         add_known_objects(&combined, known).map_err(file_error)?;
-        let requested_depth = if depth == 0 { WHOLE_HISTORY } else { depth };
-        fetch_revision(remote, &combined, refspec, requested_depth).await?;
+        let mut explicit = request.clone();
+        if explicit.depth == 0 {
+            explicit.depth = WHOLE_HISTORY;
+        }
+        fetch_one_pack(remote, &explicit, &combined).await?;
 
-        let mut fetched = Fetched::create(None).await?;
-        let tip = read_tip(&combined).map_err(file_error)?;
-        fs::write(combined.join(WANTED_REF), tip + "\n").map_err(file_error)?;
         let url = combined.display().to_string();
         let local = GitConfig { url, protocols: "file".to_owned(), ..local_git() };
-        fetch_revision(&with_pack_settings(local), &fetched.repository, WANTED_REF, depth).await?;
-        // Git does not fetch from a shallow repository without a depth, but may still succeed.
-        read_tip(&fetched.repository).map_err(file_error)?;
-        // This file names the server and the revision.
-        copy_file(&combined, &fetched.repository, "FETCH_HEAD").map_err(file_error)?;
+        let mut fetched =
+            Fetched::create(&with_pack_settings(local), &request.for_copy(), None).await?;
 
-        let new_bytes = find_pack(&combined).and_then(|pack| pack.metadata().ok());
+        let new_bytes = list_packs(&combined).next().and_then(|pack| pack.metadata().ok());
         let kilobytes = new_bytes.map_or(0, |metadata| metadata.len()).div_ceil(1000);
         fetched.remark = Some(format!("fetched {kilobytes} kB; the agent's mirror had the rest"));
         // The clone does not depend on the update of the mirror.
-        let _ = if known.packs.len().max(known.tips.len()) < MAX_FETCHES {
+        let _ = if known.packs.len() < MAX_PACKS {
             self.save(&combined, known.clone())
         } else {
             self.save(&fetched.repository, Manifest::default())
         };
+        // This file names the server and the revision.
+        copy_file(&combined, &fetched.repository, "FETCH_HEAD").map_err(file_error)?;
         Ok(fetched)
     }
 
@@ -123,16 +121,15 @@ impl Mirror {
             let path = links_dir().join(format!("{}.{extension}", self.0.next));
             File::options().write(true).open(path)
         };
-        if let Some(pack) = find_pack(repository) {
+        if let Some(pack) = list_packs(repository).next() {
             for extension in PACK_EXTENSIONS {
                 io::copy(&mut File::open(pack.with_extension(extension))?, &mut open(extension)?)?;
             }
             manifest.packs.push(self.0.next);
         }
-        let tip = read_tip(repository)?;
-        if !manifest.tips.contains(&tip) {
-            manifest.tips.push(tip);
-        }
+        let mut seen = BTreeSet::new();
+        let tips = read_tips(repository)?.into_iter().chain(manifest.tips);
+        manifest.tips = tips.filter(|tip| seen.insert(tip.clone())).take(MAX_TIPS).collect();
         manifest.shallow = ignore_missing(fs::read_to_string(repository.join("shallow")))?;
         io::Write::write_all(&mut open(MANIFEST_EXTENSION)?, &serde_json::to_vec(&manifest)?)
     }
@@ -144,14 +141,20 @@ pub(in crate::native) fn close() -> Result<()> {
 }
 
 impl Fetched {
-    async fn create(remark: Option<String>) -> Result<Fetched> {
+    async fn create(
+        source: &GitConfig,
+        request: &FetchRequest,
+        remark: Option<String>,
+    ) -> Result<Fetched> {
         let fetched = Fetched { repository: Path::new(EXCHANGE_DIR).join("fetched.git"), remark };
-        create_repository(&fetched.repository).await?;
+        create_repository(&fetched.repository, request.format).await?;
+        fetch_one_pack(source, request, &fetched.repository).await?;
+        run_checked(&local_git(), &fetched.repository, &["pack-refs", "--all"]).await?;
         Ok(fetched)
     }
 
-    /// Copies the revision into the new repository in `dir`, as if it had been fetched there.
-    pub async fn copy_to(&self, dir: &Path, refspec: &str) -> Result<()> {
+    /// Copies the refs and objects into the new repository in `dir`.
+    pub fn copy_to(&self, dir: &Path) -> Result<()> {
         let target = dir.join(".git");
         let copy_files = || {
             for entry in fs::read_dir(self.repository.join("objects/pack"))? {
@@ -159,15 +162,12 @@ impl Fetched {
                 copy_file(&self.repository, &target, path)?;
             }
             ignore_missing(copy_file(&self.repository, &target, "shallow"))?;
+            copy_file(&self.repository, &target, "packed-refs")?;
             copy_file(&self.repository, &target, "FETCH_HEAD")
         };
         copy_files().map_err(|error| {
             Error::new(codes::STEP_FILE, format!("cannot write the repository: {error}"))
-        })?;
-        if let Some((_, local_ref)) = refspec.split_once(':') {
-            run_checked(&local_git(), dir, &["update-ref", local_ref, "FETCH_HEAD"]).await?;
-        }
-        Ok(())
+        })
     }
 }
 
@@ -189,9 +189,17 @@ fn with_pack_settings(mut git: GitConfig) -> GitConfig {
     git
 }
 
-async fn create_repository(path: &Path) -> Result<()> {
+async fn create_repository(path: &Path, format: ObjectFormat) -> Result<()> {
     fs::create_dir(path).map_err(file_error)?;
-    run_checked(&local_git(), path, &["init", "--quiet", "--bare", "--template=", "."]).await?;
+    format.init(path, &["--bare"]).await
+}
+
+async fn fetch_one_pack(source: &GitConfig, request: &FetchRequest, to: &Path) -> Result<()> {
+    request.fetch(source, to).await?;
+    // Git can need a second request for tags.
+    if list_packs(to).count() > 1 {
+        run_checked(&local_git(), to, &["repack", "-adlq", "--no-write-bitmap-index"]).await?;
+    }
     Ok(())
 }
 
@@ -202,23 +210,22 @@ fn add_known_objects(repository: &Path, known: &Manifest) -> io::Result<()> {
     if !known.shallow.is_empty() {
         fs::write(repository.join("shallow"), &known.shallow)?;
     }
-    fs::create_dir(repository.join("refs/mirror"))?;
-    known.tips.iter().enumerate().try_for_each(|(index, tip)| {
-        fs::write(repository.join(format!("refs/mirror/{index}")), format!("{tip}\n"))
-    })
+    let tips = known.tips.iter().enumerate();
+    let refs: Vec<_> = tips.map(|(index, tip)| format!("{tip} refs/mirror/{index}\n")).collect();
+    fs::write(repository.join("packed-refs"), refs.concat())
 }
 
-/// Returns the ID of the commit or tag that was fetched into a repository.
-fn read_tip(repository: &Path) -> io::Result<String> {
-    let lines = fs::read_to_string(repository.join("FETCH_HEAD"))?;
-    let (tip, _) = lines.split_once('\t').ok_or_else(|| io::Error::other("nothing was fetched"))?;
-    Ok(tip.to_owned())
+/// Returns the IDs of the commits and tags that were fetched into a repository.
+fn read_tips(repository: &Path) -> io::Result<Vec<String>> {
+    let bytes = fs::read(repository.join("FETCH_HEAD"))?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.lines().filter_map(|line| Some(line.split_once('\t')?.0.to_owned())).collect())
 }
 
-/// Returns the path of a repository's own pack, or `None` if the server has sent no objects.
-fn find_pack(repository: &Path) -> Option<PathBuf> {
-    let files = fs::read_dir(repository.join("objects/pack")).ok()?;
-    files.flatten().map(|file| file.path()).find(|path| path.extension() == Some("pack".as_ref()))
+/// Returns the paths of a repository's own packs. There are none if the server has sent no objects.
+fn list_packs(repository: &Path) -> impl Iterator<Item = PathBuf> {
+    let files = fs::read_dir(repository.join("objects/pack")).into_iter().flatten().flatten();
+    files.map(|file| file.path()).filter(|path| path.extension() == Some("pack".as_ref()))
 }
 
 fn copy_file(from: &Path, to: &Path, name: impl AsRef<Path>) -> io::Result<()> {

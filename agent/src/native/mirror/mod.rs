@@ -5,8 +5,8 @@
 //!
 //! 1. The agent checks that the author of the task cannot run own code in the step ([`key`]), and
 //!    gives the step hard links to the packs and to three empty files ([`offer`]).
-//! 2. The step requests the revision from the server with its own credentials, even if the packs
-//!    contain it. It copies exactly the objects of the revision to a private repository, which
+//! 2. The step requests its refs from the server with its own credentials, even if the packs
+//!    contain them. It copies exactly the objects of these refs to a private repository, which
 //!    verifies their hashes, and stores the new objects in the empty files ([`fetch`]).
 //! 3. The step deletes the links, and only then runs Git in the workspace. Other tasks can change a
 //!    workspace at any time, and could make Git execute their programs.
@@ -42,7 +42,7 @@ const MANIFEST_EXTENSION: &str = "json";
 struct Manifest {
     /// The numbers in the file names of the mirror's packs.
     packs: Vec<u64>,
-    /// The IDs of the commits and tags that were fetched.
+    /// The IDs of the commits and tags that were fetched, the latest first.
     tips: Vec<String>,
     /// The content of Git's file `shallow`, which lists the commits whose parents are missing.
     shallow: String,

@@ -14,6 +14,7 @@ use super::{
     EXCHANGE_DIR, LINKS_DIR, MANIFEST_EXTENSION, Manifest, OFFER_FILE, Offer, PACK_EXTENSIONS,
     URL_HASH_VARIABLE,
 };
+use crate::native::plan::set_variable;
 use crate::pod::{Bind, PodPlan};
 use crate::pool::Pool;
 use crate::running_attempt::Attempt;
@@ -46,8 +47,7 @@ pub(crate) async fn offer(
     }
     let Some(step) = plan.steps.first_mut() else { return };
     step.binds.push(Bind::new(attempt.dir.root().join(EXCHANGE_SOURCE), EXCHANGE_DIR, false));
-    step.env.set(URL_HASH_VARIABLE, url_hash.clone());
-    step.spec.env.push((URL_HASH_VARIABLE.to_owned(), url_hash));
+    set_variable(step, URL_HASH_VARIABLE, &url_hash);
 }
 
 /// Fills the directory `links` for one step. The caller must have locked the mirror.

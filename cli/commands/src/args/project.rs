@@ -27,6 +27,11 @@ pub struct InitProjectArgs {
     #[arg(long)]
     pub detect: bool,
 
+    /// Accept a difference that makes the imported pipeline fail, and record it in
+    /// .tekton/accepted-differences.txt; `all` accepts every difference; can be repeated
+    #[arg(long, value_name = "FILE:LINE", conflicts_with_all = ["from", "detect", "dry_run", "force"])]
+    pub accept: Vec<String>,
+
     /// Print the pipeline, and write no files
     #[arg(long)]
     pub dry_run: bool,

@@ -5,7 +5,6 @@
 pub mod confirmation;
 mod default_paths;
 pub mod feature_flags;
-mod git_directories;
 mod pipeline_directories;
 pub mod project_config;
 mod project_directory;
@@ -23,7 +22,6 @@ use crate::exit::{Exit, Failure};
 use crate::{pipelines_as_code, terminal};
 
 pub use default_paths::{default_paths, may_define};
-pub use git_directories::{GitDirectories, MAX_GIT_POINTER_BYTES};
 pub use project_directory::{ProjectDirectory, find_root, is_special_file, stays_below};
 pub use resolved_path::{ResolvedPath, open_selected};
 pub use source_files::{bound_directories, read_sources, read_sources_of_run};

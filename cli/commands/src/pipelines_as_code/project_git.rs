@@ -7,9 +7,11 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use tenon_worktree::GitDirectories;
+
 use super::git_copy::GitCopy;
 use super::git_process::{git_command, read_output, read_text};
-use crate::input::{GitDirectories, ResolvedPath};
+use crate::input::ResolvedPath;
 use crate::run::next_commands::quote;
 
 /// The Git repository of a project.

@@ -1,12 +1,13 @@
 //! Reads the files of a project for `tenon init`, and writes the new ones.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
 use tenon_init::{MAX_SOURCE_FILES, is_generated_directory};
 
+use super::editor_schema::IGNORE_PATH;
 use crate::exit::{Exit, Failure};
 use crate::input::{self, ProjectDirectory, stays_below};
 use crate::protect::IgnoreRules;
@@ -149,23 +150,71 @@ pub const SETTINGS: &str = "\
 workspace = { source = \".\" }
 ";
 
+/// Returns the text of a project file, or `None` if the file does not exist.
+pub fn read_if_present(path: &str) -> Result<Option<String>, Failure> {
+    match open_project().and_then(|project| project.read_text(Path::new(path))) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Failure::new(Exit::Environment, format!("cannot read {path}: {error}"))),
+    }
+}
+
+/// Appends the lines that a text does not contain yet.
+pub fn add_lines(text: &str, lines: impl IntoIterator<Item = String>) -> String {
+    let existing = text.lines().map(str::to_owned);
+    let mut seen: BTreeSet<String> = existing.clone().collect();
+    let added = lines.into_iter().filter(|line| seen.insert(line.clone()));
+    existing.chain(added).map(|line| line + "\n").collect()
+}
+
 /// Writes files, each given as a path and a text. Without `force`, an existing file is an error.
 /// Writes nothing if one of the paths contains a link.
 pub fn write_files(files: &[(&str, String)], force: bool) -> Result<(), Failure> {
-    let cannot = |path: &str, error: io::Error| {
-        Failure::new(Exit::Environment, format!("cannot write {path}: {error}"))
-    };
-    let project = ProjectDirectory::open(Path::new(".")).map_err(|error| cannot(".", error))?;
-    for (path, _) in files {
-        project.reject_links(Path::new(path)).map_err(|error| {
-            cannot(path, error).hint("remove it, or print the pipeline with --dry-run")
-        })?;
-    }
+    let project = open_for_writing(files)?;
     for (path, text) in files {
-        // The schema is generated, so it can always be replaced.
-        let file = project.create_file(Path::new(path), force || *path == SCHEMA_PATH);
+        // Replacing these files loses nothing that the user has written.
+        let replace = force || [SCHEMA_PATH, IGNORE_PATH].contains(path);
+        let file = project.create_file(Path::new(path), replace);
         file.and_then(|mut file| file.write_all(text.as_bytes()))
-            .map_err(|error| cannot(path, error))?;
+            .map_err(|error| cannot_write(path, &error))?;
     }
     Ok(())
+}
+
+/// Replaces each file atomically, so that a full disk cannot destroy the user's edits.
+pub fn replace_files(files: &[(&str, String)]) -> Result<(), Failure> {
+    let project = open_for_writing(files)?;
+    for (path, text) in files {
+        let temporary = format!("{path}.tenon-new");
+        let replace = || {
+            let mut file = project.create_file(Path::new(&temporary), true)?;
+            if let Ok(metadata) = fs::metadata(path) {
+                file.set_permissions(metadata.permissions())?;
+            }
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&temporary, path)
+        };
+        replace().map_err(|error| {
+            let _ = fs::remove_file(&temporary);
+            cannot_write(path, &error)
+        })?;
+    }
+    Ok(())
+}
+
+/// Opens the current directory. Fails if the path of one of the files contains a link.
+fn open_for_writing(files: &[(&str, String)]) -> Result<ProjectDirectory, Failure> {
+    let project =
+        ProjectDirectory::open(Path::new(".")).map_err(|error| cannot_write(".", &error))?;
+    for (path, _) in files {
+        project.reject_links(Path::new(path)).map_err(|error| {
+            cannot_write(path, &error).hint("remove it, or print the pipeline with --dry-run")
+        })?;
+    }
+    Ok(project)
+}
+
+fn cannot_write(path: &str, error: &io::Error) -> Failure {
+    Failure::new(Exit::Environment, format!("cannot write {path}: {error}"))
 }

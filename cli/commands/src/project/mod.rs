@@ -2,12 +2,15 @@
 //! which prints the JSON schema for editors. The crate `tenon-init` decides what the pipeline
 //! contains.
 
+mod accept;
+mod editor_schema;
 mod files;
 mod host_programs;
 mod watchdog;
 
 use std::path::Path;
 
+pub use editor_schema::restore_schema;
 use files::{PIPELINE_PATH, SCHEMA_PATH, SETTINGS_PATH, TRIGGERS_PATH};
 use serde::Serialize;
 use tenon_init::{GITHUB_DIRECTORY, Note, Origin, Plan, Project, TaskOrigin};
@@ -40,10 +43,16 @@ struct InitReport<'a> {
     /// The command that runs all tasks except the image builds, if the pipeline has both kinds.
     #[serde(skip)]
     next_without_images: Option<String>,
+    /// True if `--detect` may avoid the gaps.
+    #[serde(skip)]
+    suggests_detection: bool,
 }
 
 /// Executes the command `tenon init`.
 pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
+    if !args.accept.is_empty() {
+        return accept::accept(args);
+    }
     let existing = files::find_existing_pipelines();
     if let Some(path) = existing.first().filter(|_| !args.force && !args.dry_run) {
         let message = format!("this directory already has a pipeline: {path}");
@@ -58,7 +67,8 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
         next.push_str(&format!(" -f {PIPELINE_PATH}"));
     }
     let mut contents = vec![
-        (SCHEMA_PATH, tekton_schema().to_string() + "\n"),
+        (SCHEMA_PATH, editor_schema::schema_text()),
+        (editor_schema::IGNORE_PATH, editor_schema::ignore_text()?),
         (PIPELINE_PATH, plan.pipeline.clone()),
         (TRIGGERS_PATH, plan.triggers.clone()),
     ];
@@ -84,11 +94,18 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
         pipeline: args.dry_run.then_some(plan.pipeline.as_str()),
         next,
         next_without_images,
+        suggests_detection: !args.detect
+            && plan.gaps.iter().any(|gap| gap.code != tenon_init::codes::INIT_NO_TESTS),
     };
     if args.output == Output::Pretty && args.dry_run {
         terminal::print_data(&plan.pipeline)?;
         let files = report.files.join(", ");
         terminal::note(&format!("dry run: nothing was written; the files would be {files}"));
+        if report.suggests_detection {
+            terminal::note(
+                "parts of the CI files are not translated; --detect uses the build files instead",
+            );
+        }
     } else {
         print_output(args.output, &report, || format_report(&report))?;
     }
@@ -150,8 +167,12 @@ fn format_report(report: &InitReport<'_>) -> String {
         text.extend(report.gaps.iter().map(|gap| format!("  {gap}\n")));
         text.push_str(&format!(
             "Add what you need of them to {PIPELINE_PATH}.\n\
-             Then, or to accept the difference, delete the steps and the task named not-imported.\n"
+             Then accept the differences, which removes the failing steps named not-imported:\n  \
+             tenon init --accept all    # or --accept FILE:LINE for one of them\n"
         ));
+        if report.suggests_detection {
+            text.push_str("Or create a pipeline from the build files instead:\n  tenon init --detect --force\n");
+        }
     }
     if !report.secrets.is_empty() {
         text.push_str(

@@ -9,7 +9,6 @@ mod apply_restore;
 mod build_output;
 mod change_report;
 mod entry_states;
-mod git;
 mod heartbeat;
 mod interrupted_run;
 mod ownership;
@@ -30,7 +29,6 @@ mod workspaces;
 
 pub use build_output::is_build_output;
 pub use change_report::report_changes;
-pub use git::IgnoreRules;
 pub use ownership::{clean_up_and_reclaim, reclaim_ownership};
 #[cfg(test)]
 pub use record::Record;
@@ -38,6 +36,7 @@ pub use restore::{requires_local_run, restore};
 pub use save::{SavedState, save_before};
 pub use state_directory::reject_committed_state;
 pub use store::{ProtectionStore, disk_usage};
+pub use tenon_worktree::IgnoreRules;
 pub use workspace_files::{copies_directory, read_files};
 pub use workspaces::{
     Access, check_bound_directories, check_bound_directory, check_selected_directories,

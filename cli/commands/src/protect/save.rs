@@ -23,7 +23,7 @@ use super::store::{ProtectionStore, create_private, io_failure, usable_limit};
 use super::workspaces::{Access, BoundDirectory, bind_workspace, bound_directories};
 use crate::args::{ProtectArgs, ProtectMode};
 use crate::exit::{Exit, Failure};
-use crate::remote::ignored_files;
+use crate::remote::{CleanUpload, ignored_files};
 use crate::run::RunSettings;
 use crate::signals::Signals;
 use crate::terminal;
@@ -255,14 +255,22 @@ impl SaveJob {
     ) -> Result<PathBuf, Failure> {
         let stays = self.sent.as_ref().map(|secrets| ignored_files(&bound.path, secrets));
         let stays = stays.transpose()?.unwrap_or_default();
+        let ignore = exclude_state_directory(stays, &self.state_dir, &bound.path);
+        let is_cancelled = || self.cancel.load(std::sync::atomic::Ordering::Relaxed);
+        let create =
+            || CleanUpload::create_blocking(&bound.name, &bound.path, &ignore, &is_cancelled);
+        let clean = bound.has_clean_copies.then(create).transpose()?;
         let options = Options {
             shared: self.sent.is_some(),
-            ignore: exclude_state_directory(stays, &self.state_dir, &bound.path),
+            ignore: if clean.is_some() { Default::default() } else { ignore },
             progress,
             cancel: self.cancel.clone(),
             ..bound_directory_options()
         };
-        let saved = self.save(packs, &bound.path, &options)?;
+        let saved = match &clean {
+            Some(clean) => save(&clean.files, packs, None, &options)?,
+            None => self.save(packs, &bound.path, &options)?,
+        };
         if let Some(first) = saved.unreadable.first() {
             let path = bound.path.join(first);
             let message =
@@ -352,6 +360,7 @@ mod tests {
                 path: path.into(),
                 access: Access::Writes,
                 is_copied: false,
+                has_clean_copies: false,
             };
             reject_parent_of_home(&bound, Some(Path::new("/home/me"))).is_err()
         };

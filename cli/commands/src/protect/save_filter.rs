@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tenon_blobs::{Filter, FoundEntry};
 
+use super::IgnoreRules;
 use super::build_output::is_build_output;
 use super::entry_states::PathSet;
-use super::git::IgnoreRules;
 use super::repositories::is_in_repository;
 
 /// The size limit in bytes for backing up a Git-ignored file. Smaller ignored files are backed up

@@ -6,22 +6,23 @@
 //! A running step can replace files with links in both directories, so all access uses their handles.
 
 use std::collections::HashMap;
-use std::ffi::OsStr;
 use std::fs::{self, File, FileTimes, Metadata, Permissions};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, UTIME_OMIT, mkfifoat, seek, utimensat};
 use rustix::io::Errno;
 use tenon_blobs::{Entry, MARKER, mark_unfinished};
-use tenon_confined::{ConfinedDir, descriptor_path};
+use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits, descriptor_path};
 use tenon_engine::RunId;
 
 use super::store::{ProtectionStore, io_failure};
 use crate::exit::{Exit, Failure};
 use crate::machine;
 use crate::runs::{Destination, WorkspaceFiles};
+
+const WALK_LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 100_000_000 };
 
 /// Returns the directory that contains the workspace copies of a run. Each copy is in a
 /// subdirectory with the name of the workspace.
@@ -56,7 +57,7 @@ pub fn read_files(
     let Some(to) = to else {
         let mut entries = Vec::new();
         walker.walk(&mut |found| {
-            if !found.meta.is_dir() {
+            if !found.metadata.is_dir() {
                 entries.push(list_entry(from, found)?);
             }
             Ok(())
@@ -69,8 +70,8 @@ pub fn read_files(
     copy.finish()
 }
 
-fn list_entry(from: &Path, found: &WorkspaceEntry<'_>) -> Result<Entry, Failure> {
-    let WorkspaceEntry { path, meta, .. } = found;
+fn list_entry(from: &Path, found: &WalkEntry<'_>) -> Result<Entry, Failure> {
+    let WalkEntry { path, metadata: meta, .. } = found;
     let target = meta.is_symlink().then(|| found.read_link()).transpose();
     Ok(Entry {
         path: path.to_path_buf(),
@@ -97,22 +98,7 @@ struct DirectoryWalker<'a> {
     only: &'a Path,
 }
 
-/// A file or directory of the workspace.
-struct WorkspaceEntry<'a> {
-    parent: &'a ConfinedDir,
-    name: &'a OsStr,
-    /// The path relative to the top directory of the workspace.
-    path: &'a Path,
-    meta: &'a Metadata,
-}
-
-impl WorkspaceEntry<'_> {
-    fn read_link(&self) -> io::Result<PathBuf> {
-        fs::read_link(descriptor_path(self.parent).join(self.name))
-    }
-}
-
-type Visitor<'a> = dyn FnMut(&WorkspaceEntry<'_>) -> Result<(), Failure> + 'a;
+type Visitor<'a> = dyn FnMut(&WalkEntry<'_>) -> Result<(), Failure> + 'a;
 
 impl DirectoryWalker<'_> {
     /// Visits the selected path's parent directories, then the path itself and its contents in
@@ -133,7 +119,7 @@ impl DirectoryWalker<'_> {
             if self.is_left_out(&path) || !is_last && !meta.is_dir() {
                 return Err(absent());
             }
-            each(&WorkspaceEntry { parent, name, path: &path, meta: &meta })?;
+            each(&WalkEntry { parent, name, path: &path, depth: number, metadata: &meta })?;
             if is_last && !meta.is_dir() {
                 return Ok(());
             }
@@ -143,31 +129,17 @@ impl DirectoryWalker<'_> {
 
     fn walk_directory(&self, directory: &Path, each: &mut Visitor<'_>) -> Result<(), Failure> {
         let here = self.from.join(directory);
-        let parent = &self.top.subdirectory(directory).map_err(io_failure_at("read", &here))?;
-        let names = fs::read_dir(descriptor_path(parent)).and_then(|entries| {
-            entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()
+        let start = self.top.subdirectory(directory).map_err(io_failure_at("read", &here))?;
+        let mut failure = None;
+        let walked = start.walk(WALK_LIMITS, &mut |entry: &WalkEntry<'_>| {
+            let path = &directory.join(entry.path);
+            if self.is_left_out(path) || entry.metadata.file_type().is_socket() {
+                return Ok(Visit::Skip);
+            }
+            failure = each(&WalkEntry { path, ..*entry }).err();
+            if failure.is_some() { Err(io::Error::other("stopped")) } else { Ok(Visit::Enter) }
         });
-        let mut names = names.map_err(io_failure_at("read", &here))?;
-        names.sort_unstable();
-        for name in &names {
-            let path = directory.join(name);
-            if self.is_left_out(&path) {
-                continue;
-            }
-            let meta = match parent.metadata(name) {
-                // A run in progress can delete the entry at any time.
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                meta => meta.map_err(io_failure_at("look at", &self.from.join(&path)))?,
-            };
-            if meta.file_type().is_socket() {
-                continue;
-            }
-            each(&WorkspaceEntry { parent, name, path: &path, meta: &meta })?;
-            if meta.is_dir() {
-                self.walk_directory(&path, each)?;
-            }
-        }
-        Ok(())
+        walked.map_err(|error| failure.unwrap_or_else(|| io_failure("read", &here, &error)))
     }
 
     fn is_left_out(&self, path: &Path) -> bool {
@@ -220,8 +192,8 @@ impl<'a> DirectoryCopy<'a> {
         })
     }
 
-    fn copy_entry(&mut self, found: &WorkspaceEntry<'_>) -> Result<(), Failure> {
-        let WorkspaceEntry { name, path, meta, .. } = *found;
+    fn copy_entry(&mut self, found: &WalkEntry<'_>) -> Result<(), Failure> {
+        let WalkEntry { name, path, metadata: meta, .. } = *found;
         let (from, shown) = (self.from.join(path), self.to.join(path));
         let parent = self.target.subdirectory(path.parent().unwrap_or(path));
         let parent = parent.map_err(io_failure_at("write", &shown))?;
@@ -245,7 +217,7 @@ impl<'a> DirectoryCopy<'a> {
             if meta.nlink() > 1 {
                 self.linked.insert((meta.dev(), meta.ino()), path.to_owned());
             }
-            let source = found.parent.open_file(name).map_err(io_failure_at("read", &from))?;
+            let source = found.open_file().map_err(io_failure_at("read", &from))?;
             let times = FileTimes::new()
                 .set_modified(meta.modified().map_err(io_failure_at("look at", &from))?);
             File::create_new(&to).and_then(|mut file| {

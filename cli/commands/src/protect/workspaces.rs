@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use tenon_engine::Submission;
 use tenon_engine::command::RunObject;
-use tenon_intake::{COPIED, directory};
+use tenon_intake::{COPIED, clean_copies, directory, own_clean_copies};
 use tenon_tekton::k8s::CsiVolumeSource;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 use tenon_tekton::v1::{Param, PipelineSpec, PipelineTask, TaskSpec, WorkspaceBinding};
@@ -20,7 +20,8 @@ use crate::input::ResolvedPath;
 pub enum Access {
     /// No task uses the workspace.
     Unused,
-    /// The tasks can only read the files, because all of them declare the workspace as `readOnly`.
+    /// The tasks can only read the files, because each declares the workspace as `readOnly` or gets a
+    /// clean copy.
     Reads,
     /// At least one task may change the files.
     Writes,
@@ -37,6 +38,8 @@ pub struct BoundDirectory {
     pub access: Access,
     /// Whether the steps use a copy, so that the directory itself does not change.
     pub is_copied: bool,
+    /// Whether any task gets a clean copy of the workspace.
+    pub has_clean_copies: bool,
 }
 
 /// Returns the local directories that a run uses as workspaces.
@@ -45,6 +48,7 @@ pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
     // nested run can bind it again.
     let mounts_paths = tenon_common::children::starts_runs(submission)
         || serde_json::to_value(submission).is_ok_and(|json| has_path_volume(&json));
+    let clean = clean_copies(submission);
     let directory = |binding: &WorkspaceBinding| {
         let csi = binding.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER)?;
         let access = match csi.read_only {
@@ -53,8 +57,15 @@ pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
             _ => workspace_access(submission, &binding.name),
         };
         let path = PathBuf::from(csi.volume_attributes.get("path")?);
+        let has_clean_copies = clean.contains(binding.name.as_str());
         let is_copied = csi.volume_attributes.contains_key(COPIED);
-        Some(BoundDirectory { name: binding.name.clone(), path, access, is_copied })
+        Some(BoundDirectory {
+            name: binding.name.clone(),
+            path,
+            access,
+            is_copied,
+            has_clean_copies,
+        })
     };
     bindings(&submission.run).iter().filter_map(directory).collect()
 }
@@ -178,7 +189,7 @@ pub fn workspace_access(submission: &Submission, workspace: &str) -> Access {
         RunObject::TaskRun(run) => {
             let by_name = run.spec.task_ref.as_ref().and_then(|it| submission.tasks.get(&it.name));
             let spec = run.spec.task_spec.as_ref().or(by_name.map(|task| &task.spec));
-            declared_access(spec, workspace)
+            declared_access(spec, &own_clean_copies(submission, None), workspace)
         }
         RunObject::PipelineRun(run) => {
             let by_name = run.spec.pipeline_ref.as_ref();
@@ -216,22 +227,31 @@ fn task_access(
     let by_name = task.task_ref.as_ref().and_then(|it| submission.tasks.get(&it.name));
     let spec = embedded.map(|it| &it.task_spec).or(by_name.map(|task| &task.spec));
     let spec = spec.filter(|_| !is_custom && task.pipeline_spec.is_none());
+    let copied = own_clean_copies(submission, Some(task));
     let given = task.workspaces.iter().filter(|given| {
         let of_run = if given.workspace.is_empty() { &given.name } else { &given.workspace };
         of_run == workspace
     });
-    let given =
-        given.map(|given| declared_access(spec, &given.name)).max().unwrap_or(Access::Unused);
+    let given = given
+        .map(|given| declared_access(spec, &copied, &given.name))
+        .max()
+        .unwrap_or(Access::Unused);
     // An embedded task can also use a workspace by mentioning it in its text or in a param.
     let texts = (embedded.map(|it| &it.task_spec), &task.pipeline_spec, &task.params);
     let mentioned = (embedded.is_some() || task.pipeline_spec.is_some())
         && (is_in_params || mentions(&texts, workspace));
-    if mentioned { given.max(declared_access(spec, workspace)) } else { given }
+    if mentioned { given.max(declared_access(spec, &copied, workspace)) } else { given }
 }
 
-fn declared_access(spec: Option<&TaskSpec>, name: &str) -> Access {
+fn declared_access(spec: Option<&TaskSpec>, copied: &[&str], name: &str) -> Access {
     let declaration = spec.and_then(|spec| spec.workspaces.iter().find(|it| it.name == name));
-    if declaration.is_some_and(|it| it.read_only) { Access::Reads } else { Access::Writes }
+    // A task that only has native steps ignores the annotation.
+    let has_image = spec.is_some_and(|spec| spec.steps.iter().any(|step| step.r#ref.is_none()));
+    if declaration.is_some_and(|found| found.read_only) || has_image && copied.contains(&name) {
+        Access::Reads
+    } else {
+        Access::Writes
+    }
 }
 
 /// Returns whether a specification mentions a workspace in any of its texts, such as

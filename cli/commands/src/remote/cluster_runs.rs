@@ -20,6 +20,7 @@ use tenon_tekton::snapshots::directory_claim;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
+use super::clean_upload::find_clean_copies;
 use super::event_stream::EventStream;
 use super::find_run::find_run;
 use super::transfer::{TransferError, transfer};
@@ -294,7 +295,13 @@ impl RunSource for ClusterRuns {
         self.print_workspace_origins(run, &named, args)?;
         let workspaces = self.ask(async {
             let mut signals = Signals::listen()?;
-            upload::upload_directories(&self.remote, &named, &[], args.quiet, &mut signals).await
+            let clean = if named.is_empty() {
+                Vec::new()
+            } else {
+                find_clean_copies(&self.remote, &run.id).await?
+            };
+            upload::upload_directories(&self.remote, &named, &clean, &[], args.quiet, &mut signals)
+                .await
         })?;
         let sources = workspaces.into_iter();
         let request = RerunRunRequest {

@@ -3,6 +3,7 @@
 //! The crate `client` implements the connection, including retries.
 
 mod access;
+mod clean_upload;
 mod cluster_runs;
 mod connection_check;
 mod event_position;
@@ -25,6 +26,7 @@ use crate::codes;
 use crate::exit::{Exit, Failure};
 
 pub use access::{access, read_authorities, set_access};
+pub use clean_upload::CleanUpload;
 pub use cluster_runs::ClusterRuns;
 pub use connection_check::check_connections;
 pub use find_run::find_run;

@@ -57,8 +57,11 @@ pub async fn submit_runs(
     let secrets: Vec<PathBuf> = secrets.map(PathBuf::from).collect();
     let workspaces = requests.first().map(|it| it.request.workspaces.as_slice());
     let workspaces = workspaces.unwrap_or_default();
+    let clean: Vec<String> =
+        requests.iter().flat_map(|request| request.clean_copies.clone()).collect();
     let workspaces =
-        upload::upload_directories(remote, workspaces, &secrets, args.quiet, &mut signals).await?;
+        upload::upload_directories(remote, workspaces, &clean, &secrets, args.quiet, &mut signals)
+            .await?;
     let workspaces: Vec<WorkspaceSource> =
         workspaces.into_iter().map(|(name, source)| WorkspaceSource { name, source }).collect();
     let run_index =
@@ -110,7 +113,7 @@ pub async fn submit_runs(
             }
             continue;
         }
-        let end = show_run(remote, settings, &run, &mut signals, &mut documents).await?;
+        let end = show_run(remote, settings, &run, &clean, &mut signals, &mut documents).await?;
         if exit == Exit::Success {
             exit = end;
         }
@@ -181,6 +184,7 @@ async fn show_run(
     remote: &Remote,
     settings: &RunSettings,
     run: &Run,
+    clean_copies: &[String],
     signals: &mut Signals,
     documents: &mut usize,
 ) -> Result<Exit, Failure> {
@@ -240,7 +244,7 @@ async fn show_run(
     }
     let ended = async {
         let run = remote.client.get_run(GetRunRequest { id: run.id.clone() }).await?;
-        print_end(remote, settings, &run, documents).await
+        print_end(remote, settings, &run, clean_copies, documents).await
     };
     tokio::select! {
         exit = ended => exit,
@@ -290,6 +294,7 @@ async fn print_end(
     remote: &Remote,
     settings: &RunSettings,
     run: &Run,
+    clean_copies: &[String],
     documents: &mut usize,
 ) -> Result<Exit, Failure> {
     let args = &settings.args;
@@ -321,7 +326,7 @@ async fn print_end(
             false => String::new(),
         };
         let shell = find_shell_command(&remote.client, &run.id, &place).await;
-        if shell.is_some() {
+        if shell.is_some() && clean_copies.is_empty() {
             worktree::explain_missing_repository(&args.workspace, CLUSTER);
         }
         let flags = upload_flags(&args.workspace) + &place;

@@ -11,6 +11,7 @@ use tenon_intake::{directory, is_directory, sent};
 use tenon_reporter::pretty::format_size;
 
 use super::Remote;
+use super::clean_upload::CleanUpload;
 use super::transfer::{TransferError, transfer};
 use crate::exit::{Exit, Failure};
 use crate::input::ResolvedPath;
@@ -22,9 +23,11 @@ const IGNORE_FILE: &str = ".tenonignore";
 
 /// Uploads the local directories that the user has bound to workspaces, except the files in
 /// `secrets`. Returns the workspaces for the run request, which refer to the uploaded files.
+/// For the workspaces in `clean`, uploads a clean copy.
 pub async fn upload_directories(
     remote: &Remote,
     workspaces: &[(String, String)],
+    clean: &[String],
     secrets: &[PathBuf],
     quiet: bool,
     signals: &mut Signals,
@@ -35,7 +38,10 @@ pub async fn upload_directories(
             true => {
                 // The run always gets a copy, even without the suffix `:copy`.
                 let source = Path::new(directory(source).0);
-                let saved = upload_directory(remote, name, source, secrets, quiet, signals).await?;
+                let is_clean = clean.contains(name);
+                let saved =
+                    upload_directory(remote, name, source, is_clean, secrets, quiet, signals)
+                        .await?;
                 let secrets = files_inside(source, secrets);
                 if !quiet {
                     terminal::note(&format_summary(name, &saved, !secrets.is_empty()));
@@ -71,12 +77,23 @@ async fn upload_directory(
     remote: &Remote,
     name: &str,
     dir: &Path,
+    is_clean: bool,
     secrets: &[PathBuf],
     quiet: bool,
     signals: &mut Signals,
 ) -> Result<SaveResult, Failure> {
     let from = ResolvedPath::pinned(dir).real;
     let ignore = ignored_files(dir, secrets)?;
+    let copy = if is_clean {
+        Some(CleanUpload::create(name, from.clone(), ignore.clone(), signals).await?)
+    } else {
+        None
+    };
+    // Patterns such as `*.pack` must not damage the repository of a clean copy.
+    let (from, ignore) = match &copy {
+        Some(copy) => (copy.files.clone(), Ignore::default()),
+        None => (from, ignore),
+    };
     let options = Options { shared: true, ignore, refuses_links: true, ..Options::default() };
     let progress = options.progress.clone();
     let work = move |store: &dyn ChunkStore, options: &Options| save(&from, store, None, options);

@@ -220,6 +220,7 @@ impl Session<'_> {
         let remarks = progress_source(self.local.progress(), run.submission.run_id);
         let store = open_store(&self.settings.state_dir);
         let request = StoredRequest::new(&run, self.settings);
+        let has_clean_copies = !tenon_intake::clean_copies(&run.submission).is_empty();
         before.bind_copies(&mut run.submission);
         let handle =
             self.local.submit(run.submission, run.materials).await.map_err(coordinator_failure)?;
@@ -307,7 +308,7 @@ impl Session<'_> {
         // The pod of a Kubernetes cluster cannot be recreated on this machine.
         let can_open_shell = hold.is_none() && args.backend != BackendChoice::Cluster;
         let shell = shell_command(&finished.objects, &name, &flags).filter(|_| can_open_shell);
-        if shell.is_some() {
+        if shell.is_some() && !has_clean_copies {
             worktree::explain_missing_repository(&args.workspace, self.backend.name());
         }
         Ok((exit, NextCommands::new(exit, shell, &name, &flags)))

@@ -89,13 +89,14 @@ pub fn execute_command(
         let mut request = prepare::create_request(&settings, sources)?;
         request.for_cluster = kubernetes_flags::uses_kubernetes(&settings.args, stored);
         // Only the cluster knows the stored Pipeline, and which params it requires.
-        let request = PreparedRequest { request, answers: FetchedReferencesByKey::new(), runs: 1 };
+        let answers = FetchedReferencesByKey::new();
+        let request = PreparedRequest { request, answers, runs: 1, clean_copies: Vec::new() };
         return remote::with_patient_cluster(server, settings.args.quiet, async |remote| {
             remote::submit_runs(&remote, &settings, std::slice::from_ref(&request)).await
         });
     }
     let selected: BTreeSet<String> = sources.iter().map(|source| source.name.clone()).collect();
-    let RunFiles { files, given, mut failures, pipeline } =
+    let RunFiles { files, mut given, mut failures, pipeline } =
         pipelines_as_code::prepare_files(&args, &flags, &state_dir, sources)?;
     args.pipeline = args.pipeline.or(pipeline);
     if files.is_empty() && failures.is_empty() {
@@ -124,6 +125,14 @@ pub fn execute_command(
         }
         let mut request = prepare::create_request(&settings, sources)?;
         request.run = group.run;
+        // The selected task or pipeline does not need to use the param.
+        if watch::enable_incremental_builds(&mut request)
+            && given.insert(watch::INCREMENTAL_PARAM.to_owned())
+        {
+            crate::terminal::note(
+                "--watch builds incrementally; for the result of a fresh clone, add -p incremental=false",
+            );
+        }
         request.for_cluster = kubernetes_flags::uses_kubernetes(&settings.args, server);
         failures.extend(ready.add(request, &settings, server.is_some()).err());
     }

@@ -40,6 +40,8 @@ pub struct PreparedRequest {
     pub answers: FetchedReferencesByKey,
     /// The number of runs that the request starts.
     pub runs: usize,
+    /// The workspaces of which tasks get clean copies.
+    pub clean_copies: Vec<String>,
 }
 
 impl PreparedRequests {
@@ -61,7 +63,10 @@ impl PreparedRequests {
         for run in &prepared {
             check_selected_directories(&request.workspaces, &run.submission)?;
         }
-        self.requests.push(PreparedRequest { request, answers, runs: prepared.len() });
+        let copied = prepared.iter().flat_map(|run| intake::clean_copies(&run.submission));
+        let clean_copies = copied.map(str::to_owned).collect();
+        let runs = prepared.len();
+        self.requests.push(PreparedRequest { request, answers, runs, clean_copies });
         self.runs.extend(prepared);
         Ok(())
     }

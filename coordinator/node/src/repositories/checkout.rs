@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tempfile::TempDir;
 use tenon_engine::Time;
 use tenon_forge::{Event, EventKind, Repository, parse_ref_name, to_full_ref};
-use tenon_resolve::git::GitConfig;
+use tenon_resolve::git::{GitConfig, SWITCH_TO_SHA256};
 use tenon_tekton::load::Source;
 
 use super::StepError;
@@ -142,12 +142,19 @@ impl Checkout {
             git.settings.extend(settings);
         }
         run_required(&git, dir.path(), &["init", "--quiet", "--bare", "."]).await?;
+        if revision.commit.len() == 64 {
+            switch_to_sha256(&git, &dir).await?;
+        }
         let mut last = None;
         let in_fork = fork.map(|_| (FORK, revision.name_in_fork.clone()));
         let in_origin = revision.names.iter().map(|name| (ORIGIN, name.clone()));
         for source in in_fork.into_iter().chain(in_origin) {
             let fetch = fetch("--depth=1", source.0, &[&source.1]);
-            let output = run_with_credentials(&mut git, repository, dir.path(), &fetch).await?;
+            let mut output = run_with_credentials(&mut git, repository, dir.path(), &fetch).await?;
+            if output.has_other_object_format() {
+                switch_to_sha256(&git, &dir).await?;
+                output = run_with_credentials(&mut git, repository, dir.path(), &fetch).await?;
+            }
             if !output.status.success() {
                 if find_exceeded_limit(&output).is_some() {
                     return Err(git_error(&git, &output));
@@ -470,6 +477,13 @@ impl Checkout {
         }
         Ok(None)
     }
+}
+
+async fn switch_to_sha256(git: &GitConfig, dir: &TempDir) -> Result<(), StepError> {
+    for args in SWITCH_TO_SHA256 {
+        run_required(git, dir.path(), &args).await?;
+    }
+    Ok(())
 }
 
 fn fetch<'a>(depth: &'a str, remote: &'a str, wanted: &[&'a str]) -> Vec<&'a str> {

@@ -2,7 +2,7 @@
 //! they merge it.
 
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{EventKind, Forge, is_same_server, remove_credentials, to_web_url};
+use tenon_forge::{EventKind, Forge, is_same_server, remove_credentials, to_full_ref, to_web_url};
 use tenon_intake::RunRepository;
 use tenon_intake::as_code::MergeTarget;
 
@@ -39,7 +39,14 @@ pub async fn run_repository(
     } else {
         None
     };
-    Ok(RunRepository { url, commit: checkout.commit.clone(), merge_target })
+    let event_ref = match event.number.filter(|_| event.kind != EventKind::Push) {
+        // The branch of a fork must not pose as a branch of the repository, such as `main`.
+        Some(number) if event.is_from_fork() => format!("refs/pull/{number}/head"),
+        _ if event.kind == EventKind::Push => event.full_ref(),
+        _ if event.source_branch.is_empty() => String::new(),
+        _ => to_full_ref(&event.source_branch),
+    };
+    Ok(RunRepository { url, commit: checkout.commit.clone(), event_ref, merge_target })
 }
 
 /// Asks the Git server for the latest commit of a pull request's target. The commit in a webhook

@@ -21,6 +21,7 @@ const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const SKIPPED_KINDS: &[&str] = &[
     "engine",
     "events",
+    "has-build-caches",
     "has-run-context",
     "has-warm-caches",
     "materials",

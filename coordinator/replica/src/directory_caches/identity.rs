@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use tenon_engine::declared_paths::BuildCaches;
 use tenon_engine::{PipelineKey, VerifiedOrigin};
 
 use super::SecretUse;
@@ -30,8 +31,11 @@ pub enum Rank {
 #[serde(rename_all = "camelCase")]
 pub struct CacheIdentity {
     /// The hash of the family, the scope, the pipeline, the task, its working directories and the
-    /// path.
+    /// path. For a build cache, it also covers the automatic key.
     pub key: String,
+    /// For a build cache, the same hash without the automatic key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub variant_of: Option<String>,
     pub family: String,
     /// The hash of the cache scope of the origin.
     pub scope: String,
@@ -94,6 +98,7 @@ pub(crate) struct CachingTask {
     /// The hash of the working directories of the steps.
     pub working_directories: String,
     pub paths: Vec<String>,
+    pub build: Option<BuildCaches>,
     pub secrets: SecretUse,
     pub may_restore: bool,
     pub may_save: bool,
@@ -120,13 +125,12 @@ impl CachingTask {
             (_, Rank::Fork) => scope.as_str(),
             _ => "",
         };
+        let combination = if self.has_matrix { self.task.as_str() } else { "" };
+        let images = hash(&[&self.images, &self.working_directories, combination]);
         CacheIdentity {
             pool: hash(&[&family, pool_owner, path]),
-            images: hash(&[
-                &self.images,
-                &self.working_directories,
-                if self.has_matrix { &self.task } else { "" },
-            ]),
+            images: self.add_build_key(images, path),
+            variant_of: self.build_key(path).map(|_| self.base_key(&scope, path)),
             key,
             family,
             scope,
@@ -150,7 +154,21 @@ impl CachingTask {
 
     /// Returns the key that this task has for a path in the scope with this hash.
     pub(super) fn key(&self, scope: &str, path: &str) -> String {
+        self.add_build_key(self.base_key(scope, path), path)
+    }
+
+    /// Like [`CachingTask::key`], but without the automatic key of a build cache.
+    pub(super) fn base_key(&self, scope: &str, path: &str) -> String {
         hash(&[&self.family(), scope, &self.pipeline, &self.task, &self.working_directories, path])
+    }
+
+    fn build_key(&self, path: &str) -> Option<&str> {
+        let build = self.build.as_ref()?;
+        build.paths.iter().any(|listed| listed == path).then_some(build.key.as_str())
+    }
+
+    fn add_build_key(&self, base: String, path: &str) -> String {
+        self.build_key(path).map(|key| hash(&[&base, key])).unwrap_or(base)
     }
 
     fn describe_branch(&self) -> String {

@@ -20,6 +20,8 @@ pub(super) const SAVE_TIMEOUT_MS: i64 = 3_600_000;
 pub(super) const MAX_EXPECTED_SAVES: usize = 10_000;
 /// The number of the newest caches of other tasks that are considered in each scope.
 const MAX_SIMILAR_CACHES: usize = 16;
+/// The maximum number of automatic keys for which one build cache is kept.
+pub(super) const MAX_VARIANTS: usize = 4;
 /// The maximum number of agents that are recorded for one cache.
 const MAX_AGENTS: usize = 8;
 /// The maximum number of agents that an attempt prefers because of their caches.
@@ -171,13 +173,31 @@ impl CacheTable {
         records.filter(|record| record.snapshot.is_some()).collect()
     }
 
+    /// Explains a miss of a build cache that exists with another automatic key.
+    fn explain_other_variant(
+        &self,
+        task: &CachingTask,
+        own: &CacheIdentity,
+    ) -> Option<&'static str> {
+        own.variant_of.as_ref().filter(|_| task.may_restore)?;
+        let scopes = task.readable_scopes();
+        let bases: Vec<_> =
+            scopes.iter().map(|scope| Some(task.base_key(scope, &own.path))).collect();
+        self.records_of_family(&own.family)
+            .any(|record| record.snapshot.is_some() && bases.contains(&record.identity.variant_of))
+            .then_some("the task's images, scripts, variables or params have changed")
+    }
+
     /// Chooses the content of one directory.
     fn choose(&self, task: &CachingTask, path: &str) -> GrantedDirectory {
         let mut identity = task.identity(path);
         let candidates = self.find_candidates(task, &identity);
         let record = candidates.iter().find(|it| identity.find_obstacle(&it.identity).is_none());
-        let withheld = candidates.first().filter(|_| record.is_none());
-        let obstacle = withheld.and_then(|it| identity.find_obstacle(&it.identity));
+        let obstacle = match candidates.first() {
+            Some(_) if record.is_some() => None,
+            Some(withheld) => identity.find_obstacle(&withheld.identity),
+            None => self.explain_other_variant(task, &identity),
+        };
         let problem = self.records.get(&identity.key).and_then(|own| own.problem.as_ref());
         let notice = problem.map(|problem| format!("the previous save failed: {problem}"));
         // An agent can also continue with the files of an attempt that it is still saving.
@@ -358,8 +378,25 @@ impl CacheTable {
         for key in victims {
             self.remove(&key);
         }
+        self.evict_old_variants(&record.identity);
         self.insert(record);
         true
+    }
+
+    /// Keeps a task whose automatic key changes in each run from displacing all other caches.
+    fn evict_old_variants(&mut self, new: &CacheIdentity) {
+        if new.variant_of.is_none() {
+            return;
+        }
+        let mut variants: Vec<_> = self
+            .records_of_family(&new.family)
+            .filter(|old| old.identity.variant_of == new.variant_of && old.identity.key != new.key)
+            .map(|old| (Reverse(old.used), old.identity.key.clone()))
+            .collect();
+        variants.sort_unstable();
+        for (_, key) in variants.iter().skip(MAX_VARIANTS - 1) {
+            self.remove(key);
+        }
     }
 
     /// Deletes the caches that match a filter, and returns them. Attempts that use them, or that

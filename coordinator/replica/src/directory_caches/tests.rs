@@ -1,10 +1,11 @@
 //! Tests of the table of cached directories.
 
+use tenon_engine::declared_paths::BuildCaches;
 use tenon_engine::directory_cache::SavedDirectoryCache;
 use tenon_engine::{AttemptId, RunId, Time, VerifiedOrigin};
 
 use super::limits::MAX_NAMESPACE_DIRECTORIES;
-use super::table::{MAX_EXPECTED_SAVES, SAVE_TIMEOUT_MS};
+use super::table::{MAX_EXPECTED_SAVES, MAX_VARIANTS, SAVE_TIMEOUT_MS};
 use super::*;
 
 const DAY_MS: i64 = 24 * 3_600_000;
@@ -30,6 +31,7 @@ fn task(source: &str) -> CachingTask {
         has_matrix: false,
         working_directories: String::new(),
         paths: vec!["target".into()],
+        build: None,
         secrets: SecretUse::None,
         may_restore: true,
         may_save: true,
@@ -430,4 +432,22 @@ fn the_directories_that_agents_never_save_are_limited() {
 fn long_names_of_combinations_stay_different() {
     let [a, b] = ["a", "b"].map(|end| abridge("x".repeat(100_000) + end));
     assert!(a != b && a.len() < 1_000);
+}
+
+#[test]
+fn a_build_cache_is_kept_for_a_few_keys_and_only_serves_its_own() {
+    let keyed = |key: usize, task: CachingTask| CachingTask {
+        build: Some(BuildCaches { key: key.to_string(), paths: task.paths.clone() }),
+        ..task
+    };
+    let mut story = Story::default();
+    story.run(&task("main"), "plain", 1);
+    assert_eq!(story.source(&keyed(0, task("main"))), "empty");
+    for key in 0..=MAX_VARIANTS {
+        story.run(&keyed(key, task("main")), &key.to_string(), 1);
+    }
+    assert_eq!(story.snapshots(), ["1", "2", "3", "4", "plain"]);
+    assert!(story.source(&keyed(1, task("pr"))).starts_with("1 from"));
+    assert!(story.source(&keyed(0, task("pr"))).starts_with("empty: the task's images"));
+    assert_eq!(story.source(&keyed(0, named("test", "main"))), "empty");
 }

@@ -44,6 +44,7 @@ fn to_request(
         limit_message,
         is_from_other_task: source.is_some_and(|source| source.is_other_task),
         local_directory: local_directory.to_owned(),
+        is_build_cache: identity.variant_of.is_some(),
         pending_saves: directory.pending_saves.clone(),
     }
 }

@@ -116,6 +116,7 @@ impl Replica {
             working_directories: hash_list(plan.working_directories),
             has_matrix: plan.has_matrix,
             paths: plan.paths,
+            build: plan.build.cloned(),
             secrets,
             may_restore: plan.mode == CacheMode::Normal,
             may_save: plan.mode != CacheMode::Off,

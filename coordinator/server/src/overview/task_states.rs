@@ -53,7 +53,10 @@ impl TaskStates {
             task.reused_from = Some(earlier.to_string());
         }
         if event.kind == Kind::TaskSkip && task_run.is_empty() {
-            (task.status, task.why) = (status_name(event), text(&event.reason));
+            let stated =
+                event.display_name.as_ref().and_then(|name| name.strip_prefix("Skipped: "));
+            task.status = status_name(event);
+            task.why = stated.map_or_else(|| text(&event.reason), str::to_owned);
             return;
         }
         let run = find_task_run(task, &task_run);

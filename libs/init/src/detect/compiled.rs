@@ -2,16 +2,9 @@
 
 use super::task_runner::{MAKEFILES, TaskRunner};
 use super::{Recipe, capture, lines};
-use crate::pipeline::CACHE;
 use crate::project::Project;
-use crate::toolchain::{Language, gradle_image, remove_installed_maven_packages};
+use crate::toolchain::{Language, gradle_image};
 use crate::{Note, versions};
-
-/// The files that `cargo fmt` reads. It fails if a module in another kind of file is missing.
-///
-/// A pattern without a match causes a warning. `*rust*` stands for the optional `rust-toolchain`,
-/// because it also matches the settings of rustfmt.
-const RUSTFMT_INPUTS: [&str; 5] = ["**/*.rs", "**/*.toml", "**/*rust*", "!.git", "!target"];
 
 pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
     let file = project.first(&["Cargo.toml"])?;
@@ -19,30 +12,18 @@ pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
     // For a channel such as `nightly`, rustup reads the toolchain file and installs the channel.
     let version = Language::Rust.pinned_version(project);
     let mut recipe = Recipe::new(file, Language::Rust, version.as_deref());
-    // A shared `target` directory would make the user's own Cargo rebuild everything.
-    recipe.env.push(("CARGO_TARGET_DIR", format!("{CACHE}/target")));
-    recipe.cache_paths.push(format!("{CACHE}/target"));
-    let scope = if manifest.contains("[workspace]") { " --workspace" } else { "" };
-    recipe.build.push(format!("cargo build{scope}"));
-    recipe.test.push(format!("cargo test{scope}"));
+    recipe.omits_subprojects = !manifest.contains("[workspace");
+    recipe.build.push("cargo build --workspace".to_owned());
+    recipe.test.push("cargo test --workspace".to_owned());
     if project.first(&["rustfmt.toml", ".rustfmt.toml"]).is_some() {
-        // The output of a channel such as `nightly` can change while the files stay the same.
-        let has_toolchain_file =
-            project.first(&["rust-toolchain.toml", "rust-toolchain"]).is_some();
-        let commands = if has_toolchain_file && version.is_none() {
-            &mut recipe.lint
-        } else {
-            &mut recipe.format
-        };
-        commands.push(add_rust_component("cargo fmt", "rustfmt"));
-        commands.push("cargo fmt --all --check".to_owned());
-        recipe.format_inputs = RUSTFMT_INPUTS.into();
+        recipe.lint.push(add_rust_component("cargo fmt", "rustfmt"));
+        recipe.lint.push("cargo fmt --all --check".to_owned());
     }
     if project.first(&["clippy.toml", ".clippy.toml"]).is_some()
         || manifest.contains("lints.clippy")
     {
         recipe.lint.push(add_rust_component("cargo clippy", "clippy"));
-        recipe.lint.push(format!("cargo clippy{scope} --all-targets"));
+        recipe.lint.push("cargo clippy --workspace --all-targets".to_owned());
     }
     Some(recipe)
 }
@@ -66,6 +47,7 @@ pub(super) fn detect_go(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Reci
         build: lines(&["go build -buildvcs=false -o /dev/null ./..."]),
         test: lines(&["go test ./..."]),
         lint: lines(&["go vet ./..."]),
+        omits_subprojects: true,
         ..Recipe::new(file, Language::Go, version.as_deref())
     })
 }
@@ -94,8 +76,6 @@ pub(super) fn detect_java(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
         let linters = [("spotless", "spotlessCheck"), ("checkstyle", "checkstyleMain")];
         (format!("{gradle} --no-daemon"), "assemble", linters)
     };
-    // Unlike the commands below, a Makefile may run `mvn install`.
-    recipe.install.extend(TaskRunner::find(project).map(|_| remove_installed_maven_packages()));
     recipe.build.push(format!("{tool} {build}"));
     recipe.test.push(format!("{tool} test"));
     let linters = linters.iter().filter(|(plugin, _)| text.contains(plugin));
@@ -109,22 +89,27 @@ fn has_meson_tests(project: &Project<'_>) -> bool {
     files.any(|path| project.text(path).replace(' ', "").contains("test("))
 }
 
+/// Returns whether a project declares a test for CMake.
+fn has_cmake_tests(project: &Project<'_>) -> bool {
+    let text = project.text("CMakeLists.txt").to_ascii_lowercase();
+    ["enable_testing", "ctest", "add_test"].iter().any(|word| text.contains(word))
+}
+
 pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
+    const CTEST: &str = "ctest --test-dir /workspace/build --output-on-failure --no-tests=error";
+    const MESON_TEST: &str = "meson test -C /workspace/build --print-errorlogs";
     let is_source = |path: &str| [".c", ".cc", ".cpp", ".cxx"].iter().any(|it| path.ends_with(it));
     let (file, build, test): (_, &[&str], &[&str]) = if project.has("CMakeLists.txt") {
-        let build = &["cmake -S . -B /workspace/build", "cmake --build /workspace/build"];
-        let ctest = &["ctest --test-dir /workspace/build --output-on-failure"];
-        // ctest succeeds if there are no tests.
-        let has_tests = project.text("CMakeLists.txt").to_ascii_lowercase().contains("test");
-        ("CMakeLists.txt", build, if has_tests { ctest } else { &[] })
+        let build =
+            &["cmake -S . -B /workspace/build", "cmake --build /workspace/build -j \"$(nproc)\""];
+        ("CMakeLists.txt", build, if has_cmake_tests(project) { &[CTEST] } else { &[] })
     } else if !project.paths().any(is_source) {
         return None;
     } else if project.has("meson.build")
         && (has_meson_tests(project) || !project.has("configure.ac"))
     {
         let build = &["meson setup /workspace/build", "meson compile -C /workspace/build"];
-        let test = &["meson test -C /workspace/build --print-errorlogs"];
-        ("meson.build", build, if has_meson_tests(project) { test } else { &[] })
+        ("meson.build", build, if has_meson_tests(project) { &[MESON_TEST] } else { &[] })
     } else if project.has("configure.ac") {
         let build = &["[ -x configure ] || autoreconf --install", "./configure", "make"];
         ("configure.ac", build, &["make check"])
@@ -137,7 +122,7 @@ pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recip
     } else {
         (project.first(&["main.cpp"])?, &["g++ -Wall -fsyntax-only main.cpp"], &[])
     };
-    Some(Recipe {
+    let mut recipe = Recipe {
         file,
         image: "gcc:15".to_owned(),
         program: "cc",
@@ -145,5 +130,20 @@ pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recip
         test: lines(test),
         declared: if test.is_empty() { Vec::new() } else { vec!["test"] },
         ..Recipe::default()
-    })
+    };
+    if file == "CMakeLists.txt" {
+        recipe
+            .test_later_if("ctest --test-dir /workspace/build -N | grep -q 'Tests: [1-9]'", CTEST);
+    } else if file == "meson.build" {
+        recipe
+            .test_later_if("meson introspect --tests /workspace/build | grep -q name", MESON_TEST);
+    } else if MAKEFILES.contains(&file)
+        && !TaskRunner::find(project).is_some_and(|runner| runner.has_tests())
+    {
+        // An existing target is either used, or must not run.
+        let condition =
+            format!("target=$(grep -m 1 -oP '^(tests?|check)(?=( [^=]*)?:(?!=))' {file})");
+        recipe.test_later_if(&condition, "make \"$target\"");
+    }
+    Some(recipe)
 }

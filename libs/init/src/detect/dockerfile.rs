@@ -33,7 +33,7 @@ pub fn add_tasks(
     notes: &mut Vec<Note>,
 ) {
     let enabled = pipeline.tasks.iter().filter(|task| !task.is_disabled);
-    // The builds run last, because a Dockerfile may copy the output of other tasks.
+    // An image is only built from code that has passed its tests.
     let run_after: Vec<String> = enabled.map(|task| task.name.clone()).collect();
     let is_disabled = !run_after.is_empty();
     let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();
@@ -72,7 +72,7 @@ pub fn add_tasks(
             is_disabled,
             cache_paths: vec![STORAGE.to_owned()],
             is_privileged: true,
-            is_source_read_only: true,
+            has_clean_copy: true,
             image: IMAGE.to_owned(),
             working_dir: working_directory(directory),
             env: vec![

@@ -1,23 +1,27 @@
 //! Detects the languages of a project from its build files, and creates a task for each of them.
 //!
 //! A task has the steps `install`, `build`, `test` and `lint`, as far as the project needs them.
-//! Steps are separate containers: only the project directory and `/workspace` keep their files from
-//! one step to the next.
+//! The step `test` always exists, so that it finds tests that are added later. Steps are separate
+//! containers, which share `/workspace` and a clean copy of the project. Their scripts only need an
+//! ordinary shell, so that they also run on Tekton.
 
 mod compiled;
+mod directories;
 pub mod dockerfile;
 mod node;
 mod php;
 mod python;
 mod ruby;
+pub mod services;
+mod task;
 pub mod task_runner;
 
-use std::collections::BTreeSet;
-
-use crate::pipeline::{EnvValue, Pipeline, SOURCE, Step, Task, reserve_name, to_name};
-use crate::project::{Project, is_generated_directory};
-use crate::toolchain::{Language, install_missing_programs};
+use crate::pipeline::{Pipeline, SOURCE, Step, reserve_name, to_name};
+use crate::project::Project;
+use crate::toolchain::Language;
 use crate::{Note, TaskOrigin, codes, versions};
+use directories::FoundProjects;
+use task::{create_task, example_task};
 use task_runner::TaskRunner;
 
 /// The image and the commands that build and test the code of one language.
@@ -30,22 +34,21 @@ struct Recipe {
     /// The program that must be installed if the task runs without containers.
     program: &'static str,
     env: Vec<(&'static str, String)>,
-    /// The directories that are kept between runs, in addition to the language's package caches.
-    cache_paths: Vec<String>,
+    /// True if the commands do not test the projects of the same language in subdirectories.
+    omits_subprojects: bool,
     /// A step that fetches a tool from another image.
     first_step: Option<Step>,
-    /// Setup commands that are prepended to the `build`, `test` and `lint` steps.
+    /// Setup commands that are prepended to each step.
     activate: Vec<String>,
     install: Vec<String>,
     build: Vec<String>,
     test: Vec<String>,
-    /// Commands that only check the syntax. They run if the project has no tests.
+    /// The commands that run instead of `test` if the project has no tests yet.
     check: Vec<String>,
+    /// The ways to run tests that are added later, as `(shell condition, command)`. They follow
+    /// `check`, and the first condition that holds selects the command.
+    later_tests: Vec<(String, String)>,
     lint: Vec<String>,
-    /// The commands that check the formatting. They get their own task, which is skipped while the
-    /// files in `format_inputs` are unchanged.
-    format: Vec<String>,
-    format_inputs: Vec<&'static str>,
     /// The steps whose commands the project defines explicitly, for example in `package.json`.
     /// Makefile targets do not override them.
     declared: Vec<&'static str>,
@@ -56,10 +59,11 @@ impl Recipe {
         let (image, program) = (language.image(version), language.programs()[0]);
         Recipe { file, language: Some(language), image, program, ..Recipe::default() }
     }
-}
 
-/// The last command of a task without tests, so that every run shows that it has tested nothing.
-const NO_TESTS_COMMAND: &str = "echo 'No tests have run. Add them to .tekton/pipeline.yaml.'";
+    fn test_later_if(&mut self, condition: &str, command: &str) {
+        self.later_tests.push((condition.to_owned(), command.to_owned()));
+    }
+}
 
 /// The number of tasks after which no further subdirectories are searched.
 const MAX_TASKS: usize = 200;
@@ -78,31 +82,43 @@ const DETECTORS: [(&str, &str, Detector); 8] = [
     ("c", "C or C++", compiled::detect_c),
 ];
 
-/// Generates a pipeline from a project's build files. Subdirectories are only searched if the root
-/// has no language-specific build file.
+/// Generates a pipeline from the build files in a project's root and in the directories of its
+/// services.
 pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
     let mut pipeline = Pipeline::default();
-    add_tasks(project, "", &mut pipeline, notes);
-    let mut searched = vec![""];
-    if pipeline.tasks.is_empty() {
-        let directories: BTreeSet<&str> =
-            project.paths().filter_map(|path| Some(path.split_once('/')?.0)).collect();
-        for name in directories.into_iter().filter(|name| !is_generated_directory(name)) {
-            if pipeline.tasks.len() >= MAX_TASKS {
-                let message = format!(
-                    "this directory and the following ones are omitted, because the limit is {MAX_TASKS} tasks"
-                );
-                let (file, code) = (name.to_owned(), codes::INIT_INVALID_FILE);
-                pipeline.gaps.push(Note { file, line: 1, code, message });
-                break;
-            }
-            add_tasks(&project.subdirectory(name), name, &mut pipeline, notes);
-            searched.push(name);
+    let mut found = FoundProjects::default();
+    let mut build_contexts = Vec::new();
+    for directory in directories::list(project) {
+        if !found.may_have_project(directory) {
+            continue;
+        }
+        let earlier_tasks = pipeline.tasks.len();
+        if earlier_tasks >= MAX_TASKS {
+            let message = format!(
+                "this directory and the following ones are omitted, because the limit is {MAX_TASKS} tasks"
+            );
+            let (file, code) = (directory.to_owned(), codes::INIT_INVALID_FILE);
+            pipeline.gaps.push(Note { file, line: 1, code, message });
+            break;
+        }
+        let subdirectory = (!directory.is_empty()).then(|| project.subdirectory(directory));
+        add_tasks(
+            subdirectory.as_ref().unwrap_or(project),
+            directory,
+            &mut found,
+            &mut pipeline,
+            notes,
+        );
+        let has_root_task = pipeline.tasks.first().is_some_and(|task| task.working_dir == SOURCE);
+        if pipeline.tasks.len() > earlier_tasks || !has_root_task && !directory.contains('/') {
+            build_contexts.push(directory);
         }
     }
-    if pipeline.tasks.is_empty()
+    if !found.has_tests()
+        && pipeline.tasks.iter().all(|task| task.working_dir != SOURCE)
         && let Some(recipe) = task_runner::detect(project, notes)
     {
+        found.add("", &recipe);
         let (name, what) = (recipe.program, format!("a project for {}", recipe.program));
         add_task(project, "", (name, &what), recipe, &mut pipeline, notes);
     }
@@ -111,12 +127,14 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
         let file = ".tekton/pipeline.yaml".to_owned();
         notes.push(Note { file, line: 1, code: codes::INIT_NO_TESTS, message });
     }
-    if !pipeline.tasks.iter().flat_map(|task| &task.steps).any(|step| step.name == "test") {
+    if !found.has_tests() {
         pipeline.gaps.extend(find_unused_tests(project));
+        // Each of these gaps would only repeat that of the whole project.
+        pipeline.tasks.iter_mut().for_each(|task| task.gaps.clear());
     }
-    dockerfile::add_tasks(project, &searched, &mut pipeline, notes);
+    dockerfile::add_tasks(project, &build_contexts, &mut pipeline, notes);
     if pipeline.tasks.is_empty() {
-        pipeline.tasks.push(example_task());
+        pipeline.tasks.push(example_task(project));
     }
     pipeline
 }
@@ -127,21 +145,28 @@ fn find_unused_tests(project: &Project<'_>) -> Option<Note> {
         let mut words = path.split(|c: char| !c.is_ascii_alphabetic());
         !path.starts_with('.') && words.any(|word| word.to_ascii_lowercase().starts_with("test"))
     };
-    let file = project.paths().find(is_test)?.to_owned();
+    let file = project.full_path(project.paths().find(is_test)?);
     let message = "the project seems to have tests, but no command that runs them was found".into();
     Some(Note { file, line: 1, code: codes::INIT_NO_TESTS, message })
 }
 
-fn add_tasks(
+fn add_tasks<'a>(
     project: &Project<'_>,
-    directory: &str,
+    directory: &'a str,
+    found: &mut FoundProjects<'a>,
     pipeline: &mut Pipeline,
     notes: &mut Vec<Note>,
 ) {
-    let mut recipes: Vec<_> = DETECTORS
-        .iter()
-        .filter_map(|(name, what, detect)| Some((*name, *what, detect(project, notes)?)))
-        .collect();
+    let mut recipes = Vec::new();
+    for (name, what, detect) in DETECTORS {
+        let mut own_notes = Vec::new();
+        let recipe = detect(project, &mut own_notes);
+        if let Some(recipe) = recipe.filter(|recipe| found.is_separate(directory, recipe)) {
+            recipes.push((name, what, recipe));
+            notes.append(&mut own_notes);
+        }
+    }
+    let is_alone = recipes.len() == 1;
     let languages = recipes.iter().filter(|(.., recipe)| recipe.language.is_some()).count();
     // Next to another language, a Makefile and C files usually belong to a native extension.
     if languages > 0 {
@@ -152,7 +177,12 @@ fn add_tasks(
         if languages == 1 && recipe.language.is_some() || languages == 0 && name == "c" {
             TaskRunner::find(project).inspect(|runner| runner.apply(&mut recipe, notes));
         }
+        found.add(directory, &recipe);
+        let lacks_tests = is_alone && recipe.test.is_empty() && !directory.is_empty();
         add_task(project, directory, (name, what), recipe, pipeline, notes);
+        if let Some(task) = pipeline.tasks.last_mut().filter(|_| lacks_tests) {
+            task.gaps.extend(find_unused_tests(project));
+        }
     }
 }
 
@@ -161,7 +191,7 @@ fn add_task(
     project: &Project<'_>,
     directory: &str,
     (name, what): (&str, &str),
-    mut recipe: Recipe,
+    recipe: Recipe,
     pipeline: &mut Pipeline,
     notes: &mut Vec<Note>,
 ) {
@@ -169,77 +199,18 @@ fn add_task(
     let name = reserve_name(&to_name(&format!("{name} {directory}"), name), &mut used);
     let file = project.full_path(recipe.file);
     if recipe.test.is_empty() {
-        let message = format!("no tests were found, so task {name} succeeds without running any");
+        let message = format!("no tests were found, so task {name} runs none until you add some");
         notes.push(Note { file: file.clone(), line: 1, code: codes::INIT_NO_TESTS, message });
     }
-    let format_task = (!recipe.format.is_empty()).then(|| Task {
-        name: reserve_name(&format!("{name}-format"), &mut used),
-        comments: vec!["Only runs again after one of its inputs has changed.".to_owned()],
-        inputs: std::mem::take(&mut recipe.format_inputs),
-        is_source_read_only: true,
-        image: recipe.image.clone(),
-        working_dir: working_directory(directory),
-        steps: vec![Step::new("check", &recipe.format)],
-        ..Task::default()
-    });
     pipeline.programs.push(recipe.program);
-    for task in [create_task(project, name, directory, recipe)].into_iter().chain(format_task) {
-        let (what, file) = (what.to_owned(), file.clone());
-        pipeline.found.push(TaskOrigin { what, file, task: task.name.clone(), enabled: true });
-        pipeline.tasks.push(task);
-    }
+    let what = what.to_owned();
+    pipeline.found.push(TaskOrigin { what, file, task: name.clone(), enabled: true });
+    pipeline.tasks.push(create_task(project, name, directory, recipe));
 }
 
 /// Returns the path at which steps see a directory of the project.
 fn working_directory(directory: &str) -> String {
     format!("{SOURCE}/{directory}").trim_end_matches('/').to_owned()
-}
-
-fn create_task(project: &Project<'_>, name: String, directory: &str, recipe: Recipe) -> Task {
-    let working_dir = working_directory(directory);
-    let mut task = Task { name, image: recipe.image, working_dir, ..Task::default() };
-    if let Some(language) = recipe.language {
-        let commands = [&recipe.install[..], &recipe.build, &recipe.test, &recipe.lint].concat();
-        let dependencies = project.text("package.json");
-        let cypress = if dependencies.contains("\"cypress\"") { " cypress" } else { "" };
-        language.configure_cache(&mut task, &(commands.join("\n") + cypress));
-    }
-    recipe.cache_paths.into_iter().for_each(|path| task.add_cache_path(path));
-    for (name, value) in recipe.env {
-        task.set_default_env(name, EnvValue::Text(value));
-    }
-    task.steps.extend(recipe.first_step);
-    let lacks_tests = recipe.test.is_empty();
-    let tests = if lacks_tests { ("check", recipe.check) } else { ("test", recipe.test) };
-    let steps =
-        [("install", recipe.install), ("build", recipe.build), tests, ("lint", recipe.lint)];
-    for (name, commands) in steps.into_iter().filter(|(_, commands)| !commands.is_empty()) {
-        let mut lines = if name == "install" { Vec::new() } else { recipe.activate.clone() };
-        lines.extend(install_missing_programs(&commands.join("\n"), &task.image));
-        lines.extend(commands);
-        task.steps.push(Step::new(name, &lines));
-    }
-    task.steps.extend(lacks_tests.then(|| Step::new("no-tests", &[NO_TESTS_COMMAND])));
-    task
-}
-
-/// Returns the task for a project without known build files.
-fn example_task() -> Task {
-    Task {
-        name: "hello".to_owned(),
-        image: "busybox:1.37".to_owned(),
-        working_dir: SOURCE.to_owned(),
-        steps: vec![Step::new(
-            "test",
-            &["echo 'The steps see these files of the project:'", "ls", NO_TESTS_COMMAND],
-        )],
-        ..Task::default()
-    }
-}
-
-/// Returns the lines of a script file, without its first two lines, which Tekton adds by default.
-fn script_lines(script: &str) -> Vec<String> {
-    script.lines().skip(2).map(str::to_owned).collect()
 }
 
 fn lines(lines: &[&str]) -> Vec<String> {

@@ -3,9 +3,13 @@
 use super::{Recipe, read_json, select_version};
 use crate::Note;
 use crate::project::Project;
-use crate::toolchain::{
-    Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package, reuse_npm_packages,
-};
+use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
+
+/// The installation for a project that has no lock file yet.
+const UNLOCKED_INSTALLATION: &str = "if [ -e package-lock.json ]; then npm ci --no-audit\n\
+    elif grep -qiE 'dependencies|scripts|workspaces' package.json; then npm install --prefer-online --no-audit; fi";
+/// A shell condition for a test script, other than the failing one that `npm init` creates.
+const HAS_TEST_SCRIPT: &str = r#"node -p 'require("./package.json").scripts?.test' | grep -qvE '^undefined$|no test specified'"#;
 
 pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
     let file = project.first(&["package.json"])?;
@@ -32,14 +36,53 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
             recipe.declared.push(step);
         }
     }
+    let has_workspaces = !package["workspaces"].is_null()
+        || project.text("pnpm-workspace.yaml").lines().any(|line| line.starts_with("packages:"));
+    recipe.omits_subprojects = !has_workspaces;
+    if has_workspaces {
+        for (script, commands) in [("build", &mut recipe.build), ("test", &mut recipe.test)] {
+            if commands.is_empty() && (script == "build" || has_tested_member(project)) {
+                commands.push(run_in_workspaces(project, manager, script));
+            }
+        }
+        recipe.check.push(run_in_workspaces(project, manager, "test"));
+    }
+    recipe.test_later_if(HAS_TEST_SCRIPT, &format!("{manager} run test"));
+    let has_members = project.paths().any(|path| path.ends_with("/package.json"));
     let is_test =
-        |path: &str| [".test.js", ".test.mjs", ".test.cjs"].iter().any(|it| path.ends_with(it));
-    if recipe.test.is_empty() && project.paths().any(is_test) {
-        recipe.test.push("node --test".to_owned());
-    } else if recipe.declared.is_empty() {
-        recipe.check.push("npm pkg get name version".to_owned());
+        |path: &str| [".test.js", ".test.mjs", ".test.cjs"].iter().any(|end| path.ends_with(end));
+    if recipe.test.is_empty() && !has_members {
+        if project.paths().any(is_test) {
+            recipe.test.push(format!(
+                "if {HAS_TEST_SCRIPT}; then {manager} run test\nelse node --test; fi"
+            ));
+        }
+        let has_files =
+            "find . -name node_modules -prune -o -print | grep -qE '[.]test[.][cm]?js$'";
+        recipe.test_later_if(has_files, "node --test");
     }
     Some(recipe)
+}
+
+fn has_tested_member(project: &Project<'_>) -> bool {
+    let mut files = project.paths().filter(|path| path.ends_with("/package.json"));
+    files.any(|path| project.text(path).contains("\"test\":"))
+}
+
+fn uses_modern_yarn(project: &Project<'_>) -> bool {
+    project.has(".yarnrc.yml") || project.text("yarn.lock").contains("__metadata:")
+}
+
+/// Returns the command that runs a script in all packages of a workspace that have it.
+fn run_in_workspaces(project: &Project<'_>, manager: &str, script: &str) -> String {
+    match manager {
+        "pnpm" => format!("pnpm --recursive --if-present run {script}"),
+        "yarn" if uses_modern_yarn(project) => {
+            format!("yarn workspaces foreach --all --topological-dev run {script}")
+        }
+        // Yarn 1 fails if a package lacks the script.
+        _ => format!("npm run {script} --workspaces --if-present"),
+    }
 }
 
 /// Adds the commands that install all dependencies, and returns the package manager.
@@ -50,27 +93,21 @@ fn add_installation(
 ) -> &'static str {
     let declared = package["packageManager"].as_str().unwrap_or_default();
     let (manager, install) = if project.has("pnpm-lock.yaml") || declared.starts_with("pnpm@") {
+        // With the variable CI, pnpm enforces the lock file if there is one.
         ("pnpm", "pnpm install")
-    } else if project.has(".yarnrc.yml") || project.text("yarn.lock").contains("__metadata:") {
+    } else if uses_modern_yarn(project) {
         ("yarn", "yarn install --immutable")
     } else if project.has("yarn.lock") || declared.starts_with("yarn@") {
         ("yarn", "yarn install --frozen-lockfile")
-    } else if project.first(&["package-lock.json", "npm-shrinkwrap.json"]).is_some() {
+    } else if project.has_lock_file("package-lock.json") || project.has("npm-shrinkwrap.json") {
         ("npm", "npm ci --prefer-offline --no-audit --no-fund")
     } else {
-        ("npm", "npm install --no-package-lock --no-audit --no-fund")
+        ("npm", UNLOCKED_INSTALLATION)
     };
     if manager != "npm" {
         recipe.activate.push(USE_NPM_TOOLS.to_owned());
-        let tool = install_npm_tool(&package_manager_package(project, manager));
-        recipe.install.extend([tool, USE_NPM_TOOLS.to_owned()]);
+        recipe.install.push(install_npm_tool(&package_manager_package(project, manager)));
     }
-    let has_entries = |key: &&str| package[*key].as_object().is_some_and(|it| !it.is_empty());
-    let has_dependencies = ["dependencies", "devDependencies"].iter().any(has_entries);
-    if manager != "npm" || !package["workspaces"].is_null() {
-        recipe.install.push(install.to_owned());
-    } else if has_dependencies {
-        recipe.install.extend([reuse_npm_packages(), install.to_owned()]);
-    }
+    recipe.install.push(install.to_owned());
     manager
 }

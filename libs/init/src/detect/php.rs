@@ -31,7 +31,9 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
         requirements.flat_map(|it| it.keys().map(String::as_str)).collect();
     recipe.first_step = Some(composer_step());
     recipe.activate.push(format!("export PATH=\"$PATH:{COMPOSER_DIRECTORY}\""));
-    recipe.install.clone_from(&recipe.activate);
+    // `composer install` accepts an outdated lock file.
+    let validate = "[ ! -e composer.lock ] || composer validate --no-check-all --no-check-publish";
+    recipe.install.push(validate.to_owned());
     if requirements.iter().any(|name| name.contains('/')) {
         recipe.install.push(install_if_missing("unzip", "git unzip"));
     }
@@ -69,6 +71,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
         let check =
             "find . -name '*.php' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 php -l";
         recipe.check.push(check.to_owned());
+        recipe.test_later_if("grep -q '\"test\" *:' composer.json", "composer run-script test");
     }
     if recipe.lint.is_empty() {
         let has_file =

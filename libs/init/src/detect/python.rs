@@ -5,23 +5,21 @@ use std::collections::BTreeSet;
 use toml::Value;
 
 use super::task_runner::TaskRunner;
-use super::{Recipe, capture, script_lines, select_version};
+use super::{Recipe, capture, select_version};
 use crate::project::Project;
 use crate::toolchain::Language;
-use crate::{Note, codes, shell};
+use crate::{Note, codes, shell, versions};
 
-/// The cached directory that `reuse_environment.sh` empties when its files are outdated.
-const ENVIRONMENT_CACHE: &str = "/workspace/cache/python";
-const VIRTUAL_ENV: &str = "/workspace/cache/python/venv";
-/// The line of `reuse_environment.sh` that stands for the commands that install packages.
-const INSTALL_MARKER: &str = "# INSTALL";
-const PYTEST: &str = "python3 -m pytest -p no:cacheprovider";
+const VIRTUAL_ENV: &str = "/workspace/venv";
+/// The cached directory into which uv is downloaded once a day.
+const UV_DIRECTORY: &str = "/workspace/cache/pip/uv";
+const PYTEST: &str = "python3 -m pytest";
 /// The usual names of extras, dependency groups and requirements files for development.
-const DEVELOPMENT_NAMES: [&str; 8] =
-    ["dev", "develop", "development", "test", "tests", "testing", "lint", "typing"];
+const DEVELOPMENT_NAMES: [&str; 9] =
+    ["dev", "develop", "development", "test", "tests", "testing", "lint", "linting", "typing"];
 /// The Python tools that are installed from PyPI when a command uses them.
-const TOOLS: [&str; 12] = [
-    "pytest", "tox", "nox", "ruff", "flake8", "black", "isort", "mypy", "pylint", "coverage", "uv",
+const TOOLS: [&str; 11] = [
+    "pytest", "tox", "nox", "ruff", "flake8", "black", "isort", "mypy", "pylint", "coverage",
     "poetry",
 ];
 
@@ -37,41 +35,96 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let constraint = declared.or(capture(pattern, &setup));
     let version = select_version(project, Language::Python, (file, constraint.as_deref()), notes);
     let mut recipe = Recipe::new(file, Language::Python, version.as_deref());
-    // The bytecode cache must not be written into the project.
-    recipe.env.push(("PYTHONPYCACHEPREFIX", format!("{ENVIRONMENT_CACHE}/bytecode")));
+    // A file with nothing but the settings of linters does not install the projects below it.
+    recipe.omits_subprojects = file == "pyproject.toml"
+        && ["project", "tool.poetry", "tool.uv.workspace"]
+            .iter()
+            .all(|key| lookup(&settings, key).is_none())
+        && project.first(&files[1..]).is_none();
+    let has_subprojects = recipe.omits_subprojects
+        && project.paths().any(|path| {
+            path.contains('/') && files.contains(&file_name(path)) && !path.starts_with("doc")
+        });
+    if has_subprojects && !project.paths().any(|path| path.starts_with("test")) {
+        return None;
+    }
     recipe.test.extend(test_command(project, &settings));
     recipe.check.push("python3 -m compileall -q -x '/(\\.|venv|node_modules)' .".to_owned());
-    recipe.lint = lint_commands(project, &settings);
+    let pytest = pytest_command(project, &[]);
+    // The exit code 5 means that pytest has found no tests.
+    recipe.test_later_if(&format!("{pytest} --collect-only >/dev/null || [ $? != 5 ]"), &pytest);
+    recipe.lint = lint_commands(project, &settings, file, notes);
 
-    let mut install = install_commands(project, &settings);
-    let mut commands = [recipe.test.join("\n"), recipe.lint.join("\n")].join("\n");
+    let mut commands =
+        recipe.test.first().unwrap_or(&pytest).clone() + "\n" + &recipe.lint.join("\n");
     let runner = TaskRunner::find(project);
-    commands.extend(
-        runner.iter().map(|it| format!("\n{}", it.commands(&["test", "tests", "check", "lint"]))),
-    );
-    let mut tools: Vec<&str> = TOOLS
-        .into_iter()
-        .filter(|tool| commands.split_whitespace().any(|it| it == *tool))
-        .collect();
-    tools.extend(runner.filter(|it| it.program == "just").map(|_| "rust-just"));
-    if !tools.is_empty() {
-        // pip keeps the versions that the project's own dependencies have installed.
-        install.push(install_tools("pip", &tools.join(" ")));
+    if let Some(runner) = &runner {
+        commands.extend(["\n", &runner.commands(&["test", "tests", "check", "lint"])]);
     }
-    if !install.is_empty() {
-        recipe.activate.push(format!(". {VIRTUAL_ENV}/bin/activate"));
-        recipe.cache_paths.push(ENVIRONMENT_CACHE.to_owned());
-        recipe.env.push(("MYPY_CACHE_DIR", format!("{ENVIRONMENT_CACHE}/mypy")));
-        let install = [recipe.activate.clone(), install].concat().join("\n");
-        let script = script_lines(include_str!("reuse_environment.sh")).into_iter();
-        recipe.install =
-            script.map(|it| if it == INSTALL_MARKER { install.clone() } else { it }).collect();
-    }
+    let is_used = |tool: &&str| commands.split_whitespace().any(|word| word == *tool);
+    let mut tools: Vec<&str> = TOOLS.into_iter().filter(is_used).collect();
+    let supports_uv = version.is_none_or(|version| versions::numbers(&version) >= vec![3, 8]);
+    let pip = create_environment(&mut recipe, supports_uv);
     if project.has("uv.lock") {
         recipe.env.push(("UV_PROJECT_ENVIRONMENT", VIRTUAL_ENV.to_owned()));
-        recipe.env.push(("UV_LINK_MODE", "copy".to_owned()));
+    }
+    // tox installs the dependencies into its own environments.
+    if tools != ["tox"] || runner.is_some() || project.has("uv.lock") {
+        recipe.install.extend(install_commands(project, &settings, pip, notes));
+    }
+    // With this plugin, tox creates its environments from the cache of uv. They do not contain pip.
+    let tox_settings = project.text("tox.ini") + &project.text("tox.toml");
+    if supports_uv && tools.contains(&"tox") && !tox_settings.contains("pip") {
+        tools.push("tox-uv");
+    }
+    tools.extend(runner.filter(|runner| runner.program == "just").map(|_| "rust-just"));
+    if !tools.is_empty() {
+        // The versions that the project's own dependencies have installed are kept.
+        let to_word = |tool: &&str| shell::quote(&tool_requirement(project, tool));
+        let words: Vec<String> = tools.iter().map(to_word).collect();
+        recipe.install.push(format!("{pip} install --quiet {}", words.join(" ")));
     }
     Some(recipe)
+}
+
+/// Adds the commands that create an empty environment. Returns the program that installs into it.
+fn create_environment(recipe: &mut Recipe, supports_uv: bool) -> &'static str {
+    recipe.env.push(("VIRTUAL_ENV", VIRTUAL_ENV.to_owned()));
+    recipe.activate.push(format!("export PATH=\"$VIRTUAL_ENV/bin:{UV_DIRECTORY}/bin:$PATH\""));
+    if !supports_uv {
+        recipe.install.push("python3 -m venv \"$VIRTUAL_ENV\"".to_owned());
+        return "pip";
+    }
+    recipe.install.extend([
+        format!("find {UV_DIRECTORY}/bin/uv -mtime -1 2>/dev/null | grep -q . || pip install -qq -U --target {UV_DIRECTORY} uv"),
+        "uv venv --quiet --seed --python \"$(which python3)\" \"$VIRTUAL_ENV\"".to_owned(),
+    ]);
+    "uv pip"
+}
+
+/// Returns whether the files from which the task installs packages list a tool.
+fn is_dependency(project: &Project<'_>, tool: &str) -> bool {
+    let manifests = ["pyproject.toml", "setup.cfg", "setup.py", "Pipfile"];
+    let is_manifest = |path: &&str| manifests.contains(path) || is_requirements_file(path);
+    let lists_tool = |line: &str| {
+        line.split_once(tool).is_some_and(|(before, after)| {
+            (before.trim().is_empty() || before.ends_with(['"', '\'']))
+                && after.trim_start().chars().next().is_none_or(|c| "<>=~!;#['\"".contains(c))
+        })
+    };
+    project.paths().filter(is_manifest).any(|path| project.text(path).lines().any(lists_tool))
+}
+
+/// Returns the version of a tool's hook in the settings of pre-commit.
+fn hook_version(project: &Project<'_>, tool: &str) -> Option<String> {
+    let pattern = format!(r"[/-]{tool}(?:-pre-commit)?(?:\.git)?\W+rev:.*?v?(\d+\.[\d.]+)");
+    capture(&pattern, &project.text(".pre-commit-config.yaml"))
+}
+
+/// Returns the argument with which pip installs a tool.
+fn tool_requirement(project: &Project<'_>, tool: &str) -> String {
+    let version = hook_version(project, tool).filter(|_| !is_dependency(project, tool));
+    version.map_or_else(|| tool.to_owned(), |version| format!("{tool}=={version}"))
 }
 
 fn read_pyproject(project: &Project<'_>, notes: &mut Vec<Note>) -> Value {
@@ -106,54 +159,74 @@ fn options(option: &str, values: &[&str]) -> String {
     values.iter().flat_map(|value| [" ", option, " ", value]).collect()
 }
 
-/// Returns a command that installs tools, unless the environment of an earlier run has them.
-fn install_tools(pip: &str, packages: &str) -> String {
-    format!("$reused || {pip} install --quiet {packages}")
-}
-
-fn install_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
+/// Returns the commands that install the dependencies. They read the project's files in each run.
+fn install_commands(
+    project: &Project<'_>,
+    settings: &Value,
+    pip: &str,
+    notes: &mut Vec<Note>,
+) -> Vec<String> {
     let extras = development_keys(settings, "project.optional-dependencies");
     let groups = options("--group", &development_keys(settings, "dependency-groups"));
     if project.has("uv.lock") {
-        let sync = format!("uv sync --frozen --inexact{}{groups}", options("--extra", &extras));
-        return vec![install_tools("pip", "uv"), sync];
+        let locked = if project.has_lock_file("uv.lock") { " --locked" } else { "" };
+        let scope = lookup(settings, "tool.uv.workspace").map_or("", |_| " --all-packages");
+        let sync = format!("uv sync{locked}{scope}{}{groups}", options("--extra", &extras));
+        return vec![sync];
     }
+    // These tools install into the active environment. With `uvx`, they are not a part of it.
+    let run_tool = |tool: &str, arguments: &str| match pip {
+        "pip" => vec![format!("pip install --quiet {tool}"), format!("{tool} {arguments}")],
+        _ => vec![format!("uvx --quiet {tool} {arguments}")],
+    };
     if project.has("poetry.lock") || lookup(settings, "tool.poetry").is_some() {
-        // Poetry installs into the active environment, and must not change its own dependencies.
-        let root = if is_package(project, settings) && has_src_layout(project) {
-            ""
-        } else {
-            " --no-root"
-        };
-        let poetry = format!("{ENVIRONMENT_CACHE}/poetry");
-        return vec![
-            format!("$reused || python3 -m venv {poetry}"),
-            install_tools(&format!("{poetry}/bin/pip"), "poetry"),
-            format!("{poetry}/bin/poetry install --all-extras{root}"),
-        ];
+        let installs_root = is_package(project, settings) && has_src_layout(project);
+        let root = if installs_root { "" } else { " --no-root" };
+        return run_tool("poetry", &format!("install --all-extras{root}"));
     }
     if project.has("Pipfile") {
-        return vec![install_tools("pip", "pipenv"), "pipenv install --dev".to_owned()];
+        let locked = if project.has_lock_file("Pipfile.lock") { " --deploy" } else { "" };
+        return run_tool("pipenv", &format!("install --dev{locked}"));
     }
-    let files = project.paths().filter(|path| is_requirements_file(path));
-    let mut arguments: String = files.map(|path| format!(" -r {}", shell::quote(path))).collect();
-    arguments
-        .extend(project_arguments(project, settings, extras).iter().map(|it| format!(" {it}")));
-    let mut commands = Vec::new();
-    if !groups.is_empty() {
-        commands.push(install_tools("pip", "'pip>=25.1'"));
+    let files: Vec<&str> = project.paths().filter(|path| is_requirements_file(path)).collect();
+    notes.extend(describe_unused_requirements(project, &files));
+    let mut arguments: String =
+        files.iter().map(|path| format!(" -r {}", shell::quote(path))).collect();
+    arguments.extend([project_arguments(project, settings, extras), groups]);
+    if arguments.is_empty() {
+        return vec![format!("[ ! -e requirements.txt ] || {pip} install -r requirements.txt")];
     }
-    if !arguments.is_empty() || !groups.is_empty() {
-        commands.push(format!("pip install --quiet{arguments}{groups}"));
-    }
-    commands
+    vec![format!("{pip} install{arguments}")]
+}
+
+/// Returns the purpose in the path of a requirements file, such as `dev`, or `None` for other files.
+fn requirements_name(path: &str) -> Option<&str> {
+    let stem = path.strip_suffix(".txt")?;
+    let name = stem.strip_prefix("requirements").or(stem.strip_suffix("requirements"))?;
+    Some(name.trim_matches(['-', '_', '/', '.']))
 }
 
 fn is_requirements_file(path: &str) -> bool {
-    let Some(stem) = path.strip_suffix(".txt") else { return false };
-    let name = stem.strip_prefix("requirements").or(stem.strip_suffix("requirements"));
-    name.map(|name| name.trim_matches(['-', '_', '/', '.']))
-        .is_some_and(|name| ["", "base"].contains(&name) || DEVELOPMENT_NAMES.contains(&name))
+    requirements_name(path).is_some_and(|name| {
+        ["", "all", "base", "common"].contains(&name) || DEVELOPMENT_NAMES.contains(&name)
+    })
+}
+
+/// Returns a note for each requirements file that is neither used nor included by a used one.
+fn describe_unused_requirements(project: &Project<'_>, used: &[&str]) -> Vec<Note> {
+    let text: String = used.iter().map(|path| project.text(path)).collect();
+    let is_unused = |path: &&str| {
+        requirements_name(path).is_some() && !used.contains(path) && !text.contains(file_name(path))
+    };
+    let describe = |path: &str| Note {
+        file: project.full_path(path),
+        line: 1,
+        code: codes::INIT_FIELD,
+        message: format!(
+            "these packages are not installed; if the tests need them, add `-r {path}` to the step install"
+        ),
+    };
+    project.paths().filter(is_unused).map(describe).collect()
 }
 
 fn has_src_layout(project: &Project<'_>) -> bool {
@@ -168,16 +241,10 @@ fn is_package(project: &Project<'_>, settings: &Value) -> bool {
 }
 
 /// Returns the arguments with which pip installs the project and its extras for development.
-fn project_arguments(
-    project: &Project<'_>,
-    settings: &Value,
-    mut extras: Vec<&str>,
-) -> Vec<String> {
+fn project_arguments(project: &Project<'_>, settings: &Value, mut extras: Vec<&str>) -> String {
     if !is_package(project, settings) {
-        let tables = extras.iter().map(|name| format!("project.optional-dependencies.{name}"));
-        let tables = ["project.dependencies".to_owned()].into_iter().chain(tables);
-        let lists = tables.filter_map(|path| lookup(settings, &path)?.as_array());
-        return lists.flatten().filter_map(Value::as_str).map(shell::quote).collect();
+        let arguments = format!(" -r pyproject.toml{}", options("--extra", &extras));
+        return settings.get("project").map_or(String::new(), |_| arguments);
     }
     let setup = project.text("setup.cfg") + &project.text("setup.py");
     if let Some((_, declared)) = setup.split_once("extras_require") {
@@ -188,7 +255,7 @@ fn project_arguments(
     }
     let target =
         if extras.is_empty() { ".".to_owned() } else { format!(".[{}]", extras.join(",")) };
-    vec![format!("-e {}", shell::quote(&target))]
+    format!(" -e {}", shell::quote(&target))
 }
 
 fn file_name(path: &str) -> &str {
@@ -210,30 +277,19 @@ fn is_test_file(project: &Project<'_>, path: &str) -> bool {
         || name.ends_with(".py") && may_have_tests && project.text(path).contains("def test")
 }
 
-/// Returns the command that runs these test files without pytest, or `None` if it would miss tests.
-fn unittest_command(project: &Project<'_>, tests: &[&str]) -> Option<String> {
-    let directory_of =
-        |path: &str| path.rsplit_once('/').map(|(directory, _)| directory.to_owned());
-    let directory = directory_of(tests.first()?);
-    let is_discovered = |path: &&str| {
-        let text = project.text(path);
-        let needs_pytest = text.contains("pytest") || text.contains("\ndef test");
-        let is_found = file_name(path).starts_with("test") && directory_of(path) == directory;
-        is_found && text.contains("TestCase") && !needs_pytest
+/// Returns the command that runs these test files with pytest, whatever their names are. It also
+/// finds later files that have the usual names of pytest or unittest.
+fn pytest_command(project: &Project<'_>, tests: &[&str]) -> String {
+    let is_other_module = |path: &str| {
+        file_name(path).starts_with("test") && path.ends_with(".py") && !tests.contains(&path)
     };
-    let start = directory.as_ref().map(|directory| format!(" -s {}", shell::quote(directory)));
-    let command = format!("python3 -m unittest discover{}", start.unwrap_or_default());
-    tests.iter().all(is_discovered).then_some(command)
-}
-
-/// Returns the command that runs these test files with pytest, whatever their names are.
-fn pytest_command(tests: &[&str]) -> String {
+    // Importing a module such as `testing.py` can fail or have side effects.
+    let prefix = if project.paths().any(is_other_module) { "test_" } else { "test" };
     let names = tests.iter().map(|path| file_name(path));
-    let unusual: BTreeSet<&str> = names.filter(|name| !has_pytest_name(name)).collect();
-    if unusual.is_empty() {
-        return PYTEST.to_owned();
-    }
-    let patterns: Vec<&str> = ["test_*.py", "*_test.py"].into_iter().chain(unusual).collect();
+    let unusual: BTreeSet<&str> =
+        names.filter(|name| !has_pytest_name(name) && !name.starts_with(prefix)).collect();
+    let usual = format!("{prefix}*.py *_test.py");
+    let patterns: Vec<&str> = [usual.as_str()].into_iter().chain(unusual).collect();
     format!("{PYTEST} -o {}", shell::quote(&format!("python_files={}", patterns.join(" "))))
 }
 
@@ -243,6 +299,7 @@ fn test_command(project: &Project<'_>, settings: &Value) -> Option<String> {
     let has_pytest_settings =
         project.first(&["pytest.ini", "conftest.py", "tests/conftest.py"]).is_some()
             || lookup(settings, "tool.pytest").is_some()
+            || project.text("tox.ini").contains("[pytest]")
             || project.text("setup.cfg").contains("[tool:pytest]");
     let has_tox = project.text("tox.ini").contains("[testenv]")
         || project.has("tox.toml")
@@ -256,18 +313,24 @@ fn test_command(project: &Project<'_>, settings: &Value) -> Option<String> {
     } else if tests.is_empty() {
         None
     } else {
-        unittest_command(project, &tests).or_else(|| Some(pytest_command(&tests)))
+        Some(pytest_command(project, &tests))
     }
 }
 
-/// Returns the commands of the linters for which the project has settings.
-fn lint_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
+/// Returns the commands of the linters for which the project has settings. A linter is omitted
+/// unless the project also selects its version, because each release can add findings.
+fn lint_commands(
+    project: &Project<'_>,
+    settings: &Value,
+    file: &str,
+    notes: &mut Vec<Note>,
+) -> Vec<String> {
     let ini = project.text("setup.cfg") + &project.text("tox.ini");
     let has_ruff = project.first(&["ruff.toml", ".ruff.toml"]).is_some();
     let linters = [
         (ini.contains("[testenv:lint]"), "tox run -e lint --workdir /tmp/tox"),
-        (has_ruff || lookup(settings, "tool.ruff").is_some(), "ruff check --no-cache ."),
-        (project.has(".flake8") || ini.contains("[flake8]"), "flake8 --extend-exclude .venv,venv"),
+        (has_ruff || lookup(settings, "tool.ruff").is_some(), "ruff check --no-fix ."),
+        (project.has(".flake8") || ini.contains("[flake8]"), "flake8"),
     ];
     let mut commands: Vec<String> =
         linters.iter().filter(|(is_used, _)| *is_used).take(1).map(|it| it.1.to_owned()).collect();
@@ -275,5 +338,17 @@ fn lint_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
     if lookup(settings, "tool.mypy.files").is_some() {
         commands.push("mypy".to_owned());
     }
+    commands.retain(|command| {
+        let tool = command.split(' ').next().unwrap_or_default();
+        let is_selected =
+            tool == "tox" || is_dependency(project, tool) || hook_version(project, tool).is_some();
+        if !is_selected {
+            let message = format!(
+                "`{command}` is not used, because {tool} is not among the project's dependencies"
+            );
+            notes.push(super::note_at(project, file, tool, codes::INIT_COMMAND, message));
+        }
+        is_selected
+    });
     commands
 }

@@ -1,8 +1,6 @@
 //! Detects Ruby projects and their test framework.
 
-use super::task_runner::TaskRunner;
 use super::{Recipe, capture, select_version};
-use crate::pipeline::CACHE;
 use crate::project::Project;
 use crate::toolchain::Language;
 use crate::{Note, versions};
@@ -22,11 +20,11 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
         |name: &str| gems.contains(&format!("\"{name}")) || gems.contains(&format!("'{name}"));
     let mut prefix = "";
     if file == "Gemfile" {
-        // The default directory for gems is not shared between steps. Unlike BUNDLE_PATH, this
-        // variable keeps the gems of the image visible.
-        recipe.env.push(("GEM_HOME", format!("{CACHE}/gems/{}", recipe.image.replace(':', "-"))));
-        // Without a lock file, `bundle check` would accept the cached versions forever.
-        recipe.install.push("[ -e Gemfile.lock ] && bundle check || bundle install".to_owned());
+        // The default directory is not shared between steps. Unlike BUNDLE_PATH, this variable
+        // keeps the gems of the image visible.
+        recipe.env.push(("GEM_HOME", "/workspace/gems".to_owned()));
+        recipe.install.push("[ ! -e Gemfile.lock ] || export BUNDLE_FROZEN=true".to_owned());
+        recipe.install.push("bundle install".to_owned());
         prefix = "bundle exec ";
     }
     let rakefile = project.text("Rakefile");
@@ -46,11 +44,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     } else {
         None
     });
-    // Without Bundler, tests could load a cached gem that the Gemfile no longer lists.
-    let uses_bundler = recipe.test.iter().all(|command| command.starts_with("bundle exec "));
-    if file == "Gemfile" && uses_bundler && TaskRunner::find(project).is_none() {
-        recipe.cache_paths.push(format!("{CACHE}/gems"));
-    }
+    recipe.test_later_if("[ -d spec ]", &format!("{prefix}rspec"));
     let check = "find . -name '*.rb' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 ruby -c";
     recipe.check.push(check.to_owned());
     if has_gem("rubocop") && project.has(".rubocop.yml") {

@@ -58,6 +58,10 @@ impl TaskRunner {
         runners.find(|runner| targets.iter().any(|name| runner.find_target(name).is_some()))
     }
 
+    pub(super) fn has_tests(&self) -> bool {
+        TEST_TARGETS.iter().any(|name| self.targets.contains_key(*name))
+    }
+
     /// Returns the line index and the prerequisites of a target.
     fn find_target(&self, name: &str) -> Option<(usize, &str)> {
         let index = *self.targets.get(name)?;
@@ -107,9 +111,6 @@ impl TaskRunner {
                 let file = self.path.clone();
                 notes.push(Note { file, line: index + 1, code: codes::INIT_COMMAND, message });
                 continue;
-            }
-            if step == "lint" {
-                recipe.format.clear();
             }
             *commands = install_missing_programs(&script, &recipe.image);
             // The Node.js images are based on a Debian release that has no package for `just`.

@@ -1,8 +1,8 @@
 //! Decides what happens to the paths that a CI file caches.
 //!
-//! A cached directory of Tenon has no key, and belongs to one task. It is therefore only used for
-//! directories whose tools check the files themselves. All other paths start empty in each run, as
-//! they do after a cache miss. Within a run, a job passes them on to the jobs that wait for it.
+//! Only the directories of known package managers are kept between runs. All other paths may contain
+//! the project's own output, so they start empty in each run, as they do after a cache miss. Within a
+//! run, a job passes them on to the jobs that wait for it.
 
 use std::collections::BTreeMap;
 
@@ -10,43 +10,45 @@ use tenon_tekton::budget::Budget;
 
 use super::exchange::directory_name;
 use super::script::{JobScript, PROJECT_DIRECTORY};
-use crate::pipeline::{CACHE, Task};
-use crate::shell;
+use crate::pipeline::{CACHE, Step, Task};
+use crate::project::Project;
+use crate::toolchain::Language;
+use crate::{shell, tool_caches};
 
-/// The usual directories for downloads and compiler caches, relative to the project or the home
-/// directory. They contain no credentials, and later jobs do not depend on their files.
-const TOOL_DIRECTORIES: [&str; 17] = [
-    ".cache/go-build",
-    ".cache/pip",
-    ".cache/uv",
-    ".cache/yarn",
-    ".cargo/git",
-    ".cargo/registry",
-    ".ccache",
-    ".composer-cache",
-    ".composer/cache",
-    ".go/pkg/mod",
-    ".gradle/caches",
-    ".gradle/wrapper",
-    ".npm",
-    ".pnpm-store",
-    ".uv-cache",
-    ".yarn-cache",
-    "go/pkg/mod",
+/// The usual directories of package managers, relative to the project or the home directory. Each has
+/// its directory below [`CACHE`], whose first part is the name of the tool.
+const TOOL_DIRECTORIES: [(&str, &str); 17] = [
+    (".cache/go-build", "go/build"),
+    (".cache/pip", "pip"),
+    (".cache/uv", "uv"),
+    (".cache/yarn", "yarn"),
+    (".cargo/git", "cargo/git"),
+    (".cargo/registry", "cargo/registry"),
+    (".composer-cache", "composer"),
+    (".composer/cache", "composer"),
+    (".go/pkg/mod", "go/modules"),
+    (".gradle/caches", "gradle/caches"),
+    (".gradle/wrapper", "gradle/wrapper"),
+    (MAVEN_REPOSITORY, "maven"),
+    (".npm", "npm"),
+    (".pnpm-store", "pnpm"),
+    (".uv-cache", "uv"),
+    (".yarn-cache", "yarn"),
+    ("go/pkg/mod", "go/modules"),
 ];
 /// Maven's downloads. Later jobs may need the packages that `mvn install` adds to them.
 const MAVEN_REPOSITORY: &str = ".m2/repository";
 /// Cargo's build output.
 const CARGO_TARGET: &str = "target";
-/// The commands of Cargo that never change source files.
-const READING_CARGO_COMMANDS: &str = "--version -V b bench build c check clippy doc fetch \
-    generate-lockfile metadata miri nextest t test tree update version";
-/// Other programs and shell words that never change source files. `end_step` is a generated function.
-const READING_PROGRAMS: &str =
-    "[ } : cd command echo end_step exit export false fi rustc rustup set true unset";
 /// Directories that tasks move with environment variables, each with its name below [`CACHE`].
-const MOVED_DIRECTORIES: [(&str, &str); 4] =
-    [("~/.cache", ""), ("~/.cargo", "/cargo"), ("~/.m2/repository", "/maven"), ("~/.m2", "/maven")];
+const MOVED_DIRECTORIES: [(&str, &str); 6] = [
+    ("~/.cache/Cypress", "/cypress"),
+    ("~/.cache/pypoetry", "/poetry"),
+    ("~/.cache", ""),
+    ("~/.cargo", "/cargo"),
+    ("~/.m2/repository", "/maven"),
+    ("~/.m2", "/maven"),
+];
 
 /// Makes a path relative to the project if possible, and removes wildcards for all files at its end.
 fn normalize(path: &str) -> &str {
@@ -65,7 +67,8 @@ fn is_within(path: &str, directory: &str) -> bool {
 /// Returns whether a later job may depend on the files at a cached path.
 pub fn may_be_needed_later(path: &str) -> bool {
     let path = normalize(path).trim_start_matches("~/");
-    !TOOL_DIRECTORIES.iter().any(|directory| is_within(path, directory))
+    is_within(path, MAVEN_REPOSITORY)
+        || !TOOL_DIRECTORIES.iter().any(|(directory, _)| is_within(path, directory))
 }
 
 /// Returns the paths that a job passes on for a cached path.
@@ -82,12 +85,9 @@ pub fn keep_known_directories(paths: &[&str], script: &mut JobScript) -> Option<
     let mut others = Vec::new();
     for path in paths.iter().map(|path| normalize(path)) {
         let relative = path.trim_start_matches("~/");
-        let mut known: Vec<&str> = TOOL_DIRECTORIES.into();
-        known.push(MAVEN_REPOSITORY);
+        let mut known = TOOL_DIRECTORIES.map(|(directory, _)| directory).to_vec();
         known.retain(|directory| is_within(relative, directory) || is_within(directory, relative));
-        if path == "~/.ccache" {
-            script.task.add_cache_path(path.to_owned());
-        } else if path == relative {
+        if path == relative {
             // The job's languages already keep the directories in the home directory.
             script.linked_directories.extend(&known);
         }
@@ -97,91 +97,75 @@ pub fn keep_known_directories(paths: &[&str], script: &mut JobScript) -> Option<
     }
     (!others.is_empty()).then(|| {
         format!(
-            "each run starts without {}, because Tenon's cached directories have no keys",
+            "each run starts without {}, because only downloads and compiled dependencies are cached",
             others.join(", ")
         )
     })
 }
 
-/// Returns whether a script runs `npm ci` or `npm install` without naming a package.
-pub fn installs_npm_packages(script: &str) -> bool {
-    shell::commands(script).iter().any(|words| match &words[..] {
-        [program, command, options @ ..] => {
-            program == "npm"
-                && ["ci", "i", "install"].contains(&command.as_str())
-                && options.iter().all(|word| word.starts_with("--"))
-        }
-        _ => false,
+/// Declares the caches of a job, and returns the commands that must run before its steps. `text`
+/// contains all commands of the job.
+pub fn prepare(
+    script: &mut JobScript,
+    project: &Project<'_>,
+    languages: &[Language],
+    text: &str,
+) -> Vec<String> {
+    let receives_artifacts =
+        ["receive_artifacts", "download_artifact"].iter().any(|function| text.contains(function));
+    // Unlike a directory, a link cannot be saved as an artifact or be merged with one.
+    let can_link = |directory: &str| {
+        let may_be_received = receives_artifacts && may_be_needed_later(directory);
+        script.checkout.is_some()
+            && !may_be_received
+            && !may_save_files_from(&script.task, directory)
+    };
+    let mut links = TOOL_DIRECTORIES.to_vec();
+    links.retain(|(path, _)| script.linked_directories.contains(path) && can_link(path));
+    let target = format!("{}/{CARGO_TARGET}", script.checkout.as_deref().unwrap_or("."));
+    let target = normalize(&target);
+    let keeps_crates = languages.contains(&Language::Rust)
+        && project.has("Cargo.toml")
+        && can_link(target)
+        && !reads_directory(text, CARGO_TARGET);
+
+    let mut tools = tool_caches::find_tools(languages, text);
+    tools.extend(links.iter().filter_map(|(_, directory)| directory.split('/').next()));
+    // rustup cannot update itself if CARGO_HOME differs from its installation directory.
+    if updates_rustup(text) {
+        tools.retain(|tool| *tool != "cargo");
+    }
+    tools.sort_unstable();
+    tools.dedup();
+    tool_caches::keep_directories(&mut script.task, &tools);
+    // The shell cannot distinguish the job's own value from that of the image.
+    tools.retain(|tool| *tool != "cargo" || !script.task.has_env("CARGO_HOME"));
+    let mut commands =
+        Vec::from_iter((!tools.is_empty()).then(|| format!("use_cache {}", tools.join(" "))));
+    commands.extend(links.iter().map(|(path, directory)| format!("link_cache {path} {directory}")));
+    if keeps_crates {
+        tool_caches::keep_compiled_crates(&mut script.task);
+        commands.push(format!("use_compiled_crates {}", shell::quote(target)));
+        // This step only saves space, and inherits shell options such as `pipefail` from the job.
+        script.add_step(Step::new("trim-cache", &["remove_own_crates || true"]));
+    }
+    commands
+}
+
+fn updates_rustup(script: &str) -> bool {
+    script.lines().any(|line| {
+        line.contains("rustup")
+            && (line.contains(" update") || line.contains(" install"))
+            && !line.contains("--no-self-update")
     })
 }
 
-/// Returns whether a script only has commands that are known to leave source files unchanged.
-///
-/// Only the copy of such a job may keep the times of the files. The agent does not see edits of the
-/// copy, so Cargo could otherwise reuse output that was built from other contents.
-pub fn leaves_sources_unchanged(script: &str) -> bool {
-    let is_listed = |list: &str, word: &str| list.split(' ').any(|it| it == word);
-    let is_reading = |words: &Vec<String>| {
-        let command = words.iter().skip(1).find(|word| !word.starts_with('+'));
-        match (words[0].as_str(), command.map_or("", String::as_str)) {
-            ("cargo", "fmt") => words.iter().any(|word| word == "--check" || word == "--version"),
-            ("cargo", command) => {
-                is_listed(READING_CARGO_COMMANDS, command) && !words.iter().any(|it| it == "--fix")
-            }
-            ("rustup", "run") => false,
-            ("command", option) => option == "-v",
-            // `2>&1` is split at the ampersand.
-            (program, _) => is_listed(READING_PROGRAMS, program) || is_listed("1 2", program),
-        }
-    };
-    let is_harmless = |target: &str| {
-        let target = target.trim_start_matches([' ', '"']);
-        ["&", "/dev/null", "$GITHUB_", "${GITHUB_"].iter().any(|start| target.starts_with(start))
-            && !target.trim_start_matches(['$', '{']).starts_with("GITHUB_WORKSPACE")
-    };
-    shell::commands(script).iter().all(is_reading)
-        && script.replace(">>", ">").split('>').skip(1).all(is_harmless)
-}
-
-/// Returns the commands that replace directories of the project with links into a cached directory.
-/// Unlike a mount point, a link can be deleted or renamed by the job.
-///
-/// `text` is the job's script. `builds_crate` is true if it runs Cargo, and the project is a crate.
-/// `keeps_times` is true if its copy of the project has the times of the original files.
-pub fn link_directories(
-    script: &mut JobScript,
-    text: &str,
-    builds_crate: bool,
-    keeps_times: bool,
-) -> Vec<String> {
-    let Some(checkout) = &script.checkout else { return Vec::new() };
-    let mut directories: Vec<String> =
-        script.linked_directories.iter().map(|name| (*name).to_owned()).collect();
-    // A script that reads Cargo's output could find a program that only an earlier commit had.
-    if builds_crate && !text.contains("target/") {
-        directories.push(normalize(&format!("{checkout}/{CARGO_TARGET}")).to_owned());
-    }
-    let receives_artifacts =
-        ["receive_artifacts", "download_artifact"].iter().any(|function| text.contains(function));
-    directories.retain(|directory| {
-        let may_be_received = receives_artifacts && may_be_needed_later(directory);
-        !may_be_received && !may_save_files_from(&script.task, directory)
-    });
-    if directories.is_empty() {
-        return Vec::new();
-    }
-    // A task can start from the cache of another task with the same path, which may edit sources.
-    let cache = format!("{CACHE}/{}", if keeps_times { "unchanged-project" } else { "project" });
-    script.task.add_cache_path(cache.clone());
-    let words: Vec<String> = directories.iter().map(|directory| shell::quote(directory)).collect();
-    vec![
-        format!("for _path in {}; do", words.join(" ")),
-        "  [ ! -e \"$_path\" ] && [ ! -L \"$_path\" ] || continue".to_owned(),
-        format!("  mkdir -p \"{cache}/$_path\" \"$(dirname \"$_path\")\""),
-        format!("  ln -s \"{cache}/$_path\" \"$_path\""),
-        "  [ ! -d .git/info ] || echo \"/$_path\" >> .git/info/exclude".to_owned(),
-        "done".to_owned(),
-    ]
+/// Returns whether a script passes a directory to a program that would not follow a link.
+fn reads_directory(script: &str, directory: &str) -> bool {
+    shell::commands(script).iter().any(|words| {
+        ["cp", "find", "grcov", "mkdir", "rsync", "tar"].contains(&words[0].as_str())
+            && words.iter().any(|word| word == "." || word.trim_start_matches("./") == directory)
+    })
 }
 
 /// Returns whether the artifacts or test reports of a task may be in a directory. Tenon does not

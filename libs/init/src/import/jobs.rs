@@ -6,14 +6,19 @@ use std::collections::BTreeSet;
 use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::Location;
+use super::guards::Guard;
 use super::limits::limit_note;
 use super::yaml::Node;
 use crate::deployment::{may_be_check, runs_checks};
-use crate::pipeline::{Params, Pipeline, Task, param_reference, reserve_name, to_name};
+use crate::pipeline::{
+    Params, Pipeline, SkippedTask, Task, When, param_reference, reserve_name, to_name,
+};
 use crate::{Note, TaskOrigin, codes};
 
 /// Maximum number of jobs in a file.
 pub const MAX_JOBS: usize = 500;
+/// The approximate size of a `when` expression in memory.
+const CONDITION_BYTES: usize = 256;
 /// The name of the param for the image, if the combinations of a matrix use different images.
 pub const IMAGE_PARAM: &str = "image";
 
@@ -26,6 +31,13 @@ pub struct Job {
     /// The jobs that must finish before this one, unless they are not run.
     pub after: Vec<String>,
     pub disabled: Option<Disabled>,
+    pub guard: Option<Guard>,
+    /// True if the guard skips the job in a run without an event.
+    pub needs_event: bool,
+    /// True if the job also runs if a guard skips a job that it needs.
+    pub runs_after_skip: bool,
+    /// The reasons why the job or some of its combinations are omitted. Each becomes a skipped task.
+    pub omissions: Vec<String>,
     /// The gaps that belong to none of the job's tasks, such as omitted combinations.
     pub gaps: Vec<Note>,
     /// One entry for each combination of the matrix. Empty if the job cannot be translated.
@@ -47,6 +59,34 @@ pub enum Disabled {
 /// run for another push or pull request.
 pub const ONLY_FOR_SOME_EVENTS: &str = "it runs only for some branches, tags or pull requests";
 
+/// The reasons for skipping a job that needs another operating system. They are not gaps.
+pub const NEEDS_WINDOWS: &str = "it needs Windows";
+pub const NEEDS_MACOS: &str = "it needs macOS";
+
+/// Returns why a job cannot run on Linux, given the lowercase labels of its runner.
+pub fn find_other_system(labels: &str) -> Option<&'static str> {
+    let has = |words: &[&str]| words.iter().any(|word| labels.contains(word));
+    let windows = has(&["windows", "win32", "win64"]).then_some(NEEDS_WINDOWS);
+    windows.or(has(&["macos", "osx"]).then_some(NEEDS_MACOS))
+}
+
+impl Job {
+    /// Records that the job is omitted for some or all of its combinations.
+    pub fn omit(&mut self, reason: String, note: Note, notes: &mut Vec<Note>) {
+        let is_gap = reason != NEEDS_WINDOWS && reason != NEEDS_MACOS;
+        if is_gap { &mut self.gaps } else { notes }.push(note);
+        self.omissions.push(reason);
+    }
+
+    /// Returns whether a part of the job is missing, so that its outputs may be wrong.
+    pub fn is_incomplete(&self) -> bool {
+        !self.gaps.is_empty()
+            || !self.omissions.is_empty()
+            || self.variants.iter().any(|variant| !variant.task.gaps.is_empty())
+            || matches!(self.disabled, Some(Disabled::Uncertain(_)))
+    }
+}
+
 /// Returns whether the names or commands of a job suggest that it checks the project.
 pub fn seems_to_check(id: &str, job: &Node) -> bool {
     let steps = job.items_of("steps").into_iter().filter_map(|step| step.text_of("run"));
@@ -65,7 +105,7 @@ impl Disabled {
         }
     }
 
-    fn reason(&self) -> &str {
+    pub fn reason(&self) -> &str {
         let (Self::Skipped(reason) | Self::Deployment(reason) | Self::Uncertain(reason)) = self;
         reason
     }
@@ -162,6 +202,9 @@ struct AddedJob<'a> {
     /// All tasks that end before the job starts.
     ancestors: BTreeSet<String>,
     disabled: Option<Disabled>,
+    /// The conditions that the jobs which need this one inherit.
+    when: Vec<When>,
+    needs_event: bool,
 }
 
 /// Creates a pipeline from the sorted jobs of several files.
@@ -190,21 +233,80 @@ pub fn create_pipeline(
             budget.charge_operations(8 * job_count).map_err(exceeded)?;
             let values: usize = job.variants.iter().map(|variant| variant.values.len()).sum();
             budget.charge_operations(values.saturating_pow(2)).map_err(exceeded)?;
-            let mut tasks = merge_variants(&base_name(job, files), &job.variants);
+            let name = base_name(job, files);
+            let mut tasks = merge_variants(&name, &job.variants);
+            let guarding = added.iter().filter(|other| is_needed(other) && !job.runs_after_skip);
+            let needs_event = job.needs_event || guarding.clone().any(|other| other.needs_event);
+            let mut when = collect_conditions(guarding, budget).map_err(exceeded)?;
             budget.charge_copies(&run_after, tasks.len()).map_err(exceeded)?;
+            budget.charge_size(CONDITION_BYTES * when.len() * tasks.len()).map_err(exceeded)?;
+            // In the worst case, each name that is in use is tried.
+            let new_names = tasks.len() + job.omissions.len();
+            budget.charge_operations(64 * names.len() * new_names).map_err(exceeded)?;
             for task in &mut tasks {
-                // In the worst case, each name that is in use is tried.
-                budget.charge_operations(64 * names.len()).map_err(exceeded)?;
                 task.name = reserve_name(&task.name, &mut names);
                 task.run_after.clone_from(&run_after);
+                task.when.clone_from(&when);
+                task.is_secondary = needs_event;
                 describe_task(task, job, disabled.as_ref(), &mut pipeline, notes);
+                let guard = job.guard.as_ref();
+                pipeline.tasks.extend(guard.and_then(|guard| guard.apply(task, &mut names)));
+            }
+            pipeline.skipped.extend(skipped_tasks(job, &name, &mut names));
+            if let Some(task) = tasks.first() {
+                when.clone_from(&task.when);
+            } else if let Some(guard) = job.guard.as_ref().filter(|_| disabled.is_none()) {
+                // The condition of a job without tasks still applies to the jobs that need it.
+                let mut absent = Task { name, run_after, when, ..Task::default() };
+                pipeline.tasks.extend(guard.apply(&mut absent, &mut names));
+                when = absent.when;
             }
             let names = tasks.iter().map(|task| task.name.clone()).collect();
-            added.push(AddedJob { id: &job.id, tasks: names, ancestors, disabled });
+            added.push(AddedJob {
+                id: &job.id,
+                tasks: names,
+                ancestors,
+                disabled,
+                when,
+                needs_event,
+            });
             pipeline.tasks.extend(tasks);
         }
     }
     Ok(pipeline)
+}
+
+/// Returns the distinct conditions of some jobs.
+fn collect_conditions<'a>(
+    jobs: impl Iterator<Item = &'a AddedJob<'a>>,
+    budget: &Budget,
+) -> Result<Vec<When>, Exceeded> {
+    let mut conditions = Vec::new();
+    for condition in jobs.flat_map(|job| &job.when) {
+        budget.charge_operations(8 * conditions.len())?;
+        if !conditions.contains(condition) {
+            conditions.push(condition.clone());
+        }
+    }
+    Ok(conditions)
+}
+
+/// Returns the tasks that show the omitted parts of a job in each run.
+fn skipped_tasks(job: &Job, name: &str, used_names: &mut BTreeSet<String>) -> Vec<SkippedTask> {
+    let is_whole_job = job.variants.is_empty() && job.omissions.len() == 1;
+    let tasks = job.omissions.iter().map(|reason| {
+        let suffix = match reason.as_str() {
+            _ if is_whole_job => "",
+            NEEDS_WINDOWS => "-windows",
+            NEEDS_MACOS => "-macos",
+            _ => "-omitted",
+        };
+        SkippedTask {
+            name: reserve_name(&format!("{name}{suffix}"), used_names),
+            reason: job.location.note(codes::INIT_JOB, reason).message,
+        }
+    });
+    tasks.collect()
 }
 
 /// Returns why a job is disabled, either itself or through one of the jobs that it needs.

@@ -9,9 +9,10 @@
 //! a difference that cannot make a failing job succeed.
 
 mod caches;
-mod exchange;
+pub mod exchange;
 mod github;
 mod gitlab;
+mod guards;
 mod jobs;
 mod limits;
 mod predefined;
@@ -100,7 +101,7 @@ pub fn import_project(
                 }
             };
         gaps.append(&mut pipeline.gaps);
-        if pipeline.tasks.iter().any(|task| !task.is_disabled) {
+        if pipeline.tasks.iter().any(|task| !task.is_disabled && !task.is_secondary) {
             notes.extend(task_notes);
             if files == &workflows && !gitlab.is_empty() {
                 let message = "the file is not imported, because the project also uses GitHub Actions; select it with --from";
@@ -111,21 +112,39 @@ pub fn import_project(
         // The disabled tasks are not written, so they cannot be enabled.
         gaps.retain(|gap| gap.code != codes::INIT_DISABLED);
         notes.extend(translated.iter().flatten().flat_map(|job| job.gaps.iter().cloned()));
-        for job in translated.iter().flatten().filter(|job| !job.variants.is_empty()) {
-            let message = format!(
-                "job {} is omitted, because no imported job would run by default; import the file with --from",
-                job.id
-            );
-            let is_gap = match job.disabled {
-                Some(Disabled::Uncertain(_)) => true,
-                Some(Disabled::Skipped(_)) => may_be_check(&job.id),
-                Some(Disabled::Deployment(_)) | None => false,
-            };
-            let list = if is_gap { &mut *gaps } else { &mut *notes };
-            list.push(job.location.note(codes::INIT_JOB, message));
+        for job in translated.iter().flatten() {
+            report_unused_job(job, notes, gaps);
         }
     }
     None
+}
+
+/// Reports a job of a CI file that is not used, because none of its jobs runs by default.
+fn report_unused_job(job: &Job, notes: &mut Vec<Note>, gaps: &mut Vec<Note>) {
+    let omit = |reason: &str| {
+        job.location.note(codes::INIT_JOB, format!("job {} is omitted, because {reason}", job.id))
+    };
+    let is_gap = match job.disabled {
+        Some(Disabled::Uncertain(_)) | None => true,
+        Some(Disabled::Skipped(_)) => may_be_check(&job.id),
+        Some(Disabled::Deployment(_)) => false,
+    };
+    let list = if is_gap { gaps } else { notes };
+    if job.variants.is_empty() {
+        list.extend(job.omissions.iter().map(|reason| omit(reason)));
+    } else {
+        let reason = job.disabled.as_ref().map_or("it does not run by default", Disabled::reason);
+        list.push(omit(&format!("{reason}; import the file with --from")));
+    }
+}
+
+/// Reads a CI file. A workflow includes the workflows and actions of the project that it calls.
+pub(crate) fn read_ci_file(project: &Project<'_>, file: &str) -> Result<yaml::Node, Note> {
+    let mut root = yaml::read(project, file)?;
+    if root.is_workflow() {
+        github::inline_calls(project, &mut root);
+    }
+    Ok(root)
 }
 
 /// Translates the CI files that the user has selected.
@@ -161,7 +180,7 @@ fn translate_file(
     notes: &mut Vec<Note>,
     gaps: &mut Vec<Note>,
 ) -> Result<Vec<Job>, Note> {
-    let root = yaml::read(project, file)?;
+    let root = read_ci_file(project, file)?;
     let location = root.location.clone();
     let (earlier_notes, earlier_gaps) = (notes.len(), gaps.len());
     let jobs = if root.is_workflow() {

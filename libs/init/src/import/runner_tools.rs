@@ -48,24 +48,13 @@ pub fn find_unavailable_programs(text: &str) -> Vec<String> {
     unavailable
 }
 
-/// Returns Bash code that fails the job if it calls one of these programs without having installed
+/// Returns a command that fails the job if it calls one of these programs without having installed
 /// it. A command such as `test -z "$(gofmt -l .)"` would otherwise succeed.
 pub fn fail_if_not_found(programs: &[String], job: &Location) -> Option<String> {
     let patterns: Vec<String> = programs.iter().map(|program| shell::quote(program)).collect();
     let note = job.note(codes::INIT_IMAGE, "the job fails, because its image lacks this program");
     let message = shell::quote(&to_script_line(&note));
-    let lines = [
-        "trap 'exit 127' USR1",
-        "command_not_found_handle() {",
-        "  echo \"$1: command not found\" >&2",
-        &format!(
-            "  case $1 in {}) echo {message} >&2; kill -USR1 $$ ;; esac",
-            patterns.join(" | ")
-        ),
-        "  return 127",
-        "}",
-    ];
-    (!programs.is_empty()).then(|| lines.join("\n"))
+    (!programs.is_empty()).then(|| format!("fail_if_not_found {message} {}", patterns.join(" ")))
 }
 
 /// Returns the values of assignments such as `CC=clang` and `-DCMAKE_CXX_COMPILER=g++-13`.

@@ -1,58 +1,30 @@
-//! Completes the task of a translated job: selects its image, and adds the variables, functions and
-//! programs that the job expects from its CI system.
+//! Completes the task of a translated job: selects its image, and adds the variables and programs that
+//! the job expects from its CI system. The steps call the functions of the agent's job shell.
 
 use std::collections::BTreeSet;
 
 use super::jobs::to_param;
 use super::limits::charge_script;
-use super::predefined::Predefined;
+use super::predefined::{Predefined, follows_event};
 use super::yaml::Node;
 use super::{caches, exchange, runner_tools, unknown_variables};
 use crate::pipeline::{EnvValue, Params, RUN_ID, SOURCE, Sidecar, Step, Task, param_reference};
 use crate::project::Project;
 use crate::render::{has_placeholder, has_tekton_variable};
-use crate::shell::{self, function_text};
+use crate::shell;
 use crate::toolchain::{
     COMPOSER_DIRECTORY, GENERAL_IMAGE, Language, composer_step, gradle_image, install_if_missing,
-    install_missing_programs, remove_installed_maven_packages, reuse_npm_packages,
+    install_missing_programs,
 };
 use crate::triggers::EVENT_PARAMS;
 use crate::{Note, codes};
 
 /// The directory in which a job runs. It is not shared with other tasks.
 pub const PROJECT_DIRECTORY: &str = "/workspace/project";
-/// The official images that contain Bash, except for their Alpine variants.
-const IMAGES_WITH_BASH: &str =
-    "buildpack-deps debian fedora gcc golang gradle maven node php pypy python ruby rust ubuntu";
-/// The definition of a shell function that replaces `sudo`.
-pub const SUDO: &str = include_str!("functions/sudo.sh");
-const COPY_PROJECT: &str = include_str!("functions/copy_project.sh");
-
-/// The definitions of shell functions. A generated script includes a definition only if it calls one
-/// of the names next to it.
-const FUNCTIONS: [(&[&str], &str); 18] = [
-    (&["check_out"], COPY_PROJECT),
-    (&["check_out"], include_str!("functions/check_out.sh")),
-    (
-        &["upload_artifact", "save_artifacts", "save_dotenv"],
-        include_str!("functions/find_artifact_files.sh"),
-    ),
-    (&["end_step"], include_str!("functions/load_variables.sh")),
-    (&["compare_text"], include_str!("functions/compare_text.sh")),
-    (&["compare_numbers"], include_str!("functions/compare_numbers.sh")),
-    (&["require_plain_names"], include_str!("functions/require_plain_names.sh")),
-    (&["checksum_files"], include_str!("functions/checksum_files.sh")),
-    (&["pass_on_files"], include_str!("functions/pass_on_files.sh")),
-    (&["receive_files"], include_str!("functions/receive_files.sh")),
-    (&["upload_artifact"], include_str!("functions/upload_artifact.sh")),
-    (&["download_artifact"], include_str!("functions/download_artifact.sh")),
-    (&["save_output"], include_str!("functions/save_output.sh")),
-    (&["read_output"], include_str!("functions/read_output.sh")),
-    (&["save_artifacts"], include_str!("functions/save_artifacts.sh")),
-    (&["receive_artifacts"], include_str!("functions/receive_artifacts.sh")),
-    (&["save_dotenv"], include_str!("functions/save_dotenv.sh")),
-    (&["load_dotenv"], include_str!("functions/load_dotenv.sh")),
-];
+/// The name of the step that sets the variables and installs the tools of a job.
+const PREPARE_STEP: &str = "prepare";
+/// The names of the steps that a task can have in addition to those of its job.
+const RESERVED_STEPS: [&str; 4] = [PREPARE_STEP, "get-composer", "name-services", "not-imported"];
 
 /// The translated parts of a job, from which [`JobScript::into_task`] creates the task.
 #[derive(Default)]
@@ -73,12 +45,41 @@ pub struct JobScript {
     pub predefined: Predefined,
     /// The position of this combination in the job's matrix, counted from 0.
     pub instance: usize,
+    /// The commands that run before the job's own steps, and can set variables for them.
     pub lines: Vec<String>,
+    pub steps: Vec<Step>,
 }
 
 impl JobScript {
     pub fn push(&mut self, line: impl Into<String>) {
         self.lines.push(line.into());
+    }
+
+    /// Adds a step of the job. If its name is in use, a number is appended.
+    pub fn add_step(&mut self, mut step: Step) {
+        let is_used = |name: &str| {
+            RESERVED_STEPS.contains(&name) || self.steps.iter().any(|other| other.name == name)
+        };
+        let base = step.name.clone();
+        let mut number = 1_usize;
+        while is_used(&step.name) {
+            // After the second step with a name, the position avoids a long search.
+            number = if number == 1 { 2 } else { number.max(self.steps.len()) + 1 };
+            step.name = format!("{base}-{number}");
+        }
+        // CI systems treat this line as a comment, but in Tekton it would select the interpreter.
+        let prefix = if step.script.trim_start().starts_with("#!") { "# " } else { "" };
+        step.script = format!("{prefix}{}", step.script.trim_start());
+        if step.script.is_empty() {
+            step.script.push(':');
+        }
+        self.steps.push(step);
+    }
+
+    /// Returns all commands of the job.
+    pub fn text(&self) -> String {
+        let scripts = self.lines.iter().chain(self.steps.iter().map(|step| &step.script));
+        scripts.map(String::as_str).collect::<Vec<_>>().join("\n")
     }
 
     /// Substitutes param values for the param references in `text`.
@@ -97,7 +98,7 @@ impl JobScript {
         notes: &mut Vec<Note>,
     ) -> (Task, Params) {
         let location = &job.location;
-        let body = self.lines.join("\n");
+        let body = self.text();
         // Each param is searched in all texts of the task.
         let searches = self.params.len().saturating_mul(16 * (body.len() + job.size()));
         if project.budget.charge_operations(searches).is_err() {
@@ -116,38 +117,39 @@ impl JobScript {
             languages.extend(used.filter(|it| !languages.contains(it)));
         }
         let image = self.select_image(&languages, &resolved);
-        let mut head = shebang(&image);
-        head.extend(self.predefined.export_commands(&self.task));
-        head.extend(self.read_event(job));
+        let mut head = self.predefined.export_commands(&self.task);
+        if let (Some(last), Some(command)) = (head.last_mut(), self.read_event(job)) {
+            last.extend(["; ", &command]);
+        }
         let variables = unknown_variables::JobVariables::new(&self, &resolved);
         self.task.gaps.extend(unknown_variables::find_gaps(&variables, &resolved, job, project));
         self.task.variables = self.checkout.is_some().then_some(variables);
         let words: BTreeSet<&str> = resolved.split(|c| !shell::is_name_character(c)).collect();
         let calls_any = |names: &[&str]| names.iter().any(|name| words.contains(name));
-        let functions = FUNCTIONS.iter().filter(|(names, _)| calls_any(names));
-        head.extend(functions.map(|(_, code)| function_text(code)));
-        let is_source_read_only = !calls_any(&exchange::WRITERS);
-        if !is_source_read_only || calls_any(&exchange::READERS) {
-            head.push(exchange::select_file(&root.location));
+        let writes_files = calls_any(&exchange::WRITERS);
+        self.task.exchanges_files = writes_files || calls_any(&exchange::READERS);
+        if self.task.exchanges_files {
+            let index = self.instance.to_string();
+            let instance = writes_files.then(|| to_param("job-index", &index, &mut self.params));
+            head.push(exchange::setup_command(&root.location, id, instance.as_deref()));
         }
-        if !is_source_read_only {
-            let instance = to_param("job-index", &self.instance.to_string(), &mut self.params);
-            head.extend(exchange::create_directory(id, &instance));
-        }
-        let builds_crate = languages.contains(&Language::Rust) && project.has("Cargo.toml");
-        let keeps_times = builds_crate && caches::leaves_sources_unchanged(&resolved);
-        if let Some(directory) = &self.checkout {
-            self.task.steps.push(checkout_step(directory, keeps_times));
+        self.task.has_clean_copy = self.checkout.is_some() || calls_any(&["check_out"]);
+        match self.checkout.as_deref() {
+            Some(".") => self.task.source_path = Some(PROJECT_DIRECTORY),
+            Some(path) => head.push(format!("check_out \"{SOURCE}\" {}", shell::quote(path))),
+            None => {}
         }
         if self.own_image.is_none() {
-            head.extend(calls_any(&["sudo"]).then(|| function_text(SUDO)));
+            head.extend(calls_any(&["sudo"]).then(|| "provide_sudo".to_owned()));
             head.extend(self.prepare_image(&image, &languages, &resolved));
             let text = self.with_variables(&resolved);
             head.extend(runner_tools::install_commands(&text, &image));
             let mut lacking = runner_tools::find_unavailable_programs(&text);
             for program in &lacking {
                 let message = format!("the job needs `{program}`, which the image {image} lacks");
-                notes.push(location.note(codes::INIT_IMAGE, message));
+                // Scripts only call Homebrew on macOS.
+                let list = if program == "brew" { &mut *notes } else { &mut self.task.gaps };
+                list.push(location.note(codes::INIT_IMAGE, message));
             }
             let is_lacking =
                 |language: &&Language| ![Language::Node, Language::Python].contains(language);
@@ -156,31 +158,16 @@ impl JobScript {
                     "the job also needs `{}`, which the image {image} lacks",
                     language.programs()[0]
                 );
-                notes.push(location.note(codes::INIT_IMAGE, message));
+                self.task.gaps.push(location.note(codes::INIT_IMAGE, message));
                 lacking.extend(language.programs().iter().map(|program| (*program).to_owned()));
             }
             lacking.extend(shell::runs(&resolved, &["docker"]).then(|| "docker".to_owned()));
             head.extend(runner_tools::fail_if_not_found(&lacking, location));
         }
-        head.extend(caches::link_directories(&mut self, &resolved, builds_crate, keeps_times));
-        if image.starts_with("node:") && caches::installs_npm_packages(&resolved) {
-            head.push(reuse_npm_packages());
-        }
-        head.extend(languages.contains(&Language::Java).then(remove_installed_maven_packages));
-        // rustup cannot update itself if CARGO_HOME differs from its installation directory.
-        let updates_rustup = resolved.lines().any(|line| {
-            line.contains("rustup")
-                && (line.contains(" update") || line.contains(" install"))
-                && !line.contains("--no-self-update")
-        });
-        languages.retain(|language| *language != Language::Rust || !updates_rustup);
-        languages.iter().for_each(|language| language.configure_cache(&mut self.task, &resolved));
-        if languages.contains(&Language::Rust) {
-            head.push("export PATH=\"$CARGO_HOME/bin:$PATH\"".to_owned());
-        }
+        head.extend(caches::prepare(&mut self, project, &languages, &resolved));
         if shell::runs(&resolved, &["docker", "docker-compose"]) {
             let message = "the job runs `docker`, but steps have no Docker daemon";
-            notes.push(location.note(codes::INIT_DOCKER, message));
+            self.task.gaps.push(location.note(codes::INIT_DOCKER, message));
         }
         if has_tekton_variable(&resolved) {
             let message = "the script contains text that Tekton would replace, such as `$(params.x)`; a space is inserted after `$(`";
@@ -190,19 +177,23 @@ impl JobScript {
             let message = "a service or an input of an action contains double braces, which Tenon may replace as a placeholder";
             self.task.gaps.push(location.note(codes::INIT_TEXT, message));
         }
-        head.push(body);
-        self.task.steps.push(Step::new("run", &head));
-        self.task.set_default_env("CI", EnvValue::Text("true".to_owned()));
+        head.append(&mut self.lines);
+        self.task.steps.push(Step::new(PREPARE_STEP, &head));
+        self.task.steps.append(&mut self.steps);
+        self.task.is_job = true;
         let working_dir = PROJECT_DIRECTORY.to_owned();
-        (Task { image, working_dir, is_source_read_only, ..self.task }, self.params)
+        (Task { image, working_dir, is_source_read_only: true, ..self.task }, self.params)
     }
 
-    /// Passes the event to the task, and returns the commands that set the predefined variables from
+    /// Passes the event to the task, and returns the command that sets the predefined variables from
     /// it. Outsiders choose some of its values, so they only reach steps as environment variables.
-    fn read_event(&mut self, job: &Node) -> Vec<String> {
-        let Some((function, call)) = self.predefined.event_reader else { return Vec::new() };
-        let words: BTreeSet<&str> = function.split(|c| !shell::is_name_character(c)).collect();
-        let is_replaced = |name: &str| name.contains('_') && words.contains(name);
+    fn read_event(&mut self, job: &Node) -> Option<String> {
+        let command = self.predefined.event_reader?;
+        let is_replaced = |name: &str| {
+            let mut params = EVENT_PARAMS.iter().map(|(param, _)| shell::to_variable_name(param));
+            let is_own = self.predefined.prefixes.iter().any(|prefix| name.starts_with(prefix));
+            is_own && follows_event(name) || params.any(|param| param.to_ascii_uppercase() == name)
+        };
         for (name, _) in self.task.env.iter().filter(|(name, _)| is_replaced(name)) {
             let message = format!("{name} is replaced with a value of the event");
             self.task.gaps.push(job.location.note(codes::INIT_EVENT, message));
@@ -213,7 +204,7 @@ impl JobScript {
         }));
         env.append(&mut self.task.env);
         self.task.env = env;
-        vec![function_text(function), format!("[ -z \"$TRIGGER_EVENT\" ] || {call}")]
+        Some(command.to_owned())
     }
 
     /// Returns the script, preceded by a line `export NAME=VALUE` for each variable of the task.
@@ -244,19 +235,14 @@ impl JobScript {
     fn prepare_image(&mut self, image: &str, languages: &[Language], script: &str) -> Vec<String> {
         let mut commands = Vec::new();
         if shell::runs(script, &["apt", "apt-get"]) {
-            commands.push(
-                "echo 'APT::Get::Assume-Yes \"true\";' > /etc/apt/apt.conf.d/90assume-yes"
-                    .to_owned(),
-            );
-            commands.push("apt-get update -qq".to_owned());
+            commands.push("prepare_apt".to_owned());
         }
         commands.extend(install_missing_programs(script, image));
         if languages.contains(&Language::Python) {
-            let create = "python3 -m venv /workspace/venv; . /workspace/venv/bin/activate";
+            let create = "use_virtual_environment";
             if languages[0] == Language::Python {
-                commands
-                    .push("# Without containers, the Python installation is read-only.".to_owned());
-                commands.push(format!("[ -w /usr ] || {{ {create}; }}"));
+                // Without containers, the Python installation is read-only.
+                commands.push(format!("[ -w /usr ] || {create}"));
             } else {
                 commands.extend([
                     install_if_missing("pip3", "python3-pip python3-venv"),
@@ -276,41 +262,6 @@ impl JobScript {
         }
         commands
     }
-}
-
-/// Returns the first lines of a script. CI systems use Bash if the image has it, and `sh` otherwise.
-fn shebang(image: &str) -> Vec<String> {
-    let repository = image.split(':').next().unwrap_or_default();
-    let has_bash =
-        IMAGES_WITH_BASH.split(' ').any(|it| it == repository) && !image.contains("alpine");
-    let lines: &[&str] = match has_bash {
-        true => &["#!/usr/bin/env bash", "set -e"],
-        false => &[
-            "#!/bin/sh",
-            "[ -n \"$BASH\" ] || ! command -v bash >/dev/null || exec bash \"$0\"",
-            "set -e",
-        ],
-    };
-    lines.iter().map(|line| (*line).to_owned()).collect()
-}
-
-/// Returns a step that copies the project, so that tasks do not change each other's files.
-fn checkout_step(directory: &str, keeps_times: bool) -> Step {
-    let mut lines = vec![function_text(COPY_PROJECT)];
-    if directory != "." {
-        lines.push(format!("mkdir -p {0}; cd {0}", shell::quote(directory)));
-    }
-    if keeps_times {
-        lines.extend([
-            "# Cargo trusts these times. Remove $times if you add a command that edits sources."
-                .to_owned(),
-            "times=$(cp --help 2>&1 | grep -o -m 1 -e --preserve= | sed 's/$/timestamps/')"
-                .to_owned(),
-        ]);
-    }
-    let option = if keeps_times { " $times" } else { "" };
-    lines.push(format!("copy_project \"{SOURCE}\"{option}"));
-    Step::new("checkout", &lines)
 }
 
 /// Returns the shell word that ends a cache key, so that only the current run finds the files.

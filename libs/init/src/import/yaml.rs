@@ -45,7 +45,28 @@ pub enum Value {
     Reference(Vec<Node>),
 }
 
+impl Value {
+    pub fn string(text: String) -> Value {
+        Value::Scalar { text, is_quoted: true }
+    }
+}
+
 impl Node {
+    /// Sets the value of a key, if this node is a mapping.
+    pub fn set(&mut self, key: &str, value: Value) {
+        let Value::Map(entries) = &mut self.value else { return };
+        match entries.iter_mut().find(|(name, _)| name == key) {
+            Some((_, node)) => node.value = value,
+            None => entries.push((key.to_owned(), Node { location: self.location.clone(), value })),
+        }
+    }
+
+    pub fn remove(&mut self, keys: &[&str]) {
+        if let Value::Map(entries) = &mut self.value {
+            entries.retain(|(name, _)| !keys.contains(&name.as_str()));
+        }
+    }
+
     /// Returns the value of a key, unless it is missing or null.
     pub fn get(&self, key: &str) -> Option<&Node> {
         let (_, node) = self.entries().iter().find(|(name, _)| name == key)?;
@@ -218,7 +239,8 @@ pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
         let message = format!("the key `{name}` occurs twice, so GitHub rejects the workflow");
         return Err(key.location.note(codes::INIT_INVALID_FILE, message));
     }
-    root.convert_scalars(if is_workflow { scalars::for_github } else { scalars::for_gitlab });
+    let is_github = is_workflow || root.get("runs").is_some_and(|runs| runs.has("using"));
+    root.convert_scalars(if is_github { scalars::for_github } else { scalars::for_gitlab });
     Ok(root)
 }
 

@@ -6,14 +6,25 @@
 mod filter;
 mod github;
 
-use crate::import::yaml::{self, Node, Value};
+pub use filter::is_plain_name;
+
+use crate::detect::services::Service;
+use crate::import::yaml::{Node, Value};
 use crate::import::{GITHUB_DIRECTORY, GITLAB_FILE};
 use crate::pipeline::Pipeline;
 use crate::project::Project;
+use crate::render::quote;
 use crate::{Note, Origin, codes};
 
 /// Maximum length of the condition in bytes. Tenon evaluates expressions of up to 4 KiB.
 const MAX_CONDITION_BYTES: usize = 4_000;
+/// The number of commits that GitLab fetches by default.
+const GITLAB_DEPTH: u32 = 20;
+/// The explanation at the start of a file with only one run.
+const COMMENT: &str = "#
+# Starts the pipeline for pushes and pull requests, after `tenon repos add` has connected the
+# repository. `tenon run` only uses this file with `--event push` or `--event pull_request`.
+";
 const PUSH: &str = "event == \"push\"";
 const PULL_REQUEST: &str = "event == \"pull_request\"";
 
@@ -57,7 +68,7 @@ pub fn create_run(
     let mut triggers = Vec::new();
     let mut roots = Vec::new();
     for file in find_ci_files(project, origin, pipeline) {
-        match yaml::read(project, file) {
+        match crate::import::read_ci_file(project, file) {
             Ok(root) => roots.push(root),
             Err(error) => {
                 triggers.extend([PUSH, PULL_REQUEST].map(Trigger::unfiltered));
@@ -68,11 +79,7 @@ pub fn create_run(
     let translated: Vec<Vec<Trigger>> = roots.iter().map(|root| translate(root, notes)).collect();
     triggers.extend(translated.iter().flatten().cloned());
     if triggers.is_empty() {
-        let refs = Some(format!("target_branch in {:?}", guess_main_branches(project)));
-        triggers.extend([
-            Trigger { event: PUSH, refs, paths: None },
-            Trigger::unfiltered(PULL_REQUEST),
-        ]);
+        triggers.extend(default_triggers(project));
     }
     for (root, own) in roots.iter().zip(&translated) {
         let location = &root.get("on").unwrap_or(root).location;
@@ -91,7 +98,24 @@ pub fn create_run(
         let message = "the filters for branches, tags and paths are ignored, because they are too long for one condition";
         notes.extend(roots.first().map(|root| root.location.note(codes::INIT_EVENT, message)));
     }
-    render(&condition, &describe_checkout(&roots, notes), pipeline)
+    render(&condition, &describe_checkout(project, &roots, notes), pipeline)
+}
+
+/// Returns the PipelineRun for one service of a monorepo as YAML.
+pub fn create_service_run(project: &Project<'_>, service: &Service) -> String {
+    let events = combine(&default_triggers(project));
+    let is_outside = |directory: &String| format!("\n  !path.startsWith(\"{directory}/\")");
+    let tests: Vec<String> = service.ignored.iter().map(is_outside).collect();
+    let filtered =
+        format!("({})\n&& files.all.exists(path,{})", events.replace('\n', " "), tests.join(" &&"));
+    let is_filtered = !tests.is_empty() && filtered.len() <= MAX_CONDITION_BYTES;
+    render(if is_filtered { &filtered } else { &events }, "source", &service.pipeline)
+}
+
+/// Returns the triggers for pushes to the main branch, and for pull requests.
+fn default_triggers(project: &Project<'_>) -> [Trigger; 2] {
+    let refs = Some(format!("target_branch in {:?}", guess_main_branches(project)));
+    [Trigger { event: PUSH, refs, paths: None }, Trigger::unfiltered(PULL_REQUEST)]
 }
 
 /// Returns the CI files from which the tasks were created. Files whose tasks are all disabled are
@@ -175,11 +199,13 @@ fn descendants(root: &Node) -> Vec<&Node> {
 
 /// Returns the value of the annotation `tenon.dev/checkout`. The checkout has as much history, and
 /// as many submodules, as any job needs.
-fn describe_checkout(roots: &[Node], notes: &mut Vec<Note>) -> String {
+fn describe_checkout(project: &Project<'_>, roots: &[Node], notes: &mut Vec<Note>) -> String {
     if roots.is_empty() {
         return "source".to_owned();
     }
-    let mut depth = 1;
+    let is_gitlab = !roots.iter().all(Node::is_workflow);
+    let mut depth = if is_gitlab { GITLAB_DEPTH } else { 1 };
+    let mut needs_lfs = is_gitlab;
     let mut has_submodules = false;
     for node in roots.iter().flat_map(descendants) {
         if let Some(text) = node.text_of("fetch-depth").or(node.text_of("GIT_DEPTH")) {
@@ -187,11 +213,19 @@ fn describe_checkout(roots: &[Node], notes: &mut Vec<Note>) -> String {
             let needed: u32 = text.parse().unwrap_or(0);
             depth = if needed == 0 || depth == 0 { 0 } else { depth.max(needed) };
         }
+        let is_enabled = |key: &str| node.text_of(key).is_some_and(|value| value != "false");
+        if is_enabled("fetch-tags") {
+            depth = 0;
+        }
+        // Steps have no credentials with which they could fetch these files.
+        needs_lfs |= is_enabled("lfs") || node.text().is_some_and(|text| text.contains("git lfs"));
         let submodules = node.text_of("submodules").or(node.text_of("GIT_SUBMODULE_STRATEGY"));
         has_submodules |= submodules.is_some_and(|value| !["false", "none"].contains(&value));
     }
+    let omits_lfs = !needs_lfs && project.text(".gitattributes").contains("filter=lfs");
+    let lfs = if omits_lfs { ", lfs: false" } else { "" };
     let merge = if github::needs_merge(roots, notes) { ", merge: true" } else { "" };
-    format!("\"{{workspace: source, depth: {depth}, submodules: {has_submodules}{merge}}}\"")
+    format!("\"{{workspace: source, depth: {depth}, submodules: {has_submodules}{lfs}{merge}}}\"")
 }
 
 /// Returns a condition that is true if any trigger matches, with one line for each.
@@ -215,22 +249,21 @@ fn render(condition: &str, checkout: &str, pipeline: &Pipeline) -> String {
         params.push_str(if params.is_empty() { "  params:\n" } else { "" });
         params.extend(["  - {name: ", *name, ", value: \"", *value, "\"}\n"]);
     }
+    let comment = if pipeline.name.is_none() { COMMENT } else { "" };
+    let name = quote(pipeline.name.as_deref().unwrap_or("ci"));
     format!(
         r#"# yaml-language-server: $schema=.schema.json
-#
-# Starts the pipeline for pushes and pull requests, after `tenon repos add` has connected the
-# repository. `tenon run` only uses this file with `--event push` or `--event pull_request`.
-apiVersion: tekton.dev/v1
+{comment}apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata:
-  name: ci
+  name: {name}
   annotations:
     pipelinesascode.tekton.dev/on-cel-expression: |
       {condition}
     # Tenon clones the commit into the workspace `source` before the first task starts.
     tenon.dev/checkout: {checkout}
 spec:
-  pipelineRef: {{name: ci}}
+  pipelineRef: {{name: {name}}}
 {params}  workspaces:
   - name: source
     volumeClaimTemplate:

@@ -112,6 +112,15 @@ impl Repository<'_> {
         }
         fetch.extend(["--", "origin", &self.file.revision]);
         let mut output = self.git(&fetch, b"").await?;
+        // In a SHA-1 repository, Git takes a SHA-256 commit ID for the name of a ref.
+        if output.has_other_object_format()
+            || output.has_no_revision() && self.file.revision.len() == 64
+        {
+            for args in crate::git::SWITCH_TO_SHA256 {
+                self.run_checked(&args, "clone error").await?;
+            }
+            output = self.git(&fetch, b"").await?;
+        }
         if !output.status.success()
             && is_busy(&output.stderr)
             && deadline.saturating_duration_since(Instant::now()) > RETRY_DELAY

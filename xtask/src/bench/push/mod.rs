@@ -1,15 +1,15 @@
 //! The suite `push`: measures the time from `git push` to the final commit status, compared with the
-//! same commands in a warm local checkout.
+//! same commands in a fresh local clone with warm dependencies.
 //!
 //! The projects are on a real Gitea, which sends webhooks to a cluster with three agents. The steps
 //! use the toolchain images of the journeys. The timeline of each push is printed to stderr.
 
+mod applications;
 mod caches;
 mod cluster;
-mod examples;
 mod gitea;
 mod http;
-mod local_checkout;
+mod image;
 mod project;
 mod timeline;
 
@@ -22,14 +22,14 @@ use crate::release_package::PROFILE;
 
 type Measurement = fn(&Cluster<'_>, Effort) -> Result<Vec<Measure>>;
 
-/// The measurements, with their names for `--only`.
-const MEASUREMENTS: [(&str, Measurement); 6] = [
-    ("change", examples::change_on_warm_agent),
-    ("readme", caches::change_of_readme),
-    ("new-agent", examples::change_on_new_agent),
-    ("image", examples::image_rebuild),
-    ("large-cache", caches::large_cache),
-    ("parallel", caches::parallel_tasks),
+/// The measurements, with their names for `--only` and the images that they need.
+const MEASUREMENTS: [(&str, &[&str], Measurement); 6] = [
+    ("rust", &["rust"], |cluster, effort| applications::RUST.measure(cluster, effort)),
+    ("node", &["node"], |cluster, effort| applications::NODE.measure(cluster, effort)),
+    ("readme", &["busybox"], caches::change_of_readme),
+    ("image", &["buildah", "python-slim"], image::rebuild),
+    ("large-cache", &["debian"], caches::large_cache),
+    ("parallel", &["busybox"], caches::parallel_tasks),
 ];
 
 /// The amount of work in each measurement.
@@ -48,19 +48,20 @@ pub fn run(options: &[String], ask: bool) -> Result<Vec<Measure>> {
     let (only, effort) = parse_options(options)?;
     let tenon = find_or_build_tenon(PROFILE)?;
     let _daemon = docker_daemon::ensure_running(ask)?;
-    let testbed = Testbed::start(&cache_dir()?, ask)?;
+    let mut selected = MEASUREMENTS.to_vec();
+    selected.retain(|(name, ..)| only.is_empty() || only.contains(name));
+    let images: Vec<&str> = selected.iter().flat_map(|(_, images, _)| *images).copied().collect();
+    let testbed = Testbed::start(&cache_dir()?, &images, ask)?;
     testbed.install(&tenon)?;
     let cluster = Cluster::start(&testbed, ask)?;
     let mut measures = Vec::new();
-    for (name, measure) in MEASUREMENTS {
-        if only.is_empty() || only.contains(&name) {
-            eprintln!("==> {name}");
-            match cluster.use_agents(&cluster::AGENTS).and_then(|()| measure(&cluster, effort)) {
-                Ok(measured) => measures.extend(measured),
-                Err(error) => {
-                    eprintln!("{error}");
-                    measures.push(Measure::failed(name, &error));
-                }
+    for (name, _, measure) in selected {
+        eprintln!("==> {name}");
+        match cluster.use_agents(&cluster::AGENTS).and_then(|()| measure(&cluster, effort)) {
+            Ok(measured) => measures.extend(measured),
+            Err(error) => {
+                eprintln!("{error}");
+                measures.push(Measure::failed(name, &error));
             }
         }
     }
@@ -68,7 +69,7 @@ pub fn run(options: &[String], ask: bool) -> Result<Vec<Measure>> {
 }
 
 fn parse_options(options: &[String]) -> Result<(Vec<&str>, Effort)> {
-    let names = MEASUREMENTS.map(|(name, _)| name);
+    let names = MEASUREMENTS.map(|(name, ..)| name);
     let mut only = Vec::new();
     let mut effort = FULL;
     let mut options = options.iter().map(String::as_str);

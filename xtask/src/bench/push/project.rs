@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::gitea::USER;
 use super::{http, timeline};
-use crate::command::{Result, command, read_output};
+use crate::command::Result;
 use crate::files::write_file;
+use crate::journeys::toolchain::{commit_all, git};
 
 const SUMMARY_STATUS: &str = "Pipelines as Code CI / all checks";
 const RUN_TIMEOUT: Duration = Duration::from_secs(900);
@@ -55,37 +56,32 @@ impl<'a> Project<'a> {
             run["spec"]["workspaces"] =
                 json!([{"name": "source", "volumeClaimTemplate": {"spec": {}}}]);
         }
-        let project = Project { cluster, name: name.to_owned(), dir };
-        project.write(".tekton/push.yaml", &format!("{run:#}"))?;
-        project.git(&["init", "--quiet", "--initial-branch=main"])?;
+        write_file(&dir.join(".tekton/push.yaml"), &format!("{run:#}"))?;
+        git(&dir, &["init", "--quiet", "--initial-branch=main"])?;
+        Project::connect(cluster, name, dir)
+    }
+
+    /// Connects the Git repository in `dir`, which has its own triggers.
+    pub fn connect(cluster: &'a Cluster<'a>, name: &str, dir: PathBuf) -> Result<Project<'a>> {
         cluster.add_repository(name)?;
-        Ok(project)
+        Ok(Project { cluster, name: name.to_owned(), dir })
     }
 
     pub fn write(&self, path: &str, content: &str) -> Result {
         write_file(&self.dir.join(path), content)
     }
 
-    fn git(&self, args: &[&str]) -> Result<String> {
-        let mut git =
-            command("git", ["-c", "user.name=Bench", "-c", "user.email=bench@example.test"]);
-        git.args(args).current_dir(&self.dir).env("GIT_CONFIG_GLOBAL", "/dev/null");
-        git.env("no_proxy", "127.0.0.1");
-        read_output(git)
-    }
-
     /// Commits and pushes all changes, and waits until the cluster has nothing left to do for them.
     /// `purpose` is the heading of the timeline.
     pub fn push(&self, purpose: &str) -> Result<Push> {
-        self.git(&["add", "--all"])?;
-        self.git(&["commit", "--quiet", "--allow-empty", "--message", purpose])?;
-        let commit = self.git(&["rev-parse", "HEAD"])?;
+        commit_all(&self.dir, purpose)?;
+        let commit = git(&self.dir, &["rev-parse", "HEAD"])?;
         let request = format!("GET /repos/{USER}/{}/commits/{}/status", self.name, commit.trim());
         let gitea = &self.cluster.gitea;
 
         let start_time = SystemTime::now();
         let start = Instant::now();
-        self.git(&["push", "--quiet", &gitea.push_url(&self.name), "main"])?;
+        git(&self.dir, &["push", "--quiet", &gitea.push_url(&self.name), "main"])?;
         let push_seconds = start.elapsed().as_secs_f64();
         let mut first_status = None;
         let status = http::poll("the commit status", RUN_TIMEOUT, || {

@@ -62,3 +62,10 @@ FROM buildpack-deps AS rust
 ADD rust.tar /usr/local/rust/
 ENV CARGO_HOME=/usr/local/cargo PATH=/usr/local/cargo/bin:/usr/local/rust/bin:$PATH
 RUN mkdir -m 777 /usr/local/cargo
+
+FROM buildpack-deps AS golang
+RUN install-packages golang-go
+
+# The official image lacks CMake and Meson. They are included here, so that not every run installs them.
+FROM buildpack-deps AS gcc
+RUN install-packages autoconf automake cmake meson

@@ -14,10 +14,12 @@ use crate::release_package::remove_dir;
 use crate::{debian_packages, docker_daemon};
 
 const DEBIAN_RELEASE: &str = "bookworm";
+const DOCKERFILE: &str = include_str!("Dockerfile");
+/// Each image has a variant with this suffix in its tag, which sets `IMAGE_FLAVOR=changed`.
+pub const CHANGED_SUFFIX: &str = "-changed";
 
 /// The files of the build context, as `(name, content)` pairs.
-const CONTEXT_FILES: [(&str, &str); 4] = [
-    ("Dockerfile", include_str!("Dockerfile")),
+const CONTEXT_FILES: [(&str, &str); 3] = [
     ("install-packages.sh", include_str!("install-packages.sh")),
     ("node-entrypoint.sh", include_str!("../../images/files/node-entrypoint.sh")),
     ("postgres-entrypoint.sh", include_str!("postgres-entrypoint.sh")),
@@ -34,7 +36,7 @@ struct Image {
 }
 
 /// All images, in the order of the Dockerfile's stages. The first matching pattern applies.
-const IMAGES: [Image; 9] = [
+const IMAGES: [Image; 11] = [
     Image { stage: "debian", name: "library/debian:bookworm", patterns: &["*/debian:*"] },
     Image { stage: "busybox", name: "library/busybox:1.37", patterns: &["*/busybox:*"] },
     Image {
@@ -47,49 +49,86 @@ const IMAGES: [Image; 9] = [
     Image {
         stage: "buildpack-deps",
         name: "library/buildpack-deps:bookworm",
-        patterns: &["*/buildpack-deps:*", "*/gcc:*"],
+        patterns: &["*/buildpack-deps:*"],
     },
     Image { stage: "python", name: "library/python:3.13", patterns: &["*/python:*"] },
     Image { stage: "node", name: "library/node:24", patterns: &["*/node:*"] },
     Image { stage: "rust", name: "library/rust:1", patterns: &["*/rust:*"] },
+    Image { stage: "golang", name: "library/golang:1", patterns: &["*/golang:*"] },
+    Image { stage: "gcc", name: "library/gcc:15", patterns: &["*/gcc:*"] },
 ];
+
+pub fn list_stages() -> Vec<&'static str> {
+    IMAGES.iter().map(|image| image.stage).collect()
+}
+
+/// Returns the repository and the tag of a stage in the registry.
+pub fn find_name(stage: &str) -> Result<&'static str> {
+    let image = IMAGES.iter().find(|image| image.stage == stage);
+    image.map(|image| image.name).ok_or_else(|| format!("there is no image {stage}"))
+}
 
 /// Returns the rules for `--image-map` that replace every public image with one from `registry`.
 pub fn format_image_map(registry: &str) -> String {
     let mut rules = String::new();
     for Image { name, patterns, .. } in &IMAGES {
-        rules.extend(patterns.iter().map(|pattern| format!("{pattern} {registry}/{name}\n")));
+        for pattern in *patterns {
+            rules += &format!("{pattern}{CHANGED_SUFFIX} {registry}/{name}{CHANGED_SUFFIX}\n");
+            rules += &format!("{pattern} {registry}/{name}\n");
+        }
     }
     // The last rule makes the pull of any other image fail, so that none comes from the internet.
     rules + &format!("* {registry}/not-built:latest\n")
 }
 
-/// Builds the images unless `cache` has their current version. Returns the storage directory of a
-/// registry that contains them.
-pub fn prepare(cache: &Path, ask: bool) -> Result<PathBuf> {
+/// Builds the images of these stages unless `cache` has their current version. Returns the storage
+/// directory of a registry that contains them.
+pub fn prepare(cache: &Path, stages: &[&str], ask: bool) -> Result<PathBuf> {
     create_dir(cache)?;
     let lock = File::create(cache.join("images.lock")).and_then(|file| file.lock().map(|()| file));
     let _lock = lock.map_err(|error| format!("cannot lock {}: {error}", cache.display()))?;
     let storage = cache.join("registry");
-    let version_file = storage.join("version");
-    let mut hasher = DefaultHasher::new();
-    (CONTEXT_FILES, IMAGES).hash(&mut hasher);
-    let version = format!("{:016x}", hasher.finish());
-    if fs::read_to_string(&version_file).is_ok_and(|cached| cached == version) {
+    let version_file = |image: &Image| storage.join("versions").join(image.stage);
+    let is_current = |image: &Image| {
+        fs::read_to_string(version_file(image)).is_ok_and(|cached| cached == hash_sources(image))
+    };
+    let outdated: Vec<&Image> =
+        IMAGES.iter().filter(|image| stages.contains(&image.stage) && !is_current(image)).collect();
+    if outdated.is_empty() {
         return Ok(storage);
     }
     let _daemon = docker_daemon::ensure_running(ask)?;
     let context = create_context(cache, ask)?;
-    remove_dir(&storage)?;
     let options = RegistryOptions { storage: Some(&storage), ..RegistryOptions::default() };
     let registry = Registry::start(cache.join("upload"), &options)?;
-    for image in &IMAGES {
+    for image in outdated {
         eprintln!("building the image {}", image.name);
         build_and_push(image, &context, &registry)?;
+        remove_toolchain_archives(&context);
+        write_file(&version_file(image), &hash_sources(image))?;
     }
-    remove_toolchain_archives(&context);
-    write_file(&version_file, &version)?;
     Ok(storage)
+}
+
+fn hash_sources(image: &Image) -> String {
+    let mut hasher = DefaultHasher::new();
+    (CONTEXT_FILES, image, extract_stage(image.stage)).hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
+}
+
+/// Returns a Dockerfile with only one stage and the stages that it uses. With `--target`, Docker's
+/// classic builder would also build all earlier stages.
+fn extract_stage(stage: &str) -> String {
+    let mut extracted = String::new();
+    for paragraph in DOCKERFILE.rsplit("\n\n") {
+        let names = paragraph.lines().find_map(|line| line.split_once(" AS "));
+        let Some((_, name)) = names else { continue };
+        let usages = [format!("FROM {name} "), format!("--from={name} ")];
+        if name == stage || usages.iter().any(|usage| extracted.contains(usage)) {
+            extracted = format!("{}\n{extracted}", paragraph.trim_end());
+        }
+    }
+    extracted
 }
 
 /// Creates the build context. Keeps an existing `debian.tar`, so that Docker can reuse its layers.
@@ -124,8 +163,8 @@ fn create_context(cache: &Path, ask: bool) -> Result<PathBuf> {
 }
 
 fn build_and_push(image: &Image, context: &Path, registry: &Registry) -> Result {
-    // Docker reads the whole context for each image, so each large archive is only added when the
-    // first image needs it.
+    // Docker reads the whole context for each image, so each large archive is only added for the
+    // image that needs it.
     match image.stage {
         "node" => archive_node(&context.join("node.tar"))?,
         "rust" => {
@@ -137,11 +176,23 @@ fn build_and_push(image: &Image, context: &Path, registry: &Registry) -> Result 
     // This tag keeps the layers in Docker, so that later pulls do not unpack them again.
     let tag = format!("tenon-journeys/{}", image.stage);
     let remote_tag = format!("{}/{}", registry.address, image.name);
+    publish(context, &extract_stage(image.stage), &tag, &remote_tag)?;
+    publish(
+        &context.with_extension("empty"),
+        &format!("FROM {tag}\nENV IMAGE_FLAVOR=changed\n"),
+        &format!("{tag}{CHANGED_SUFFIX}"),
+        &format!("{remote_tag}{CHANGED_SUFFIX}"),
+    )
+}
+
+/// Builds a Dockerfile as `tag`, and pushes the image as `remote_tag`.
+fn publish(context: &Path, dockerfile: &str, tag: &str, remote_tag: &str) -> Result {
+    write_file(&context.join("Dockerfile"), dockerfile)?;
     let mut build = command("docker", ["build", "--quiet", "--force-rm", "--network", "host"]);
-    build.args(["--target", image.stage, "--tag", &tag, "--tag", &remote_tag]).arg(context);
+    build.args(["--tag", tag, "--tag", remote_tag]).arg(context);
     read_output(build)?;
-    let pushed = read_output(command("docker", ["push", "--quiet", &remote_tag]));
-    read_output(command("docker", ["image", "rm", &remote_tag]))?;
+    let pushed = read_output(command("docker", ["push", "--quiet", remote_tag]));
+    read_output(command("docker", ["image", "rm", remote_tag]))?;
     pushed.map(drop)
 }
 

@@ -17,7 +17,7 @@ use super::DockerContainers;
 use crate::backends::docker::images::Image;
 use crate::backends::docker::user_mapping::UserMapping;
 use crate::backends::docker::{DockerBackend, create, error, helper, labels};
-use crate::directory_caches::{CacheSupport, IdMapping, StepUser};
+use crate::cache_support::{CacheSupport, IdMapping, StepUser};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
 use crate::pod::users::{ImageUsers, User};
@@ -26,6 +26,8 @@ use crate::running_attempt::Attempt;
 
 const MAX_KNOWN_USERS: usize = 100;
 const MAX_ACCOUNT_FILE_BYTES: usize = 1 << 20;
+/// The number of bytes at the start of a directory's archive in which the agent looks for a file.
+const MAX_LISTING_BYTES: usize = 64 << 10;
 
 /// The users of recent steps, by their images and settings.
 #[derive(Default)]
@@ -71,11 +73,15 @@ impl CacheSupport for DockerBackend {
 impl DockerBackend {
     async fn find_user(&self, step: &ContainerPlan, image: &Image, paths: &[String]) -> StepUser {
         let root = StepUser::new(None, Some(&*image.home));
-        let is_root_image = matches!(create::image_user(image), "0" | "root");
-        if step.identity.user.map_or(is_root_image, |user| user == 0) {
+        if runs_as_root(step, image)
+            && (step.is_native() || root.targets_in_image(step, paths).is_empty())
+        {
             return root;
         }
-        let targets: Vec<&String> = step.binds.iter().map(|bind| &bind.target).collect();
+        // Steps differ in their mounts below `/tekton`, but those contain no caches.
+        let targets = step.binds.iter().map(|bind| &bind.target);
+        let targets: Vec<&String> =
+            targets.filter(|target| !target.starts_with("/tekton/")).collect();
         let question = (&step.identity, step.env.get("HOME"), &step.working_dir, targets, paths);
         let key = format!("{} {question:?}", image.id);
         let known = || self.known_users.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,7 +97,7 @@ impl DockerBackend {
         user
     }
 
-    /// Looks up the user of a step in a container that is never started.
+    /// Looks up the user and the cached directories of a step in a container that is never started.
     async fn examine_image(
         &self,
         step: &ContainerPlan,
@@ -108,14 +114,12 @@ impl DockerBackend {
             ..ContainerCreateBody::default()
         };
         let id = self.docker.create_container(None::<CreateContainerOptions>, body).await.ok()?.id;
-        let passwd = self.read_file(&id, "/etc/passwd").await.unwrap_or_default();
-        let mut group = String::new();
-        if image.user.contains(':') {
-            group = self.read_file(&id, "/etc/group").await.unwrap_or_default();
+        let mut user = StepUser::new(self.read_user(&id, step, image).await, Some(&*image.home));
+        for path in user.targets_in_image(step, paths) {
+            if self.has_files(&id, &path).await {
+                user.hidden.push(path);
+            }
         }
-        let users = ImageUsers { default_user: image.user.clone(), passwd, group };
-        let mut user =
-            StepUser::new(User::resolve(&step.identity, &users).ok(), Some(&*image.home));
         for path in user.parents(step, paths) {
             let options = ContainerArchiveInfoOptions { path: path.clone() };
             let found = self.docker.get_container_archive_info(&id, Some(options)).await;
@@ -129,18 +133,67 @@ impl DockerBackend {
         Some(user)
     }
 
+    /// Returns `None` for root.
+    async fn read_user(
+        &self,
+        container: &str,
+        step: &ContainerPlan,
+        image: &Image,
+    ) -> Option<User> {
+        if runs_as_root(step, image) {
+            return None;
+        }
+        let passwd = self.read_file(container, "/etc/passwd").await.unwrap_or_default();
+        let mut group = String::new();
+        if image.user.contains(':') {
+            group = self.read_file(container, "/etc/group").await.unwrap_or_default();
+        }
+        let users = ImageUsers { default_user: image.user.clone(), passwd, group };
+        User::resolve(&step.identity, &users).ok()
+    }
+
+    /// Returns whether a directory contains anything but empty directories.
+    async fn has_files(&self, container: &str, path: &str) -> bool {
+        // With `/.`, the daemon follows a link at the end of the path, as the mount does.
+        let content = format!("{path}/.");
+        let Some(start) = self.download_start(container, &content, MAX_LISTING_BYTES).await else {
+            return false;
+        };
+        let mut archive = tar::Archive::new(&start[..]);
+        let mut entries = archive.entries().into_iter().flatten().map_while(Result::ok);
+        entries.any(|entry| !entry.header().entry_type().is_dir())
+    }
+
     async fn read_file(&self, container: &str, path: &str) -> Option<String> {
-        let options = DownloadFromContainerOptions { path: path.to_owned() };
-        let mut parts = Box::pin(self.docker.download_from_container(container, Some(options)));
-        let mut archive = Vec::new();
-        while let Some(part) = parts.next().await {
-            archive.extend_from_slice(&part.ok()?);
-            if archive.len() > MAX_ACCOUNT_FILE_BYTES {
-                return None;
-            }
+        let archive = self.download_start(container, path, MAX_ACCOUNT_FILE_BYTES).await?;
+        if archive.len() > MAX_ACCOUNT_FILE_BYTES {
+            return None;
         }
         let (mut archive, mut text) = (tar::Archive::new(&archive[..]), String::new());
         archive.entries().ok()?.next()?.ok()?.read_to_string(&mut text).ok()?;
         Some(text)
     }
+
+    /// Downloads a path as a tar archive, but stops as soon as it has more than `max_bytes`.
+    async fn download_start(
+        &self,
+        container: &str,
+        path: &str,
+        max_bytes: usize,
+    ) -> Option<Vec<u8>> {
+        let options = DownloadFromContainerOptions { path: path.to_owned() };
+        let mut parts = Box::pin(self.docker.download_from_container(container, Some(options)));
+        let mut archive = Vec::new();
+        while archive.len() <= max_bytes
+            && let Some(part) = parts.next().await
+        {
+            archive.extend_from_slice(&part.ok()?);
+        }
+        Some(archive)
+    }
+}
+
+fn runs_as_root(step: &ContainerPlan, image: &Image) -> bool {
+    let is_root_image = matches!(create::image_user(image), "0" | "root");
+    step.identity.user.map_or(is_root_image, |user| user == 0)
 }

@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 
 use super::Runtime;
 use super::images::ContainerImage;
+use crate::cache_support::{CacheSupport, IdMapping, StepUser};
 use crate::directories::{remove_tree_async, user};
-use crate::directory_caches::{CacheSupport, IdMapping, StepUser};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
 use crate::pod::users::User;
@@ -39,7 +39,14 @@ impl CacheSupport for Runtime {
                         .is_some_and(|it| it.contains(path).is_ok_and(|has| !has))
                 };
                 let missing = user.parents(step, paths).into_iter().filter(is_missing).collect();
-                StepUser { missing, ..user }
+                let mut hidden = user.targets_in_image(step, paths);
+                hidden.retain(|path| {
+                    image
+                        .unpacked
+                        .as_ref()
+                        .is_some_and(|image| image.has_files(path).unwrap_or(false))
+                });
+                StepUser { missing, hidden, ..user }
             };
             Ok(plan.steps.iter().zip(&images).map(user_of).collect())
         })

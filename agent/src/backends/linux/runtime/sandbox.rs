@@ -21,9 +21,9 @@ use crate::backends::linux::launcher::{Launcher, LauncherResult, RecoveredLaunch
 use crate::backends::linux::launcher_files::SANDBOX_INDEX;
 use crate::codes;
 use crate::directories::make_dir;
-use crate::directory_caches::note_shared_network;
 use crate::failure::Failure;
 use crate::pod::{PodDir, PodPlan};
+use crate::run_connections::note_shared_network;
 use crate::running_attempt::Attempt;
 
 /// The name of a marker file in the agent's directory, which records that `pasta` networking worked

@@ -57,7 +57,15 @@ pub struct PreparedTask {
 /// Prevents the deletion of an attempt's images until its launchers have locked them.
 #[derive(Default)]
 pub struct ImageLocks {
-    _images: Vec<ContainerImage>,
+    images: Vec<ContainerImage>,
+}
+
+impl ImageLocks {
+    /// Returns the ID of each container's image. It is empty for a native step.
+    pub fn ids(&self) -> Vec<String> {
+        let unpacked = self.images.iter().map(|image| image.unpacked.as_ref());
+        unpacked.map(|image| image.map_or_else(String::new, |image| image.id.clone())).collect()
+    }
 }
 
 impl Runtime {
@@ -156,7 +164,7 @@ impl Runtime {
             requests.push(request);
         }
         let sandbox = SandboxPlan::new(plan, &self.ownership, attempt)?;
-        let images = ImageLocks { _images: images };
+        let images = ImageLocks { images };
         Ok(PreparedTask { plan: ImagePlan { sandbox, containers }, requests, images })
     }
 

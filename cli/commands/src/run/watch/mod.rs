@@ -8,6 +8,7 @@ mod change_classifier;
 mod file_state;
 mod file_watcher;
 mod history_limit;
+mod incremental;
 mod pinned_config;
 mod pinned_files;
 mod resolver_commands;
@@ -37,6 +38,7 @@ use crate::exit::{Exit, Failure};
 use crate::signals::{ShutdownMode, Signals, listen};
 use crate::{input, remote, terminal};
 
+pub use incremental::{INCREMENTAL_PARAM, enable_incremental_builds};
 pub use resolver_commands::check_resolver_commands;
 pub use run_reports::{is_watched, report_inputs, report_run};
 

@@ -6,7 +6,7 @@
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`super::Command::generation`].
-pub const GENERATION: u32 = 15;
+pub const GENERATION: u32 = 16;
 
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -70,3 +70,7 @@ pub const LOST_FILES: u32 = 14;
 /// The version of the Raft command set that introduced cached directories, and tasks that declare
 /// their inputs.
 pub const WARM_CACHES: u32 = 15;
+
+/// The version of the Raft command set that introduced build caches, and in which a task with a
+/// failed step is never cached.
+pub const BUILD_CACHES: u32 = 16;

@@ -9,8 +9,8 @@ use tenon_intake::PreparedRun;
 use tenon_journal::bugs;
 
 use super::{
-    ApplyContext, CACHE, COMMIT_DETAILS, EVENT_CONTEXT, ORIGINS, REFERENCES, ReplicatedCommand,
-    WARM_CACHES,
+    ApplyContext, BUILD_CACHES, CACHE, COMMIT_DETAILS, EVENT_CONTEXT, ORIGINS, REFERENCES,
+    ReplicatedCommand, WARM_CACHES,
 };
 use crate::coordinator::RequestError;
 use crate::error::Result;
@@ -26,6 +26,8 @@ use crate::seal::{NonceSource, SealKey};
 const HAS_CONTEXT_KEY: &[u8] = b"has-run-context";
 /// The store key that exists from the first run that can use warm caches on.
 const HAS_WARM_CACHES_KEY: &[u8] = b"has-warm-caches";
+/// The store key that exists from the first run that can use build caches on.
+const HAS_BUILD_CACHES_KEY: &[u8] = b"has-build-caches";
 
 /// Submits a new run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -99,6 +101,8 @@ impl Submit {
 impl ReplicatedCommand for Submit {
     fn content_generation(&self) -> u32 {
         match &*self.submission {
+            // An older coordinator would apply other rules to the run.
+            run if run.generation() >= Some(BUILD_CACHES) => BUILD_CACHES,
             // An older coordinator would ignore the annotations for inputs and cached directories.
             run if run.has_warm_caches() => WARM_CACHES,
             // An older coordinator would store other events.
@@ -136,6 +140,11 @@ impl Replica {
     /// Returns whether the cluster has ever accepted a run that can use warm caches.
     pub fn has_runs_with_warm_caches(&self) -> Result<bool> {
         Ok(self.values.get(HAS_WARM_CACHES_KEY)?.is_some())
+    }
+
+    /// Returns whether the cluster has ever accepted a run that can use build caches.
+    pub fn has_runs_with_build_caches(&self) -> Result<bool> {
+        Ok(self.values.get(HAS_BUILD_CACHES_KEY)?.is_some())
     }
 }
 
@@ -190,6 +199,9 @@ impl Submit {
         }
         if submission.has_warm_caches() && !replica.has_runs_with_warm_caches()? {
             replica.values.put(HAS_WARM_CACHES_KEY.to_vec(), b"true".to_vec());
+        }
+        if submission.generation() >= Some(BUILD_CACHES) && !replica.has_runs_with_build_caches()? {
+            replica.values.put(HAS_BUILD_CACHES_KEY.to_vec(), b"true".to_vec());
         }
         let mut record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,

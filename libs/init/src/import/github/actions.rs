@@ -39,7 +39,7 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
     let mut input =
         |key: &str| context.expand(inputs.text_of(key).unwrap_or_default(), Target::Text);
     Ok(match name.as_str() {
-        "actions/checkout" => checkout(context, step, inputs)?,
+        "actions/checkout" | "taiki-e/checkout-action" => checkout(context, step, inputs)?,
         "actions/cache" | "actions/cache/restore" | "actions/cache/save" => {
             caches::translate(context, step, inputs, &name)
         }
@@ -85,9 +85,16 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
 
 fn checkout(context: &mut JobContext<'_>, step: &Node, inputs: &Node) -> Result<Action, Omission> {
     let path = context.expand(inputs.text_of("path").unwrap_or("."), Target::Constant)?;
+    let path = transfer::normalize(&path).to_owned();
     if let Some(repository) = inputs.text_of("repository").filter(|name| {
         !name.contains("github.repository }}") && !name.contains(".head.repo.full_name")
     }) {
+        for key in ["submodules", "lfs"] {
+            if let Some(node) = inputs.get(key).filter(|node| node.text() != Some("false")) {
+                let message = format!("`{key}` is ignored for another repository");
+                context.gap(node, codes::INIT_FIELD, message);
+            }
+        }
         let url = context.word(&format!("https://github.com/{repository}"))?;
         let reference = context.word(inputs.text_of("ref").unwrap_or("HEAD"))?;
         let git = format!("git -C {}", shell::quote(&path));

@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 use super::Workflow;
 use super::expression::{evaluate, split_template};
 use super::value::{Value, to_text};
+use crate::deployment::runs_checks;
 use crate::import::jobs::to_param;
 use crate::import::predefined::BRANCH;
 use crate::import::script::JobScript;
@@ -113,6 +114,11 @@ pub struct JobContext<'a> {
     pub is_env_dynamic: bool,
     /// True while a condition is evaluated for a run that passes no values for GitHub's `vars`.
     pub has_default_params: bool,
+    /// True while a condition is evaluated that does not name this repository. The project may be a
+    /// fork, whose name must not turn off the checks.
+    pub is_repository_hidden: bool,
+    /// The variables that are not set, because their values cannot be translated.
+    pub unknown_env: BTreeSet<String>,
 }
 
 impl<'a> JobContext<'a> {
@@ -139,6 +145,8 @@ impl<'a> JobContext<'a> {
             has_read_status: false,
             is_env_dynamic: false,
             has_default_params: false,
+            is_repository_hidden: false,
+            unknown_env: BTreeSet::new(),
         }
     }
 
@@ -166,6 +174,23 @@ impl<'a> JobContext<'a> {
         if is_true { Value::Known(true.into()) } else { value }
     }
 
+    /// Evaluates the condition of a step. If it is unknown, a step runs if it checks the project, or
+    /// if it depends on the result of something that is not translated.
+    pub fn step_condition(&mut self, step: &Node, status: Status) -> Value {
+        let condition = step.text_of("if").unwrap_or("true");
+        let value = self.condition(condition, status);
+        let reads_result = ["outputs", "env.", ".outcome", ".conclusion"]
+            .iter()
+            .any(|part| condition.contains(part));
+        if value != Value::Unknown || !reads_result && !step.text_of("run").is_some_and(runs_checks)
+        {
+            return value;
+        }
+        let message = "the condition cannot be evaluated, so it counts as true";
+        self.note(step, codes::INIT_CONDITION, message);
+        Value::Known(true.into())
+    }
+
     /// Evaluates an `if` condition for one event.
     pub fn condition_for(&mut self, event: Event<'a>, condition: &str, status: Status) -> Value {
         let previous = self.event.replace(event);
@@ -177,6 +202,10 @@ impl<'a> JobContext<'a> {
     fn evaluate_condition(&mut self, condition: &str, status: Status) -> Value {
         self.status = Some(status);
         self.has_read_status = false;
+        let repository = self.workflow.project.repository();
+        let mut names = repository.path.as_deref().into_iter().chain(repository.owner());
+        self.is_repository_hidden =
+            !names.any(|name| condition.split('\'').any(|text| text.eq_ignore_ascii_case(name)));
         let value = match split_template(condition) {
             None => self.evaluate(condition, Target::Quoted),
             Some(("", expression, "")) => self.evaluate(expression, Target::Quoted),
@@ -187,6 +216,7 @@ impl<'a> JobContext<'a> {
             },
         };
         self.status = None;
+        self.is_repository_hidden = false;
         if status == Status::Success || self.has_read_status {
             value
         } else {
@@ -313,10 +343,20 @@ impl<'a> JobContext<'a> {
                 Ok(quoted) if shell::is_variable_name(name) => quoted,
                 Ok(_) => {
                     let message = format!("{name} is not set, because a shell rejects this name");
-                    self.gap(node, codes::INIT_VARIABLE, message);
+                    // Workflows use such names for constants that only expressions read.
+                    if self.env.is_none()
+                        && self.named_constant(name).is_some()
+                        && self.workflow.root.mentions(&format!("env.{name}"))
+                    {
+                        self.note(node, codes::INIT_VARIABLE, message);
+                    } else {
+                        self.unknown_env.insert(name.clone());
+                        self.gap(node, codes::INIT_VARIABLE, message);
+                    }
                     continue;
                 }
                 Err(error) => {
+                    self.unknown_env.insert(name.clone());
                     let message = format!("{name} is not set, because {}", error.reason());
                     self.gap(node, codes::INIT_EXPRESSION, message);
                     continue;

@@ -50,7 +50,7 @@ pub fn split_template(text: &str) -> Option<(&str, &str, &str)> {
     Some((before, rest[..end].trim(), &rest[end + 2..]))
 }
 
-fn tokenize(expression: &str) -> Option<Vec<&str>> {
+pub fn tokenize(expression: &str) -> Option<Vec<&str>> {
     let mut tokens = Vec::new();
     let mut rest = expression.trim_start();
     while let Some(first) = rest.chars().next() {

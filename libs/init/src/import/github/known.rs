@@ -16,15 +16,19 @@ pub const RUN_STEP_KEYS: &str =
     "name id if env continue-on-error timeout-minutes run shell working-directory";
 pub const ACTION_STEP_KEYS: &str = "name id if env continue-on-error timeout-minutes uses with";
 
-/// Actions that check nothing: they report results to a service, manage GitHub itself, or prepare a
-/// Docker daemon for other steps.
+/// Actions that check nothing: they report results to a service, manage GitHub itself, prepare a
+/// Docker daemon for other steps, or only compute outputs, which then count as unknown.
 const ACTIONS_WITHOUT_EFFECT: &str = "actions/first-interaction actions/labeler actions/stale \
     codacy/codacy-coverage-reporter-action codecov/codecov-action codecov/test-results-action \
     coverallsapp/github-action docker/login-action docker/metadata-action \
     docker/setup-buildx-action docker/setup-qemu-action enricomi/publish-unit-test-result-action \
     github/codeql-action/analyze github/codeql-action/init github/codeql-action/upload-sarif \
     ossf/scorecard-action re-actors/alls-green release-drafter/release-drafter \
-    step-security/harden-runner styfle/cancel-workflow-action";
+    step-security/harden-runner styfle/cancel-workflow-action \
+    amannn/action-semantic-pull-request crazy-max/ghaction-github-labeler dependabot/fetch-metadata \
+    dorny/paths-filter fkirc/skip-duplicate-actions \
+    marocchino/sticky-pull-request-comment mheap/github-action-required-labels \
+    micnncim/action-label-syncer release-drafter/release-drafter/autolabeler";
 /// Inputs with which one of the [`ACTIONS_WITHOUT_EFFECT`] fails because of the project's results.
 const FAILING_INPUTS: [&str; 2] = ["action_fail", "action_fail_on_inconclusive"];
 
@@ -34,11 +38,11 @@ const CACHE_INPUTS: &str = "path key restore-keys upload-chunk-size enableCrossO
 const POETRY_INPUTS: &str = "version poetry-version virtualenvs-create installer-parallel";
 
 /// The translated actions with their known inputs.
-const INPUTS: [(&str, &str); 26] = [
+const INPUTS: [(&str, &str); 37] = [
     (
         "actions/checkout",
         "repository ref path fetch-depth fetch-tags filter clean persist-credentials \
-         show-progress set-safe-directory ssh-key",
+         show-progress set-safe-directory ssh-key submodules lfs",
     ),
     ("actions/cache", CACHE_INPUTS),
     ("actions/cache/restore", CACHE_INPUTS),
@@ -87,16 +91,28 @@ const INPUTS: [(&str, &str); 26] = [
     ("abatilo/actions-poetry", POETRY_INPUTS),
     ("pdm-project/setup-pdm", "version"),
     ("pnpm/action-setup", "version run_install"),
+    ("pnpm/setup", "version runtime install"),
+    ("taiki-e/install-action", "tool checksum fallback"),
+    ("taiki-e/cache-cargo-install-action", "tool"),
+    ("baptiste0928/cargo-install", "crate version cache-key"),
+    ("dtolnay/install", "crate bin"),
+    ("extractions/setup-just", "just-version"),
+    ("golangci/golangci-lint-action", "version args working-directory skip-cache skip-save-cache"),
+    (
+        "zizmorcore/zizmor-action",
+        "advanced-security annotations inputs online-audits persona version",
+    ),
+    ("embarkstudios/cargo-deny-action", "arguments command log-level"),
+    ("crate-ci/typos", "files"),
+    ("j178/prek-action", "extra-args extra_args prek-version"),
     ("oven-sh/setup-bun", "bun-version"),
 ];
 /// Inputs that are only known with these values, which are their defaults.
-const DEFAULT_VALUES: [(&str, &str); 7] = [
+const DEFAULT_VALUES: [(&str, &str); 5] = [
     ("architecture", "x64"),
     ("fail-on-cache-miss", "false"),
     ("java-package", "jdk"),
-    ("lfs", "false"),
     ("lookup-only", "false"),
-    ("submodules", "false"),
     ("use-cross", "false"),
 ];
 

@@ -3,6 +3,7 @@
 
 use serde_json::{Value as Json, json};
 
+use super::Workflow;
 use super::context::{
     ANY_BRANCH, Event, JobContext, Status, StepState, output_variable, step_name,
 };
@@ -16,7 +17,9 @@ use crate::pipeline::EnvValue;
 use crate::{codes, shell};
 
 /// The predefined variables that have the same value as a property of a context.
-const VARIABLES: [(&str, [&str; 2]); 14] = [
+const VARIABLES: [(&str, [&str; 2]); 16] = [
+    ("GITHUB_REPOSITORY", ["github", "repository"]),
+    ("GITHUB_REPOSITORY_OWNER", ["github", "repository_owner"]),
     ("GITHUB_WORKSPACE", ["github", "workspace"]),
     ("GITHUB_EVENT_NAME", ["github", "event_name"]),
     ("GITHUB_WORKFLOW", ["github", "workflow"]),
@@ -32,13 +35,12 @@ const VARIABLES: [(&str, [&str; 2]); 14] = [
     ("RUNNER_ARCH", ["runner", "arch"]),
     ("RUNNER_TEMP", ["runner", "temp"]),
 ];
-/// The predefined variables that name a file to which steps write.
+/// The predefined variables that name a file to which steps write. The job shell sets them.
 const FILE_VARIABLES: [&str; 4] =
     ["GITHUB_ENV", "GITHUB_PATH", "GITHUB_OUTPUT", "GITHUB_STEP_SUMMARY"];
 /// The properties of the context `github` that `read_github_event` sets as variables.
 const EVENT_PROPERTIES: [&str; 7] =
     ["event_name", "ref", "ref_name", "ref_type", "head_ref", "base_ref", "run_id"];
-const READ_EVENT: &str = include_str!("../functions/read_github_event.sh");
 
 impl JobContext<'_> {
     /// Returns the variables that GitHub sets for every step.
@@ -51,8 +53,8 @@ impl JobContext<'_> {
             }
         }
         self.event = previous;
-        let event_reader = previous.is_none().then_some((READ_EVENT, "read_github_event"));
-        values.extend(FILE_VARIABLES.map(|name| (name, "$(mktemp)".to_owned())));
+        let event_reader = previous.is_none().then_some("read_github_event");
+        values.extend(FILE_VARIABLES.map(|name| (name, String::new())));
         let unset = vec!["GITHUB_TOKEN", "RUNNER_DEBUG"];
         Predefined { prefixes: &["GITHUB_", "RUNNER_"], values, unset, event_reader }
     }
@@ -75,7 +77,13 @@ impl JobContext<'_> {
     fn find_property(&mut self, path: &[String]) -> Value {
         let lowercase: Vec<String> = path.iter().map(|key| key.to_ascii_lowercase()).collect();
         let names: Vec<&str> = lowercase.iter().map(String::as_str).collect();
+        let repository = self.workflow.project.repository();
+        let is_known = !self.is_repository_hidden;
+        let identity =
+            |name: Option<&str>| name.filter(|_| is_known).map_or(Value::Unknown, Value::text);
         match names[..] {
+            // The condition of a called job can read the matrix of its caller.
+            ["matrix", ..] if self.matrix.is_null() => Value::Unknown,
             ["matrix", ..] => select(&self.matrix, &path[1..]),
             ["strategy", "job-index"] => Value::Known(self.script.instance.into()),
             ["strategy", "job-total"] => Value::Known(self.instances.into()),
@@ -98,6 +106,17 @@ impl JobContext<'_> {
             ["runner", "arch"] => Value::text("X64"),
             ["runner", "temp"] => Value::text("/tmp"),
             ["runner", "debug"] => Value::Known(Json::Null),
+            ["github", "repository"] | ["github", "event", "repository", "full_name"] => {
+                identity(repository.path.as_deref())
+            }
+            ["github", "repository_owner"] => identity(repository.owner()),
+            ["github", "event", "repository", "name"] => identity(repository.name()),
+            ["github", "event", "repository", "default_branch"] => {
+                self.workflow.default_branch().map_or(Value::Unknown, Value::text)
+            }
+            ["github", "event", "pull_request", "base", "ref"] => {
+                self.find_property(&["github", "base_ref"].map(str::to_owned))
+            }
             ["github", "event", ref property @ ..] => match self.event {
                 Some(event) => self.event_property(event, property),
                 None => self.real_event_property(property),
@@ -133,7 +152,7 @@ impl JobContext<'_> {
     fn github_property(&self, event: Event<'_>, name: &str) -> Value {
         let branch = event.branch;
         match (name, event.name == "pull_request") {
-            ("ref" | "ref_name" | "ref_type", false) | ("head_ref", true)
+            ("ref" | "ref_name" | "ref_type", false) | ("head_ref" | "base_ref", true)
                 if branch == ANY_BRANCH =>
             {
                 Value::Unknown
@@ -151,6 +170,9 @@ impl JobContext<'_> {
             ("ref_name", true) => Value::text("1/merge"),
             ("ref_name", false) | ("head_ref", true) => Value::text(branch),
             ("head_ref" | "base_ref", false) => Value::text(""),
+            ("base_ref", true) => {
+                self.workflow.default_branch().map_or(Value::Unknown, Value::text)
+            }
             ("ref_type", _) => Value::text("branch"),
             ("run_id" | "run_attempt", _) => Value::text("1"),
             _ => Value::Unknown,
@@ -210,10 +232,21 @@ impl JobContext<'_> {
         }
     }
 
+    /// Returns the value of a variable of the job or the workflow, if it contains no expression.
+    pub fn named_constant(&self, name: &str) -> Option<&str> {
+        let Workflow { project, root, .. } = self.workflow;
+        project.budget.check().and_then(|()| project.budget.charge_operations(root.size())).ok()?;
+        let node = [self.job, root].into_iter().find_map(|owner| owner.get("env")?.get(name))?;
+        node.text().filter(|text| !text.contains("${{"))
+    }
+
     fn env_variable(&self, name: &str) -> Value {
-        let Some(env) = self.env.as_ref().filter(|_| shell::is_variable_name(name)) else {
+        let Some(env) = self.env.as_ref().filter(|_| !self.unknown_env.contains(name)) else {
             return Value::Unknown;
         };
+        if !shell::is_variable_name(name) {
+            return self.named_constant(name).map_or(Value::Unknown, Value::text);
+        }
         match (self.step_env.get(name), env.get(name)) {
             (Some(value), _) => value.clone(),
             (None, Some(_)) if self.is_env_dynamic => Value::variable(name),
@@ -221,10 +254,17 @@ impl JobContext<'_> {
             // Setup actions define these variables.
             _ if ["JAVA_HOME", "CARGO_HOME"].contains(&name) => Value::variable(name),
             _ if name == "pythonLocation" => Value::Unknown,
+            // An omitted step may have set the variable.
+            _ if self.is_condition_after_gap() => Value::Unknown,
             // The context does not contain the variables of the machine, such as HOME.
             _ if self.has_run_script => Value::variable(&format!("_env_{name}")),
             _ => Value::Known(Json::Null),
         }
+    }
+
+    /// Returns whether a condition is being evaluated, and an earlier part of the job is missing.
+    fn is_condition_after_gap(&self) -> bool {
+        self.status.is_some() && !self.script.task.gaps.is_empty()
     }
 
     fn step_property(&mut self, id: &str, property: &[&str]) -> Value {
@@ -233,6 +273,9 @@ impl JobContext<'_> {
             (Some(StepState::Omitted), _) | (_, [] | ["outputs", "*"]) => Value::Unknown,
             (Some(StepState::Skipped), ["outcome" | "conclusion"]) => Value::text("skipped"),
             (None | Some(StepState::Skipped), _) => Value::Known(Json::Null),
+            (Some(StepState::WithOutputs), ["outputs", _]) if self.is_condition_after_gap() => {
+                Value::Unknown
+            }
             (Some(StepState::WithOutputs), ["outputs", output])
             | (Some(_), ["outputs", output @ "cache-hit"]) => {
                 Value::variable(&output_variable(id, output))
@@ -260,6 +303,7 @@ impl JobContext<'_> {
             (Some(job), ["result"]) if self.workflow.conditional.contains(*job) => Value::Unknown,
             (Some(job), ["result"]) => Value::text(result(job)),
             (_, ["outputs", name]) if id == "*" || *name == "*" => Value::Unknown,
+            (Some(job), ["outputs", name]) if self.is_output_unknown(job, name) => Value::Unknown,
             (Some(job), ["outputs", name]) if !is_skipped(job) => Value::dynamic_text(format!(
                 "$(read_output {} {})",
                 directory_name(job),
@@ -268,6 +312,14 @@ impl JobContext<'_> {
             (_, ["result"] | ["outputs", _]) => Value::Known(Json::Null),
             _ => Value::Unknown,
         }
+    }
+
+    /// Returns whether an output is not translated, or is too uncertain to skip a job or a step.
+    fn is_output_unknown(&self, job: &str, name: &str) -> bool {
+        let Workflow { outputs, skipped, incomplete, .. } = self.workflow;
+        let is_translated = outputs.get(job).is_some_and(|names| names.contains(name));
+        !is_translated && !skipped.contains(job)
+            || self.status.is_some() && incomplete.contains(job)
     }
 
     /// Adds an environment variable for a secret or a configuration variable to the task.

@@ -7,8 +7,11 @@
 mod actions;
 mod artifacts;
 mod caches;
+mod calls;
+mod conditions;
 mod context;
 mod expression;
+mod installers;
 mod known;
 mod lookup;
 mod matrix;
@@ -17,17 +20,17 @@ mod services;
 mod setup;
 mod shells;
 mod steps;
+mod substitution;
 mod transfer;
 mod value;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
 
 use super::caches::Transfers;
 use super::jobs::{
-    Disabled, Job, ONLY_FOR_SOME_EVENTS, Variant, check_job_count, seems_to_check,
-    sort_by_dependencies,
+    Disabled, Job, Variant, check_job_count, find_other_system, sort_by_dependencies,
 };
 use super::limits::charge_job;
 use super::services::add_host_names;
@@ -35,11 +38,16 @@ use super::yaml::Node;
 use crate::deployment::is_deployment_name;
 use crate::project::Project;
 use crate::{Note, codes};
+pub use calls::inline_calls;
+use calls::is_called_by;
 use context::{ANY_BRANCH, Event, JobContext, Status, Target};
-use value::{Value, to_text};
+use value::to_text;
 
 /// Maximum number of branches for which a condition is evaluated separately.
 const MAX_NAMED_BRANCHES: usize = 10;
+
+/// The reason for omitting a called job for a combination of its caller's matrix.
+const FALSE_CONDITION: &str = "its condition is false";
 
 struct Workflow<'a> {
     project: &'a Project<'a>,
@@ -55,8 +63,12 @@ struct Workflow<'a> {
     /// The jobs that are skipped or wait for a skipped job, even indirectly. GitHub skips all jobs
     /// that need them, unless their conditions call a function such as `always()`.
     after_skip: BTreeSet<String>,
-    /// The jobs whose tasks always run, although their conditions depend on values of the run.
+    /// The jobs whose conditions are evaluated in each run.
     conditional: BTreeSet<String>,
+    /// The jobs whose outputs may be wrong, because they depend on something that is not translated.
+    incomplete: BTreeSet<String>,
+    /// The lowercase names of the translated outputs of each job that has a task.
+    outputs: BTreeMap<String, BTreeSet<String>>,
     cache_transfers: Transfers,
     /// True if a job downloads artifacts.
     has_downloads: bool,
@@ -75,9 +87,15 @@ impl Workflow<'_> {
     }
 
     /// Returns the combined result of the jobs for which a job waits.
-    fn needs_status(&self, job: &Node) -> Status {
-        let has_skipped = job.texts_of("needs").iter().any(|need| self.after_skip.contains(*need));
+    fn needs_status(&self, id: &str, job: &Node) -> Status {
+        let mut needs = job.texts_of("needs").into_iter();
+        let has_skipped =
+            needs.any(|need| self.after_skip.contains(need) && !is_called_by(need, id));
         if has_skipped { Status::Skipped } else { Status::Success }
+    }
+
+    fn default_branch(&self) -> Option<&str> {
+        self.project.repository().default_branch.as_deref()
     }
 
     fn is_needed(&self, id: &str) -> bool {
@@ -113,7 +131,11 @@ pub fn translate(
             let message = "the workflow is not imported, although it may check pull requests through `pull_request_target`; select it with --from";
             return Err(location.note(codes::INIT_TRIGGER, message));
         }
-        let message = "the workflow is not imported, because pushes to branches and pull requests do not start it; select it with --from";
+        let message = if events.contains(&"workflow_call") {
+            "the workflow is only imported where another workflow calls it"
+        } else {
+            "the workflow is not imported, because pushes to branches and pull requests do not start it; select it with --from"
+        };
         notes.push(location.note(codes::INIT_TRIGGER, message));
         return Ok(Vec::new());
     }
@@ -127,6 +149,8 @@ pub fn translate(
         skipped: BTreeSet::new(),
         after_skip: BTreeSet::new(),
         conditional: BTreeSet::new(),
+        incomplete: BTreeSet::new(),
+        outputs: BTreeMap::new(),
         cache_transfers: caches::find_transfers(nodes, &project.budget),
         sets_startup_file: root.mentions("BASH_ENV"),
         has_downloads: (nodes.iter())
@@ -140,25 +164,58 @@ pub fn translate(
     });
     let mut jobs = sort_by_dependencies(jobs.collect(), &root.location, &project.budget)?;
     for job in jobs.iter_mut().take_while(|_| !project.budget.is_exceeded()) {
-        let Some((id, node)) = nodes.iter().find(|(id, _)| *id == job.id) else { continue };
-        let deployment = deployment_reason(&workflow, id, node);
-        let mut condition_notes = Vec::new();
-        let value =
-            check_condition(&workflow, job, node, deployment.is_some(), &mut condition_notes);
-        let is_skipped = value.truth() == Some(false);
-        if is_skipped || workflow.needs_status(node) == Status::Skipped {
-            workflow.after_skip.insert(id.clone());
-        }
-        workflow.skipped.extend(is_skipped.then(|| id.clone()));
-        workflow.conditional.extend(matches!(value, Value::Dynamic { .. }).then(|| id.clone()));
-        let is_deployment = deployment.is_some();
-        job.disabled = job.disabled.take().or(deployment);
-        add_variants(&workflow, job, (id, node), is_deployment, notes);
-        if !job.variants.is_empty() {
-            notes.extend(condition_notes);
+        if let Some((id, node)) = nodes.iter().find(|(id, _)| *id == job.id) {
+            translate_job(&mut workflow, job, (id, node), notes);
         }
     }
     Ok(jobs)
+}
+
+/// Translates a job, and records what later jobs can know about it.
+fn translate_job(
+    workflow: &mut Workflow<'_>,
+    job: &mut Job,
+    (id, node): (&str, &Node),
+    notes: &mut Vec<Note>,
+) {
+    let deployment = deployment_reason(workflow, id, node);
+    let is_deployment = deployment.is_some();
+    conditions::disable_if_false(workflow, job, node, is_deployment);
+    let is_skipped = job.disabled.is_some();
+    let reads_wrong_outputs = job.needs.iter().any(|need| workflow.incomplete.contains(need))
+        && node.mentions(".outputs");
+    if is_skipped {
+        workflow.skipped.insert(id.to_owned());
+    } else {
+        let needs = std::mem::take(&mut job.needs).into_iter();
+        (job.after, job.needs) =
+            needs.partition(|need| workflow.skipped.contains(need) || is_called_by(need, id));
+        job.disabled = deployment;
+    }
+    if is_skipped || workflow.needs_status(id, node) == Status::Skipped {
+        workflow.after_skip.insert(id.to_owned());
+    }
+    let outputs = add_variants(workflow, job, (id, node), is_deployment, notes);
+    workflow.outputs.extend(outputs.map(|names| (id.to_owned(), names)));
+    if job.disabled.is_none() && !workflow.is_needed(id) {
+        job.disabled = find_missing_docker(job, node);
+    }
+    if !is_skipped && (workflow.is_needed(id) || !job.variants.is_empty()) {
+        conditions::add_guard(workflow, job, node, notes);
+    }
+    workflow.conditional.extend(job.guard.is_some().then(|| id.to_owned()));
+    let is_incomplete = job.is_incomplete() || reads_wrong_outputs || is_deployment && !is_skipped;
+    workflow.incomplete.extend(is_incomplete.then(|| id.to_owned()));
+}
+
+/// Disables a job that does nothing but call Docker, because it would fail even after the user has
+/// accepted the gap.
+fn find_missing_docker(job: &Job, node: &Node) -> Option<Disabled> {
+    let mut gaps = job.variants.iter().flat_map(|variant| &variant.task.gaps);
+    let gap = gaps.find(|gap| gap.code == codes::INIT_DOCKER)?;
+    let mut scripts = node.items_of("steps").into_iter().filter_map(|step| step.text_of("run"));
+    let only_docker = scripts.all(|script| script.trim_start().starts_with("docker"));
+    only_docker.then(|| Disabled::Uncertain(gap.message.clone()))
 }
 
 /// Returns whether `event` triggers the workflow for ordinary code changes, rather than only for
@@ -191,56 +248,15 @@ fn real_events<'a>(root: &'a Node, triggers: &[&str]) -> Vec<Event<'a>> {
     events
 }
 
-/// Evaluates a job's `if` condition, and disables the job if necessary. Returns the value of
-/// the condition.
-///
-/// If the condition cannot be evaluated, the job runs. That can only reveal more failures.
-fn check_condition(
-    workflow: &Workflow<'_>,
-    job: &mut Job,
-    node: &Node,
-    is_deployment: bool,
-    notes: &mut Vec<Note>,
-) -> Value {
-    let id = job.id.clone();
-    let mut context = JobContext::new(workflow, &id, node, Json::Null);
-    let condition = node.text_of("if").unwrap_or("true");
-    let status = workflow.needs_status(node);
-    let value = context.condition_for(workflow.event, condition, status);
-    if value.truth() == Some(false) {
-        job.disabled = Some(if status == Status::Skipped {
-            Disabled::Skipped("it needs a job that does not run by default".to_owned())
-        } else if (!is_deployment || seems_to_check(&id, node)) && context.may_hold(condition) {
-            Disabled::Uncertain(ONLY_FOR_SOME_EVENTS.to_owned())
-        } else {
-            Disabled::Skipped(workflow.false_condition_reason())
-        });
-        return value;
-    }
-    let value = context.condition(condition, status);
-    let needs = std::mem::take(&mut job.needs).into_iter();
-    (job.after, job.needs) = needs.partition(|need| workflow.skipped.contains(need));
-    let location = &node.get("if").unwrap_or(node).location;
-    if value == Value::Unknown || value.truth().is_none() && workflow.is_needed(&id) {
-        let message = "the condition cannot be evaluated, so the task always runs";
-        notes.push(location.note(codes::INIT_CONDITION, message));
-    } else if node.has("needs")
-        && context.condition_for(workflow.event, condition, Status::Failure).truth() == Some(true)
-    {
-        let message = "the task does not run after a failure of an earlier task";
-        notes.push(location.note(codes::INIT_CONDITION, message));
-    }
-    value
-}
-
-/// Translates a job for each combination of its matrix.
+/// Translates a job for each combination of its matrix. Returns the names of the outputs that all
+/// of its tasks provide, or `None` if it has no task.
 fn add_variants(
     workflow: &Workflow<'_>,
     job: &mut Job,
     (id, node): (&str, &Node),
     is_deployment: bool,
     notes: &mut Vec<Note>,
-) {
+) -> Option<BTreeSet<String>> {
     let omit = |reason: &str| {
         node.location.note(codes::INIT_JOB, format!("job {id} is omitted, because {reason}"))
     };
@@ -252,7 +268,8 @@ fn add_variants(
     });
     // CodeQL reports its findings to GitHub, instead of failing the job.
     if known::uses_action(node, "github/codeql-action/init") && !has_checks {
-        return notes.push(omit("it runs CodeQL"));
+        notes.push(omit("it runs CodeQL"));
+        return None;
     }
     let budget = &workflow.project.budget;
     let matrix = node.get("strategy").and_then(|strategy| strategy.get("matrix"));
@@ -264,9 +281,14 @@ fn add_variants(
     };
     let combinations = match combinations {
         Ok(combinations) => combinations,
-        Err(reason) => return job.gaps.push(omit(&reason)),
+        Err(reason) => {
+            let note = omit(&reason);
+            job.omit(reason, note, notes);
+            return None;
+        }
     };
     let mut reasons = Vec::new();
+    let mut outputs: Vec<&(String, Node)> = node.entries_of("outputs").iter().collect();
     let shared = ["env", "defaults"].map(|key| workflow.root.get(key).map_or(0, Node::size));
     let size = id.len() + node.size() - matrix.map_or(0, Node::size) + shared.iter().sum::<usize>();
     let searched = workflow.root.entries().iter().filter(|(key, _)| key != "jobs");
@@ -283,6 +305,9 @@ fn add_variants(
         context.script.instance = index;
         match translate_combination(&mut context, is_deployment) {
             Ok(()) => {
+                outputs.retain(|(_, value)| {
+                    workflow.is_needed(id) && context.word(value.text().unwrap_or_default()).is_ok()
+                });
                 let source = (workflow.project, workflow.root);
                 let (task, params) = context.script.into_task(source, (id, node), notes);
                 job.variants.push(Variant { values, params, task });
@@ -299,22 +324,27 @@ fn add_variants(
             Err(reason) => reasons.push(reason),
         }
     }
-    let omitted = reasons.len();
     reasons.sort();
-    reasons.dedup();
-    let reason = reasons.join(", or ");
-    let note = if job.variants.is_empty() {
-        omit(&reason)
-    } else {
-        let total = combinations.len();
+    for same in reasons.chunk_by(String::eq) {
+        let (reason, count, total) = (&same[0], same.len(), combinations.len());
         let message =
-            format!("job {id} is omitted for {omitted} of {total} combinations, because {reason}");
-        matrix.unwrap_or(node).location.note(codes::INIT_MATRIX, message)
-    };
-    // The steps of a job without commands have their own gaps.
-    if omitted > 0 {
-        if reason == steps::NO_COMMANDS { notes } else { &mut job.gaps }.push(note);
+            format!("job {id} is omitted for {count} of {total} combinations, because {reason}");
+        let note = match matrix.filter(|_| count < total) {
+            Some(matrix) => matrix.location.note(codes::INIT_MATRIX, message),
+            None => omit(reason),
+        };
+        if reason == FALSE_CONDITION {
+            notes.push(note);
+        } else if reason != steps::NO_COMMANDS {
+            job.omit(reason.clone(), note, notes);
+        } else if node.has("steps") {
+            // The steps of a job without commands have their own gaps.
+            job.omissions.extend((!job.gaps.is_empty()).then(|| reason.clone()));
+            notes.push(note);
+        }
     }
+    let names = outputs.into_iter().map(|(name, _)| name.to_ascii_lowercase());
+    (!job.variants.is_empty()).then(|| names.collect())
 }
 
 /// Returns why the whole job is considered a deployment, or `None` if it is not one.
@@ -355,6 +385,13 @@ fn deployment_reason(workflow: &Workflow<'_>, id: &str, job: &Node) -> Option<Di
 /// reason why it cannot be translated.
 fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> Result<(), String> {
     let (root, job) = (context.workflow.root, context.job);
+    let assumed = context.workflow.event;
+    if let Some(text) = job.text_of("if").filter(|text| text.contains("matrix"))
+        && !context.may_hold(text)
+        && context.condition_for(assumed, text, Status::Skipped).truth() == Some(false)
+    {
+        return Err(FALSE_CONDITION.to_owned());
+    }
     check_runner(context)?;
     context.check_keys(Some(root), known::WORKFLOW_KEYS);
     context.check_keys(Some(job), known::JOB_KEYS);
@@ -376,16 +413,6 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
     {
         let message = "the job reads the event or the ref, which differ for `pull_request_target`";
         context.gap(on, codes::INIT_EVENT, message);
-    }
-    // Jobs that need this one could not tell that it has ended early. A disabled job runs on request.
-    let (assumed, status) = (context.workflow.event, context.workflow.needs_status(job));
-    if let Some(text) = job.text_of("if").filter(|_| !context.workflow.is_needed(context.id))
-        && context.condition_for(assumed, text, status).truth() != Some(false)
-        && let Value::Dynamic { condition, .. } = context.condition(text, status)
-    {
-        context.check_default_params(job);
-        let skip = "echo 'The condition of the job is false.'; exit 0";
-        context.script.push(format!("{condition} || {{ {skip}; }}"));
     }
     context.define_job_env(container);
     if let Some(node) = job.get("services").filter(|node| node.text().is_some()) {
@@ -416,10 +443,11 @@ fn check_runner(context: &mut JobContext<'_>) -> Result<(), String> {
     context.check_keys(Some(node), "labels");
     let labels = if node.has("labels") { node.texts_of("labels") } else { job.texts_of("runs-on") };
     let text = context.expand(&labels.join(" "), Target::Constant).map(|text| text.to_lowercase());
-    let text = text.unwrap_or_else(|error| error.0);
-    if text.contains("windows") || text.contains("macos") {
-        return Err("it needs Windows or macOS".to_owned());
+    // An expression that cannot be evaluated may also select Linux.
+    if let Some(reason) = text.as_deref().ok().and_then(find_other_system) {
+        return Err(reason.to_owned());
     }
+    let text = text.unwrap_or_else(|error| error.0);
     let mut labels = text.split([' ', ',', '"', '[', ']']).filter(|label| !label.is_empty());
     if let Some(label) = labels.find(|label| !known::is_linux_label(label)) {
         let message = format!("the task does not select a machine like the runner `{label}`");

@@ -1,19 +1,34 @@
-//! Joins the translated steps of a job into one shell script.
+//! Converts the translated steps of a job into steps of its task.
+
+use std::collections::BTreeSet;
 
 use super::context::JobContext;
+use crate::pipeline::{Step, to_name};
 use crate::shell;
 
-/// Shell commands that change or end the shell, so that a step with them needs a subshell.
-const SHELL_BUILTINS: &str = ". alias builtin cd command declare eval exec exit export popd pushd \
-    read readonly return set shopt source trap typeset ulimit umask unset wait";
+/// The beginnings of setup commands that set no variables.
+const PLAIN_COMMANDS: [&str; 9] = [
+    "bundle ",
+    "composer ",
+    "download_artifact ",
+    "git ",
+    "if [ -d ",
+    "pip ",
+    "pipx ",
+    "rustup ",
+    "upload_artifact ",
+];
 
 /// The shell code for a step.
 pub enum Code {
-    /// Commands that may change the environment of later steps, so that they need no subshell.
+    /// Commands that may change the environment of later steps.
     Setup(Vec<String>),
     Script(String),
-    /// The comment that replaces an omitted step.
-    Comment(String),
+    /// The report and the comment that replace an omitted step.
+    Omitted {
+        report: String,
+        comment: String,
+    },
 }
 
 /// A step with its conditions.
@@ -28,89 +43,63 @@ pub struct Section {
     pub on_failure: String,
 }
 
-/// Appends the steps to the job's script. The commands in `outputs` run after the last step.
-pub fn write(context: &mut JobContext<'_>, sections: &[Section], outputs: Vec<String>) {
-    // If anything runs after a failure, the script records the failure instead of ending at once.
-    let records = sections.iter().any(|section| section.may_fail || section.on_failure != "false")
-        || !context.observed_steps.is_empty()
-        || context.script.task.may_fail && !outputs.is_empty();
-    let lines = &mut context.script.lines;
-    if records {
-        lines.push("set +e; _status=0".to_owned());
-    }
-    for section in sections {
-        let condition = match (section.on_success.as_str(), section.on_failure.as_str()) {
-            (success, failure) if !records || success == failure => success.to_owned(),
-            ("true", "false") => "[ $_status = 0 ]".to_owned(),
-            ("false", "true") => "[ $_status != 0 ]".to_owned(),
-            (success, "false") => format!("[ $_status = 0 ] && {success}"),
-            (success, failure) => {
-                format!("if [ $_status = 0 ]; then {success}; else {failure}; fi")
-            }
+/// Adds the steps to the job. The commands in `outputs` run after the last step.
+pub fn write(context: &mut JobContext<'_>, sections: &[Section], outputs: &[String]) {
+    let scripts: Vec<Vec<String>> = sections.iter().map(commands).collect();
+    let conditions: Vec<Option<String>> = sections.iter().map(skip_command).collect();
+    let texts = scripts.iter().flatten().chain(conditions.iter().flatten()).chain(outputs);
+    let variables: BTreeSet<&str> = texts.flat_map(|text| shell::variables(text)).collect();
+    for ((section, script), condition) in sections.iter().zip(&scripts).zip(&conditions) {
+        let is_read = |id: &&String| {
+            let prefix = format!("_output_{id}__");
+            let next = variables.range(prefix.as_str()..).next();
+            context.observed_steps.contains(*id)
+                || next.is_some_and(|name| name.starts_with(&prefix))
         };
-        lines.push(String::new());
-        lines.extend((condition != "true").then(|| format!("if {condition}; then")));
-        lines.push(format!("echo {}", shell::quote(&format!("--- {}", section.title))));
-        if records {
-            let observed = section.name.as_ref().filter(|id| context.observed_steps.contains(*id));
-            lines.extend(recording_commands(section, observed));
-        } else {
-            lines.extend(plain_commands(section));
-        }
-        lines.extend((condition != "true").then(|| "fi".to_owned()));
+        let option = if section.may_fail { " may-fail" } else { "" };
+        let id = section.name.as_ref().filter(is_read).map(|id| format!("step_id {id}{option}"));
+        let lines: Vec<&String> = condition.iter().chain(&id).chain(script).collect();
+        let title = section.title.trim_start_matches("actions/");
+        let loses_letters = title.contains(|c: char| c.is_alphabetic() && !c.is_ascii());
+        context.script.add_step(Step {
+            display_name: loses_letters.then(|| title.to_owned()),
+            may_fail: section.may_fail,
+            runs_after_failure: section.on_failure != "false",
+            ..Step::new(&to_name(title, "step"), &lines)
+        });
     }
-    lines.extend(outputs);
-    if records {
-        lines.push("\n[ $_status = 0 ] || exit $_status".to_owned());
+    if !outputs.is_empty() {
+        let runs_after_failure = context.script.task.may_fail;
+        context.script.add_step(Step { runs_after_failure, ..Step::new("save-outputs", outputs) });
     }
-    lines.append(&mut context.final_commands);
-}
-
-/// Returns the commands for a step in a script that ends at the first failure.
-fn plain_commands(section: &Section) -> Vec<String> {
-    match &section.code {
-        Code::Setup(commands) => commands.clone(),
-        Code::Comment(text) => text.lines().map(str::to_owned).collect(),
-        Code::Script(code) => vec![isolate(code, ""), end_step(section)],
+    if !context.final_commands.is_empty() {
+        context.script.add_step(Step::new("pass-on-caches", &context.final_commands));
     }
 }
 
-/// Returns the commands for a step in a script that continues after a failure. `observed` is the
-/// step's name if an expression reads its outcome.
-fn recording_commands(section: &Section, observed: Option<&String>) -> Vec<String> {
-    let mut lines = match &section.code {
-        Code::Comment(_) => return plain_commands(section),
-        Code::Setup(commands) => {
-            let groups: Vec<String> =
-                commands.iter().map(|line| format!("{{ {line}; }}")).collect();
-            let chain = if groups.is_empty() { "true".to_owned() } else { groups.join(" &&\n") };
-            vec![chain, "_code=$?".to_owned()]
-        }
-        // A subshell is never followed by `||`, because that would disable `set -e` inside it.
-        Code::Script(code) => {
-            vec![isolate(code, "set -e\n"), format!("_code=$?; {} || _code=1", end_step(section))]
-        }
+/// Returns the command that skips a step if its condition is false.
+fn skip_command(section: &Section) -> Option<String> {
+    let condition = match (section.on_success.as_str(), section.on_failure.as_str()) {
+        (success, failure) if failure == "false" || failure == success => success.to_owned(),
+        ("false", "true") => "job_failed".to_owned(),
+        (success, failure) => format!("if job_failed; then {failure}; else {success}; fi"),
     };
-    if let Some(name) = observed {
-        lines.push(format!("_outcome_{name}=success; [ $_code = 0 ] || _outcome_{name}=failure"));
-        let conclusion = if section.may_fail { "success" } else { &format!("$_outcome_{name}") };
-        lines.push(format!("_conclusion_{name}={conclusion}"));
+    (condition != "true").then(|| format!("{condition} || skip_step"))
+}
+
+fn commands(section: &Section) -> Vec<String> {
+    match &section.code {
+        Code::Setup(lines) if lines.is_empty() => vec!["replaced_by_task".to_owned()],
+        Code::Setup(lines) => {
+            let is_plain =
+                |line: &String| PLAIN_COMMANDS.iter().any(|start| line.starts_with(start));
+            let keep = (!lines.iter().all(is_plain)).then(|| "keep_variables".to_owned());
+            keep.into_iter().chain(lines.iter().cloned()).collect()
+        }
+        Code::Script(code) => vec![code.clone()],
+        Code::Omitted { report, comment } => {
+            let skip = format!("skip_step {}", shell::quote(report));
+            [skip].into_iter().chain(comment.lines().map(str::to_owned)).collect()
+        }
     }
-    lines.extend((!section.may_fail).then(|| "[ $_code = 0 ] || _status=$_code".to_owned()));
-    lines
-}
-
-fn end_step(section: &Section) -> String {
-    format!("end_step {}", section.name.as_deref().unwrap_or_default()).trim_end().to_owned()
-}
-
-/// Puts code into a subshell, unless it cannot affect the shell of later steps. The lines are not
-/// indented, because that would alter here-documents and strings.
-fn isolate(code: &str, prologue: &str) -> String {
-    let first = code.split_whitespace().next().unwrap_or_default();
-    let is_simple = !code.contains(['\n', ';', '&', '|', '#', '\\', '<'])
-        && shell::quote(first) == first
-        && !first.contains('=')
-        && SHELL_BUILTINS.split_whitespace().all(|builtin| builtin != first);
-    if is_simple { code.to_owned() } else { format!("(\n{prologue}{code}\n)") }
 }

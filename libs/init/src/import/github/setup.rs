@@ -3,16 +3,22 @@
 
 use super::actions::Action;
 use super::context::{JobContext, Target, UnknownExpression};
+use super::installers;
 use super::steps::Omission;
 use crate::import::yaml::Node;
-use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
+use crate::toolchain::{
+    Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package, read_package,
+};
 use crate::{codes, shell, versions};
 
+/// The action that installs pnpm, Node.js and the project's packages.
+const PNPM_SETUP: &str = "pnpm/setup";
 /// The actions that install a language, each with the input that selects the version.
-const LANGUAGE_ACTIONS: [(&str, Language, &str); 10] = [
+const LANGUAGE_ACTIONS: [(&str, Language, &str); 11] = [
     ("actions/setup-python", Language::Python, "python-version"),
     ("astral-sh/setup-uv", Language::Python, "python-version"),
     ("actions/setup-node", Language::Node, "node-version"),
+    (PNPM_SETUP, Language::Node, "runtime"),
     ("actions/setup-go", Language::Go, "go-version"),
     ("actions/setup-java", Language::Java, "java-version"),
     ("shivammathur/setup-php", Language::Php, "php-version"),
@@ -30,11 +36,10 @@ pub fn translate(
     inputs: &Node,
 ) -> Result<Action, Omission> {
     let Some(&(_, language, key)) = LANGUAGE_ACTIONS.iter().find(|(it, ..)| *it == name) else {
-        let commands = package_manager(context, name, inputs);
-        let reason = || format!("Tenon has no equivalent of the action {name}");
-        return commands
-            .map(Action::Setup)
-            .ok_or_else(|| Omission::gap(codes::INIT_ACTION, reason()));
+        return match package_manager(context, name, inputs) {
+            Some(commands) => Ok(Action::Setup(commands)),
+            None => installers::translate(context, name, reference, inputs),
+        };
     };
     let version = context.expand(inputs.text_of(key).unwrap_or_default(), Target::Constant)?;
     // If several versions are listed, the last one becomes the default.
@@ -50,10 +55,16 @@ pub fn translate(
     {
         reference.clone_into(&mut version);
     }
-    if version.is_empty() || version.starts_with('.') {
+    if name == PNPM_SETUP {
+        version = pnpm_runtime(context, &version)?;
+    } else if version.is_empty() || version.starts_with('.') {
         version = version_from_file(context, language, inputs.text_of(&format!("{key}-file")));
     }
-    let Some(image) = select_image(language, &version) else {
+    // No official image contains a free-threaded Python, so uv downloads it.
+    let free_threaded = version.trim_end_matches("-dev").strip_suffix('t').filter(|series| {
+        language == Language::Python && versions::truncate(series, 3).as_deref() == Some(series)
+    });
+    let Some(image) = select_image(language, free_threaded.map_or(&version, |_| "")) else {
         return Err(Omission::Job(format!("there is no official image for {key} {version}")));
     };
     let major = versions::numbers(&version).into_iter().find(|number| *number > 1);
@@ -93,6 +104,10 @@ pub fn translate(
         Language::Python if name == "astral-sh/setup-uv" => {
             let package = pinned(context, "uv==", inputs, "version");
             commands.push(format!("pip install --quiet {package}"));
+            // Otherwise, uv would prefer the version in `.python-version`.
+            if let Some(text) = inputs.text_of(key) {
+                commands.push(format!("export UV_PYTHON={}", context.word(text)?));
+            }
             // Version 5 of the action activates an environment whenever it selects a Python version.
             if inputs.text_of("activate-environment") == Some("true")
                 || reference.starts_with("v5") && inputs.has(key)
@@ -100,8 +115,34 @@ pub fn translate(
                 commands.extend(["uv venv --quiet", ". .venv/bin/activate"].map(str::to_owned));
             }
         }
+        Language::Python => {
+            if let Some(series) = free_threaded {
+                commands.extend([
+                    "pip install --quiet uv".to_owned(),
+                    format!(
+                        "uv venv --quiet --no-project --seed --python {series}t /workspace/python"
+                    ),
+                    "export PATH=\"/workspace/python/bin:$PATH\"".to_owned(),
+                ]);
+            }
+        }
+        Language::Node if name == PNPM_SETUP => {
+            commands.extend(
+                package_manager(context, "pnpm/action-setup", inputs).into_iter().flatten(),
+            );
+            if context.setting(inputs, "install").as_deref() != Some("false") {
+                context.has_checking_action = true;
+                // The project's own runtime must not replace the selected one.
+                let option = if version.is_empty() { "" } else { " --no-runtime" };
+                commands.push(format!("[ ! -e package.json ] || pnpm install{option}"));
+            }
+        }
         Language::Ruby if context.is_enabled(inputs, "bundler-cache") => {
             context.has_checking_action = true;
+            commands.push(
+                "[ ! -e \"${BUNDLE_GEMFILE:-Gemfile}.lock\" ] || export BUNDLE_FROZEN=true"
+                    .to_owned(),
+            );
             commands.push("bundle install".to_owned());
         }
         Language::Php => {
@@ -123,6 +164,22 @@ pub fn translate(
         _ => {}
     }
     Ok(Action::Setup(commands))
+}
+
+/// Returns the version of Node.js in a runtime such as `node@22`, or else that of `package.json`.
+fn pnpm_runtime(context: &JobContext<'_>, runtime: &str) -> Result<String, Omission> {
+    let (name, version) = runtime.split_once('@').unwrap_or((runtime, ""));
+    if !["", "node"].contains(&name) {
+        let reason = format!("Tenon has no image for the runtime {name}");
+        return Err(Omission::gap(codes::INIT_ACTION, reason));
+    }
+    if !version.is_empty() {
+        return Ok(version.to_owned());
+    }
+    let package = read_package(context.workflow.project);
+    let declared = &package["devEngines"]["runtime"];
+    let version = declared["version"].as_str().filter(|_| declared["name"] == "node");
+    Ok(version.unwrap_or_default().to_owned())
 }
 
 /// Returns the commands that replace an action which installs a package manager.

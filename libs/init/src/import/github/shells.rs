@@ -3,10 +3,8 @@
 use super::context::{JobContext, Target};
 use super::expression::split_template;
 use super::steps::Omission;
-use crate::import::script::SUDO;
 use crate::import::yaml::Node;
 use crate::render::has_placeholder;
-use crate::shell::function_text;
 use crate::{codes, shell};
 
 const SECONDS_PER_MINUTE: f64 = 60.0;
@@ -53,23 +51,17 @@ pub fn translate(
     let is_same_in_bash =
         template == "sh -e {0}" && text.chars().all(is_plain) && !text.starts_with("source");
     let options = if is_same_in_bash { Some(Vec::new()) } else { bash_options(template) };
-    // Bash parses a subshell before `shopt` in it has run, and an open quote would include the
-    // commands of later steps.
-    let has_open_quote = ['\'', '"'].iter().any(|quote| text.matches(*quote).count() % 2 == 1);
-    let needs_own_file = context.workflow.sets_startup_file
-        || !is_quoted && (text.contains("extglob") || has_open_quote);
+    let needs_own_file = context.workflow.sets_startup_file;
     if let Some(options) = options.filter(|_| timeout.is_none() && !needs_own_file) {
         lines.extend(options);
-        // A subshell must contain at least one command.
-        let is_empty =
-            text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'));
         lines.push(if is_quoted { format!("eval \"\n{text}\n\"") } else { text });
-        lines.extend(is_empty.then(|| ":".to_owned()));
         return Ok(lines);
     }
-    lines.push("_script=$(mktemp); export _script".to_owned());
-    if is_shell && !has_container && text.contains("sudo ") {
-        lines.push(format!("echo {} > \"$_script\"", shell::quote(&function_text(SUDO))));
+    if is_shell
+        && !has_container
+        && text.split(|c| !shell::is_name_character(c)).any(|word| word == "sudo")
+    {
+        lines.push("declare -f sudo > \"$_script\"".to_owned());
     }
     lines.push(append_to_script(&text, is_quoted));
     let limit = timeout.map(|seconds| format!("timeout -s KILL {seconds} ")).unwrap_or_default();

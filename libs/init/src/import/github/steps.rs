@@ -1,4 +1,4 @@
-//! Decides for each step of a job whether it runs, and translates it into a section of the script.
+//! Decides for each step of a job whether it runs, and translates it.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::{codes, shell};
 
 /// The reason for omitting a job that has nothing to run.
 pub const NO_COMMANDS: &str = "none of its steps runs a command that can be translated";
-/// Maximum length in characters of the title of a step in the log.
+/// Maximum length in characters of the title of a step.
 const MAX_TITLE_LENGTH: usize = 70;
 
 /// The reason why a step is not translated.
@@ -68,7 +68,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
                 has_commands |= matches!(section.code, Code::Script(_));
                 let is_empty = matches!(&section.code, Code::Setup(lines) if lines.is_empty());
                 context.has_used_directory |= !is_empty;
-                sections.extend((!is_empty || section.name.is_some()).then_some(section));
+                sections.push(section);
                 // Outputs that a script prints to its log are not collected.
                 match step.text_of("run").filter(|script| !script.contains("::set-output")) {
                     Some(_) => StepState::WithOutputs,
@@ -98,7 +98,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
     if !has_commands && !context.has_checking_action && !transfers && outputs.is_empty() {
         return Err(NO_COMMANDS.to_owned());
     }
-    sections::write(context, &sections, outputs);
+    sections::write(context, &sections, &outputs);
     Ok(())
 }
 
@@ -149,7 +149,7 @@ fn translate_step<'a>(
     if let Some(omission) = deployment {
         return Err(omission);
     }
-    let values = statuses.map(|status| context.condition(condition, status));
+    let values = statuses.map(|status| context.step_condition(step, status));
     let [Some(on_success), Some(on_failure)] = values.each_ref().map(Value::to_condition) else {
         let reason = UnknownExpression(condition.to_owned()).reason();
         return Err(Omission::Gap(codes::INIT_CONDITION, reason));
@@ -255,13 +255,13 @@ fn omit(
 ) -> Section {
     let message = format!("step \"{}\" is omitted, because {reason}", title(step));
     let note = step.location.note(code, message);
-    let title = to_script_line(&note);
+    let report = to_script_line(&note);
     if is_gap { &mut context.script.task.gaps } else { &mut context.notes }.push(note);
     let script = shell::separate_braces(step.text_of("run").unwrap_or_default(), " ");
     Section {
-        title,
+        title: title(step),
         name: None,
-        code: Code::Comment(shell::comment(&script)),
+        code: Code::Omitted { report, comment: shell::comment(&script) },
         may_fail: false,
         on_success: "true".to_owned(),
         on_failure: "false".to_owned(),
@@ -280,8 +280,8 @@ fn save_outputs(context: &mut JobContext<'_>) -> Vec<String> {
                 commands.push(format!("save_output {} {value}", shell::quote(&step_name(name))));
             }
             Err(error) => {
-                let message = format!("the output {name} is empty, because {}", error.reason());
-                context.gap(node, codes::INIT_EXPRESSION, message);
+                let message = format!("the output {name} is unknown, because {}", error.reason());
+                context.note(node, codes::INIT_EXPRESSION, message);
             }
         }
     }

@@ -87,7 +87,7 @@ fn upload_command(
 }
 
 /// Makes a path relative to the project if possible, and removes slashes at its end.
-fn normalize(path: &str) -> &str {
+pub fn normalize(path: &str) -> &str {
     let in_project = path
         .strip_prefix(PROJECT_DIRECTORY)
         .filter(|rest| rest.is_empty() || rest.starts_with('/'));

@@ -3,9 +3,13 @@
 use super::variables::to_shell_word;
 use crate::import::script::JobScript;
 use crate::import::yaml::Node;
+use crate::pipeline::Step;
 use crate::project::is_inside;
 use crate::render::has_placeholder;
 use crate::{codes, shell};
+
+/// The beginning of a command that only runs if the script has succeeded.
+const ON_SUCCESS: &str = "job_failed || ";
 
 /// Returns the commands in fields such as `script`.
 pub fn commands(job: &Node, keys: &[&str]) -> String {
@@ -35,34 +39,45 @@ pub fn add_scripts(
     on_success: Vec<String>,
     script: &mut JobScript,
 ) {
-    let main = protect(commands(job, &["before_script", "script"]));
+    let codes = allow_failure.map(|node| node.texts_of("exit_codes")).unwrap_or_default();
+    let codes: Vec<String> =
+        codes.iter().filter_map(|code| Some(code.parse::<u8>().ok()?.to_string())).collect();
+    let mut main = Vec::new();
+    // GitLab runs both keys in one shell, so they are only separate steps if that makes no difference.
+    let before = job.texts_of("before_script");
+    let is_separate = !before.is_empty()
+        && before.iter().all(|command| shell::is_self_contained(command.trim_end()));
+    if is_separate && codes.is_empty() {
+        let mut lines = vec![protect(commands(job, &["before_script"]))];
+        // A list with `&&` only fails a script if it is the last command.
+        lines.extend(before.last().filter(|last| last.contains("&&")).map(|_| "true".to_owned()));
+        script.add_step(Step::new("before-script", &lines));
+        main.push(protect(commands(job, &["script"])));
+    } else {
+        main.extend((!codes.is_empty()).then(|| format!("allow_exit_codes {}", codes.join(" "))));
+        main.push(protect(commands(job, &["before_script", "script"])));
+    }
+    script.add_step(Step::new("script", &main));
     let after = protect(commands(job, &["after_script"]));
-    let mut epilogue = save_commands(job, script);
-    let exit_codes = allow_failure.map(|node| node.texts_of("exit_codes")).unwrap_or_default();
-    for code in exit_codes.into_iter().filter_map(|code| code.parse::<u8>().ok()) {
-        let allow = format!("echo 'The exit code {code} is allowed.'; exit 0");
-        epilogue.push(format!("[ $_status != {code} ] || {{ {allow}; }}"));
-    }
-    script.push("if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi\n");
-    if after.is_empty() && epilogue.is_empty() && on_success.is_empty() {
-        return script.push(main);
-    }
-    // The subshell keeps `cd` and `exit` in the script from affecting the commands after it.
-    script.push(format!("set +e\n(\nset -e\n{main}\n)\n_status=$?"));
     if !after.is_empty() {
-        let status = "export CI_JOB_STATUS=success; [ $_status = 0 ] || CI_JOB_STATUS=failed";
-        script.push(format!("\n# after_script\n{status}\n(\nset -e\n{after}\n)"));
+        let step = Step::new("after-script", &["set_job_status", &after]);
+        script.add_step(Step { may_fail: true, runs_after_failure: true, ..step });
     }
-    script.push("\nset -e");
-    script.lines.extend(epilogue);
-    script.push("[ $_status = 0 ] || exit $_status");
-    script.lines.extend(on_success);
+    let saving = save_commands(job, script);
+    if !saving.is_empty() {
+        let runs_after_failure = !saving.iter().all(|command| command.starts_with(ON_SUCCESS));
+        script.add_step(Step { runs_after_failure, ..Step::new("save-artifacts", &saving) });
+    }
+    if !on_success.is_empty() {
+        let skip = (!codes.is_empty()).then(|| "! job_failed || skip_step".to_owned());
+        let lines: Vec<String> = skip.into_iter().chain(on_success).collect();
+        script.add_step(Step::new("pass-on-caches", &lines));
+    }
 }
 
-/// Passes a script to `eval` if its text would not work as it is: Bash parses a subshell before
-/// `shopt` in it has run, and unquoted placeholders such as `{{ revision }}` would be replaced.
+/// Passes a script to `eval` if it has placeholders such as `{{ revision }}`, which would be replaced.
 fn protect(script: String) -> String {
-    if script.contains("extglob") || has_placeholder(&script) {
+    if has_placeholder(&script) {
         return format!("eval {}", shell::quote(&format!("\n{script}\n")));
     }
     script
@@ -80,8 +95,8 @@ fn save_commands(job: &Node, script: &mut JobScript) -> Vec<String> {
     let excluded = to_patterns(&artifacts.items_of("exclude"), "!", script);
     let guard = match artifacts.text_of("when") {
         Some("always") => "",
-        Some("on_failure") => "[ $_status = 0 ] || ",
-        _ => "[ $_status != 0 ] || ",
+        Some("on_failure") => "! job_failed || ",
+        _ => ON_SUCCESS,
     };
     if !included.is_empty() {
         commands.push(format!("{guard}save_artifacts {included} {excluded}").trim_end().to_owned());

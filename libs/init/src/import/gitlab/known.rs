@@ -5,6 +5,7 @@ use super::rules::Decision;
 use crate::import::predefined::{BRANCH, COMMIT, Predefined};
 use crate::import::script::PROJECT_DIRECTORY;
 use crate::import::yaml::Node;
+use crate::repository::Repository;
 use crate::{Note, codes};
 
 const JOB_KEYS: &str = "after_script allow_failure artifacts before_script cache coverage \
@@ -34,7 +35,7 @@ const RUNNER_SETTINGS: [(&str, &[&str]); 6] = [
     ("GIT_CHECKOUT", &["true"]),
     ("GIT_CLONE_PATH", &[]),
     ("GIT_STRATEGY", &["clone", "fetch", "none", "empty"]),
-    ("GIT_SUBMODULE_STRATEGY", &["none"]),
+    ("GIT_SUBMODULE_STRATEGY", &["none", "normal", "recursive"]),
 ];
 /// The variables that differ between real events, but whose values a task does not receive.
 pub const UNKNOWN_VALUES: [&str; 5] = [
@@ -134,10 +135,21 @@ pub fn predefined_variables(is_merge_request: bool) -> Predefined {
 
 /// Returns the predefined variables for the script of a job. They follow the real event, so those
 /// that a task does not receive are unknown.
-pub fn script_variables(decision: &Decision<'_>) -> Predefined {
+pub fn script_variables(decision: &Decision<'_>, repository: &Repository) -> Predefined {
     let mut variables = predefined_variables(decision.scenario.is_merge_request);
     variables.values.retain(|(name, _)| !UNKNOWN_VALUES.contains(name));
     variables.unset.retain(|name| !UNKNOWN_VALUES.contains(name));
+    let default_branch = repository.default_branch.as_deref();
+    // Rules do not see these values, because the name of a fork must not turn off the checks.
+    let known = [
+        ("CI_PROJECT_PATH", repository.path.as_deref()),
+        ("CI_PROJECT_NAMESPACE", repository.owner()),
+        ("CI_PROJECT_NAME", repository.name()),
+        ("CI_DEFAULT_BRANCH", default_branch),
+    ];
+    variables
+        .values
+        .extend(known.into_iter().filter_map(|(name, value)| Some((name, value?.to_owned()))));
     let mut call = "read_gitlab_event branch";
     if decision.is_for_merge_requests {
         call = "read_gitlab_event merge-request";
@@ -145,6 +157,6 @@ pub fn script_variables(decision: &Decision<'_>) -> Predefined {
         let all = predefined_variables(true).values.into_iter().map(|(name, _)| name);
         variables.unset.extend(all.filter(|name| name.starts_with("CI_MERGE_REQUEST_")));
     }
-    variables.event_reader = Some((include_str!("../functions/read_gitlab_event.sh"), call));
+    variables.event_reader = Some(call);
     variables
 }

@@ -17,7 +17,8 @@ use super::MAX_COMBINATIONS;
 use super::caches::Transfers;
 use super::exchange::directory_name;
 use super::jobs::{
-    Disabled, Job, ONLY_FOR_SOME_EVENTS, Variant, seems_to_check, sort_by_dependencies, to_param,
+    Disabled, Job, NEEDS_MACOS, NEEDS_WINDOWS, ONLY_FOR_SOME_EVENTS, Variant, find_other_system,
+    seems_to_check, sort_by_dependencies, to_param,
 };
 use super::limits::{charge_job, charge_script, limit_note};
 use super::script::JobScript;
@@ -134,8 +135,12 @@ fn plan_job<'a>(
     let deployment = instances
         .iter()
         .find_map(|instance| deployment_reason(id, node, &instance.constants(node, file)));
+    let is_release =
+        deployment.is_some() && instances.iter().all(|instance| instance.decision.is_only_for_tags);
     let disabled = match instances.first().and_then(|instance| instance.decision.inactive) {
-        Some(_) if is_missed && (deployment.is_none() || seems_to_check(id, node)) => {
+        Some(_)
+            if is_missed && !is_release && (deployment.is_none() || seems_to_check(id, node)) =>
+        {
             Some(Disabled::Uncertain(ONLY_FOR_SOME_EVENTS.to_owned()))
         }
         Some(reason) => Some(Disabled::Skipped(reason.to_owned())),
@@ -184,9 +189,11 @@ fn translate_job(
     }
     if let Err(reason) = result {
         job.variants.clear();
-        job.gaps.extend(gaps);
+        if ![NEEDS_WINDOWS, NEEDS_MACOS].contains(&reason.as_str()) {
+            job.gaps.extend(gaps);
+        }
         let message = format!("job {id} is omitted, because {reason}");
-        job.gaps.push(node.location.note(codes::INIT_JOB, message));
+        job.omit(reason, node.location.note(codes::INIT_JOB, message), notes);
     } else if planned.instances.len() < planned.total {
         let (omitted, total) = (planned.total - planned.instances.len(), planned.total);
         let message =
@@ -271,7 +278,7 @@ fn translate_instance(
 ) -> Result<Variant, String> {
     let Definition { id, node, .. } = planned.definition;
     let Instance { index, combination, decision } = instance;
-    let predefined = known::script_variables(decision);
+    let predefined = known::script_variables(decision, file.project.repository());
     let mut script = JobScript { instance: *index, predefined, ..JobScript::default() };
     define_job_variables(planned, instance, &mut script);
     let constants = instance.constants(node, file);
@@ -380,8 +387,8 @@ fn check_supported(planned: &PlannedJob<'_>) -> Result<(), String> {
         "a line of its script is not a string; a line that contains `: ` needs quotes"
     } else if lines.iter().filter_map(|line| line.text()).any(|line| line.contains("$[[")) {
         "its script uses the inputs of a component"
-    } else if ["windows", "win32", "win64", "macos", "osx"].iter().any(|name| tags.contains(name)) {
-        "it needs Windows or macOS"
+    } else if let Some(reason) = find_other_system(&tags) {
+        reason
     } else if planned.instances.is_empty() {
         return Err(format!("`parallel` must result in 1 to {MAX_COMBINATIONS} jobs"));
     } else {
@@ -454,7 +461,7 @@ fn add_services(job: &Node, variables: &Variables, script: &mut JobScript, budge
 /// Binds variables to the Secret `ci` if their names look like secrets and the job uses them
 /// without defining them.
 fn add_secrets(script: &mut JobScript) {
-    let text = script.lines.join("\n");
+    let text = script.text();
     let before_assignments = text.split('=').rev().skip(1);
     let assigned =
         before_assignments.filter_map(|part| part.rsplit(|c| !shell::is_name_character(c)).next());

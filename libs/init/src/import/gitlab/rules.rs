@@ -43,6 +43,8 @@ pub struct Decision<'a> {
     pub is_ambiguous: bool,
     /// True if the instance may start automatically for some push or merge request.
     pub may_start: bool,
+    /// True if no branch and no merge request starts the instance automatically.
+    pub is_only_for_tags: bool,
     /// True if the instance may be part of a merge request pipeline.
     pub is_for_merge_requests: bool,
 }
@@ -132,6 +134,8 @@ pub fn decide<'a>(
         decisions.push(decision);
     }
     let may_start = decisions.iter().any(|decision| decision.inactive.is_none());
+    let is_only_for_tags =
+        decisions.iter().all(|decision| decision.inactive.is_some() || decision.scenario.is_tag);
     let is_for_merge_requests = (decisions.iter())
         .any(|decision| decision.scenario.is_merge_request && decision.inactive != Some(EXCLUDED));
     decisions.sort_by_key(|decision| {
@@ -146,7 +150,7 @@ pub fn decide<'a>(
     if first.inactive.is_none() && decisions.any(differs) {
         first.is_ambiguous = true;
     }
-    Decision { may_start, is_for_merge_requests, ..first }
+    Decision { may_start, is_only_for_tags, is_for_merge_requests, ..first }
 }
 
 /// Returns the variables and the value of `allow_failure` that the rules of a decision select.

@@ -1,0 +1,36 @@
+//! The options that all backends have in common.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::housekeeping::HousekeepingOptions;
+use crate::image_map::ImageMap;
+use crate::owner::Owner;
+use crate::policy::Policy;
+use crate::shell::OnFailure;
+
+/// The options that all backends have in common.
+#[derive(Clone, Debug, Default)]
+pub struct BackendOptions {
+    /// The directory in which the backend stores the files of attempts and claims. It is created
+    /// with mode 0700 if it does not exist.
+    pub data_dir: std::path::PathBuf,
+    /// The directory of the image store, for the backend `containers`. With `None`, the store is in
+    /// `data_dir`.
+    pub images_dir: Option<PathBuf>,
+    /// The owner that is recorded on all containers and directories that the backend creates, so
+    /// that they can be removed when the owner is dead.
+    pub owner: Owner,
+    /// Whether containers and directories are kept after the end of an attempt, so that the user
+    /// can inspect them.
+    pub keep: bool,
+    /// The rules for substituting images, for example to pull from a mirror.
+    pub image_map: ImageMap,
+    /// The permissions that tasks can have on this machine.
+    pub policy: Policy,
+    /// The limits for unused data on this machine: how long it is kept, and how much disk space it
+    /// can use.
+    pub house: HousekeepingOptions,
+    /// A handler that is called when a step fails, before its containers are removed.
+    pub on_failure: Option<Arc<dyn OnFailure>>,
+}

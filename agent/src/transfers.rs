@@ -1,0 +1,78 @@
+//! Transfers of workspaces, artifacts and caches to and from a chunk store.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tenon_backoff::Backoff;
+use tenon_blobs::{ChunkStore, Error, LocalStore, Options};
+use tenon_proto::agent::v1::ArtifactRequest;
+use tokio_util::sync::CancellationToken;
+
+use crate::lease::LeaseView;
+
+/// The maximum time for which saving or restoring a snapshot is retried after temporary errors.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The delays between attempts to save or restore a snapshot.
+const BACKOFF: Backoff = Backoff::from_millis(250, 5_000);
+/// The disk space in bytes that the artifacts of a local run leave free for its events.
+pub const MIN_FREE_BYTES: u64 = 100_000_000;
+
+/// Retries an operation after transient errors until it succeeds, `stop` fires, or
+/// [`RETRY_TIMEOUT`] expires. The timeout is not enforced while the agent is disconnected from the
+/// cluster.
+pub(crate) async fn retry<T: Send + 'static>(
+    stop: &CancellationToken,
+    lease: &LeaseView,
+    work: impl Fn(&Options) -> tenon_blobs::Result<T> + Send + Sync + 'static,
+) -> tenon_blobs::Result<T> {
+    let (began, work) = (Instant::now(), Arc::new(work));
+    let mut delays = BACKOFF.delays();
+    loop {
+        let (options, work) = (Options::default(), work.clone());
+        let cancel = options.cancel.clone();
+        let mut working = tokio::task::spawn_blocking(move || work(&options));
+        let done = tokio::select! {
+            done = &mut working => done,
+            () = stop.cancelled() => {
+                cancel.store(true, std::sync::atomic::Ordering::Relaxed);
+                working.await
+            }
+        };
+        let done = done.unwrap_or_else(|error| {
+            let action = "work on a workspace".to_owned();
+            Err(Error::Remote { action, reason: error.to_string() })
+        });
+        match done {
+            Err(error)
+                if error.is_transient() && (began.elapsed() < RETRY_TIMEOUT || !lease.holds()) =>
+            {
+                tracing::debug!(%error, "a workspace operation has failed; retrying");
+                tokio::select! {
+                    () = tokio::time::sleep(delays.next_delay()) => {}
+                    () = stop.cancelled() => return Err(Error::Cancelled),
+                }
+            }
+            done => return done,
+        }
+    }
+}
+
+pub(crate) fn millis(since: Instant) -> u64 {
+    u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the chunk store of the cluster, or a store in the directory of a local run.
+pub fn open_store(
+    cluster_store: Option<Arc<dyn ChunkStore>>,
+    request: &ArtifactRequest,
+) -> Result<Arc<dyn ChunkStore>, String> {
+    match (cluster_store, request.local_directory.as_str()) {
+        (Some(store), _) => Ok(store),
+        (None, "") => Err("this agent has no storage for artifacts".to_owned()),
+        (None, directory) => match LocalStore::open(Path::new(directory), MIN_FREE_BYTES) {
+            Ok(store) => Ok(Arc::new(store)),
+            Err(error) => Err(error.to_string()),
+        },
+    }
+}

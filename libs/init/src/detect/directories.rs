@@ -1,0 +1,89 @@
+//! Finds the directories of a repository that contain projects of their own.
+
+use std::collections::BTreeSet;
+
+use super::Recipe;
+use crate::project::{Project, is_generated_directory};
+use crate::toolchain::Language;
+
+/// The directories whose build files are usually examples, test data or other people's code.
+const AUXILIARY_DIRECTORIES: &str = "__fixtures__ __tests__ bench benches benchmark benchmarks \
+    demo deps doc docs e2e example examples external fixtures fuzz playground samples template \
+    templates test testdata tests third-party third_party";
+/// The top-level directories that are searched even if the root is a project with tests.
+const SERVICE_DIRECTORIES: &str =
+    "api apps backend client frontend libs modules packages server services ui web";
+/// The files that also occur in ordinary source directories.
+const AMBIGUOUS_FILES: &str = "app.py main.c main.cc main.cpp main.py Rakefile";
+
+/// The projects that have been found so far. Parents must be added before their subdirectories.
+#[derive(Default)]
+pub(super) struct FoundProjects<'a>(Vec<FoundProject<'a>>);
+
+struct FoundProject<'a> {
+    directory: &'a str,
+    language: Option<Language>,
+    has_tests: bool,
+    includes_subprojects: bool,
+}
+
+impl<'a> FoundProjects<'a> {
+    pub fn add(&mut self, directory: &'a str, recipe: &Recipe) {
+        self.0.push(FoundProject {
+            directory,
+            language: recipe.language,
+            has_tests: !recipe.test.is_empty(),
+            includes_subprojects: !recipe.omits_subprojects,
+        });
+    }
+
+    pub fn has_tests(&self) -> bool {
+        self.0.iter().any(|found| found.has_tests)
+    }
+
+    /// Returns whether a subdirectory can contain a separate project.
+    pub fn may_have_project(&self, directory: &str) -> bool {
+        let top = directory.split('/').next().unwrap_or_default();
+        let is_auxiliary = directory.split('/').any(|name| is_listed(AUXILIARY_DIRECTORIES, name));
+        if self.parents(directory).next().is_none() {
+            // `apps/docs` is a service, and `tests` can be the only project of a repository.
+            let parent = directory.rsplit_once('/').map_or("", |(parent, _)| parent);
+            return !is_auxiliary || parent.is_empty() || is_listed(SERVICE_DIRECTORIES, parent);
+        }
+        let is_part_of_root = !is_listed(SERVICE_DIRECTORIES, top)
+            && self.0.iter().any(|found| found.directory.is_empty() && found.has_tests);
+        !is_auxiliary && !is_part_of_root
+    }
+
+    /// Returns whether a recipe needs its own task, because no project above it includes its code.
+    pub fn is_separate(&self, directory: &str, recipe: &Recipe) -> bool {
+        let is_ambiguous = is_listed(AMBIGUOUS_FILES, recipe.file);
+        let is_included = self.parents(directory).any(|parent| {
+            is_ambiguous
+                || recipe.language.is_none()
+                || parent.includes_subprojects && parent.language == recipe.language
+        });
+        !is_included && (!is_ambiguous || directory.matches('/').count() < 2)
+    }
+
+    fn parents(&self, directory: &str) -> impl Iterator<Item = &FoundProject<'a>> {
+        self.0.iter().filter(move |found| is_below(directory, found.directory))
+    }
+}
+
+/// Returns the root, which has an empty name, and all directories with files. Parents come before
+/// their subdirectories.
+pub(super) fn list<'p>(project: &'p Project<'_>) -> BTreeSet<&'p str> {
+    let parents = project.paths().filter_map(|path| Some(path.rsplit_once('/')?.0));
+    parents.filter(|path| !path.split('/').any(is_generated_directory)).chain([""]).collect()
+}
+
+/// Returns whether a path is inside a directory. An empty directory is the root.
+pub(super) fn is_below(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory)
+        .is_some_and(|rest| rest.starts_with('/') || directory.is_empty() && !rest.is_empty())
+}
+
+pub(super) fn is_listed(list: &str, name: &str) -> bool {
+    list.split_whitespace().any(|listed| listed == name)
+}

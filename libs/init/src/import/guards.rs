@@ -1,0 +1,48 @@
+//! Turns the condition of a job into `when` expressions, so that a job that does not run is shown as
+//! skipped.
+
+use std::collections::BTreeSet;
+
+use crate::pipeline::{Task, VARIABLE_MARK, When, param_reference, reserve_name};
+
+/// The result of a task that evaluates a condition. Its value is `true` or `false`.
+pub const RESULT: &str = "holds";
+
+/// A condition that is evaluated in each run.
+#[derive(Debug)]
+pub enum Guard {
+    /// The job is skipped for these values of the param `trigger-event`.
+    ExceptEvents(Vec<String>),
+    /// This task evaluates the condition, because Tekton's `when` can only compare texts.
+    Computed(Box<Task>),
+}
+
+impl Guard {
+    /// Adds the condition to a task. Returns the task that evaluates it, if one is necessary.
+    pub fn apply(&self, task: &mut Task, used_names: &mut BTreeSet<String>) -> Option<Task> {
+        let template = match self {
+            Guard::Computed(template) => template,
+            Guard::ExceptEvents(events) => {
+                let input = param_reference("trigger-event");
+                task.when.push(When::NotIn { input, values: events.clone() });
+                return None;
+            }
+        };
+        let mut evaluation = Task {
+            name: reserve_name(&format!("{}-if", task.name), used_names),
+            comments: vec![format!("Decides whether {} runs.", task.name)],
+            run_after: task.run_after.clone(),
+            when: task.when.clone(),
+            results: vec![RESULT],
+            is_secondary: true,
+            ..Task::clone(template)
+        };
+        if task.is_disabled {
+            let values = vec![param_reference("enable[*]")];
+            evaluation.when.push(When::In { input: task.name.clone(), values });
+        }
+        let input = format!("{VARIABLE_MARK}(tasks.{}.results.{RESULT})", evaluation.name);
+        task.when.push(When::In { input, values: vec!["true".to_owned()] });
+        Some(evaluation)
+    }
+}

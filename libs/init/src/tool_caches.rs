@@ -1,0 +1,102 @@
+//! Declares the cached directories of package managers and compilers.
+//!
+//! A task only reuses downloads and compiled dependencies. The shell functions in [`FUNCTIONS`]
+//! configure the tools, and delete everything else from their directories. Imported jobs call them.
+//! Tasks from build files contain their bodies instead, so that they also run on Tekton.
+
+use crate::pipeline::{CACHE, EnvValue, INCREMENTAL_PARAM, Task};
+use crate::toolchain::Language;
+
+const FUNCTIONS: &str = tenon_job_shell::CACHE_FUNCTIONS;
+
+/// A tool that the shell function `use_cache` knows.
+///
+/// Its directories are below [`CACHE`]. Their parents are not kept, because they can contain
+/// credentials, which pull requests must not read.
+struct Tool {
+    name: &'static str,
+    language: Language,
+    /// The text with which a script shows that it uses the tool. Empty if all tasks of the language
+    /// use it.
+    marker: &'static str,
+    downloads: &'static [&'static str],
+    /// The directories that can contain compiled dependencies, which depend on the image.
+    compiled: &'static [&'static str],
+}
+
+const fn tool(
+    name: &'static str,
+    language: Language,
+    marker: &'static str,
+    downloads: &'static [&'static str],
+    compiled: &'static [&'static str],
+) -> Tool {
+    Tool { name, language, marker, downloads, compiled }
+}
+
+const TOOLS: [Tool; 14] = [
+    tool("cargo", Language::Rust, "", &["cargo/registry", "cargo/git"], &[]),
+    tool("crates", Language::Rust, "install_crate", &[], &["crates"]),
+    tool("pip", Language::Python, "", &[], &["pip"]),
+    tool("uv", Language::Python, "uv", &[], &["uv"]),
+    tool("poetry", Language::Python, "poetry", &[], &["poetry/artifacts"]),
+    tool("npm", Language::Node, "", &["npm"], &[]),
+    tool("yarn", Language::Node, "yarn", &["yarn"], &[]),
+    tool("pnpm", Language::Node, "pnpm", &[], &["pnpm"]),
+    tool("cypress", Language::Node, "cypress", &["cypress"], &[]),
+    tool("go", Language::Go, "", &["go/modules"], &["go/build"]),
+    tool("maven", Language::Java, "", &["maven"], &[]),
+    tool("gradle", Language::Java, "gradle", &["gradle/caches", "gradle/wrapper"], &[]),
+    tool("composer", Language::Php, "", &["composer"], &[]),
+    tool("bundler", Language::Ruby, "", &[], &["bundler"]),
+];
+
+/// Returns the names of the tools that a script in these languages uses.
+pub fn find_tools(languages: &[Language], script: &str) -> Vec<&'static str> {
+    let is_used = |tool: &&Tool| languages.contains(&tool.language) && script.contains(tool.marker);
+    TOOLS.iter().filter(is_used).map(|tool| tool.name).collect()
+}
+
+/// Keeps the directories of these tools between runs.
+pub fn keep_directories(task: &mut Task, names: &[&str]) {
+    let to_path = |directory: &&str| format!("{CACHE}/{directory}");
+    for tool in TOOLS.iter().filter(|tool| names.contains(&tool.name)) {
+        task.cache_paths.extend(tool.downloads.iter().map(to_path));
+        task.build_cache_paths.extend(tool.compiled.iter().map(to_path));
+    }
+    if names.contains(&"go") {
+        offer_incremental_builds(task);
+    }
+    if names.contains(&"maven") {
+        // The image sets this variable to a path, which older `mvnw` scripts pass to Maven.
+        task.set_default_env("MAVEN_CONFIG", EnvValue::Text(String::new()));
+    }
+}
+
+/// Keeps the dependencies that Cargo compiles.
+pub fn keep_compiled_crates(task: &mut Task) {
+    task.build_cache_paths.push(format!("{CACHE}/target"));
+    offer_incremental_builds(task);
+}
+
+/// Returns the commands of a shell function for a task without the job shell. The variables that the
+/// function sets are added to the task.
+pub fn inline_function(task: &mut Task, name: &str) -> Vec<String> {
+    let head = format!("{name}() ");
+    let body = FUNCTIONS.lines().skip_while(|line| !line.starts_with(&head)).skip(1);
+    let mut commands = Vec::new();
+    for line in body.map_while(|line| line.strip_prefix("  ")) {
+        let Some(("_set_defaults" | "export", assignments)) = line.split_once(' ') else {
+            commands.push(line.to_owned());
+            continue;
+        };
+        for (name, value) in assignments.split(' ').filter_map(|word| word.split_once('=')) {
+            task.set_default_env(name, EnvValue::Text(value.to_owned()));
+        }
+    }
+    commands
+}
+
+fn offer_incremental_builds(task: &mut Task) {
+    task.set_default_env("TENON_INCREMENTAL", EnvValue::Param(INCREMENTAL_PARAM.to_owned()));
+}

@@ -1,0 +1,103 @@
+//! Gives a clean copy a `.git` that depends on no other directory.
+
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use tenon_confined::ConfinedDir;
+
+use crate::objects::{check_objects, read_alternates};
+use crate::{Copier, GitConfig, GitDirectories, Scope, copy_references};
+
+/// The settings that a clone has, and those that explain the state of the copied files.
+const KEPT_SETTINGS: [&str; 13] = [
+    "core.filemode",
+    "core.symlinks",
+    "core.autocrlf",
+    "extensions.partialclone",
+    "remote.*.url",
+    "remote.*.fetch",
+    "remote.*.promisor",
+    "remote.*.partialclonefilter",
+    "branch.*.remote",
+    "branch.*.merge",
+    "submodule.active",
+    "submodule.*.url",
+    "submodule.*.active",
+];
+/// With these settings, the index stays valid for the copied files, so Git need not read them all.
+const INDEX_SETTINGS: [(&str, &str); 2] =
+    [("core.checkstat", "minimal"), ("core.trustctime", "false")];
+
+/// These fixed commands replace the original ones, which a step can have changed.
+const LFS_SETTINGS: [(&str, &str); 2] =
+    [("filter.lfs.clean", "git-lfs clean -- %f"), ("filter.lfs.smudge", "git-lfs smudge -- %f")];
+
+/// Creates the directory `git_dir`. Returns whether the original is a sparse checkout.
+pub fn copy_history(
+    original: &GitDirectories,
+    scope: &Scope,
+    git_dir: &Path,
+    copier: &mut Copier<'_>,
+) -> io::Result<bool> {
+    copier.create_directory(git_dir)?;
+    let mut is_sparse = false;
+    // Git writes objects before the references and the index, so they are copied last.
+    let shared = copy_references(original, git_dir, copier, |config| {
+        is_sparse = config.get("core.sparsecheckout") == Some("true");
+        edit_config(config);
+    })?;
+    let is_index =
+        |path: &Path| path == Path::new("index") || has_name_prefix(path, "sharedindex.");
+    let own = ConfinedDir::open_without_links(&original.own)?;
+    copier.copy_content(&own, git_dir, &|path| !is_index(path))?;
+    for name in ["hooks", "info", "objects", "objects/info"] {
+        copier.create_directory(&shared.join(name))?;
+    }
+    copy_objects(&original.common.join("objects"), scope, &shared.join("objects"), copier)?;
+    // A checkout only stores the current LFS files, but a user's repository has all old versions too.
+    if matches!(scope, Scope::Directory(_)) {
+        copier.copy_all(&ConfinedDir::open_without_links(&original.common)?, &["lfs"], &shared)?;
+    }
+    Ok(is_sparse)
+}
+
+fn edit_config(config: &mut GitConfig) {
+    let has_lfs = config.get("filter.lfs.clean").is_some();
+    config.retain(&KEPT_SETTINGS);
+    if has_lfs {
+        config.0.extend(LFS_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    }
+    for (_, url) in config.0.iter_mut().filter(|(_, value)| value.starts_with("http")) {
+        // An address can contain a password or a token.
+        if let Some((scheme, rest)) = url.split_once("://")
+            && let Some(end) = rest.split('/').next().and_then(|authority| authority.rfind('@'))
+        {
+            *url = format!("{scheme}://{}", &rest[end + 1..]);
+        }
+    }
+    config.0.splice(..0, INDEX_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+}
+
+/// Hard links would be faster, but a step could then change the user's objects.
+fn copy_objects(from: &Path, scope: &Scope, to: &Path, copier: &mut Copier<'_>) -> io::Result<()> {
+    let directories = match scope {
+        Scope::Machine => check_objects(from)?,
+        Scope::Directory(_) if read_alternates(from)?.is_empty() => vec![from.to_owned()],
+        Scope::Directory(_) => {
+            return Err(io::Error::other(
+                "it uses the objects of another repository; clone it with --dissociate",
+            ));
+        }
+    };
+    let is_optional = |path: &Path| {
+        ["info", "multi-pack-index", "tmp_"].iter().any(|prefix| has_name_prefix(path, prefix))
+    };
+    directories.iter().try_for_each(|directory| {
+        copier.copy_content(&ConfinedDir::open_without_links(directory)?, to, &is_optional)
+    })
+}
+
+fn has_name_prefix(path: &Path, prefix: &str) -> bool {
+    path.file_name().is_some_and(|name| name.as_bytes().starts_with(prefix.as_bytes()))
+}

@@ -1,0 +1,141 @@
+use std::path::PathBuf;
+use std::process::Command;
+
+use super::*;
+use crate::CopyLimits;
+
+const PROJECT: &str = "mkdir -p app/dist app/empty; printf 'dist\\n*.log\\n' > .gitignore
+    echo '*.tmp' > app/.gitignore; touch app/main app/kept.tmp app/dist/old gone; chmod 700 app/main
+    ln -s missing link; touch -h -t 200001010000 link
+    git add .; git add -f app/kept.tmp; git commit -m first; git tag v1";
+const LIST: &str =
+    "find . -mindepth 1 -name .git -prune -o -print | cut -c3- | LC_ALL=C sort | xargs";
+
+struct Home {
+    path: PathBuf,
+    _directory: tempfile::TempDir,
+}
+
+impl Home {
+    /// Creates the repository `main`, with an option of `git init`.
+    fn new(option: &str) -> Home {
+        let directory = tempfile::tempdir().unwrap();
+        let home = Home { path: directory.path().canonicalize().unwrap(), _directory: directory };
+        let config =
+            "[user]\nname = t\nemail = t@example.test\n[protocol \"file\"]\nallow = always";
+        fs::write(home.path.join(".gitconfig"), config).unwrap();
+        // Git supports reftable since version 2.45.
+        home.run(".", &format!("git init {option} main || git init main; cd main; {PROJECT}"));
+        home
+    }
+
+    #[track_caller]
+    fn run(&self, directory: &str, script: &str) -> String {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", script]).env("HOME", &self.path).current_dir(self.path.join(directory));
+        let output = shell.output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+
+    fn copy(&self, from: &str, to: &str, scope: Scope) -> io::Result<CopiedFiles> {
+        let [source, target] = &[from, to].map(|name| self.path.join(name));
+        let copier = Copier::new(CopyLimits::default(), &|| false);
+        CleanCopy { source, target, scope, is_excluded: &mut |_, _| false }.create(copier)
+    }
+
+    /// Copies a directory as an agent copies a claim.
+    fn copy_claim(&self, from: &str, to: &str) -> io::Result<CopiedFiles> {
+        self.copy(from, to, Scope::Directory(self.path.join(from)))
+    }
+}
+
+#[test]
+fn a_copy_equals_a_clone_with_the_uncommitted_changes() {
+    let state =
+        "git diff-index --name-only HEAD; git status -sb; git describe --tags; git show-ref";
+    for format in ["--object-format=sha1", "--object-format=sha256", "--ref-format=reftable"] {
+        for tree in ["main", "linked"] {
+            let home = Home::new(format);
+            home.run("main", "git worktree add ../linked; git gc; git update-index --split-index");
+            home.run(tree, "git commit --allow-empty -m second; rm gone; touch new a.log");
+            let expected = home.run(tree, state);
+            home.copy(tree, "upload", Scope::Machine).unwrap();
+            home.copy_claim("upload", "copy").unwrap();
+            home.run(".", "rm -rf main linked upload");
+            let files = ".gitignore app app/.gitignore app/kept.tmp app/main link new";
+            assert_eq!(home.run("copy", LIST), files, "{format} {tree}");
+            assert_eq!(home.run("copy", state), expected, "{format} {tree}");
+            assert_eq!(home.run("copy", "stat -c %a app/main new"), "755\n644");
+            home.run("copy", "git commit -am third; git fsck");
+        }
+    }
+}
+
+#[test]
+fn submodules_keep_their_history_and_their_ignore_rules() {
+    let home = Home::new("");
+    let add = "git init outer; cd outer; git submodule add ../main a; git submodule add ../main b";
+    home.run(".", &format!("{add}; git commit -m first; git submodule deinit b; touch a/x.log"));
+    let state = "git submodule status; git status -s; git -C a describe --tags";
+    let expected = home.run("outer", state);
+    home.copy_claim("outer", "copy").unwrap();
+    home.copy("outer/a", "module", Scope::Machine).unwrap();
+    home.run(".", "rm -rf outer; test ! -e copy/a/x.log; git -C module describe --tags");
+    assert_eq!(home.run("copy", state), expected);
+}
+
+#[test]
+fn a_subdirectory_follows_the_rules_of_its_repository_even_after_an_upload() {
+    let home = Home::new("");
+    let copied = home.copy("main/app", "upload", Scope::Machine).unwrap();
+    copied.mark_as_tracked(&home.path.join("upload")).unwrap();
+    home.run("upload", "touch later.tmp");
+    home.copy_claim("upload", "copy").unwrap();
+    assert_eq!(home.run("copy", LIST), ".gitignore kept.tmp main");
+}
+
+#[test]
+fn a_directory_without_git_loses_ignored_files_and_installed_packages() {
+    let home = Home::new("");
+    home.run("main", "rm -rf .git; mkdir node_modules env; touch node_modules/a env/pyvenv.cfg");
+    home.copy_claim("main", "main/copy").unwrap();
+    assert_eq!(home.run("main/copy", LIST), ".gitignore app app/.gitignore app/main gone link");
+}
+
+#[test]
+fn hooks_programs_and_passwords_are_not_copied() {
+    let home = Home::new("");
+    home.run("main", "git remote add origin https://me:marker@example.test/a@b");
+    home.run("main", "git config core.pager marker; echo marker > .git/hooks/pre-commit");
+    home.run("main", "git config filter.lfs.clean marker; mkdir -p .git/lfs/objects");
+    home.copy_claim("main", "copy").unwrap();
+    home.run("copy", "git config filter.lfs.clean; test -d .git/lfs/objects");
+    let found = home.run("copy", "grep -r marker .git || git remote get-url origin");
+    assert_eq!(found, "https://example.test/a@b");
+}
+
+#[test]
+fn a_damaged_or_foreign_repository_is_an_error() {
+    for (script, expected) in [
+        ("git clone main tree; echo damaged > tree/.git/index", "index"),
+        ("git clone --shared main tree", "objects"),
+        ("mkdir tree; echo gitdir: ../main/.git > tree/.git", "is outside"),
+        ("mkdir tree; ln -s ../main/.git tree", "does not lead to a repository"),
+    ] {
+        let home = Home::new("");
+        home.run(".", script);
+        let error = home.copy("tree", "copy", Scope::Machine).unwrap_err().to_string();
+        assert!(error.contains(expected), "{script}: {error}");
+        assert!(home.copy_claim("tree", "other").is_err(), "{script}");
+    }
+}
+
+#[test]
+fn a_claim_cannot_use_the_repository_around_it() {
+    let home = Home::new("");
+    home.run("main", "git worktree add ../linked");
+    assert!(home.copy_claim("linked", "refused").is_err());
+    home.copy_claim("main/app", "copy").unwrap();
+    assert_eq!(home.run("copy", LIST), ".gitignore dist dist/old main");
+}

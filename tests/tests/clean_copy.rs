@@ -1,0 +1,58 @@
+//! Tasks that get their own copy of a workspace (`tenon.dev/clean-copy`), locally and on a cluster.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tenon_tests::Tenon;
+use tenon_tests::containers::Mode;
+use tenon_tests::fleet::Fleet;
+
+/// Fails unless the copy is clean, and then changes it.
+const CHANGE: &str = "test ! -e dist; test -f .git/HEAD; cat file; echo changed > file; mkdir dist";
+
+/// Creates the linked worktree `app`, with an uncommitted and an ignored file.
+fn create_worktree(tenon: &Tenon) {
+    let script = "git init main; cd main; echo dist > .git/info/exclude
+        git -c user.name=t -c user.email=t@example.test commit --allow-empty -m first
+        git worktree add ../app; cd ../app; echo original > file; mkdir dist; touch dist/old";
+    let output = Command::new("sh").args(["-ec", script]).current_dir(tenon.dir()).output();
+    assert!(output.unwrap().status.success());
+}
+
+/// Returns a pipeline with one task, which has one retry.
+fn pipeline(script: &str) -> Value {
+    let step = json!({"name": "s", "image": "busybox", "workingDir": "/src", "script": script});
+    let task = json!({"name": "test", "retries": 1, "workspaces": [{"name": "code", "workspace": "source"}], "taskSpec": {
+        "metadata": {"annotations": {"tenon.dev/clean-copy": "code"}},
+        "workspaces": [{"name": "code", "mountPath": "/src", "readOnly": true}],
+        "steps": [step],
+    }});
+    let spec = json!({"workspaces": [{"name": "source"}], "tasks": [task]});
+    json!({"apiVersion": "tekton.dev/v1", "kind": "Pipeline", "metadata": {"name": "ci"}, "spec": spec})
+}
+
+#[test]
+fn each_attempt_and_shell_gets_a_clean_copy_locally_and_on_a_cluster() {
+    let fleet = Fleet::start_on(Tenon::containers(), 1, &[]);
+    create_worktree(&fleet.tenon);
+    let yaml = pipeline(&format!("{CHANGE}; exit 1")).to_string();
+    let args = ["-w", "source=app", "-o", "json"];
+    assert_eq!(fleet.tenon.run(&yaml, &args).expect(5).log(), ["original", "original"]);
+    assert_eq!(fleet.run(&yaml, &args).expect(5).log(), ["original", "original"]);
+    fleet.ask(&["shell", "latest", "--", "sh", "-ec", CHANGE]).expect(0);
+}
+
+#[test]
+fn the_copy_belongs_to_the_user_of_the_steps_and_can_contain_caches() {
+    let tenon = Tenon::containers_as(Mode::SubordinateIds);
+    create_worktree(&tenon);
+    let script = format!("{CHANGE}; chmod +x file; stat -c '%u %a' file; ls cache; touch cache/a");
+    let mut pipeline = pipeline(&script);
+    let task = &mut pipeline["spec"]["tasks"][0]["taskSpec"];
+    task["metadata"]["annotations"]["tenon.dev/cache-paths"] = "cache".into();
+    task["steps"][0]["securityContext"] = json!({"runAsUser": 1000});
+    let run = || tenon.run(&pipeline.to_string(), &["-w", "source=app", "-o", "json"]).expect(0);
+    assert_eq!(run().log(), ["original", "1000 755"]);
+    assert_eq!(run().log(), ["original", "1000 755", "a"]);
+    assert!(!tenon.dir().join("app/cache").exists());
+}
