@@ -1,10 +1,12 @@
 //! Finds test reports by glob patterns in the directories of an attempt.
 
 use std::collections::HashSet;
+use std::fs::Metadata;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::SystemTime;
 
 use tenon_blobs::SearchCost;
 use tenon_confined::{Entry, Visit, Visitor, WalkEntry, WalkLimits};
@@ -31,6 +33,9 @@ pub struct TaskFiles {
     /// The working directories of the steps.
     pub working_dirs: HashSet<String>,
     pub start: StartTime,
+    /// The time since which the reports of other tasks count. `None` for a repeated attempt, which
+    /// cannot distinguish them from those of its predecessors.
+    pub run_start: Option<SystemTime>,
 }
 
 /// The result of a search for test reports.
@@ -44,7 +49,7 @@ pub struct FoundReports {
 }
 
 impl TaskFiles {
-    /// Finds the files that match the patterns and that the attempt has written.
+    /// Finds the files that match the patterns and are not stale.
     ///
     /// Relative patterns are searched in all working directories of the steps. Without a match
     /// there, they are searched in the workspaces and then in the results, up to the first match.
@@ -68,6 +73,16 @@ impl TaskFiles {
         }
     }
 
+    /// Returns whether this attempt or an earlier task of its run has written a file.
+    fn is_current(&self, path: &str, file: &Metadata) -> bool {
+        let times = self.run_start.zip(file.modified().ok());
+        let is_of_run =
+            times.is_some_and(|(run, modified)| run < modified && modified <= self.start.0);
+        // The files in a cached directory can get new times when they are restored.
+        let cache = || self.mounts.find(path).and_then(|(mount, _)| self.mounts.start_time(mount));
+        self.start.precedes(file) || (is_of_run && cache().is_none())
+    }
+
     /// Opens a path of the containers. Links cannot leave their mount.
     fn open(&self, path: &str, cost: &mut SearchCost) -> io::Result<Entry> {
         cost.add(ENTRY_COST * path.len() as u64);
@@ -86,7 +101,7 @@ struct Search {
     cost: SearchCost,
     /// Whether the current pattern has matched a report.
     has_match: bool,
-    /// The first file that matches the current pattern, but is older than the attempt.
+    /// The first file that matches the current pattern, but is stale.
     stale: Option<String>,
 }
 
@@ -99,7 +114,9 @@ impl Search {
             self.search_bases(files, pattern, &['*', '?', '['])?;
         }
         if let Some(path) = self.stale.take() {
-            self.warn(format!("test reports from before this task are ignored, such as {path}"));
+            self.warn(format!(
+                "test reports from before this run or retry are ignored, such as {path}"
+            ));
         } else if !self.has_match {
             self.warn(format!("no test report matches {pattern}"));
         }
@@ -187,7 +204,7 @@ impl PatternWalk<'_> {
         if metadata.is_dir() {
             return Ok(());
         }
-        if !self.files.start.precedes(metadata) {
+        if !self.files.is_current(&path, metadata) {
             search.stale.get_or_insert(path);
             return Ok(());
         }
@@ -242,14 +259,14 @@ impl Visitor for PatternWalk<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime, UNIX_EPOCH};
+    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
     use crate::pod::Bind;
 
     fn task_files(mounts: WritableMounts) -> TaskFiles {
         let working_dirs = mounts.bases.iter().cloned().collect();
-        TaskFiles { mounts, working_dirs, start: StartTime(UNIX_EPOCH) }
+        TaskFiles { mounts, working_dirs, start: StartTime(UNIX_EPOCH), run_start: None }
     }
 
     #[test]
@@ -273,7 +290,11 @@ mod tests {
         }
         files.start = StartTime(SystemTime::now() + Duration::from_secs(2));
         let found = files.find_reports("r.xml");
-        assert!(found.paths.is_empty() && found.warnings[0].contains("before this task"));
+        assert!(found.paths.is_empty() && found.warnings[0].contains("before this run"));
+        for (run_start, count) in [(UNIX_EPOCH, 2), (files.start.0, 0)] {
+            files.run_start = Some(run_start);
+            assert_eq!(files.find_reports("r.xml").paths.len(), count, "reports of other tasks");
+        }
     }
 
     #[test]

@@ -21,6 +21,7 @@ use start_time::StartTime;
 use tenon_excerpt::find_in_text;
 use tenon_proto::agent::v1::{TestFailure, Tested, report};
 use tenon_proto::test_names::{self, INCOMPLETE_REPORT, MAX_HASHES};
+use ulid::Ulid;
 
 use crate::clock::now_ms;
 use crate::mask::Masker;
@@ -46,7 +47,7 @@ pub fn parse(text: &str) -> Result<TestResults, ReportError> {
     if text.trim_start().starts_with('<') { junit::parse(text) } else { tap::parse(text) }
 }
 
-/// Records that the files of an attempt are ready, so that only later reports count.
+/// Records that the files of an attempt are ready, to recognize the reports that it writes.
 pub(crate) async fn before_steps(attempt: &Attempt<'_>, plan: &PodPlan) -> io::Result<()> {
     if plan.test_reports.is_empty() { Ok(()) } else { StartTime::record(attempt.dir.root()).await }
 }
@@ -59,10 +60,13 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     }
     // Without a recorded time, an earlier release has started the attempt, or no step has run.
     let fallback = StartTime(if attempt.adopted { UNIX_EPOCH } else { SystemTime::now() });
+    let is_first = attempt.id.attempt <= 1 && attempt.id.placement <= 1;
+    let run = Ulid::from_string(&attempt.id.run_id).ok().filter(|_| is_first);
     let files = TaskFiles {
         mounts: WritableMounts::from_plan(plan, &attempt.dir),
         working_dirs: plan.steps.iter().filter_map(|step| step.working_dir.clone()).collect(),
         start: StartTime::read(attempt.dir.root()).unwrap_or(fallback),
+        run_start: run.map(|run| run.datetime()),
     };
     let patterns = plan.test_reports.clone();
     let masker = Masker::for_logs(plan.secrets.iter().map(Vec::as_slice));
