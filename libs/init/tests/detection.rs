@@ -77,7 +77,7 @@ fn existing_commands_become_separate_steps() {
     let node = create(&[("package.json", scripts), ("pnpm-lock.yaml", "")]);
     assert!(node.script("node", "install").contains(" pnpm@10"));
     for step in ["build", "test", "lint"] {
-        assert!(node.script("node", step).ends_with(&format!("pnpm run {step}\n")));
+        assert!(node.script("node", step).contains(&format!("pnpm run {step}\n")));
     }
     let make = create(&[
         ("setup.py", ""),
@@ -162,7 +162,7 @@ fn a_project_without_tests_looks_for_them_in_each_run() {
     ] {
         let created = create(&[(file, text)]);
         created.assert_note(file, "no tests were found");
-        assert!(created.script(task, "test").ends_with("else echo 'No tests have run.'; fi\n"));
+        assert!(created.script(task, "test").contains("else echo 'No tests have run.'; fi\n"));
     }
 }
 
@@ -229,6 +229,8 @@ fn tests_that_are_added_later_run_or_fail_the_task() {
 /// Runs a script in a directory with one file, and returns its exit code.
 pub fn run_with_file(script: &str, file: &str, text: &str) -> Option<i32> {
     let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(directory.path().join(file).parent().unwrap()).unwrap();
+    let script = &script.replace("$(workspaces.source.path)", ".");
     std::fs::write(directory.path().join(file), text).unwrap();
     let mut command = std::process::Command::new("sh");
     command.args(["-ec", script]).current_dir(&directory).output().unwrap().status.code()
@@ -254,4 +256,41 @@ fn tools_and_dependencies_are_installed_once() {
     assert_eq!(cmake.matches("apt-get install").count(), 1, "{cmake}");
     let tox = create(&[("setup.py", ""), ("tox.ini", "[testenv]")]).commands("python");
     assert!(tox.contains("tox tox-uv") && !tox.contains("-e ."), "{tox}");
+}
+
+#[test]
+fn a_service_that_is_added_later_fails_the_pipeline() {
+    let created = create(&[("services/a b/main.c", ""), ("tools/fixtures/go.mod", "")]);
+    let script = format!("gcc() {{ :; }}\n{}", created.script("c-services-a-b", "build"));
+    for (file, code) in [
+        ("services/a b/Makefile", 0),
+        ("tools/fixtures/go.mod", 0),
+        ("docs/requirements.txt", 0),
+        ("services/new/package.json", 1),
+        ("worker/go.mod", 1),
+    ] {
+        assert_eq!(run_with_file(&script, file, ""), Some(code), "{file}");
+    }
+}
+
+#[test]
+fn npm_scripts_that_are_added_later_run() {
+    let commands = create(&[("package.json", "{}")]).commands("node");
+    let script =
+        format!("npm() {{ :; }}; rm() {{ :; }}\n{}", commands.replace("1 npm run", "1 false"));
+    for (name, succeeds) in [("build", false), ("lint", false), ("start", true)] {
+        let package = format!(r#"{{"scripts": {{"{name}": "x"}}}}"#);
+        assert_eq!(run_with_file(&script, "package.json", &package) == Some(0), succeeds, "{name}");
+    }
+}
+
+#[test]
+fn uv_uses_the_indexes_of_pip() {
+    let commands = create(&[("requirements.txt", "")]).commands("python");
+    let line = commands.lines().find(|line| line.contains("pip config")).unwrap();
+    let script = format!(
+        "pip() {{ cat list; }}\n{line}\n[ \"$UV_INDEX_URL,$UV_EXTRA_INDEX_URL\" = 'a,b c' ]"
+    );
+    let list = ":env:.index-url='a'\nglobal.extra-index-url='b\\nc'\nglobal.index-url='d'\n";
+    assert_eq!(run_with_file(&script, "list", list), Some(0));
 }

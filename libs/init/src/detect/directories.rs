@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Recipe;
+use crate::pipeline::SOURCE;
 use crate::project::{Project, is_generated_directory};
 use crate::toolchain::Language;
 
@@ -16,12 +17,18 @@ const SERVICE_DIRECTORIES: &str =
 /// The files that also occur in ordinary source directories.
 const AMBIGUOUS_FILES: &str = "app.py main.c main.cc main.cpp main.py Rakefile";
 
+/// The files that mark a new project when a task runs.
+const BUILD_FILES: &str = "Cargo.toml CMakeLists.txt Gemfile Makefile Pipfile build.gradle \
+    build.gradle.kts composer.json go.mod meson.build package.json pom.xml pyproject.toml \
+    requirements.txt setup.py";
+
 /// The projects that have been found so far. Parents must be added before their subdirectories.
 #[derive(Default)]
 pub(super) struct FoundProjects<'a>(Vec<FoundProject<'a>>);
 
 struct FoundProject<'a> {
     directory: &'a str,
+    file: &'static str,
     language: Option<Language>,
     has_tests: bool,
     includes_subprojects: bool,
@@ -31,6 +38,7 @@ impl<'a> FoundProjects<'a> {
     pub fn add(&mut self, directory: &'a str, recipe: &Recipe) {
         self.0.push(FoundProject {
             directory,
+            file: recipe.file,
             language: recipe.language,
             has_tests: !recipe.test.is_empty(),
             includes_subprojects: !recipe.omits_subprojects,
@@ -64,6 +72,43 @@ impl<'a> FoundProjects<'a> {
                 || parent.includes_subprojects && parent.language == recipe.language
         });
         !is_included && (!is_ambiguous || directory.matches('/').count() < 2)
+    }
+
+    /// Returns shell code that fails if a monorepo has a project that did not exist at `tenon init`.
+    pub fn reject_new_projects(&self, project: &Project<'_>) -> Option<String> {
+        let found = self.0.iter().map(|found| found.directory);
+        let mut known: BTreeSet<&str> = found.filter(|path| !path.is_empty()).collect();
+        if known.is_empty() {
+            return None;
+        }
+        // A workspace at the root tests its new members itself.
+        let is_member = |file: &str| {
+            self.0.iter().any(|root| {
+                root.directory.is_empty() && root.includes_subprojects && root.file == file
+            })
+        };
+        let files: Vec<&str> =
+            BUILD_FILES.split_whitespace().filter(|file| !is_member(file)).collect();
+        let is_in_project = |path: &&str| known.iter().any(|directory| is_below(path, directory));
+        let paths = project.paths().filter(|path| !is_in_project(path));
+        let unused: Vec<&str> = paths
+            .filter(|path| path.rsplit_once('/').is_some_and(|(_, name)| files.contains(&name)))
+            .collect();
+        known.extend(unused);
+        let is_special = |c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c);
+        let known: Vec<String> =
+            known.iter().map(|path| path.replace(is_special, "[^/]+")).collect();
+        Some(format!(
+            r#"known='{}|docs|examples|tests'
+if (cd "{SOURCE}" && find . -mindepth 2 -maxdepth 5) | grep -vE "^./($known)(/|$)|/([.]|(build|dist|node_modules|vendor)/)" |
+  grep -E '/({})$'; then
+  echo 'No task tests these projects. Run "tenon init --detect --force", which replaces this file,'
+  echo 'or write their tasks and add their directories to "known" in this step. [init/no-tests]'; exit 1
+fi
+"#,
+            known.join("|"),
+            files.join("|")
+        ))
     }
 
     fn parents(&self, directory: &str) -> impl Iterator<Item = &FoundProject<'a>> {

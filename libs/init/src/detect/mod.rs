@@ -49,6 +49,8 @@ struct Recipe {
     /// `check`, and the first condition that holds selects the command.
     later_tests: Vec<(String, String)>,
     lint: Vec<String>,
+    /// The commands that run linters which are added later. They end the last step.
+    later_lint: Vec<String>,
     /// The steps whose commands the project defines explicitly, for example in `package.json`.
     /// Makefile targets do not override them.
     declared: Vec<&'static str>,
@@ -131,6 +133,11 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
         pipeline.gaps.extend(find_unused_tests(project));
         // Each of these gaps would only repeat that of the whole project.
         pipeline.tasks.iter_mut().for_each(|task| task.gaps.clear());
+    }
+    // One task is enough, because no path filter ignores a new directory.
+    let mut steps = pipeline.tasks.iter_mut().flat_map(|task| &mut task.steps);
+    if let Some(step) = steps.find(|step| step.image.is_none()) {
+        step.script.insert_str(0, &found.reject_new_projects(project).unwrap_or_default());
     }
     dockerfile::add_tasks(project, &build_contexts, &mut pipeline, notes);
     if pipeline.tasks.is_empty() {

@@ -5,6 +5,7 @@ use crate::Note;
 use crate::project::Project;
 use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
 
+const LINT_SCRIPTS: [&str; 4] = ["lint", "typecheck", "type-check", "format:check"];
 /// The installation for a project that has no lock file yet.
 const UNLOCKED_INSTALLATION: &str = "if [ -e package-lock.json ]; then npm ci --no-audit\n\
     elif grep -qiE 'dependencies|scripts|workspaces' package.json; then npm install --prefer-online --no-audit; fi";
@@ -27,7 +28,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let steps: [(_, &[&str], _); 3] = [
         ("build", &["build"], &mut recipe.build),
         ("test", &["test"], &mut recipe.test),
-        ("lint", &["lint", "typecheck", "type-check", "format:check"], &mut recipe.lint),
+        ("lint", &LINT_SCRIPTS, &mut recipe.lint),
     ];
     for (step, scripts, commands) in steps {
         let scripts = scripts.iter().filter(|name| has_script(name));
@@ -36,6 +37,12 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
             recipe.declared.push(step);
         }
     }
+    // Scripts that may be added later get no step of their own, because each step takes time.
+    let missing = |names: &[&'static str]| -> Vec<&str> {
+        names.iter().copied().filter(|name| !has_script(name)).collect()
+    };
+    recipe.install.extend(run_if_present(manager, &missing(&["build"])));
+    recipe.later_lint.extend(run_if_present(manager, &missing(&LINT_SCRIPTS)));
     let has_workspaces = !package["workspaces"].is_null()
         || project.text("pnpm-workspace.yaml").lines().any(|line| line.starts_with("packages:"));
     recipe.omits_subprojects = !has_workspaces;
@@ -62,6 +69,15 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
         recipe.test_later_if(has_files, "node --test");
     }
     Some(recipe)
+}
+
+/// Returns a command that runs those of these scripts that exist. Unlike `--if-present`, it also
+/// works with Yarn, and does not start the package manager for each missing script.
+fn run_if_present(manager: &str, scripts: &[&str]) -> Option<String> {
+    let list = r#"node -e 'for (name in require("./package.json").scripts) console.log(name)'"#;
+    let names = scripts.join("|");
+    (!scripts.is_empty())
+        .then(|| format!("{list} | grep -xE '{names}' | xargs -r -n 1 {manager} run"))
 }
 
 fn has_tested_member(project: &Project<'_>) -> bool {

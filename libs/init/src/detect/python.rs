@@ -13,6 +13,8 @@ use crate::{Note, codes, shell, versions};
 const VIRTUAL_ENV: &str = "/workspace/venv";
 /// The cached directory into which uv is downloaded once a day.
 const UV_DIRECTORY: &str = "/workspace/cache/pip/uv";
+/// A command that passes pip's package indexes on to uv. The sorting lets variables override files.
+const USE_PIP_INDEXES: &str = r#"eval "$(pip config list | LC_ALL=C sort -r | sed -n 's/\\n/ /g; s/^[^=]*[.]index-url=/export UV_INDEX_URL=/p; s/^[^=]*[.]extra-index-url=/export UV_EXTRA_INDEX_URL=/p')""#;
 const PYTEST: &str = "python3 -m pytest";
 /// The usual names of extras, dependency groups and requirements files for development.
 const DEVELOPMENT_NAMES: [&str; 9] =
@@ -64,6 +66,13 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let is_used = |tool: &&str| commands.split_whitespace().any(|word| word == *tool);
     let mut tools: Vec<&str> = TOOLS.into_iter().filter(is_used).collect();
     let supports_uv = version.is_none_or(|version| versions::numbers(&version) >= vec![3, 8]);
+    // `uv.lock` names its index, and would be outdated with another one.
+    if supports_uv && !project.has("uv.lock") {
+        // tox also installs packages in later steps.
+        let commands =
+            if tools.contains(&"tox") { &mut recipe.activate } else { &mut recipe.install };
+        commands.push(USE_PIP_INDEXES.to_owned());
+    }
     let pip = create_environment(&mut recipe, supports_uv);
     if project.has("uv.lock") {
         recipe.env.push(("UV_PROJECT_ENVIRONMENT", VIRTUAL_ENV.to_owned()));

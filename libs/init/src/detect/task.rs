@@ -55,8 +55,9 @@ pub(super) fn create_task(
         let later = steps.split_off(usize::from(steps[0].0 == "install"));
         steps.push(("test", later.into_iter().flat_map(|(_, commands)| commands).collect()));
     }
-    if let Some((_, commands)) = steps.last_mut().filter(|_| builds_crate) {
-        commands.push(format!("sh -e {REMOVE_OWN_CRATES}"));
+    if let Some((_, commands)) = steps.last_mut() {
+        commands.extend(recipe.later_lint);
+        commands.extend(builds_crate.then(|| format!("sh -e {REMOVE_OWN_CRATES}")));
     }
     task.steps.extend(recipe.first_step);
     for (name, commands) in steps {
