@@ -74,3 +74,18 @@ fn package_managers_forget_local_packages_and_environments() {
         ],
     );
 }
+
+#[test]
+fn npm_and_yarn_forget_local_archives() {
+    assert_kept(
+        "use_cache npm yarn",
+        &[
+            (false, "npm/_cacache/index-v5/1", "pacote:tarball:file:/source/lib.tgz"),
+            (false, "npm/_cacache/content-v2/1", ""),
+            (true, "yarn/v6/a/node_modules/a/.yarn-metadata.json", r#""reference": "https://a""#),
+            (false, "yarn/v6/b/node_modules/@b/b/.yarn-metadata.json", r#""reference": "file:b""#),
+            (true, "yarn/berry/cache/read-file-npm-1.0.0-0123456789-10c0.zip", ""),
+            (false, "yarn/berry/cache/lib-file-0123456789-10c0.zip", ""),
+        ],
+    );
+}

@@ -55,9 +55,11 @@ _use_maven() {
   find /workspace/cache/maven -name maven-metadata-local.xml 2>/dev/null | sed 's,/[^/]*$,,' | tr '\n' '\0' | xargs -0 rm -rf
 }
 
+# npm finds a cached archive by the checksum in the lock file, even if the project has deleted or replaced the archive.
 _use_npm() {
   _set_defaults npm_config_cache=/workspace/cache/npm
   rm -rf /workspace/cache/npm/_npx
+  ! grep -rqs pacote:tarball:file: /workspace/cache/npm/_cacache/index-* || rm -rf /workspace/cache/npm/_cacache
 }
 
 # pip identifies a wheel that it has built from a local archive by the path alone.
@@ -85,7 +87,10 @@ _use_uv() {
 # YARN_CACHE_FOLDER would also replace a cache that the project has committed.
 _use_yarn() {
   _set_defaults XDG_CACHE_HOME=/workspace/cache YARN_GLOBAL_FOLDER=/workspace/cache/yarn/berry
-  rm -rf /workspace/cache/yarn/v*/.tmp
+  # Forget the local packages of earlier runs.
+  rm -rf /workspace/cache/yarn/v*/.tmp /workspace/cache/yarn/berry/cache/*-file-??????????-*.zip
+  find /workspace/cache/yarn -maxdepth 6 -name .yarn-metadata.json -exec grep -lE '"reference": "(file:|[./])' {} + 2>/dev/null |
+    sed 's,/node_modules/.*,,' | xargs rm -rf
 }
 
 # link_cache PATH DIRECTORY: makes a missing path of the project a link to a directory below /workspace/cache.

@@ -28,6 +28,9 @@ const COMMENT: &str = "#
 const PUSH: &str = "event == \"push\"";
 const PULL_REQUEST: &str = "event == \"pull_request\"";
 
+/// The param that contains all [`EVENT_PARAMS`] as lines `TRIGGER_NAME=VALUE`. A pipeline only
+/// declares the others if it refers to them.
+pub const VARIABLES_PARAM: &str = "trigger-variables";
 /// The params through which imported tasks learn what has started the run, with their values in the
 /// PipelineRun. A `cel:` placeholder is empty if the event lacks the value.
 pub const EVENT_PARAMS: [(&str, &str); 6] = [
@@ -245,6 +248,13 @@ fn render(condition: &str, checkout: &str, pipeline: &Pipeline) -> String {
     let condition = condition.replace('\n', "\n      ");
     let declared = pipeline.params();
     let mut params = String::new();
+    if declared.contains(VARIABLES_PARAM) {
+        params = format!("  params:\n  - name: {VARIABLES_PARAM}\n    value: |\n");
+        for (name, value) in EVENT_PARAMS {
+            let variable = crate::shell::to_variable_name(name).to_ascii_uppercase();
+            params.extend(["      ", &variable, "=", value, "\n"]);
+        }
+    }
     for (name, value) in EVENT_PARAMS.iter().filter(|(name, _)| declared.contains(name)) {
         params.push_str(if params.is_empty() { "  params:\n" } else { "" });
         params.extend(["  - {name: ", *name, ", value: \"", *value, "\"}\n"]);
