@@ -58,7 +58,7 @@ fn find_default_branch(project: &Project<'_>) -> Option<String> {
     existing.next().filter(|_| existing.next().is_none()).map(str::to_owned)
 }
 
-fn is_plain(name: &str) -> bool {
+pub fn is_plain(name: &str) -> bool {
     name.len() <= MAX_NAME_LENGTH
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
 }

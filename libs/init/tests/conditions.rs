@@ -94,3 +94,18 @@ fn values_of_the_repository_and_constants_are_known() {
         assert_eq!(created.execute("test", &[]).1, ["team/app app trunk"]);
     }
 }
+
+#[test]
+fn gitlab_checks_for_named_branches_run_for_these_branches() {
+    for filter in [
+        "only: [trunk]",
+        "rules: [{if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH}]",
+        "rules: [{if: $CI_COMMIT_BRANCH == 'trunk'}]",
+    ] {
+        let text = format!("first: {{script: [make]}}\ne2e: {{script: [make], {filter}}}");
+        let created = create(&[(".gitlab-ci.yml", &text), HEAD]);
+        assert_eq!(created.plan.gaps, []);
+        let when = &created.task("e2e")["when"];
+        assert_eq!([&when[0]["values"][0], &when[1]["values"][0]], ["trunk", "pull_request"]);
+    }
+}

@@ -226,7 +226,7 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("a: {script: [make, aws s3 ls]}", "-p enable=a"),
         ("a: {script: [npm test], environment: staging}", "-p enable=a"),
         ("a: {script: [npm test], only: [/^feature/]}", "only for some branches"),
-        ("test: {script: [a], rules: [{if: $CI_COMMIT_BRANCH == 'b'}]}", "only for some branches"),
+        ("test: {script: [a], rules: [{if: $CI_COMMIT_BRANCH =~ /b/}]}", "only for some branches"),
         ("a: {script: [make], only: [tags]}", "only for some branches"),
         ("a: {script: [make], rules: [{if: $CI_COMMIT_TITLE =~ /e2e/}]}", "only for some branches"),
         ("a: {script: [make $CI_PIPELINE_IID]}", "$CI_PIPELINE_IID"),
@@ -240,7 +240,7 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
             "a: {script: [a], parallel: {matrix: [{A: [b, c]}]}, rules: [{if: $CI_COMMIT_TAG || $A == 'b'}]}",
             "1 of 2 combinations",
         ),
-        ("a: {script: [npm test], only: [main]}", "only for some branches"),
+        ("a: {script: [npm test], only: [main, tags]}", "only for some branches"),
     ] {
         let created = create(&[(GITLAB, &format!("first: {{script: [make]}}\n{line}"))]);
         assert_fails(&created, &format!("{GITLAB}:2:"), cause);

@@ -13,6 +13,9 @@ pub const RESULT: &str = "holds";
 pub enum Guard {
     /// The job is skipped for these values of the param `trigger-event`.
     ExceptEvents(Vec<String>),
+    /// The job only runs for these values of the param `trigger-target-branch`, and never for a pull
+    /// request.
+    Targets(Vec<String>),
     /// This task evaluates the condition, because Tekton's `when` can only compare texts.
     Computed(Box<Task>),
 }
@@ -22,6 +25,12 @@ impl Guard {
     pub fn apply(&self, task: &mut Task, used_names: &mut BTreeSet<String>) -> Option<Task> {
         let template = match self {
             Guard::Computed(template) => template,
+            Guard::Targets(targets) => {
+                let input = param_reference("trigger-target-branch");
+                task.when.push(When::In { input, values: targets.clone() });
+                return Guard::ExceptEvents(vec!["pull_request".to_owned()])
+                    .apply(task, used_names);
+            }
             Guard::ExceptEvents(events) => {
                 let input = param_reference("trigger-event");
                 task.when.push(When::NotIn { input, values: events.clone() });

@@ -39,7 +39,7 @@ const BRANCH_VARIABLES: [&str; 5] = [
     "CI_MERGE_REQUEST_SOURCE_BRANCH_NAME",
 ];
 /// The entries of `only` and `except` that select other events than pushes and merge requests.
-const OTHER_EVENTS: &str = "api chat external external_pull_requests pipelines schedules tags \
+pub const OTHER_EVENTS: &str = "api chat external external_pull_requests pipelines schedules tags \
     triggers web";
 
 pub struct Evaluator<'a> {

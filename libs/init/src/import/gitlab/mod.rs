@@ -1,6 +1,7 @@
 //! Translates the jobs of a GitLab CI file.
 
 mod artifacts;
+mod branches;
 mod caches;
 mod commands;
 mod conditions;
@@ -16,6 +17,7 @@ use tenon_tekton::budget::{Budget, Exceeded};
 use super::MAX_COMBINATIONS;
 use super::caches::Transfers;
 use super::exchange::directory_name;
+use super::guards::Guard;
 use super::jobs::{
     Disabled, Job, NEEDS_MACOS, NEEDS_WINDOWS, ONLY_FOR_SOME_EVENTS, Variant, find_other_system,
     seems_to_check, sort_by_dependencies, to_param,
@@ -50,6 +52,8 @@ struct PlannedJob<'a> {
     /// True if the rules may start an excluded instance for another push or merge request.
     lacks_instances: bool,
     disabled: Option<Disabled>,
+    /// The branches of a check that ordinary changes do not start.
+    targets: Option<Vec<String>>,
 }
 
 /// One of the jobs that `parallel` creates, or the only instance of another job.
@@ -137,7 +141,10 @@ fn plan_job<'a>(
         .find_map(|instance| deployment_reason(id, node, &instance.constants(node, file)));
     let is_release =
         deployment.is_some() && instances.iter().all(|instance| instance.decision.is_only_for_tags);
+    let is_missed_check = is_missed && deployment.is_none() && seems_to_check(id, node);
+    let targets = branches::find_targets(node, file.root, file.project).filter(|_| is_missed_check);
     let disabled = match instances.first().and_then(|instance| instance.decision.inactive) {
+        _ if targets.is_some() => None,
         Some(_)
             if is_missed && !is_release && (deployment.is_none() || seems_to_check(id, node)) =>
         {
@@ -149,7 +156,7 @@ fn plan_job<'a>(
     let lacks_instances = is_missed && disabled.is_none();
     let stage_name = node.text_of("stage").unwrap_or("test");
     let stage = stages.iter().position(|stage| *stage == stage_name);
-    Ok(PlannedJob { definition, stage, instances, total, lacks_instances, disabled })
+    Ok(PlannedJob { definition, stage, instances, total, lacks_instances, disabled, targets })
 }
 
 impl Instance<'_> {
@@ -172,6 +179,8 @@ fn translate_job(
         id: id.clone(),
         location: node.location.clone(),
         disabled: planned.disabled.clone(),
+        guard: planned.targets.clone().map(Guard::Targets),
+        needs_event: planned.targets.is_some(),
         ..Job::default()
     };
     let mut gaps = [gaps.clone(), known::find_gaps(node, file.root)].concat();
