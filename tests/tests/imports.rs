@@ -138,7 +138,8 @@ jobs:
   test:
     steps:
     - uses: actions/checkout@v4
-    - run: echo "@$GITHUB_EVENT_NAME ${{ github.ref }} $GITHUB_SHA"
+    - run: echo "@$GITHUB_EVENT_NAME ${{ github.ref }} ${{ github.event.pull_request.head.sha || github.sha }}"
+    - run: test $GITHUB_SHA = $(git rev-parse HEAD)
     - run: if [ "$GITHUB_EVENT_NAME" = push ]; then test -f CHANGELOG.md; fi
 "#;
     let world = World::start();

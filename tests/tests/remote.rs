@@ -59,9 +59,15 @@ spec:
       runAfter: [write]
       workspaces: [{name: shared}]
       taskSpec:
-        workspaces: [{name: shared}]
+        metadata: {annotations: {tenon.dev/clean-copy: shared}}
+        workspaces: [{name: shared, readOnly: true}]
         results: [{name: said}]
         steps:
+        - name: change
+          image: busybox
+          securityContext: {runAsUser: 1000}
+          workingDir: $(workspaces.shared.path)/made
+          script: "echo >> here/page; mkdir ../new"
         - name: read
           image: busybox
           script: "printf '%s again' \"$(cat $(workspaces.shared.path)/made/here/page)\" > $(results.said.path)"
@@ -105,6 +111,10 @@ fn a_pipeline_on_a_daemon_over_tcp_is_like_any_other_and_leaves_nothing_there() 
     let said = tenon.run(task, &["-w", &dir]).expect(5);
     let all = format!("{}{}", said.stdout, said.stderr);
     assert!(all.contains("on the agent's machine"), "{all}");
+    // A clean copy is sent to it instead.
+    tenon.file("app/file", "sent");
+    let task = task.replace("{name: t}", "{name: t, annotations: {tenon.dev/clean-copy: w}}");
+    tenon.run(&task.replace("'true'", "rm /workspace/w/file"), &["-w", "w=app"]).expect(0);
 }
 
 const COUNTING: &str = r#"apiVersion: tekton.dev/v1

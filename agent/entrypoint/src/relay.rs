@@ -30,6 +30,8 @@ pub enum RelayRequest {
     Share { path: String },
     /// Fail if a native step cannot safely mount at `path`, which is relative to `volume`.
     CheckMountPoint { volume: String, path: String },
+    /// Replace the directory `to` with a copy of `path`, which is relative to the claim `volume`.
+    Copy { volume: String, path: String, to: String },
     /// Write a file.
     File {
         /// The path of the file. The parent directory must exist.
@@ -185,6 +187,12 @@ impl RelayRequest {
                 e.u8(9);
                 e.u64(*number);
             }
+            RelayRequest::Copy { volume, path, to } => {
+                e.u8(11);
+                e.str(volume);
+                e.str(path);
+                e.str(to);
+            }
             RelayRequest::CheckMountPoint { volume, path } => {
                 e.u8(10);
                 e.str(volume);
@@ -215,6 +223,7 @@ impl RelayRequest {
             8 => RelayRequest::Kept { file: d.u32()?, upto: d.u64()? },
             9 => RelayRequest::Report { number: d.u64()? },
             10 => RelayRequest::CheckMountPoint { volume: d.str()?, path: d.str()? },
+            11 => RelayRequest::Copy { volume: d.str()?, path: d.str()?, to: d.str()? },
             _ => return Err(DecodeError("not an order")),
         };
         d.end()?;

@@ -20,6 +20,7 @@ use tenon_entrypoint::post_file::mark_as_failed;
 use tenon_entrypoint::relay::{HOLDER, RelayRequest, RelayResponse};
 use tenon_entrypoint::step_files::check_mount_point;
 
+use crate::copy_claim::copy_claim;
 use crate::sys::{self, FileWatch, PollEntry};
 
 /// Maximum number of bytes of a file that are sent to the agent in one message.
@@ -113,6 +114,7 @@ fn describe_order(order: &RelayRequest) -> String {
             format!("writing {path}")
         }
         RelayRequest::CheckMountPoint { path, .. } => format!("checking {path}"),
+        RelayRequest::Copy { volume, .. } => format!("copying {volume}"),
         RelayRequest::Unblock { path } => format!("writing to {path}"),
         RelayRequest::Remove { path } => format!("removing {path}"),
         RelayRequest::Follow { path, .. } => format!("following {path}"),
@@ -132,6 +134,16 @@ impl Relay {
             RelayRequest::CheckMountPoint { volume, path } => {
                 let volume = open_directory(Path::new(volume), |at, name| at.find(name))?;
                 check_mount_point(&volume, Path::new(path))
+            }
+            RelayRequest::Copy { volume, path, to } => {
+                self.execute(&RelayRequest::Remove { path: to.clone() })?;
+                let to = open_directory(Path::new(to), |at, name| at.find_or_create(name))?;
+                let volume = open_directory(Path::new(volume), |at, name| at.find(name));
+                match volume.and_then(|volume| volume.subdirectory(path)) {
+                    // No task has written to this claim or subdirectory yet.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                    from => copy_claim(&from?, &to),
+                }
             }
             RelayRequest::File { path, mode, contents } => {
                 let (directory, name) = open_parent(path)?;

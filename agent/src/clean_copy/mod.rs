@@ -23,7 +23,7 @@ use crate::codes;
 use crate::containers::Containers;
 use crate::directories::{make_dir, remove_tree_async};
 use crate::failure::Failure;
-use crate::pod::{MachineContext, PodDir, PodPlan, VisibleFiles, find_stored_files};
+use crate::pod::{MachineContext, PodDir, PodPlan, RemoteCopy, VisibleFiles, find_stored_files};
 use crate::running_attempt::Attempt;
 
 /// The name of the subdirectory of an attempt that contains its copies.
@@ -31,6 +31,8 @@ const COPIES_DIR: &str = "copies";
 /// The files for a remote Docker daemon pass through memory, each in one message.
 const REMOTE_LIMITS: CopyLimits =
     CopyLimits { entries: 200_000, total_bytes: 1 << 30, file_bytes: 63 << 20 };
+const REMOTE_CLAIM_NOTE: &str = "on a remote Docker daemon, a clean copy also contains the ignored \
+                                 files that earlier tasks have written to the claim";
 
 /// The clean copies of one attempt or shell.
 #[derive(Default)]
@@ -43,6 +45,8 @@ struct WorkspaceCopy {
     files: PathBuf,
     /// False if a shell uses the copy of its task.
     is_new: bool,
+    /// Set if the backend must fill the copy, because the agent has no access to the original.
+    remote: Option<RemoteCopy>,
 }
 
 impl CleanCopies {
@@ -62,13 +66,21 @@ impl CleanCopies {
             let kept = earlier.map(path_in).filter(|files| ConfinedDir::open(files).is_ok());
             let is_new = kept.is_none();
             let files = kept.unwrap_or_else(|| path_in(&attempt.dir));
-            if is_new && !copy_workspace(attempt, machine, &workspace, &files).await? {
-                continue;
+            // Other volumes already belong to this attempt alone.
+            let Some(root) = find_stored_files(machine, &workspace.volume)? else { continue };
+            let mut remote = None;
+            if is_remote_claim(machine, &workspace.volume) {
+                make_dir(&files, 0o777)?;
+                let sub_path = workspace.sub_path.clone();
+                remote = Some(RemoteCopy { claim: root, sub_path, target: files.clone() });
+                attempt.sink.note(REMOTE_CLAIM_NOTE).await;
+            } else if is_new {
+                copy_workspace(attempt, machine, &workspace, root, &files).await?;
             }
             // Kubernetes allows no dots in the names of volumes.
             let volume = format!("clean-copy.{index}");
             machine.prepared_volumes.insert(volume.clone(), files.clone());
-            copies.push(WorkspaceCopy { workspace, volume, files, is_new });
+            copies.push(WorkspaceCopy { workspace, volume, files, is_new, remote });
         }
         for copy in &copies {
             copy.workspace.mounts(pod).for_each(|mount| mount.read_only = false);
@@ -93,7 +105,8 @@ impl CleanCopies {
         replaced
     }
 
-    /// Lets the steps write to the copies. The agent may be unable to change them afterwards.
+    /// Adds the copies to the plan, and lets the steps write to them. The agent may be unable to change
+    /// them afterwards.
     pub async fn grant_access(
         &self,
         containers: &impl Containers,
@@ -103,6 +116,7 @@ impl CleanCopies {
             container.spec.others_files |= !self.0.is_empty();
         }
         for copy in self.0.iter().filter(|copy| copy.is_new) {
+            plan.remote_copies.extend(copy.remote.clone());
             access::grant(containers, plan, &copy.files).await?;
         }
         Ok(())
@@ -133,21 +147,21 @@ pub async fn remove(dir: &PodDir) {
     }
 }
 
-/// Returns false if the volume needs no copy, because it already belongs to this attempt alone.
+fn is_remote_claim(machine: &MachineContext, volume: &Volume) -> bool {
+    let claim = volume.persistent_volume_claim.as_ref();
+    machine.visible_files == VisibleFiles::Copies
+        && claim.is_some_and(|claim| !machine.claims.is_user_directory(&claim.claim_name))
+}
+
 async fn copy_workspace(
     attempt: &Attempt<'_>,
     machine: &MachineContext,
     workspace: &CopiedWorkspace,
+    root: PathBuf,
     target: &Path,
-) -> Result<bool, Failure> {
-    let CopiedWorkspace { name, volume, sub_path, .. } = workspace;
-    let Some(root) = find_stored_files(machine, volume)? else { return Ok(false) };
+) -> Result<(), Failure> {
+    let CopiedWorkspace { name, sub_path, .. } = workspace;
     let is_remote = machine.visible_files == VisibleFiles::Copies;
-    if is_remote && volume.persistent_volume_claim.is_some() {
-        let why = "its files are on the machine of a remote Docker daemon; use a daemon that can \
-                   mount the agent's directory, or --backend containers";
-        return Err(refusal(name, &why));
-    }
     let job = CopyJob {
         is_user_directory: machine.policy.workspace_directories.contains(&root),
         root,
@@ -166,12 +180,10 @@ async fn copy_workspace(
         ErrorKind::StorageFull => Failure::disk_full(),
         _ => refusal(name, &error),
     })?;
-    if copied.is_sparse {
-        let warning =
-            format!("warning: workspace {name} is a sparse checkout, so a clone has more files");
-        attempt.sink.note(&warning).await;
+    for warning in copied.warnings {
+        attempt.sink.note(&format!("warning: workspace {name}: {warning}")).await;
     }
-    Ok(true)
+    Ok(())
 }
 
 struct CopyJob {

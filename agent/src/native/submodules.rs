@@ -91,7 +91,7 @@ impl Submodules<'_> {
                 };
                 let to = format!("{to}/{at}");
                 let cloned = settings.clone_commit(&url, &commit, &to).await;
-                cloned.map_err(|error| self.explain(error, &at, is_same_server))?;
+                cloned.map_err(|error| self.explain(&error, &at, is_same_server))?;
                 configure(&dir, &section, &[("url", &url)]).await?;
                 count += 1;
                 repositories.push((to, url, depth - 1));
@@ -119,7 +119,7 @@ impl Submodules<'_> {
     }
 
     /// Adds the path of a submodule to its error, and the remedy that applies to it.
-    fn explain(&self, error: Error, path: &str, is_same_server: bool) -> Error {
+    fn explain(&self, error: &Error, path: &str, is_same_server: bool) -> Error {
         let remedy = if error.code != codes::STEP_DENIED {
             ""
         } else if !is_same_server {
@@ -133,7 +133,7 @@ impl Submodules<'_> {
         let message = format!(
             "the submodule {path}: {cause}; {remedy}skip submodules with submodules: \"false\""
         );
-        Error { message, ..error }
+        Error { message, ..*error }
     }
 }
 

@@ -35,7 +35,7 @@ impl Claims {
     }
 
     /// Returns whether the named volume claim is backed by a user-specified directory.
-    pub(super) fn is_user_directory(&self, name: &str) -> bool {
+    pub(crate) fn is_user_directory(&self, name: &str) -> bool {
         self.user_directories.contains_key(name)
     }
 

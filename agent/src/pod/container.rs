@@ -238,11 +238,13 @@ pub fn sidecar_plan(
 }
 
 /// Returns whether containers may encounter files owned by another user. This happens if the agent
-/// is not root, a user-specified directory is mounted, or the Pod has native steps.
+/// is not root, a claim or a user-specified directory is mounted, or the Pod has native steps.
 fn has_others_files(pod: &Pod) -> bool {
-    let is_directory =
-        |volume: &Volume| volume.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER);
-    user() != 0 || pod.volumes.iter().any(is_directory) || has_native_steps(pod)
+    let is_shared = |volume: &Volume| {
+        volume.persistent_volume_claim.is_some()
+            || volume.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER)
+    };
+    user() != 0 || pod.volumes.iter().any(is_shared) || has_native_steps(pod)
 }
 
 fn has_native_steps(pod: &Pod) -> bool {
@@ -505,5 +507,17 @@ fn resources(requirements: &ResourceRequirements) -> Resources {
         memory: limit("memory").and_then(quantity::units).filter(|&bytes| bytes > 0),
         default_memory: None,
         cpu_shares,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_can_contain_the_clone_of_another_user() {
+        let volume = serde_json::json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}});
+        let volumes = vec![serde_json::from_value(volume).unwrap()];
+        assert!(has_others_files(&Pod { volumes, ..Pod::default() }));
     }
 }

@@ -40,7 +40,7 @@ pub use limits::{MemoryBudget, SizeLimit, machine_memory};
 pub use materials::{ConfigMapValues, Materials, SecretValues};
 pub use plan::{
     Bind, Confinement, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan,
-    PodRefusal, Probes, PullPolicy, Resources, SPEC_FILE, Tmpfs,
+    PodRefusal, Probes, PullPolicy, RemoteCopy, Resources, SPEC_FILE, Tmpfs,
 };
 pub use token_files::TokenFile;
 pub(crate) use volume_errors::path_error;

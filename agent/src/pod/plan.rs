@@ -47,6 +47,9 @@ pub struct PodPlan {
     /// restarts, because they are only needed before the containers start.
     #[serde(skip)]
     pub fs_group: Option<GroupedVolumes>,
+    /// The claims that the backend must copy before it creates the containers.
+    #[serde(skip)]
+    pub remote_copies: Vec<RemoteCopy>,
     /// The secret values that are masked in the output of the containers.
     pub secrets: Vec<Vec<u8>>,
     /// The values of external secrets and renewed tokens, which are also masked in results.
@@ -324,6 +327,14 @@ pub struct Bind {
     /// so the agent must not create directories in it.
     #[serde(default)]
     pub is_immutable: bool,
+}
+
+/// A task's copy of a claim that is stored next to a remote Docker daemon, with the agent's paths.
+#[derive(Clone, Debug)]
+pub struct RemoteCopy {
+    pub claim: PathBuf,
+    pub sub_path: String,
+    pub target: PathBuf,
 }
 
 /// The directory that the source of a mount must not leave.

@@ -144,7 +144,7 @@ impl Parser {
             b"failure" | b"error" => case.failed = true,
             b"skipped" => case.skipped = true,
             b"flakyFailure" | b"flakyError" | b"rerunFailure" | b"rerunError" => {
-                case.retried = true
+                case.retried = true;
             }
             _ => return,
         }

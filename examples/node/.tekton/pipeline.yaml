@@ -15,6 +15,7 @@ spec:
       taskSpec:
         metadata:
           annotations:
+            tenon.dev/clean-copy: source
             tenon.dev/cache-paths: ~/.npm
         workspaces:
           - name: source

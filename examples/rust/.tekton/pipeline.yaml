@@ -1,4 +1,4 @@
-# Builds and tests a Rust crate. Downloaded and compiled crates are kept for the next run.
+# Builds and tests a Rust crate. Downloaded and compiled dependencies are kept for the next run.
 #
 #   cd examples/rust && tenon run
 apiVersion: tekton.dev/v1
@@ -15,7 +15,9 @@ spec:
       taskSpec:
         metadata:
           annotations:
-            tenon.dev/cache-paths: /usr/local/cargo/registry, target
+            tenon.dev/clean-copy: source
+            tenon.dev/cache-paths: /usr/local/cargo/registry
+            tenon.dev/build-cache-paths: target
         workspaces:
           - name: source
         stepTemplate:
@@ -26,3 +28,6 @@ spec:
             script: cargo build --locked
           - name: test
             script: cargo test --locked
+          # In the cache, the crate's own output could hide a mistake of a later commit.
+          - name: clean
+            script: cargo clean --package releases

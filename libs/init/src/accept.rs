@@ -48,6 +48,12 @@ impl Difference {
         format!("{place}: {message}").replace("$( ", "$(")
     }
 
+    /// Returns whether the task lacks a program, so that it can fail even without the failing step.
+    pub fn is_missing_program(&self) -> bool {
+        let ends = [" lacks", "no Docker daemon"];
+        self.task != NAME && ends.iter().any(|end| self.message.ends_with(end))
+    }
+
     /// Returns whether a selector of the form `all`, `FILE` or `FILE:LINE` matches. The selector can
     /// omit the directory of the file.
     pub fn matches(&self, selector: &str) -> bool {

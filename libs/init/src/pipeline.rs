@@ -67,6 +67,8 @@ pub struct Task {
     pub is_source_read_only: bool,
     /// True if the task works on its own copy of the project.
     pub has_clean_copy: bool,
+    /// The paths at which the steps see an empty directory instead of the project's files.
+    pub hidden_paths: Vec<String>,
     /// The path of the workspace with the project, or `None` for the default path.
     pub source_path: Option<&'static str>,
     /// True if the steps share a container and run in Tenon's job shell.
@@ -184,13 +186,18 @@ impl Pipeline {
         keys.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Returns the names of the Pipeline's params that tasks read as environment variables.
+    /// Returns the names of the Pipeline's params that tasks read in variables or conditions.
     pub fn params(&self) -> BTreeSet<&str> {
         let names = self.env_values().filter_map(|value| match value {
             EnvValue::Param(name) => Some(name.as_str()),
             _ => None,
         });
-        names.collect()
+        let conditions = self.tasks.iter().flat_map(|task| &task.when);
+        let inputs =
+            conditions.filter_map(|(When::In { input, .. } | When::NotIn { input, .. })| {
+                input.strip_prefix(VARIABLE_MARK)?.strip_prefix("(params.")?.strip_suffix(')')
+            });
+        names.chain(inputs).collect()
     }
 }
 

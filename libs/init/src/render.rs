@@ -8,11 +8,10 @@ use crate::pipeline::{
     EnvValue, INCREMENTAL_PARAM, Params, Pipeline, Probe, Sidecar, SkippedTask, Step, Task,
     VARIABLE_MARK, When, param_reference,
 };
-use crate::triggers::EVENT_PARAMS;
 use crate::{Note, shell};
 
 /// The length up to which a list of mappings is written on one line.
-const MAX_INLINE_LENGTH: usize = 112;
+const MAX_INLINE_LENGTH: usize = 124;
 /// The scripts of steps that users have no reason to edit.
 const FIXED_COMMANDS: [&str; 2] = ["replaced_by_task", "remove_own_crates || true"];
 /// The first words of all Tekton variables, such as `params` in `$(params.url)`.
@@ -43,7 +42,6 @@ pub fn render(pipeline: &Pipeline, notes: &[Note]) -> String {
     }
     out.line(0, "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata:");
     out.field(2, "name", pipeline.name.as_deref().unwrap_or("ci"));
-    out.trigger_variables(pipeline);
     out.line(0, "spec:");
     out.params(pipeline);
     out.line(2, "workspaces: [{name: source, description: The directory of the project}]");
@@ -55,6 +53,7 @@ pub fn render(pipeline: &Pipeline, notes: &[Note]) -> String {
         out.task(task);
     }
     let image = crate::gaps::shared_image(pipeline);
+    out.0.extend((!pipeline.skipped.is_empty()).then_some('\n'));
     pipeline.skipped.iter().for_each(|task| out.skipped_task(task, image));
     let steps = pipeline.tasks.iter().flat_map(|task| &task.steps);
     let lines = steps.flat_map(|step| step.script.lines());
@@ -100,21 +99,6 @@ impl Writer {
         }
     }
 
-    /// Defines the YAML anchor through which all jobs receive the event. It is outside of the tasks,
-    /// so that users can delete any of them.
-    fn trigger_variables(&mut self, pipeline: &Pipeline) {
-        let jobs = pipeline.tasks.iter().filter(|task| task.is_job);
-        if !jobs.flat_map(|task| &task.env).any(|(_, value)| is_from_event(value)) {
-            return;
-        }
-        self.line(2, "annotations:\n  trigger-variables: &trigger |");
-        let declared = pipeline.params();
-        for (name, _) in EVENT_PARAMS.iter().filter(|(name, _)| declared.contains(name)) {
-            let variable = shell::to_variable_name(name).to_ascii_uppercase();
-            self.line(6, &format!("{variable}=$(params.{name})"));
-        }
-    }
-
     fn params(&mut self, pipeline: &Pipeline) {
         let mut params = Vec::new();
         if pipeline.tasks.iter().any(|task| task.is_disabled) {
@@ -147,7 +131,6 @@ impl Writer {
     }
 
     fn skipped_task(&mut self, task: &SkippedTask, image: &str) {
-        self.0.push('\n');
         self.field(2, "- name", &task.name);
         let reason = shell::separate_braces(&task.reason, " ");
         self.field(4, "displayName", &format!("Skipped: {reason}"));
@@ -192,12 +175,16 @@ impl Writer {
             return;
         }
         let param = |name: &str, value: &str| format!("{{name: {}, value: {value}}}", quote(name));
-        self.line(4, "matrix:");
         if let Some(axes) = find_axes(combinations) {
             let params = axes.iter().map(|(name, values)| param(name, &list(values)));
-            return self.items(6, "params", &params.collect::<Vec<_>>());
+            let params: Vec<String> = params.collect();
+            if let [only] = &params[..] {
+                return self.line(4, &format!("matrix: {{params: [{only}]}}"));
+            }
+            self.line(4, "matrix:");
+            return self.items(6, "params", &params);
         }
-        self.line(6, "include:");
+        self.line(4, "matrix:\n  include:");
         for (index, params) in combinations.iter().enumerate() {
             let params = params.iter().map(|(name, value)| param(name, &quote_in_brackets(value)));
             let params: Vec<String> = params.collect();
@@ -259,15 +246,33 @@ impl Writer {
             self.line(6, "sidecars:");
             task.sidecars.iter().for_each(|sidecar| self.sidecar(sidecar));
         }
+        if !task.hidden_paths.is_empty() {
+            self.line(6, "volumes: [{name: hidden, emptyDir: {}}]");
+        }
         self.line(6, "stepTemplate:");
         self.field(8, "image", &task.image);
         self.field(8, "workingDir", &task.working_dir);
         if task.is_privileged {
             self.line(8, "securityContext: {privileged: true}");
         }
-        self.env(&task.env, task.is_job);
+        self.env(&task.env);
         self.line(6, "steps:");
-        task.steps.iter().for_each(|step| self.step(step, task.is_job));
+        for (index, step) in task.steps.iter().enumerate() {
+            self.step(step, task.is_job);
+            self.hidden_paths(task, index == 0);
+        }
+    }
+
+    /// Appends the mounts of a step. In the step template, they would also apply to the step that
+    /// creates the clean copy on Tekton.
+    fn hidden_paths(&mut self, task: &Task, is_first: bool) {
+        if task.hidden_paths.is_empty() {
+            return;
+        }
+        self.line(8, &format!("volumeMounts: {}{}", if is_first { '&' } else { '*' }, task.name));
+        for path in task.hidden_paths.iter().filter(|_| is_first) {
+            self.line(8, &format!("- {{name: hidden, mountPath: {}}}", quote(path)));
+        }
     }
 
     fn step(&mut self, step: &Step, is_job: bool) {
@@ -318,7 +323,7 @@ impl Writer {
                 self.line(8, &format!("{key}: {}", list(&words)));
             }
         }
-        self.env(&sidecar.env, false);
+        self.env(&sidecar.env);
         let probe = match &sidecar.probe {
             Some(Probe::Command(command)) => {
                 format!("exec: {{command: [sh, \"-c\", {}]}}", quote_in_brackets(command))
@@ -332,15 +337,9 @@ impl Writer {
         );
     }
 
-    fn env(&mut self, env: &[(String, EnvValue)], is_job: bool) {
-        let (of_event, others): (Vec<_>, Vec<_>) =
-            env.iter().partition(|(_, value)| is_job && is_from_event(value));
+    fn env(&mut self, env: &[(String, EnvValue)]) {
         let mut items = Vec::new();
-        // The event comes first, because `$(NAME)` in a value expands to an earlier variable.
-        if !of_event.is_empty() {
-            items.push("{name: TRIGGER_VARIABLES, value: *trigger}".to_owned());
-        }
-        for (name, value) in others {
+        for (name, value) in env {
             let value = match value {
                 EnvValue::Text(text) => {
                     format!("value: {}", quote_in_brackets(&escape_expansion(text)))
@@ -357,10 +356,6 @@ impl Writer {
         }
         self.items(8, "env", &items);
     }
-}
-
-fn is_from_event(value: &EnvValue) -> bool {
-    matches!(value, EnvValue::Param(name) if EVENT_PARAMS.iter().any(|(known, _)| known == name))
 }
 
 /// Returns the values of each param, if a matrix consists of all their combinations.

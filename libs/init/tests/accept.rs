@@ -30,6 +30,8 @@ fn a_later_import_only_has_the_gaps_that_were_not_accepted() {
         assert_eq!(import(WORKFLOW).pipeline, result.text);
         let extended = format!("\n{WORKFLOW}\n  new: {{steps: [{{uses: a/lint@v1}}, {{run: a}}]}}");
         assert_eq!(import(&extended).gaps.len(), remaining + 1);
+        let similar = WORKFLOW.replace("make", "make\n    - {uses: a/lint@v1, with: {all: true}}");
+        assert_eq!(import(&similar).gaps.len(), remaining + 1);
     }
 }
 
@@ -43,4 +45,11 @@ fn the_edits_of_the_user_are_kept() {
     assert_eq!(text.matches(&added.replace('\n', "\r\n")).count(), 2, "{text}");
     assert!(!text.contains("could not translate"));
     assert!(accept(&pipeline.replace("exit 1", "./lint"), "all").is_none());
+}
+
+#[test]
+fn missing_programs_are_recognised() {
+    let workflow = WORKFLOW.replace("make", "nvm use; docker ps");
+    let accepted = accept(&create(&[(FILE, &workflow)]).plan.pipeline, "all").unwrap().accepted;
+    assert_eq!(accepted.iter().filter(|found| found.is_missing_program()).count(), 2);
 }

@@ -23,7 +23,7 @@ jobs:
 on: {workflow_call: {inputs: {mode: {type: string}, slow: {type: boolean}}}}
 env: {INNER: inner}
 jobs:
-  a: {steps: [{run: 'echo ${{ inputs.mode }} $OUTER $INNER ${{ secrets.key }}'}]}
+  a: {steps: [{run: 'echo ${{ inputs.mode }} $OUTER $INNER ${{ secrets.key }} ${{ secrets.REAL }}'}]}
   b: {needs: a, if: inputs.mode == 'v1', steps: [{run: 'echo ${{ needs.a.result }}'}]}
   c: {if: inputs.slow, steps: [{run: a}]}";
     let created = create(&[(FILE, caller), (CALLED, called)]);
@@ -47,7 +47,7 @@ jobs:
     - {uses: ./setup, if: false}
     - run: echo ${{ steps.a.outputs.v }}";
     let action = "\
-inputs: {word: {}, loud: {default: true}}
+inputs: {word: {}, loud: {type: boolean, default: true}}
 runs:
   using: composite
   steps:
@@ -64,5 +64,17 @@ fn recursive_calls_are_gaps() {
     for job in ["uses: ./.github/workflows/ci.yml", "steps: [{uses: ./}]"] {
         let workflow = format!("on: [push, workflow_call]\njobs: {{a: {{{job}}}}}");
         assert_ne!(create(&[(FILE, &workflow), action]).plan.gaps, []);
+    }
+}
+
+#[test]
+fn a_call_that_cannot_be_copied_names_the_cause() {
+    let action = "inputs: {a: {}}\nruns: {using: composite, steps: [{run: env > $GITHUB_ENV}]}";
+    for (key, cause) in [
+        ("continue-on-error: true", "`continue-on-error`"),
+        ("with: {a: '${{ env.A }}'}", "may change the variables"),
+    ] {
+        let workflow = format!("on: push\njobs: {{a: {{steps: [{{uses: ./, {key}}}]}}}}");
+        create(&[(FILE, &workflow), ("action.yml", action)]).assert_note(FILE, cause);
     }
 }

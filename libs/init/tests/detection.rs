@@ -120,6 +120,18 @@ fn directories_get_a_task_unless_another_task_includes_them() {
             &[("Cargo.toml", ""), ("web/package.json", tested), ("site/package.json", "{}")][..],
             "rust node-web",
         ),
+        (&[("package.json", workspace), ("b/package.json", tested)], "node node-b"),
+        (
+            &[
+                ("package.json", "{}"),
+                ("pnpm-workspace.yaml", "packages: ['**', '!b']"),
+                ("a/package.json", tested),
+                ("b/package.json", tested),
+            ],
+            "node node-b",
+        ),
+        (&[("Cargo.toml", "[workspace]\nexclude = ['x']"), ("x/Cargo.toml", "")], "rust rust-x"),
+        (&[("go.mod", ""), ("g/go.mod", ""), ("g/a_test.go", ""), ("tools/go.mod", "")], "go go-g"),
         (&[("Cargo.toml", "[workspace]"), ("services/a/Cargo.toml", "")], "rust"),
         (&[("package.json", "{}"), ("services/a/package.json", tested)], "node node-services-a"),
         (&[("package.json", workspace), ("apps/a/package.json", tested)], "node"),
@@ -227,7 +239,7 @@ fn tests_that_are_added_later_run_or_fail_the_task() {
 }
 
 /// Runs a script in a directory with one file, and returns its exit code.
-pub fn run_with_file(script: &str, file: &str, text: &str) -> Option<i32> {
+fn run_with_file(script: &str, file: &str, text: &str) -> Option<i32> {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(directory.path().join(file).parent().unwrap()).unwrap();
     let script = &script.replace("$(workspaces.source.path)", ".");
@@ -293,4 +305,14 @@ fn uv_uses_the_indexes_of_pip() {
     );
     let list = ":env:.index-url='a'\nglobal.extra-index-url='b\\nc'\nglobal.index-url='d'\n";
     assert_eq!(run_with_file(&script, "list", list), Some(0));
+}
+
+#[test]
+fn the_tests_of_another_language_do_not_hide_unused_tests_in_c() {
+    let files = [("CMakeLists.txt", ""), ("go.mod", ""), ("a_test.go", ""), ("tests.c", "")];
+    assert_eq!(create(&files).plan.gaps[0].file, "tests.c");
+    let commands = create(&files[..3]).commands("c");
+    let script = format!("cmake() {{ :; }}; ctest() {{ :; }}\n{commands}");
+    assert_eq!(run_with_file(&script, "a_test.go", ""), Some(0));
+    assert_eq!(run_with_file(&script, "tests.c", ""), Some(1));
 }

@@ -77,3 +77,29 @@ review: {extends: branch, rules: [{if: $CI}]}";
         assert_eq!(execute(&created, task, event), expected);
     }
 }
+
+#[test]
+fn the_commit_of_a_pull_request_is_its_merge() {
+    let merge = "a".repeat(40);
+    let created = import_steps(&format!(
+        "
+    - run: |
+        mkdir .git; echo {merge} > .git/HEAD; read_github_event
+        echo $GITHUB_SHA ${{{{ github.event.pull_request.head.sha }}}}"
+    ));
+    let env = [
+        ("TRIGGER_EVENT", "pull_request"),
+        ("TRIGGER_SOURCE_BRANCH", "b"),
+        ("TRIGGER_COMMIT", "head"),
+    ];
+    assert_eq!(created.execute("test", &env).1, [format!("{merge} head")]);
+}
+
+#[test]
+fn a_job_that_fetches_gets_the_history_and_a_note() {
+    for (command, depth) in [("origin main", "depth: 0"), ("--unshallow", "depth: 1")] {
+        let created = import_steps(&format!(" [{{run: git fetch {command}}}]"));
+        created.assert_note(".github", "no Git credentials");
+        assert!(created.plan.triggers.contains(depth));
+    }
+}

@@ -200,6 +200,7 @@ fn parts_that_cannot_affect_the_result_are_accepted() {
         "a: {steps: [{uses: actions/checkout@v4, with: {fetch-depth: 0, lfs: false}}, {run: make}]}",
         "a: {if: vars.SKIP != 'true', steps: [{run: make}]}",
         "release: {if: \"startsWith(github.ref, 'refs/tags/')\", steps: [{run: make}]}",
+        "a: {steps: [{uses: pre-commit-ci/lite-action@v1}, {uses: autofix-ci/action@v1}]}",
         "deploy: {steps: [{uses: a/b@v1}]}",
     ] {
         let created = import_job(job);

@@ -52,11 +52,13 @@ fn only_the_output_of_downloaded_crates_is_kept() {
 
 #[test]
 fn package_managers_forget_local_packages_and_environments() {
-    let command = "go() { :; }; use_cache go gradle maven npm pip uv yarn";
+    let command = "go() { :; }; use_cache cargo go gradle maven npm pip uv yarn";
     assert_kept(command, &[]);
     assert_kept(
         command,
         &[
+            (true, "cargo/git/db/log/objects/1", ""),
+            (false, "cargo/git/db/log/refs/remotes/origin/patch", ""),
             (true, "go/build/1-d", "/go/modules/log/log.go"),
             (false, "go/build/2-d", "/workspace/source/main.go"),
             (true, "gradle/caches/modules-2/log.jar", ""),
@@ -88,4 +90,14 @@ fn npm_and_yarn_forget_local_archives() {
             (false, "yarn/berry/cache/lib-file-0123456789-10c0.zip", ""),
         ],
     );
+}
+
+#[test]
+fn compiled_crates_are_deleted_if_the_settings_of_cargo_change() {
+    for (change, is_kept) in [(":", true), ("mkdir .cargo; echo a > .cargo/config.toml", false)] {
+        let command = format!(
+            "_check_cargo_settings; remove_own_crates; touch target/a; {change}; _check_cargo_settings"
+        );
+        assert_kept(&command, &[(is_kept, "target/a", "")]);
+    }
 }

@@ -24,6 +24,7 @@ fn each_step_keeps_its_name_and_its_command() {
     assert_eq!(step_names(&created), "prepare checkout prepare-2 make make-2 step");
     assert_eq!(created.steps("job")[5]["displayName"], "Тесты");
     assert_eq!(created.script("job", "step"), "make check");
+    assert!(created.plan.pipeline.lines().count() <= 40, "{}", created.plan.pipeline);
     assert!(!created.plan.pipeline.contains("() "), "{}", created.plan.pipeline);
 }
 
@@ -43,8 +44,11 @@ fn only_the_files_of_github_change_later_steps() {
 #[test]
 fn values_of_the_event_are_never_evaluated() {
     let event = "TRIGGER_EVENT=push\nTRIGGER_TARGET_BRANCH=a'$(exit)\nCI=no\nTRIGGER_EVENT=manual";
-    let created = workflow("    - run: echo $GITHUB_EVENT_NAME $GITHUB_REF_NAME $CI");
-    assert_eq!(created.execute("job", &[("TRIGGER_VARIABLES", event)]).1, ["push a'$(exit) true"]);
+    let created = workflow("    - run: printenv GITHUB_EVENT_NAME GITHUB_REF_NAME CI");
+    assert_eq!(
+        created.execute("job", &[("TRIGGER_VARIABLES", event)]).1,
+        ["push", "a'$(exit)", "true"]
+    );
 }
 
 #[test]
@@ -61,4 +65,10 @@ fn before_script_is_a_step_unless_it_may_change_the_shell() {
         let created = create(&[(".gitlab-ci.yml", &text)]);
         assert_eq!(step_names(&created), format!("prepare {middle} after-script"));
     }
+}
+
+#[test]
+fn a_job_with_lfs_files_installs_git_lfs() {
+    let created = workflow("    - {uses: actions/checkout@v4, with: {lfs: true}}\n    - run: make");
+    assert!(created.script("job", "prepare").contains("command -v git-lfs"));
 }

@@ -195,8 +195,11 @@ fn a_service_only_ignores_the_services_that_it_does_not_use() {
             "no push topic services/api/main.c",
         ],
     );
-    let script = format!("gcc() {{ :; }}\n{}", created.script("c-services-api", "build"));
-    for (text, code) in [("../auth/a.h", 0), ("../web/a.h", 1), ("from services.web import a", 1)] {
-        assert_eq!(crate::detection::run_with_file(&script, "new.c", text), Some(code), "{text}");
+    let mounts = &created.task("c-services-api")["taskSpec"]["steps"][1]["volumeMounts"];
+    let path = "$(workspaces.source.path)/services/web";
+    assert_eq!(*mounts, serde_json::json!([{"name": "hidden", "mountPath": path}]));
+    for text in ["join(dir, '..', 'web')", "from web import a", "parents[1] / \"web\""] {
+        let created = create(&[("api/main.py", text), ("web/main.py", "")]);
+        assert_events(&created, &["pull main web/main.py"]);
     }
 }

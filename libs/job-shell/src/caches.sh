@@ -5,8 +5,8 @@
 # directories. It is deleted before the tools start, so the result does not depend on how an earlier run has ended.
 #
 # Tasks from build files also run without the job shell. `tenon init` therefore copies the bodies of the functions
-# `_use_TOOL` and `remove_own_crates` into them, and turns lines with `_set_defaults` or `export` into `env`.
-# These functions must not call any others.
+# `_use_TOOL`, `_check_cargo_settings` and `remove_own_crates` into them, and turns lines with `_set_defaults` or
+# `export` into `env`. These functions must not call any others.
 
 # use_cache TOOL...: makes each tool use its directory below /workspace/cache, unless the task selects another one.
 use_cache() {
@@ -20,9 +20,11 @@ _use_bundler() {
   _set_defaults BUNDLE_USER_CACHE=/workspace/cache/bundler BUNDLE_GLOBAL_GEM_CACHE=true
 }
 
-# The official images set CARGO_HOME, so a default would have no effect.
+# The official images set CARGO_HOME, so a default would have no effect. Cargo would still find a branch or tag
+# that the server of a Git dependency has deleted.
 _use_cargo() {
   export CARGO_HOME=/workspace/cache/cargo
+  rm -rf /workspace/cache/cargo/git/db/*/refs/remotes /workspace/cache/cargo/git/db/*/packed-refs
 }
 
 _use_composer() {
@@ -111,8 +113,15 @@ link_cache() {
 # use_compiled_crates PATH: provides the compiled dependencies of earlier runs in Cargo's target directory PATH.
 use_compiled_crates() {
   _set_defaults CARGO_BUILD_INCREMENTAL="${TENON_INCREMENTAL:-false}"
+  (cd "$(dirname "$1")" && _check_cargo_settings)
   remove_own_crates
   link_cache "$1" target
+}
+
+# These files can set variables that the build script of a dependency reads without telling Cargo.
+_check_cargo_settings() {
+  stamp=/workspace/cache/target/.settings-$(cat .cargo/config* ../.cargo/config* ../../.cargo/config* 2>/dev/null | cksum)
+  [ -e "$stamp" ] || [ ! -d "${stamp%/*}" ] || { find "${stamp%/*}" -mindepth 1 -delete; touch "$stamp"; }
 }
 
 # remove_own_crates: deletes all files in Cargo's cached output, except those of crates from registries and Git servers.
@@ -126,7 +135,7 @@ remove_own_crates() (
   find . -name 'build_script_*.d' -exec grep -LE "$downloaded" {} + | sed -E 's,[-/][0-9a-f]{16}/.*,,; s,.*/,,' | sort -u |
     while read -r name; do find . \( -path "*/build/$name" -o -name "$name-????????????????" \) -prune -exec rm -rf {} +; done
   find . -name root-output -print -o -name '*.d' -exec grep -lsE "$downloaded" {} + | grep -oE '[0-9a-f]{16}' > .kept || :
-  printf '%s\n' ./.rustc_info.json ./CACHEDIR.TAG >> .kept
+  printf '%s\n' ./.rustc_info.json ./.settings- ./CACHEDIR.TAG >> .kept
   find . ! -type d | grep -vFf .kept | tr '\n' '\0' | xargs -0 rm -f
   find . -mindepth 1 -type d -empty ! -path '*/build/*/out*' -delete
 )

@@ -22,6 +22,9 @@ read_github_event() {
   GITHUB_REF_TYPE=branch GITHUB_HEAD_REF='' GITHUB_BASE_REF=''
   case $TRIGGER_EVENT:$TRIGGER_TARGET_BRANCH in
     pull_request:*)
+      # The checkout can be a merge, while the event names the head of the pull request.
+      _merge=$(grep -hsx '[0-9a-f]\{40,64\}' .git/HEAD /workspace/source/.git/HEAD | head -n 1)
+      GITHUB_SHA=${_merge:-$GITHUB_SHA}
       GITHUB_REF=refs/pull/$TRIGGER_PULL_REQUEST/merge
       GITHUB_HEAD_REF=$TRIGGER_SOURCE_BRANCH GITHUB_BASE_REF=$TRIGGER_TARGET_BRANCH ;;
     *:refs/tags/*) GITHUB_REF=$TRIGGER_TARGET_BRANCH GITHUB_REF_TYPE=tag ;;

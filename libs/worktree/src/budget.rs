@@ -20,6 +20,8 @@ pub struct Budget {
     pub search: SearchCost,
     /// The reason why some rules or tracked files are unknown, if any are.
     pub problem: Option<String>,
+    /// Whether Git may use an ignore file that was not read.
+    pub has_unread_excludes: bool,
 }
 
 impl Budget {

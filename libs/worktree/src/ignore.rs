@@ -59,6 +59,10 @@ impl IgnoreRules {
         self.budget.problem.clone().map_or(Ok(()), |problem| Err(io::Error::other(problem)))
     }
 
+    pub(crate) fn has_unread_excludes(&self) -> bool {
+        self.budget.has_unread_excludes
+    }
+
     /// Returns whether a path is a tracked file or a submodule.
     pub(crate) fn is_in_index(&mut self, path: &Path) -> bool {
         let repository = path.parent().and_then(|parent| self.rules_for(parent).repository.clone());

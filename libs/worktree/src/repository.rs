@@ -11,6 +11,8 @@ use super::budget::Budget;
 use super::index::parse_index;
 use crate::{GitConfig, GitDirectories, Scope};
 
+const MAX_INCLUDE_DEPTH: usize = 10;
+
 /// A Git repository with a working tree, including its lists of tracked and ignored files.
 pub struct Repository {
     /// The top directory of the working tree, which contains `.git`.
@@ -48,6 +50,7 @@ impl Repository {
         // Only the user's own configuration can name a file elsewhere.
         let named = config.get("core.excludesfile").map(|path| tree.join(path));
         let named = named.and_then(|path| read_file(&path, &[tree], budget).ok());
+        budget.has_unread_excludes |= named.is_none() && config.get("core.excludesfile").is_some();
         let exclude = read_file(&common.join("info/exclude"), &places, budget).ok();
         Some(Repository {
             root: root.to_owned(),
@@ -123,17 +126,38 @@ pub fn read_user_excludes(budget: &mut Budget) -> Ignore {
         home.as_ref().map(|it| it.join(".gitconfig")),
         config.as_ref().map(|it| it.join("git/config")),
     ];
-    let mut read = |path: PathBuf| read_file(&path, &[Path::new("/")], budget).ok();
-    let named = files.into_iter().flatten().filter_map(&mut read).find_map(|text| {
-        let settings = GitConfig::parse(&text);
-        let value = settings.get("core.excludesfile")?;
-        Some(match value.strip_prefix("~/") {
-            Some(inner) => home.as_ref()?.join(inner),
-            None => PathBuf::from(value),
-        })
-    });
-    let text = named.or_else(|| Some(config?.join("git/ignore"))).and_then(read);
+    let files = match std::env::var_os("GIT_CONFIG_GLOBAL") {
+        Some(file) => [Some(PathBuf::from(file)), None],
+        None => files,
+    };
+    let home = home.unwrap_or_default();
+    let named = files.iter().flatten().find_map(|file| find_excludes_file(file, &home, 0, budget));
+    let file = named.or_else(|| Some(config?.join("git/ignore")));
+    let text = file.and_then(|file| read_file(&file, &[Path::new("/")], budget).ok());
     budget.compile(&text.unwrap_or_default())
+}
+
+/// Returns `core.excludesFile` from a configuration file of the user, or from the files it includes.
+fn find_excludes_file(
+    file: &Path,
+    home: &Path,
+    depth: usize,
+    budget: &mut Budget,
+) -> Option<PathBuf> {
+    let mut settings = GitConfig::parse(&read_file(file, &[Path::new("/")], budget).ok()?);
+    settings.retain(&["core.excludesfile", "include.path", "includeif.*.path"]);
+    settings.0.iter().rev().find_map(|(key, value)| {
+        let path =
+            value.strip_prefix("~/").map_or_else(|| PathBuf::from(value), |rest| home.join(rest));
+        if key == "core.excludesfile" {
+            return Some(path);
+        }
+        let directory = file.parent().filter(|_| depth < MAX_INCLUDE_DEPTH)?;
+        let found = find_excludes_file(&directory.join(path), home, depth + 1, budget)?;
+        let is_conditional = key != "include.path";
+        budget.has_unread_excludes |= is_conditional;
+        (!is_conditional).then_some(found)
+    })
 }
 
 /// Reads a file of a repository. A step can replace it with a named pipe or a link, so this fails
@@ -177,6 +201,18 @@ mod tests {
 
     fn open(root: &Path) -> Repository {
         Repository::open(root, &Scope::Machine, &mut Budget::default()).unwrap()
+    }
+
+    #[test]
+    fn an_included_file_of_the_user_can_name_the_ignore_file() {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        fs::write(home.join("a"), "[include]\npath = b").unwrap();
+        fs::write(home.join("b"), "[core]\nexcludesFile = ~/c").unwrap();
+        assert_eq!(
+            find_excludes_file(&home.join("a"), home, 0, &mut Budget::default()),
+            Some(home.join("c"))
+        );
     }
 
     #[test]

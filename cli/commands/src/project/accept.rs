@@ -82,6 +82,12 @@ fn format_report(report: &AcceptReport) -> String {
     }
     let mut text =
         format!("Accepted, and recorded in {ACCEPTED_PATH}:\n{}", list(&report.accepted));
+    if report.accepted.iter().any(Difference::is_missing_program) {
+        text.push_str(
+            "\nA task still fails when it calls a missing program. Install the program in the task, \
+             remove the call,\nor replace the pipeline with `tenon init --detect --force`.\n",
+        );
+    }
     if !report.remaining.is_empty() {
         text.push_str(&format!("\nThese differences remain:\n{}", list(&report.remaining)));
     }

@@ -90,11 +90,8 @@ fn copy(
     let copied = request.create(Copier::new(CopyLimits::default(), is_cancelled))?;
     cost.check().map_err(io::Error::other)?;
     copied.mark_as_tracked(&files)?;
-    if copied.is_sparse {
-        let source = source.display();
-        terminal::remark(&format!(
-            "warning: {source} is a sparse checkout, so a clone has more files"
-        ));
+    for warning in copied.warnings {
+        terminal::remark(&format!("warning: {}: {warning}", source.display()));
     }
     Ok(CleanUpload { files, _directory: directory })
 }

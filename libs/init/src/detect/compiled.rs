@@ -13,6 +13,14 @@ pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
     let version = Language::Rust.pinned_version(project);
     let mut recipe = Recipe::new(file, Language::Rust, version.as_deref());
     recipe.omits_subprojects = !manifest.contains("[workspace");
+    recipe.is_standalone = !recipe.omits_subprojects;
+    // Cargo rejects a crate below a workspace that is neither a member nor excluded.
+    let settings: toml::Table = manifest.parse().unwrap_or_default();
+    let excluded =
+        settings.get("workspace").and_then(|workspace| workspace.get("exclude")?.as_array());
+    let excluded = excluded.into_iter().flatten().filter_map(toml::Value::as_str);
+    recipe.members.push("**".to_owned());
+    recipe.members.extend(excluded.map(|path| format!("!{}/**", path.trim_end_matches('/'))));
     recipe.build.push("cargo build --workspace".to_owned());
     recipe.test.push("cargo test --workspace".to_owned());
     if project.first(&["rustfmt.toml", ".rustfmt.toml"]).is_some() {
@@ -98,7 +106,7 @@ fn has_cmake_tests(project: &Project<'_>) -> bool {
 pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
     const CTEST: &str = "ctest --test-dir /workspace/build --output-on-failure --no-tests=error";
     const MESON_TEST: &str = "meson test -C /workspace/build --print-errorlogs";
-    let is_source = |path: &str| [".c", ".cc", ".cpp", ".cxx"].iter().any(|it| path.ends_with(it));
+    let is_source = |path: &str| super::C_EXTENSIONS.iter().any(|it| path.ends_with(it));
     let (file, build, test): (_, &[&str], &[&str]) = if project.has("CMakeLists.txt") {
         let build =
             &["cmake -S . -B /workspace/build", "cmake --build /workspace/build -j \"$(nproc)\""];

@@ -11,7 +11,7 @@ use crate::toolchain::Language;
 const AUXILIARY_DIRECTORIES: &str = "__fixtures__ __tests__ bench benches benchmark benchmarks \
     demo deps doc docs e2e example examples external fixtures fuzz playground samples template \
     templates test testdata tests third-party third_party";
-/// The top-level directories that are searched even if the root is a project with tests.
+/// The top-level directories whose projects get a task even if they have no tests.
 const SERVICE_DIRECTORIES: &str =
     "api apps backend client frontend libs modules packages server services ui web";
 /// The files that also occur in ordinary source directories.
@@ -32,6 +32,30 @@ struct FoundProject<'a> {
     language: Option<Language>,
     has_tests: bool,
     includes_subprojects: bool,
+    members: Vec<String>,
+}
+
+impl FoundProject<'_> {
+    /// Returns whether this project's commands test a subdirectory of the same language.
+    fn includes(&self, directory: &str) -> bool {
+        let path =
+            directory.strip_prefix(self.directory).unwrap_or_default().trim_start_matches('/');
+        let last = self
+            .members
+            .iter()
+            .rfind(|pattern| matches_glob(pattern.trim_start_matches('!'), path));
+        self.includes_subprojects
+            && last.map_or(self.members.is_empty(), |pattern| !pattern.starts_with('!'))
+    }
+}
+
+fn matches_glob(pattern: &str, path: &str) -> bool {
+    let regex = regex_lite::escape(pattern.trim_start_matches("./").trim_end_matches('/'))
+        .replace(r"\*\*/", "(.*/)?")
+        .replace(r"/\*\*", "(/.*)?")
+        .replace(r"\*\*", ".*")
+        .replace(r"\*", "[^/]*");
+    regex_lite::Regex::new(&format!("^{regex}$")).is_ok_and(|regex| regex.is_match(path))
 }
 
 impl<'a> FoundProjects<'a> {
@@ -39,6 +63,7 @@ impl<'a> FoundProjects<'a> {
         self.0.push(FoundProject {
             directory,
             file: recipe.file,
+            members: recipe.members.clone(),
             language: recipe.language,
             has_tests: !recipe.test.is_empty(),
             includes_subprojects: !recipe.omits_subprojects,
@@ -51,16 +76,24 @@ impl<'a> FoundProjects<'a> {
 
     /// Returns whether a subdirectory can contain a separate project.
     pub fn may_have_project(&self, directory: &str) -> bool {
-        let top = directory.split('/').next().unwrap_or_default();
         let is_auxiliary = directory.split('/').any(|name| is_listed(AUXILIARY_DIRECTORIES, name));
         if self.parents(directory).next().is_none() {
             // `apps/docs` is a service, and `tests` can be the only project of a repository.
             let parent = directory.rsplit_once('/').map_or("", |(parent, _)| parent);
             return !is_auxiliary || parent.is_empty() || is_listed(SERVICE_DIRECTORIES, parent);
         }
-        let is_part_of_root = !is_listed(SERVICE_DIRECTORIES, top)
-            && self.0.iter().any(|found| found.directory.is_empty() && found.has_tests);
-        !is_auxiliary && !is_part_of_root
+        !is_auxiliary
+    }
+
+    /// Returns whether a recipe is probably only a helper of a tested project at the root.
+    pub fn is_helper(&self, project: &Project<'_>, directory: &str, recipe: &Recipe) -> bool {
+        let top = directory.split('/').next().unwrap_or_default();
+        // Go modules that only pin the versions of tools cannot be built.
+        let lacks_tests = recipe.test.is_empty()
+            || recipe.file == "go.mod" && !project.paths().any(|path| path.ends_with("_test.go"));
+        lacks_tests
+            && !is_listed(SERVICE_DIRECTORIES, top)
+            && self.0.iter().any(|found| found.directory.is_empty() && found.has_tests)
     }
 
     /// Returns whether a recipe needs its own task, because no project above it includes its code.
@@ -69,7 +102,9 @@ impl<'a> FoundProjects<'a> {
         let is_included = self.parents(directory).any(|parent| {
             is_ambiguous
                 || recipe.language.is_none()
-                || parent.includes_subprojects && parent.language == recipe.language
+                || parent.language == recipe.language
+                    && !recipe.is_standalone
+                    && parent.includes(directory)
         });
         !is_included && (!is_ambiguous || directory.matches('/').count() < 2)
     }

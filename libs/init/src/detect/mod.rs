@@ -36,6 +36,11 @@ struct Recipe {
     env: Vec<(&'static str, String)>,
     /// True if the commands do not test the projects of the same language in subdirectories.
     omits_subprojects: bool,
+    /// The patterns of the subprojects that the commands test. `!` excludes directories, and the last
+    /// match decides. Empty if they test all.
+    members: Vec<String>,
+    /// True if the project cannot be a member of a workspace above it.
+    is_standalone: bool,
     /// A step that fetches a tool from another image.
     first_step: Option<Step>,
     /// Setup commands that are prepended to each step.
@@ -69,6 +74,8 @@ impl Recipe {
 
 /// The number of tasks after which no further subdirectories are searched.
 const MAX_TASKS: usize = 200;
+
+const C_EXTENSIONS: [&str; 4] = [".c", ".cc", ".cpp", ".cxx"];
 
 type Detector = fn(&Project<'_>, &mut Vec<Note>) -> Option<Recipe>;
 
@@ -148,11 +155,17 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
 
 /// Returns a gap for the first file whose path suggests that the project has tests after all.
 fn find_unused_tests(project: &Project<'_>) -> Option<Note> {
+    find_test_file(project, &[""])
+}
+
+/// Like [`find_unused_tests`], but only for the files with one of these extensions.
+fn find_test_file(project: &Project<'_>, extensions: &[&str]) -> Option<Note> {
+    let has_extension = |path: &&str| extensions.iter().any(|end| path.ends_with(end));
     let is_test = |path: &&str| {
         let mut words = path.split(|c: char| !c.is_ascii_alphabetic());
         !path.starts_with('.') && words.any(|word| word.to_ascii_lowercase().starts_with("test"))
     };
-    let file = project.full_path(project.paths().find(is_test)?);
+    let file = project.full_path(project.paths().filter(has_extension).find(is_test)?);
     let message = "the project seems to have tests, but no command that runs them was found".into();
     Some(Note { file, line: 1, code: codes::INIT_NO_TESTS, message })
 }
@@ -169,6 +182,11 @@ fn add_tasks<'a>(
         let mut own_notes = Vec::new();
         let recipe = detect(project, &mut own_notes);
         if let Some(recipe) = recipe.filter(|recipe| found.is_separate(directory, recipe)) {
+            if found.is_helper(project, directory, &recipe) {
+                let message = "this project gets no task, because no tests were found in it".into();
+                notes.push(note_at(project, recipe.file, "", codes::INIT_NO_TESTS, message));
+                continue;
+            }
             recipes.push((name, what, recipe));
             notes.append(&mut own_notes);
         }
@@ -185,10 +203,12 @@ fn add_tasks<'a>(
             TaskRunner::find(project).inspect(|runner| runner.apply(&mut recipe, notes));
         }
         found.add(directory, &recipe);
-        let lacks_tests = is_alone && recipe.test.is_empty() && !directory.is_empty();
+        let owns_all_files = is_alone && !directory.is_empty();
+        let lacks_tests = recipe.test.is_empty() && (owns_all_files || name == "c");
+        let extensions: &[&str] = if owns_all_files { &[""] } else { &C_EXTENSIONS };
         add_task(project, directory, (name, what), recipe, pipeline, notes);
         if let Some(task) = pipeline.tasks.last_mut().filter(|_| lacks_tests) {
-            task.gaps.extend(find_unused_tests(project));
+            task.gaps.extend(find_test_file(project, extensions));
         }
     }
 }

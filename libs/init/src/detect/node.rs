@@ -2,6 +2,7 @@
 
 use super::{Recipe, read_json, select_version};
 use crate::Note;
+use crate::import::yaml;
 use crate::project::Project;
 use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
 
@@ -43,8 +44,8 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     };
     recipe.install.extend(run_if_present(manager, &missing(&["build"])));
     recipe.later_lint.extend(run_if_present(manager, &missing(&LINT_SCRIPTS)));
-    let has_workspaces = !package["workspaces"].is_null()
-        || project.text("pnpm-workspace.yaml").lines().any(|line| line.starts_with("packages:"));
+    recipe.members = workspace_patterns(project, &package);
+    let has_workspaces = !recipe.members.is_empty();
     recipe.omits_subprojects = !has_workspaces;
     if has_workspaces {
         for (script, commands) in [("build", &mut recipe.build), ("test", &mut recipe.test)] {
@@ -78,6 +79,21 @@ fn run_if_present(manager: &str, scripts: &[&str]) -> Option<String> {
     let names = scripts.join("|");
     (!scripts.is_empty())
         .then(|| format!("{list} | grep -xE '{names}' | xargs -r -n 1 {manager} run"))
+}
+
+fn workspace_patterns(project: &Project<'_>, package: &serde_json::Value) -> Vec<String> {
+    if let Some(Ok(settings)) =
+        project.first(&["pnpm-workspace.yaml"]).map(|file| yaml::read(project, file))
+    {
+        return settings.texts_of("packages").into_iter().map(str::to_owned).collect();
+    }
+    let workspaces = &package["workspaces"];
+    let patterns = workspaces.as_array().or(workspaces["packages"].as_array());
+    patterns
+        .into_iter()
+        .flatten()
+        .filter_map(|pattern| Some(pattern.as_str()?.to_owned()))
+        .collect()
 }
 
 fn has_tested_member(project: &Project<'_>) -> bool {

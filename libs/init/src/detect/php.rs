@@ -25,6 +25,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let constraint = package["require"]["php"].as_str().map(|it| it.replace('~', "~>"));
     let version = select_version(project, Language::Php, (file, constraint.as_deref()), notes);
     let mut recipe = Recipe::new(file, Language::Php, version.as_deref());
+    recipe.omits_subprojects = true;
     let requirements =
         ["require", "require-dev"].into_iter().filter_map(|key| package[key].as_object());
     let requirements: Vec<&str> =

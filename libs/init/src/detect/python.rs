@@ -50,6 +50,11 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     if has_subprojects && !project.paths().any(|path| path.starts_with("test")) {
         return None;
     }
+    // pytest at the root may be limited to some paths, and lacks the dependencies of other packages.
+    recipe.is_standalone = project.has("setup.py")
+        || project.first(&["uv.lock", "poetry.lock"]).is_some()
+        || settings.get("project").is_some()
+            && !project.source_text("pyproject.toml").contains("[tool.uv.workspace]");
     recipe.test.extend(test_command(project, &settings));
     recipe.check.push("python3 -m compileall -q -x '/(\\.|venv|node_modules)' .".to_owned());
     let pytest = pytest_command(project, &[]);

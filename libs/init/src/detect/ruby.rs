@@ -16,6 +16,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let source = (gemspec.unwrap_or(file), constraint.as_deref());
     let version = exact.or_else(|| select_version(project, Language::Ruby, source, notes));
     let mut recipe = Recipe::new(file, Language::Ruby, version.as_deref());
+    recipe.omits_subprojects = true;
     let has_gem =
         |name: &str| gems.contains(&format!("\"{name}")) || gems.contains(&format!("'{name}"));
     let mut prefix = "";

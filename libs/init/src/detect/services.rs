@@ -1,8 +1,8 @@
 //! Gives each service of a monorepo its own pipeline.
 //!
 //! A service only ignores changes of those other services to which it does not refer. All other
-//! files count as shared code. Its tasks fail if a later commit adds a reference to an ignored
-//! service.
+//! files count as shared code. The search for references is only a guess, so the tasks of a service
+//! cannot see the ignored directories. Their changes therefore cannot affect its result.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +20,10 @@ const SHARED_DIRECTORIES: &str =
     "common core crates internal lib libraries libs modules packages pkg proto shared";
 /// The files with which projects can use each other without naming a path.
 const WORKSPACE_FILES: [&str; 2] = ["go.work", "pnpm-workspace.yaml"];
+const HIDDEN_SERVICES_COMMAND: &str = "echo 'Other services are hidden. To use one, remove it from volumeMounts, and from the filter in .tekton/triggers.yaml.'\n";
+/// The texts after which code names another directory or a Python package.
+const REFERENCE_PREFIXES: [&str; 8] =
+    ["../", "..\",", "..',", "/ \"", "/ '", "/\"", "\nfrom ", "\nimport "];
 
 pub struct Service {
     pub pipeline: Pipeline,
@@ -51,9 +55,8 @@ pub fn split(project: &Project<'_>, pipeline: &Pipeline) -> Vec<Service> {
         let mut tasks: Vec<Task> = pipeline.tasks.iter().filter(is_own).cloned().collect();
         let own: Vec<String> = tasks.iter().map(|task| task.name.clone()).collect();
         tasks.iter_mut().for_each(|task| task.run_after.retain(|name| own.contains(name)));
-        let mut steps = tasks.iter_mut().flat_map(|task| &mut task.steps);
-        if let Some(step) = steps.find(|step| step.image.is_none() && !ignored.is_empty()) {
-            step.script.insert_str(0, &reject_references(&ignored));
+        for task in tasks.iter_mut().filter(|task| directory_of(task) == *directory) {
+            hide_directories(task, &ignored);
         }
         let name = Some(reserve_name(&to_name(last_name(directory), "ci"), &mut names));
         services
@@ -65,24 +68,16 @@ pub fn split(project: &Project<'_>, pipeline: &Pipeline) -> Vec<Service> {
     services
 }
 
-/// Returns shell code that fails if a file or link refers to one of these directories.
-fn reject_references(directories: &[String]) -> String {
-    let names: Vec<&str> = directories.iter().map(|path| last_name(path)).collect();
-    let parents: BTreeSet<&str> =
-        directories.iter().filter_map(|path| Some(path.rsplit_once('/')?.0)).collect();
-    // The dots match the separators of both paths and Python modules.
-    let prefixes = parents
-        .iter()
-        .map(|parent| format!(r"|(\.\./|from |import ){}.", parent.replace('/', ".")));
-    let pattern = format!(r"(\.\./{})({})\b", prefixes.collect::<String>(), names.join("|"));
-    format!(
-        r#"ignored='{pattern}'
-if grep -rIlE --exclude='*.md' --exclude-dir=vendor "$ignored" . || find . -type l -printf '%p %l\n' | grep -E "$ignored"; then
-  echo 'These files refer to a service whose changes do not start this pipeline.'
-  echo 'Remove its name from the filter in .tekton/triggers.yaml, and from this step. [init/event]'; exit 1
-fi
-"#
-    )
+/// Mounts an empty directory over each of these. Deleting them would destroy the user's files after
+/// an edit that removes the clean copy.
+fn hide_directories(task: &mut Task, directories: &[String]) {
+    let is_outermost = |path: &&String| !directories.iter().any(|other| is_below(path, other));
+    let outermost = directories.iter().filter(is_outermost);
+    task.hidden_paths = outermost.map(|path| format!("{SOURCE}/{path}")).collect();
+    let first = task.steps.first_mut().filter(|step| !step.script.starts_with("#!"));
+    if let Some(step) = first.filter(|_| !directories.is_empty()) {
+        step.script.insert_str(0, HIDDEN_SERVICES_COMMAND);
+    }
 }
 
 fn directory_of(task: &Task) -> &str {
@@ -112,14 +107,20 @@ fn find_references<'a>(project: &Project<'_>, services: &[&'a str]) -> Option<Re
         if owner.is_empty() && (file.ends_with(".yaml") || file.ends_with(".yml")) {
             continue;
         }
-        let text = project.source_text(file);
+        let text = format!("\n{}", project.source_text(file));
         remaining_bytes = remaining_bytes.checked_sub(text.len())?;
-        let relative_paths: Vec<&str> = text.split("../").skip(1).collect();
+        let rests = REFERENCE_PREFIXES.iter().flat_map(|prefix| text.split(prefix).skip(1));
+        let relative_paths: Vec<&str> =
+            rests.map(|rest| rest.trim_start_matches([' ', '"', '\''])).collect();
         // Shared settings can define an alias for the path of a service.
         let may_use_full_path = !owner.is_empty() || last_name(file).contains("config");
         for (service, module) in services.iter().zip(&modules) {
-            let is_target =
-                |path: &&str| path.starts_with(service) || path.starts_with(last_name(service));
+            let is_target = |path: &&str| {
+                let mut rests = [*service, last_name(service)]
+                    .into_iter()
+                    .filter_map(|name| path.strip_prefix(name));
+                rests.any(|rest| !rest.starts_with(char::is_alphanumeric))
+            };
             let has_full_path = || text.contains(service) || text.contains(module);
             if relative_paths.iter().any(is_target)
                 || may_use_full_path && service.contains('/') && has_full_path()

@@ -1,6 +1,6 @@
 //! Converts a recipe to a task.
 
-use super::{Recipe, find_unused_tests, lines, working_directory};
+use super::{C_EXTENSIONS, Recipe, find_test_file, find_unused_tests, lines, working_directory};
 use crate::pipeline::{CACHE, EnvValue, INCREMENTAL_PARAM, SOURCE, Step, Task};
 use crate::project::Project;
 use crate::tool_caches;
@@ -86,7 +86,7 @@ fn use_compiled_crates(task: &mut Task) -> Vec<String> {
         format!("[ -e target ] || [ ! -d {CACHE}/target ] || ln -s {CACHE}/target target"),
         "[ ! -e Cargo.lock ] || cargo tree --locked --depth 0".to_owned(),
     ]);
-    commands
+    [tool_caches::inline_function(task, "_check_cargo_settings"), commands].concat()
 }
 
 /// Returns the commands that look for tests in each run, for a project that has none yet.
@@ -95,6 +95,9 @@ fn search_tests(project: &Project<'_>, recipe: &Recipe) -> Vec<String> {
     // pytest searches all files. Those that already look like tests are reported by `tenon init`.
     if recipe.language != Some(Language::Python) && find_unused_tests(project).is_none() {
         branches.push((HAS_TEST_FILES.to_owned(), UNUSED_TESTS_COMMAND.to_owned()));
+    } else if recipe.program == "cc" && find_test_file(project, &C_EXTENSIONS).is_none() {
+        let condition = format!("{HAS_TEST_FILES} | grep -E '[.]c(c|pp|xx)?$'");
+        branches.push((condition, UNUSED_TESTS_COMMAND.to_owned()));
     }
     let mut commands = recipe.check.clone();
     for (index, (condition, command)) in branches.iter().enumerate() {

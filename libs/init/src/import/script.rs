@@ -16,7 +16,7 @@ use crate::toolchain::{
     COMPOSER_DIRECTORY, GENERAL_IMAGE, Language, composer_step, gradle_image, install_if_missing,
     install_missing_programs,
 };
-use crate::triggers::EVENT_PARAMS;
+use crate::triggers::{EVENT_PARAMS, VARIABLES_PARAM};
 use crate::{Note, codes};
 
 /// The directory in which a job runs. It is not shared with other tasks.
@@ -40,6 +40,8 @@ pub struct JobScript {
     /// The directory to copy the project into, or `None` if the job starts without the project's
     /// files.
     pub checkout: Option<String>,
+    /// True if the checkout requests the files in Git LFS.
+    pub has_lfs_files: bool,
     /// The directories of the project that should be kept between runs.
     pub linked_directories: BTreeSet<&'static str>,
     pub predefined: Predefined,
@@ -198,10 +200,16 @@ impl JobScript {
             let message = format!("{name} is replaced with a value of the event");
             self.task.gaps.push(job.location.note(codes::INIT_EVENT, message));
         }
-        // These variables come first, because `$(NAME)` in a value expands to an earlier variable.
-        let mut env = Vec::from(EVENT_PARAMS.map(|(name, _)| {
+        let mut params = vec![VARIABLES_PARAM];
+        // Users can try such a job with `-p trigger-event=push`.
+        if shell::variables(&self.text()).any(follows_event) {
+            params.extend(["trigger-event", "trigger-target-branch"]);
+        }
+        let to_variable = |name: &str| {
             (shell::to_variable_name(name).to_ascii_uppercase(), EnvValue::Param(name.to_owned()))
-        }));
+        };
+        // These variables come first, because `$(NAME)` in a value expands to an earlier variable.
+        let mut env: Vec<_> = params.into_iter().map(to_variable).collect();
         env.append(&mut self.task.env);
         self.task.env = env;
         Some(command.to_owned())
@@ -238,6 +246,10 @@ impl JobScript {
             commands.push("prepare_apt".to_owned());
         }
         commands.extend(install_missing_programs(script, image));
+        if self.has_lfs_files || script.contains("git lfs") {
+            let warning = "echo 'Without git-lfs, Git reports LFS files as changed.' >&2";
+            commands.push(format!("{} || {warning}", install_if_missing("git-lfs", "git-lfs")));
+        }
         if languages.contains(&Language::Python) {
             let create = "use_virtual_environment";
             if languages[0] == Language::Python {

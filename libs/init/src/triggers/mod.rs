@@ -210,6 +210,8 @@ fn describe_checkout(project: &Project<'_>, roots: &[Node], notes: &mut Vec<Note
     let mut depth = if is_gitlab { GITLAB_DEPTH } else { 1 };
     let mut needs_lfs = is_gitlab;
     let mut has_submodules = false;
+    let mut needs_history = false;
+    let mut needs_shallow_clone = false;
     for node in roots.iter().flat_map(descendants) {
         if let Some(text) = node.text_of("fetch-depth").or(node.text_of("GIT_DEPTH")) {
             // The depth 0 selects the whole history.
@@ -220,10 +222,24 @@ fn describe_checkout(project: &Project<'_>, roots: &[Node], notes: &mut Vec<Note
         if is_enabled("fetch-tags") {
             depth = 0;
         }
+        let runs = |command: &str| node.text().is_some_and(|text| text.contains(command));
+        let fetches_history = runs("git fetch") || runs("git pull");
+        let fetches_submodules = runs("git submodule update");
+        has_submodules |= fetches_submodules;
+        // Git rejects `--unshallow` in a complete repository.
+        needs_shallow_clone |= runs("--unshallow");
+        needs_history |= fetches_history;
+        if fetches_history {
+            let message = "steps have no Git credentials, so fetching from a private repository fails; remove the command, because `depth: 0` in .tekton/triggers.yaml provides all branches and tags";
+            notes.push(node.location.note(codes::INIT_COMMAND, message));
+        }
         // Steps have no credentials with which they could fetch these files.
         needs_lfs |= is_enabled("lfs") || node.text().is_some_and(|text| text.contains("git lfs"));
         let submodules = node.text_of("submodules").or(node.text_of("GIT_SUBMODULE_STRATEGY"));
         has_submodules |= submodules.is_some_and(|value| !["false", "none"].contains(&value));
+    }
+    if needs_history && !needs_shallow_clone {
+        depth = 0;
     }
     let omits_lfs = !needs_lfs && project.text(".gitattributes").contains("filter=lfs");
     let lfs = if omits_lfs { ", lfs: false" } else { "" };

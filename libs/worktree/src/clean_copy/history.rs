@@ -6,9 +6,11 @@ use std::path::Path;
 
 use tenon_confined::ConfinedDir;
 
+use crate::copier::unless_missing;
 use crate::objects::{check_objects, read_alternates};
 use crate::{Copier, GitConfig, GitDirectories, Scope, copy_references};
 
+const MAX_PACKED_BYTES: u64 = 512 << 20;
 /// The settings that a clone has, and those that explain the state of the copied files.
 const KEPT_SETTINGS: [&str; 13] = [
     "core.filemode",
@@ -45,8 +47,9 @@ pub fn copy_history(
     // Git writes objects before the references and the index, so they are copied last.
     let shared = copy_references(original, git_dir, copier, |config| {
         is_sparse = config.get("core.sparsecheckout") == Some("true");
-        edit_config(config);
+        edit_config(config, original.common.join("lfs/objects").is_dir());
     })?;
+    remove_stash(&ConfinedDir::open(&shared)?)?;
     let is_index =
         |path: &Path| path == Path::new("index") || has_name_prefix(path, "sharedindex.");
     let own = ConfinedDir::open_without_links(&original.own)?;
@@ -62,8 +65,20 @@ pub fn copy_history(
     Ok(is_sparse)
 }
 
-fn edit_config(config: &mut GitConfig) {
-    let has_lfs = config.get("filter.lfs.clean").is_some();
+/// Removes the reference `refs/stash`, which no clone has. It stays in the format reftable.
+fn remove_stash(git_dir: &ConfinedDir) -> io::Result<()> {
+    git_dir.remove_tree("refs/stash")?;
+    let Some(packed) = unless_missing(git_dir.read("packed-refs", MAX_PACKED_BYTES))? else {
+        return Ok(());
+    };
+    let lines = packed.split_inclusive(|byte| *byte == b'\n');
+    let kept: Vec<u8> =
+        lines.filter(|line| !line.ends_with(b" refs/stash\n")).flatten().copied().collect();
+    git_dir.write("packed-refs", &kept, 0o644)
+}
+
+fn edit_config(config: &mut GitConfig, has_lfs_objects: bool) {
+    let has_lfs = has_lfs_objects || config.get("filter.lfs.clean").is_some();
     config.retain(&KEPT_SETTINGS);
     if has_lfs {
         config.0.extend(LFS_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));

@@ -7,6 +7,7 @@ mod history;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
@@ -24,6 +25,13 @@ const MAX_PATH_BYTES: usize = 256 << 20;
 /// The directory through which the tasks of imported pipelines exchange files.
 const EXCHANGE_DIRECTORY: &str = ".tenon-artifacts";
 
+const SPARSE_WARNING: &str = "it is a sparse checkout, so a clone has more files";
+const SUBMODULE_WARNING: &str =
+    "a submodule is empty; `git submodule update --init --recursive` fetches it";
+const LFS_WARNING: &str = "some files are only Git LFS pointers; `git lfs pull` fetches them";
+const EXCLUDES_WARNING: &str = "the copy can contain files that core.excludesFile ignores; move \
+                                these patterns to .git/info/exclude";
+
 /// A request to copy the files that Git tracks or does not ignore, and their repositories.
 pub struct CleanCopy<'a> {
     /// The absolute path of the original, without links.
@@ -38,8 +46,8 @@ pub struct CleanCopy<'a> {
 /// The result of a [`CleanCopy`].
 #[derive(Debug, Default)]
 pub struct CopiedFiles {
-    /// Whether files of the commit are missing, because the original is a sparse checkout.
-    pub is_sparse: bool,
+    /// The known differences from a fresh clone, as messages for the user.
+    pub warnings: BTreeSet<&'static str>,
     /// The relative paths, in the format of [`TRACKED_LIST`].
     paths: Vec<u8>,
 }
@@ -70,6 +78,7 @@ impl CleanCopy<'_> {
         let mut walk = CopyWalk { request: self, copier, rules, has_repository, copied };
         root.walk(limits, &mut walk)?;
         walk.rules.check_complete()?;
+        walk.copied.warnings.extend(walk.rules.has_unread_excludes().then_some(EXCLUDES_WARNING));
         Ok(walk.copied)
     }
 }
@@ -92,6 +101,11 @@ impl Visitor for CopyWalk<'_, '_> {
     /// The only empty directories of a clone are submodules that are not checked out.
     fn leave(&mut self, directory: &WalkEntry<'_>) -> io::Result<()> {
         if self.rules.is_in_index(&self.request.source.join(directory.path)) {
+            if self.is_local()
+                && self.request.target.join(directory.path).read_dir()?.next().is_none()
+            {
+                self.copied.warnings.insert(SUBMODULE_WARNING);
+            }
             return Ok(());
         }
         match fs::remove_dir(self.request.target.join(directory.path)) {
@@ -123,6 +137,9 @@ impl CopyWalk<'_, '_> {
                 self.copier.copy_link(entry, &target)?;
             } else if found.metadata.is_file() {
                 self.copier.copy_file(&found, &target)?;
+                if self.is_local() && is_lfs_pointer(&target, found.metadata.len()) {
+                    self.copied.warnings.insert(LFS_WARNING);
+                }
             }
             self.copied.paths.extend(entry.path.as_os_str().as_bytes().iter().chain(&[0]));
         }
@@ -131,6 +148,11 @@ impl CopyWalk<'_, '_> {
             return Err(io::Error::other(format!("the paths exceed the limit of {limit} MiB")));
         }
         Ok(Visit::Enter)
+    }
+
+    /// In a checkout on a cluster, submodules and LFS files are only missing on request.
+    fn is_local(&self) -> bool {
+        matches!(self.request.scope, Scope::Machine)
     }
 
     fn is_ignored(&mut self, entry: &WalkEntry<'_>, source: &Path) -> bool {
@@ -152,11 +174,16 @@ impl CopyWalk<'_, '_> {
         })?;
         // Git does not regard a directory without this file as a repository.
         if unless_missing(original.own.join("HEAD").symlink_metadata())?.is_some() {
-            self.copied.is_sparse |=
-                history::copy_history(&original, scope, git_dir, &mut self.copier)?;
+            let is_sparse = history::copy_history(&original, scope, git_dir, &mut self.copier)?;
+            self.copied.warnings.extend(is_sparse.then_some(SPARSE_WARNING));
         }
         Ok(())
     }
+}
+
+fn is_lfs_pointer(copy: &Path, bytes: u64) -> bool {
+    (120..150).contains(&bytes)
+        && fs::read(copy).is_ok_and(|text| text.starts_with(b"version https://git-lfs."))
 }
 
 /// Returns whether a package manager or a compiler has certainly created a directory.

@@ -116,6 +116,17 @@ fn hooks_programs_and_passwords_are_not_copied() {
 }
 
 #[test]
+fn the_stash_is_omitted_and_other_differences_are_reported() {
+    let home = Home::new("");
+    home.run("main", "git stash -a; git gc; git config core.excludesFile '~/other'");
+    home.run("main", "git submodule add ./ module; git submodule deinit -f module");
+    home.run("main", "printf 'version https://git-lfs.%0100d' 0 > large");
+    let warnings = home.copy("main", "copy", Scope::Machine).unwrap().warnings;
+    assert_eq!(warnings, [EXCLUDES_WARNING, SUBMODULE_WARNING, LFS_WARNING].into());
+    assert!(!home.run("copy", "git show-ref").contains("stash"));
+}
+
+#[test]
 fn a_damaged_or_foreign_repository_is_an_error() {
     for (script, expected) in [
         ("git clone main tree; echo damaged > tree/.git/index", "index"),

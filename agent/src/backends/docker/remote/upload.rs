@@ -29,13 +29,29 @@ pub fn upload_orders(
     let mut orders = vec![RelayRequest::Program {
         path: remote_files.copied_path(&entrypoint_binary::directory(&remote_files.data_dir))?,
     }];
+    for copy in &plan.remote_copies {
+        // Other users of that machine must not see the files during the copy.
+        orders.push(RelayRequest::Directory {
+            path: remote_files.copied_path(dir.root())?,
+            mode: 0o700,
+        });
+        orders.push(RelayRequest::Copy {
+            volume: remote_files.copied_path(&copy.claim)?,
+            path: copy.sub_path.clone(),
+            to: remote_files.copied_path(&copy.target)?,
+        });
+    }
     for root in [dir.root(), dir.private()] {
         copy(remote_files, root, root, &mut orders)?;
     }
     let runs = remote_files.data_dir.join("runs");
+    let has_remote_files = |bind: &&Bind| {
+        bind.source.starts_with(&runs)
+            || plan.remote_copies.iter().any(|copy| copy.target == bind.source)
+    };
     let has_native_steps = plan.steps.iter().any(ContainerPlan::is_native);
     for container in plan.steps.iter().chain(&plan.sidecars) {
-        for bind in container.binds.iter().filter(|bind| bind.source.starts_with(&runs)) {
+        for bind in container.binds.iter().filter(has_remote_files) {
             for directory in used_directories(bind, container) {
                 orders.push(RelayRequest::Share { path: remote_files.copied_path(&directory)? });
             }

@@ -2,7 +2,7 @@
 
 use super::context::{JobContext, Target, UnknownExpression};
 use super::steps::Omission;
-use super::{artifacts, caches, known, setup, transfer};
+use super::{artifacts, caches, calls, known, setup, transfer};
 use crate::import::predefined::COMMIT;
 use crate::import::yaml::Node;
 use crate::pipeline::SOURCE;
@@ -30,6 +30,10 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
     let Some((name, reference)) = known::action_of(step) else {
         return Err(Omission::gap(codes::INIT_ACTION, "it has neither `run` nor `uses`"));
     };
+    if name.starts_with("./") {
+        let reason = calls::explain_remaining_call(context.workflow.project, context.job, step);
+        return Err(Omission::gap(codes::INIT_ACTION, reason));
+    }
     let no_inputs = Node::default();
     let inputs = step.get("with").unwrap_or(&no_inputs);
     context.script.task.gaps.extend(known::unknown_inputs(&name, inputs));
@@ -51,6 +55,10 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
         "actions/download-artifact" => transfer::download(context, inputs, reference)?,
         // The task already keeps the directories of Cargo and Gradle.
         "swatinem/rust-cache" | "gradle/actions/setup-gradle" => Action::Setup(Vec::new()),
+        // The action fails if earlier steps have changed files.
+        "autofix-ci/action" => {
+            Action::Run("git add --all\ngit diff --cached --exit-code".to_owned())
+        }
         "actions-rs/cargo" => {
             Action::Run(format!("cargo {} {}", input("command")?, input("args")?).trim().to_owned())
         }
@@ -117,11 +125,14 @@ fn checkout(context: &mut JobContext<'_>, step: &Node, inputs: &Node) -> Result<
         context.gap(node, codes::INIT_FIELD, message);
     }
     context.has_checkout = true;
+    context.script.has_lfs_files = context.constant(inputs, "lfs").as_deref() == Some("true");
     if context.has_used_directory || step.has("if") {
         let directory = shell::quote(&path);
         return Ok(Action::Setup(vec![
             format!("check_out \"{SOURCE}\" {directory}"),
-            format!("GITHUB_SHA=$(cd ./{directory} && echo \"{COMMIT}\")"),
+            format!(
+                "[ $GITHUB_SHA != unknown ] || GITHUB_SHA=$(cd ./{directory} && echo \"{COMMIT}\")"
+            ),
         ]));
     }
     context.script.checkout = Some(path);

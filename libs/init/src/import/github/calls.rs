@@ -106,6 +106,7 @@ fn inline_workflow(project: &Project<'_>, id: &str, caller: &Node) -> Option<Job
     let mut jobs = self_contained_jobs(project, &called).filter(|jobs| !jobs.is_empty())?;
     let mut substitution = Substitution::new(&project.budget);
     substitution.set_inputs(interface.entries_of("inputs"), caller)?;
+    substitution.hides_secrets = caller.text_of("secrets") != Some("inherit");
     for (name, value) in caller.entries_of("secrets") {
         substitution.set_text(&format!("secrets.{name}"), value.text()?);
     }
@@ -135,6 +136,10 @@ fn inline_workflow(project: &Project<'_>, id: &str, caller: &Node) -> Option<Job
     end.set("outputs", Value::Map(outputs));
     for (name, job) in &mut jobs {
         substitution.apply(job)?;
+        // A nested call can only inherit the secrets that this workflow has received.
+        if substitution.hides_secrets && job.text_of("secrets") == Some("inherit") {
+            job.set("secrets", Value::Map(caller.entries_of("secrets").to_vec()));
+        }
         job.set("needs", needs(job.texts_of("needs"))?);
         inherit_job_settings(job, caller, path)?;
         *name = format!("{id}/{name}");
@@ -176,6 +181,44 @@ fn inline_actions(project: &Project<'_>, job: &mut Node, depth: usize) {
     }
 }
 
+/// Returns why a step still calls a local action, phrased to follow the word "because".
+pub fn explain_remaining_call(project: &Project<'_>, job: &Node, caller: &Node) -> String {
+    let other = "gets an undeclared input, has an invalid expression, or is nested too deeply";
+    let cause = read_action(project, job, caller).err().unwrap_or_else(|| other.to_owned());
+    format!("the action {} {cause}", caller.text_of("uses").unwrap_or_default())
+}
+
+/// Reads the local action that a step calls. The error says why the action cannot be copied.
+fn read_action(project: &Project<'_>, job: &Node, caller: &Node) -> Result<Node, String> {
+    let path = local_path(caller).ok_or("is outside of the project")?;
+    let budget = &project.budget;
+    budget.check().and_then(|()| budget.charge_operations(job.size())).or(Err("is too large"))?;
+    let is_known = |key: &str| ACTION_CALL_KEYS.split(' ').any(|known| known == key);
+    if let Some((key, _)) = caller.entries().iter().find(|(key, _)| !is_known(key)) {
+        return Err(format!("is called with `{key}`, which is not translated"));
+    }
+    let is_read = |id: &str| job.mentions(&format!("steps.{id}.")) || job.mentions("steps[");
+    if caller.text_of("id").is_some_and(is_read) {
+        return Err("has outputs or an outcome that the job reads, which are not translated".into());
+    }
+    let read = |name| yaml::read(project, format!("{path}/{name}").trim_start_matches('/')).ok();
+    let action = ["action.yml", "action.yaml"]
+        .into_iter()
+        .find_map(read)
+        .ok_or("has no valid action.yml")?;
+    let runs = action.get("runs").filter(|runs| runs.text_of("using") == Some("composite"));
+    let runs = runs.ok_or("is not a composite action")?;
+    // The caller's expressions are evaluated again for each step, so their values must not change.
+    let may_set_variables = runs.mentions("GITHUB_ENV")
+        || runs.items_of("steps").iter().any(|step| step.has("env") || local_path(step).is_some());
+    if caller.get("if").is_some_and(|condition| condition.mentions("env."))
+        || caller.mentions("env.") && may_set_variables
+    {
+        return Err("may change the variables that its call reads".into());
+    }
+    Ok(action)
+}
+
 /// Returns the steps that replace the call of an action. Their IDs start with `prefix`.
 fn inline_action(
     project: &Project<'_>,
@@ -183,22 +226,14 @@ fn inline_action(
     caller: &Node,
     prefix: &str,
 ) -> Option<Vec<Node>> {
-    let path = local_path(caller).filter(|_| caller.unknown_keys(ACTION_CALL_KEYS).is_empty())?;
-    project.budget.check().ok()?;
-    project.budget.charge_operations(job.size()).ok()?;
-    let is_read = |id: &str| job.mentions(&format!("steps.{id}.")) || job.mentions("steps[");
-    // The condition is evaluated again for each step, so the steps must not be able to change it.
-    if caller.text_of("id").is_some_and(is_read)
-        || caller.get("if").is_some_and(|condition| condition.mentions("env."))
-    {
-        return None;
-    }
-    let read = |name| yaml::read(project, format!("{path}/{name}").trim_start_matches('/')).ok();
-    let action = ["action.yml", "action.yaml"].into_iter().find_map(read)?;
-    let runs = action.get("runs").filter(|runs| runs.text_of("using") == Some("composite"))?;
-    let mut steps: Vec<Node> = runs.items_of("steps").into_iter().cloned().collect();
+    let path = local_path(caller)?;
+    let action = read_action(project, job, caller).ok()?;
+    let mut steps: Vec<Node> = action.get("runs")?.items_of("steps").into_iter().cloned().collect();
+    // The inputs of an action are always strings.
+    let mut inputs = action.entries_of("inputs").to_vec();
+    inputs.iter_mut().for_each(|(_, input)| input.remove(&["type"]));
     let mut substitution = Substitution::new(&project.budget);
-    substitution.set_inputs(action.entries_of("inputs"), caller)?;
+    substitution.set_inputs(&inputs, caller)?;
     substitution.set_text("github.action_path", &format!("{PROJECT_DIRECTORY}/{path}"));
     for step in &mut steps {
         project.budget.charge_size(caller.size()).ok()?;

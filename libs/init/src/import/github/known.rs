@@ -28,7 +28,8 @@ const ACTIONS_WITHOUT_EFFECT: &str = "actions/first-interaction actions/labeler 
     amannn/action-semantic-pull-request crazy-max/ghaction-github-labeler dependabot/fetch-metadata \
     dorny/paths-filter fkirc/skip-duplicate-actions \
     marocchino/sticky-pull-request-comment mheap/github-action-required-labels \
-    micnncim/action-label-syncer release-drafter/release-drafter/autolabeler";
+    micnncim/action-label-syncer release-drafter/release-drafter/autolabeler \
+    pre-commit-ci/lite-action";
 /// Inputs with which one of the [`ACTIONS_WITHOUT_EFFECT`] fails because of the project's results.
 const FAILING_INPUTS: [&str; 2] = ["action_fail", "action_fail_on_inconclusive"];
 
@@ -38,7 +39,7 @@ const CACHE_INPUTS: &str = "path key restore-keys upload-chunk-size enableCrossO
 const POETRY_INPUTS: &str = "version poetry-version virtualenvs-create installer-parallel";
 
 /// The translated actions with their known inputs.
-const INPUTS: [(&str, &str); 37] = [
+const INPUTS: [(&str, &str); 38] = [
     (
         "actions/checkout",
         "repository ref path fetch-depth fetch-tags filter clean persist-credentials \
@@ -103,6 +104,7 @@ const INPUTS: [(&str, &str); 37] = [
         "advanced-security annotations inputs online-audits persona version",
     ),
     ("embarkstudios/cargo-deny-action", "arguments command log-level"),
+    ("autofix-ci/action", "commit-message comment fail-fast"),
     ("crate-ci/typos", "files"),
     ("j178/prek-action", "extra-args extra_args prek-version"),
     ("oven-sh/setup-bun", "bun-version"),

@@ -189,7 +189,7 @@ impl JobContext<'_> {
                 return assumed;
             }
             ["pull_request", "head", "ref"] => "${GITHUB_HEAD_REF-}",
-            ["pull_request", "head", "sha"] => "${GITHUB_HEAD_REF:+$GITHUB_SHA}",
+            ["pull_request", "head", "sha"] => "${GITHUB_HEAD_REF:+${TRIGGER_COMMIT:-$GITHUB_SHA}}",
             ["ref"] => "$([ -n \"$GITHUB_HEAD_REF\" ] || printf %s \"$GITHUB_REF\")",
             _ => return Value::Unknown,
         };
@@ -205,7 +205,9 @@ impl JobContext<'_> {
             ("pull_request", ["pull_request", "merged"])
             | ("push", ["deleted"])
             | (_, ["repository", "fork"]) => Value::Known(false.into()),
-            ("pull_request", ["pull_request", "head", "sha"]) => Value::variable("GITHUB_SHA"),
+            ("pull_request", ["pull_request", "head", "sha"]) => {
+                Value::dynamic_text("${TRIGGER_COMMIT:-$GITHUB_SHA}".to_owned())
+            }
             ("pull_request", ["pull_request", "head", "ref"]) => {
                 self.github_property(event, "head_ref")
             }

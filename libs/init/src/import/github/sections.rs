@@ -94,7 +94,10 @@ fn commands(section: &Section) -> Vec<String> {
             let is_plain =
                 |line: &String| PLAIN_COMMANDS.iter().any(|start| line.starts_with(start));
             let keep = (!lines.iter().all(is_plain)).then(|| "keep_variables".to_owned());
-            keep.into_iter().chain(lines.iter().cloned()).collect()
+            match (keep, &lines[..]) {
+                (Some(keep), [only]) => vec![format!("{keep}; {only}")],
+                (keep, _) => keep.into_iter().chain(lines.iter().cloned()).collect(),
+            }
         }
         Code::Script(code) => vec![code.clone()],
         Code::Omitted { report, comment } => {

@@ -254,7 +254,8 @@ fn omit(
     is_gap: bool,
 ) -> Section {
     let message = format!("step \"{}\" is omitted, because {reason}", title(step));
-    let note = step.location.note(code, message);
+    let suffix = checksum(step).filter(|_| is_gap).map(|sum| format!(" (checksum {sum:08x})"));
+    let note = step.location.note(code, message + &suffix.unwrap_or_default());
     let report = to_script_line(&note);
     if is_gap { &mut context.script.task.gaps } else { &mut context.notes }.push(note);
     let script = shell::separate_braces(step.text_of("run").unwrap_or_default(), " ");
@@ -266,6 +267,15 @@ fn omit(
         on_success: "true".to_owned(),
         on_failure: "false".to_owned(),
     }
+}
+
+/// Returns a checksum of a step's script and inputs, if it has any. Accepting the omission of a step
+/// must not accept another step with the same title.
+fn checksum(step: &Node) -> Option<u32> {
+    let inputs = step.entries_of("with").iter();
+    let inputs = inputs.flat_map(|(name, value)| [name, value.text().unwrap_or_default()]);
+    let bytes = inputs.chain(step.text_of("run")).flat_map(str::bytes).map(u32::from);
+    bytes.reduce(|sum, byte| sum.wrapping_mul(16_777_619) ^ byte)
 }
 
 /// Returns the commands that pass the outputs of the job on to the jobs that need it.

@@ -17,13 +17,15 @@ struct Argument {
 
 pub struct Substitution<'a> {
     budget: &'a Budget,
+    /// True if secrets without a replacement are empty, except for `GITHUB_TOKEN`.
+    pub hides_secrets: bool,
     /// The replacements, by the lowercase name of their property.
     arguments: BTreeMap<String, Argument>,
 }
 
 impl<'a> Substitution<'a> {
     pub fn new(budget: &'a Budget) -> Self {
-        Substitution { budget, arguments: BTreeMap::new() }
+        Substitution { budget, hides_secrets: false, arguments: BTreeMap::new() }
     }
 
     /// Replaces a property with a string, which can contain `${{ … }}`.
@@ -91,6 +93,12 @@ impl<'a> Substitution<'a> {
         Some(result + rest)
     }
 
+    fn find_expression(&self, property: &str) -> Option<&str> {
+        let is_secret = property.starts_with("secrets.") && property != "secrets.github_token";
+        let passed = self.arguments.get(property).map(|argument| argument.expression.as_str());
+        passed.or((is_secret && self.hides_secrets).then_some("''"))
+    }
+
     fn rewrite_expression(&self, expression: &str) -> Option<String> {
         let tokens = tokenize(expression)?;
         let (mut result, mut rest) = (String::new(), &tokens[..]);
@@ -98,11 +106,11 @@ impl<'a> Substitution<'a> {
             let is_context = !result.ends_with('.');
             if let [".", name, after @ ..] | ["[", name, "]", after @ ..] = rest
                 && let property = format!("{token}.{}", name.trim_matches('\''))
-                && let Some(argument) = self.arguments.get(&property.to_ascii_lowercase())
+                && let Some(replacement) = self.find_expression(&property.to_ascii_lowercase())
                 && is_context
             {
-                self.budget.charge_size(argument.expression.len()).ok()?;
-                result.push_str(&argument.expression);
+                self.budget.charge_size(replacement.len()).ok()?;
+                result.push_str(replacement);
                 rest = after;
             } else if is_context && token.eq_ignore_ascii_case("inputs") {
                 // No context has this name, so the value is unknown instead of the caller's input.
