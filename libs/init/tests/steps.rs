@@ -71,4 +71,7 @@ fn before_script_is_a_step_unless_it_may_change_the_shell() {
 fn a_job_with_lfs_files_installs_git_lfs() {
     let created = workflow("    - {uses: actions/checkout@v4, with: {lfs: true}}\n    - run: make");
     assert!(created.script("job", "prepare").contains("command -v git-lfs"));
+    let text = "on: push\njobs: {job: {steps: [{uses: actions/checkout@v4}, {run: make}]}}";
+    let created = create(&[(".github/workflows/ci.yml", text), (".gitattributes", "* filter=lfs")]);
+    assert!(created.script("job", "prepare").contains("command -v git-lfs"));
 }

@@ -40,7 +40,7 @@ pub struct JobScript {
     /// The directory to copy the project into, or `None` if the job starts without the project's
     /// files.
     pub checkout: Option<String>,
-    /// True if the checkout requests the files in Git LFS.
+    /// True if the checkout can contain files from Git LFS.
     pub has_lfs_files: bool,
     /// The directories of the project that should be kept between runs.
     pub linked_directories: BTreeSet<&'static str>,
@@ -136,6 +136,12 @@ impl JobScript {
             head.push(exchange::setup_command(&root.location, id, instance.as_deref()));
         }
         self.task.has_clean_copy = self.checkout.is_some() || calls_any(&["check_out"]);
+        // All jobs share one checkout, so a job also gets the LFS files that another one requests.
+        if self.task.has_clean_copy {
+            let attributes = project.text(".gitattributes");
+            let is_charged = project.budget.charge_operations(attributes.len()).is_ok();
+            self.has_lfs_files |= is_charged && attributes.contains("filter=lfs");
+        }
         match self.checkout.as_deref() {
             Some(".") => self.task.source_path = Some(PROJECT_DIRECTORY),
             Some(path) => head.push(format!("check_out \"{SOURCE}\" {}", shell::quote(path))),
