@@ -255,24 +255,14 @@ impl Writer {
         if task.is_privileged {
             self.line(8, "securityContext: {privileged: true}");
         }
+        // On Tekton, the step that creates the clean copy fills these mounts, so they must not overlap.
+        let mounts = task.hidden_paths.iter().enumerate().map(|(index, path)| {
+            format!("{{name: hidden, subPath: \"{index}\", mountPath: {}}}", quote(path))
+        });
+        self.items(8, "volumeMounts", &mounts.collect::<Vec<_>>());
         self.env(&task.env);
         self.line(6, "steps:");
-        for (index, step) in task.steps.iter().enumerate() {
-            self.step(step, task.is_job);
-            self.hidden_paths(task, index == 0);
-        }
-    }
-
-    /// Appends the mounts of a step. In the step template, they would also apply to the step that
-    /// creates the clean copy on Tekton.
-    fn hidden_paths(&mut self, task: &Task, is_first: bool) {
-        if task.hidden_paths.is_empty() {
-            return;
-        }
-        self.line(8, &format!("volumeMounts: {}{}", if is_first { '&' } else { '*' }, task.name));
-        for path in task.hidden_paths.iter().filter(|_| is_first) {
-            self.line(8, &format!("- {{name: hidden, mountPath: {}}}", quote(path)));
-        }
+        task.steps.iter().for_each(|step| self.step(step, task.is_job));
     }
 
     fn step(&mut self, step: &Step, is_job: bool) {

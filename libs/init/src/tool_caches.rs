@@ -1,13 +1,10 @@
 //! Declares the cached directories of package managers and compilers.
 //!
-//! A task only reuses downloads and compiled dependencies. The shell functions in [`FUNCTIONS`]
-//! configure the tools, and delete everything else from their directories. Imported jobs call them.
-//! Tasks from build files contain their bodies instead, so that they also run on Tekton.
+//! A task only reuses downloads and compiled dependencies. The functions of the job shell configure
+//! the tools, and delete everything else from their directories.
 
 use crate::pipeline::{CACHE, EnvValue, INCREMENTAL_PARAM, Task};
 use crate::toolchain::Language;
-
-const FUNCTIONS: &str = tenon_job_shell::CACHE_FUNCTIONS;
 
 /// A tool that the shell function `use_cache` knows.
 ///
@@ -77,24 +74,6 @@ pub fn keep_directories(task: &mut Task, names: &[&str]) {
 pub fn keep_compiled_crates(task: &mut Task) {
     task.build_cache_paths.push(format!("{CACHE}/target"));
     offer_incremental_builds(task);
-}
-
-/// Returns the commands of a shell function for a task without the job shell. The variables that the
-/// function sets are added to the task.
-pub fn inline_function(task: &mut Task, name: &str) -> Vec<String> {
-    let head = format!("{name}() ");
-    let body = FUNCTIONS.lines().skip_while(|line| !line.starts_with(&head)).skip(1);
-    let mut commands = Vec::new();
-    for line in body.map_while(|line| line.strip_prefix("  ")) {
-        let Some(("_set_defaults" | "export", assignments)) = line.split_once(' ') else {
-            commands.push(line.to_owned());
-            continue;
-        };
-        for (name, value) in assignments.split(' ').filter_map(|word| word.split_once('=')) {
-            task.set_default_env(name, EnvValue::Text(value.to_owned()));
-        }
-    }
-    commands
 }
 
 fn offer_incremental_builds(task: &mut Task) {

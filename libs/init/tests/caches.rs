@@ -27,9 +27,9 @@ fn compiled_dependencies_have_a_key_and_credentials_are_not_kept() {
         assert_eq!(paths("tenon.dev/cache-paths"), downloads);
         assert_eq!(paths("tenon.dev/build-cache-paths"), compiled);
         assert_eq!(created.annotation(task, "tenon.dev/clean-copy"), "source");
-        assert_eq!(created.annotation(task, "tenon.dev/job"), "", "the task must run on Tekton");
-        let variables = created.task(task)["taskSpec"]["stepTemplate"]["env"].to_string();
-        assert_eq!(variables.contains("/workspace/cache/"), task != "dockerfile");
+        let is_job = created.annotation(task, "tenon.dev/job") == "true";
+        assert_eq!(is_job, task != "dockerfile");
+        assert_eq!(created.commands(task).contains("keep_variables\nuse_cache "), is_job);
     }
 }
 
@@ -58,7 +58,7 @@ fn an_imported_job_keeps_compiled_crates_unless_it_needs_a_real_directory() {
 
 #[test]
 fn go_does_not_reuse_the_results_of_tests() {
-    assert!(create(&[("go.mod", "")]).commands("go").contains("go clean -testcache"));
+    assert!(create(&[("go.mod", "")]).commands("go").contains("use_cache go"));
     let created = import_jobs("  job: {env: {GOFLAGS: -v}, steps: [{run: go test}]}");
     assert!(created.commands("job").contains("use_cache go"));
 }

@@ -77,14 +77,14 @@ fn existing_commands_become_separate_steps() {
     let node = create(&[("package.json", scripts), ("pnpm-lock.yaml", "")]);
     assert!(node.script("node", "install").contains(" pnpm@10"));
     for step in ["build", "test", "lint"] {
-        assert!(node.script("node", step).contains(&format!("pnpm run {step}\n")));
+        assert!(node.script("node", step).contains(&format!("pnpm run {step}")));
     }
     let make = create(&[
         ("setup.py", ""),
         ("Makefile", "test: unit\nunit:\n\tpytest\nlint:\n\t@ruff check\n"),
     ]);
-    assert!(make.script("python", "test").ends_with("make test\n"));
-    assert!(make.script("python", "lint").ends_with("make lint\n"));
+    assert!(make.script("python", "test").ends_with("make test"));
+    assert!(make.script("python", "lint").ends_with("make lint"));
     assert!(make.script("python", "install").contains("pytest ruff\n"));
     for (files, task, expected) in [
         (&[("setup.py", ""), ("tox.ini", "[testenv]")][..], "python", "tox run -e py"),
@@ -107,7 +107,7 @@ fn a_make_target_that_needs_docker_or_publishes_is_not_used() {
     let makefile = "build: push\npush:\n\tscp app web:\ntest:\n\tdocker compose run tests\n";
     let created = create(&[("go.mod", ""), ("Makefile", makefile)]);
     assert!(!created.script("go", "build").contains("make"));
-    assert_eq!(created.script("go", "test"), "go test ./...\n");
+    assert_eq!(created.script("go", "test"), "go test ./...");
     created.assert_note("Makefile:4:", "runs `docker`");
 }
 
@@ -182,10 +182,7 @@ fn a_project_without_tests_looks_for_them_in_each_run() {
 fn meson_is_only_trusted_with_tests_if_it_declares_some() {
     let (source, program) = (("x.c", ""), ("meson.build", "executable('x', 'x.c')"));
     create(&[source, program]).assert_note("meson.build", "no tests were found");
-    assert_eq!(
-        create(&[source, program, ("configure.ac", "")]).script("c", "test"),
-        "make check\n"
-    );
+    assert_eq!(create(&[source, program, ("configure.ac", "")]).script("c", "test"), "make check");
     let tested = create(&[source, program, ("tests/meson.build", "test('x', x)")]);
     assert!(tested.script("c", "test").contains("meson test"));
 }
@@ -193,7 +190,7 @@ fn meson_is_only_trusted_with_tests_if_it_declares_some() {
 #[test]
 fn a_makefile_alone_defines_the_tests() {
     let shell = create(&[("Makefile", "test:\n\t./run-tests.sh\n")]);
-    assert_eq!(shell.script("make", "test"), "make test\n");
+    assert_eq!(shell.script("make", "test"), "make test");
     assert_eq!(shell.image("make"), "buildpack-deps:noble");
     assert_eq!(create(&[("Makefile", "check:\n\truby all.rb\n")]).image("make"), "ruby:3.4");
 }
@@ -288,8 +285,10 @@ fn a_service_that_is_added_later_fails_the_pipeline() {
 #[test]
 fn npm_scripts_that_are_added_later_run() {
     let commands = create(&[("package.json", "{}")]).commands("node");
-    let script =
-        format!("npm() {{ :; }}; rm() {{ :; }}\n{}", commands.replace("1 npm run", "1 false"));
+    let script = format!(
+        "npm() {{ :; }}; keep_variables() {{ :; }}; use_cache() {{ :; }}\n{}",
+        commands.replace("1 npm run", "1 false")
+    );
     for (name, succeeds) in [("build", false), ("lint", false), ("start", true)] {
         let package = format!(r#"{{"scripts": {{"{name}": "x"}}}}"#);
         assert_eq!(run_with_file(&script, "package.json", &package) == Some(0), succeeds, "{name}");

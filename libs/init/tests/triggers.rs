@@ -195,9 +195,9 @@ fn a_service_only_ignores_the_services_that_it_does_not_use() {
             "no push topic services/api/main.c",
         ],
     );
-    let mounts = &created.task("c-services-api")["taskSpec"]["steps"][1]["volumeMounts"];
+    let mounts = &created.task("c-services-api")["taskSpec"]["stepTemplate"]["volumeMounts"];
     let path = "$(workspaces.source.path)/services/web";
-    assert_eq!(*mounts, serde_json::json!([{"name": "hidden", "mountPath": path}]));
+    assert_eq!(*mounts, serde_json::json!([{"name": "hidden", "subPath": "0", "mountPath": path}]));
     for text in ["join(dir, '..', 'web')", "from web import a", "parents[1] / \"web\""] {
         let created = create(&[("api/main.py", text), ("web/main.py", "")]);
         assert_events(&created, &["pull main web/main.py"]);

@@ -3,10 +3,6 @@
 #
 # A run may only reuse downloads and compiled dependencies. Many tools store the project's own output in the same
 # directories. It is deleted before the tools start, so the result does not depend on how an earlier run has ended.
-#
-# Tasks from build files also run without the job shell. `tenon init` therefore copies the bodies of the functions
-# `_use_TOOL`, `_check_cargo_settings` and `remove_own_crates` into them, and turns lines with `_set_defaults` or
-# `export` into `env`. These functions must not call any others.
 
 # use_cache TOOL...: makes each tool use its directory below /workspace/cache, unless the task selects another one.
 use_cache() {

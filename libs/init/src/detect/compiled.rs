@@ -21,6 +21,8 @@ pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
     let excluded = excluded.into_iter().flatten().filter_map(toml::Value::as_str);
     recipe.members.push("**".to_owned());
     recipe.members.extend(excluded.map(|path| format!("!{}/**", path.trim_end_matches('/'))));
+    // This also enforces the lock file if a Makefile runs Cargo.
+    recipe.install.push("[ ! -e Cargo.lock ] || cargo tree --locked --depth 0".to_owned());
     recipe.build.push("cargo build --workspace".to_owned());
     recipe.test.push("cargo test --workspace".to_owned());
     if project.first(&["rustfmt.toml", ".rustfmt.toml"]).is_some() {

@@ -1,9 +1,8 @@
 //! Detects the languages of a project from its build files, and creates a task for each of them.
 //!
 //! A task has the steps `install`, `build`, `test` and `lint`, as far as the project needs them.
-//! The step `test` always exists, so that it finds tests that are added later. Steps are separate
-//! containers, which share `/workspace` and a clean copy of the project. Their scripts only need an
-//! ordinary shell, so that they also run on Tekton.
+//! The step `test` always exists, so that it finds tests that are added later. The steps run in
+//! the job shell, and share a container and a clean copy of the project.
 
 mod compiled;
 mod directories;
@@ -43,8 +42,7 @@ struct Recipe {
     is_standalone: bool,
     /// A step that fetches a tool from another image.
     first_step: Option<Step>,
-    /// Setup commands that are prepended to each step.
-    activate: Vec<String>,
+    /// The commands that install dependencies. Later steps get the variables that they export.
     install: Vec<String>,
     build: Vec<String>,
     test: Vec<String>,
@@ -54,7 +52,7 @@ struct Recipe {
     /// `check`, and the first condition that holds selects the command.
     later_tests: Vec<(String, String)>,
     lint: Vec<String>,
-    /// The commands that run linters which are added later. They end the last step.
+    /// The commands that run linters which are added later. A Makefile does not replace them.
     later_lint: Vec<String>,
     /// The steps whose commands the project defines explicitly, for example in `package.json`.
     /// Makefile targets do not override them.

@@ -38,7 +38,6 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
             recipe.declared.push(step);
         }
     }
-    // Scripts that may be added later get no step of their own, because each step takes time.
     let missing = |names: &[&'static str]| -> Vec<&str> {
         names.iter().copied().filter(|name| !has_script(name)).collect()
     };
@@ -137,7 +136,7 @@ fn add_installation(
         ("npm", UNLOCKED_INSTALLATION)
     };
     if manager != "npm" {
-        recipe.activate.push(USE_NPM_TOOLS.to_owned());
+        recipe.install.push(USE_NPM_TOOLS.to_owned());
         recipe.install.push(install_npm_tool(&package_manager_package(project, manager)));
     }
     recipe.install.push(install.to_owned());

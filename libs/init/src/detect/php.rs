@@ -31,7 +31,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let requirements: Vec<&str> =
         requirements.flat_map(|it| it.keys().map(String::as_str)).collect();
     recipe.first_step = Some(composer_step());
-    recipe.activate.push(format!("export PATH=\"$PATH:{COMPOSER_DIRECTORY}\""));
+    recipe.install.push(format!("export PATH=\"$PATH:{COMPOSER_DIRECTORY}\""));
     // `composer install` accepts an outdated lock file.
     let validate = "[ ! -e composer.lock ] || composer validate --no-check-all --no-check-publish";
     recipe.install.push(validate.to_owned());

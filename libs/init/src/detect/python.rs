@@ -73,10 +73,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let supports_uv = version.is_none_or(|version| versions::numbers(&version) >= vec![3, 8]);
     // `uv.lock` names its index, and would be outdated with another one.
     if supports_uv && !project.has("uv.lock") {
-        // tox also installs packages in later steps.
-        let commands =
-            if tools.contains(&"tox") { &mut recipe.activate } else { &mut recipe.install };
-        commands.push(USE_PIP_INDEXES.to_owned());
+        recipe.install.push(USE_PIP_INDEXES.to_owned());
     }
     let pip = create_environment(&mut recipe, supports_uv);
     if project.has("uv.lock") {
@@ -104,7 +101,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
 /// Adds the commands that create an empty environment. Returns the program that installs into it.
 fn create_environment(recipe: &mut Recipe, supports_uv: bool) -> &'static str {
     recipe.env.push(("VIRTUAL_ENV", VIRTUAL_ENV.to_owned()));
-    recipe.activate.push(format!("export PATH=\"$VIRTUAL_ENV/bin:{UV_DIRECTORY}/bin:$PATH\""));
+    recipe.install.push(format!("export PATH=\"$VIRTUAL_ENV/bin:{UV_DIRECTORY}/bin:$PATH\""));
     if !supports_uv {
         recipe.install.push("python3 -m venv \"$VIRTUAL_ENV\"".to_owned());
         return "pip";

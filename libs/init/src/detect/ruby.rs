@@ -21,7 +21,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
         |name: &str| gems.contains(&format!("\"{name}")) || gems.contains(&format!("'{name}"));
     let mut prefix = "";
     if file == "Gemfile" {
-        // The default directory is not shared between steps. Unlike BUNDLE_PATH, this variable
+        // Without containers, the default directory is read-only. Unlike BUNDLE_PATH, this variable
         // keeps the gems of the image visible.
         recipe.env.push(("GEM_HOME", "/workspace/gems".to_owned()));
         recipe.install.push("[ ! -e Gemfile.lock ] || export BUNDLE_FROZEN=true".to_owned());

@@ -1,7 +1,7 @@
 //! Converts a recipe to a task.
 
 use super::{C_EXTENSIONS, Recipe, find_test_file, find_unused_tests, lines, working_directory};
-use crate::pipeline::{CACHE, EnvValue, INCREMENTAL_PARAM, SOURCE, Step, Task};
+use crate::pipeline::{EnvValue, SOURCE, Step, Task};
 use crate::project::Project;
 use crate::tool_caches;
 use crate::toolchain::{Language, install_missing_programs};
@@ -11,7 +11,6 @@ const NO_TESTS_COMMAND: &str = "echo 'No tests have run.'";
 /// A shell condition that prints the files whose names suggest tests.
 const HAS_TEST_FILES: &str = "find . -maxdepth 5 -type f | grep -vE '/([.]|node_modules/|vendor/|build/|dist/)' | grep -iE '[^a-z]tests?[^a-z]|[.]spec[.]'";
 const UNUSED_TESTS_COMMAND: &str = "echo 'These files seem to be tests. Add the command that runs them to this step. [init/no-tests]'; exit 1";
-const REMOVE_OWN_CRATES: &str = "/workspace/remove-own-crates";
 
 pub(super) fn create_task(
     project: &Project<'_>,
@@ -21,72 +20,45 @@ pub(super) fn create_task(
 ) -> Task {
     let test = if recipe.test.is_empty() { search_tests(project, &recipe) } else { recipe.test };
     let working_dir = working_directory(directory);
-    let mut task =
-        Task { name, image: recipe.image, working_dir, has_clean_copy: true, ..Task::default() };
+    let mut task = Task {
+        name,
+        image: recipe.image,
+        working_dir,
+        has_clean_copy: true,
+        is_job: true,
+        ..Task::default()
+    };
     let script = [&recipe.install[..], &recipe.build, &test, &recipe.lint].concat().join("\n");
     let mut tools = tool_caches::find_tools(recipe.language.as_slice(), &script);
     if tools.contains(&"npm") && !tools.contains(&"cypress") {
         tools.extend(project.text("package.json").contains("\"cypress\"").then_some("cypress"));
     }
     tool_caches::keep_directories(&mut task, &tools);
-    let mut before = Vec::new();
-    for tool in tools {
-        before.extend(tool_caches::inline_function(&mut task, &format!("_use_{tool}")));
+    let mut install = Vec::new();
+    if !tools.is_empty() {
+        install.extend(["keep_variables".to_owned(), format!("use_cache {}", tools.join(" "))]);
     }
     let builds_crate = recipe.file == "Cargo.toml";
     if builds_crate {
-        before.extend(use_compiled_crates(&mut task));
+        tool_caches::keep_compiled_crates(&mut task);
+        install.push("use_compiled_crates target".to_owned());
     }
+    install.extend(recipe.install);
+    install.extend(install_missing_programs(&script, &task.image));
     for (name, value) in recipe.env {
         task.set_default_env(name, EnvValue::Text(value));
     }
-    let mut steps = vec![
-        ("install", recipe.install),
+    let steps = [
+        ("install", install),
         ("build", recipe.build),
         ("test", test),
-        ("lint", recipe.lint),
+        ("lint", [recipe.lint, recipe.later_lint].concat()),
     ];
-    steps.retain(|(_, commands)| !commands.is_empty());
-    // Debian packages are lost at the end of a step, so steps that share one are merged.
-    let needs_packages = |(_, commands): &&(&str, Vec<String>)| {
-        !install_missing_programs(&commands.join("\n"), &task.image).is_empty()
-    };
-    if steps.iter().filter(needs_packages).count() > 1 {
-        let later = steps.split_off(usize::from(steps[0].0 == "install"));
-        steps.push(("test", later.into_iter().flat_map(|(_, commands)| commands).collect()));
-    }
-    if let Some((_, commands)) = steps.last_mut() {
-        commands.extend(recipe.later_lint);
-        commands.extend(builds_crate.then(|| format!("sh -e {REMOVE_OWN_CRATES}")));
-    }
+    let steps = steps.iter().filter(|(_, commands)| !commands.is_empty());
     task.steps.extend(recipe.first_step);
-    for (name, commands) in steps {
-        let mut lines = std::mem::take(&mut before);
-        lines.extend_from_slice(&recipe.activate);
-        lines.extend(install_missing_programs(&commands.join("\n"), &task.image));
-        lines.extend(commands);
-        task.steps.push(Step::new(name, &lines));
-    }
+    task.steps.extend(steps.map(|(name, commands)| Step::new(name, commands)));
+    task.steps.extend(builds_crate.then(|| Step::new("trim-cache", &["remove_own_crates"])));
     task
-}
-
-/// Returns the commands that give Cargo the compiled dependencies of earlier runs, and that enforce
-/// the lock file even if a Makefile runs Cargo.
-fn use_compiled_crates(task: &mut Task) -> Vec<String> {
-    tool_caches::keep_compiled_crates(task);
-    task.set_default_env("CARGO_BUILD_INCREMENTAL", EnvValue::Param(INCREMENTAL_PARAM.to_owned()));
-    let mut commands = vec![
-        "# This script deletes all cached output except that of downloaded crates.".to_owned(),
-        format!("cat > {REMOVE_OWN_CRATES} <<'END'"),
-    ];
-    commands.extend(tool_caches::inline_function(task, "remove_own_crates"));
-    commands.extend([
-        "END".to_owned(),
-        format!("sh -e {REMOVE_OWN_CRATES}"),
-        format!("[ -e target ] || [ ! -d {CACHE}/target ] || ln -s {CACHE}/target target"),
-        "[ ! -e Cargo.lock ] || cargo tree --locked --depth 0".to_owned(),
-    ]);
-    [tool_caches::inline_function(task, "_check_cargo_settings"), commands].concat()
 }
 
 /// Returns the commands that look for tests in each run, for a project that has none yet.
