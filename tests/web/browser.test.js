@@ -8,7 +8,7 @@ import { after, afterEach, before, describe } from 'node:test';
 
 import { PAGE_MODULES } from '../../web/page/pages.js';
 import { findWcagViolations } from './accessibility.js';
-import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
+import { TIMEOUT, World, browserTest, loadPage, pipelineRunYaml, waitUntil } from './world.js';
 
 /** @type {World} */
 let world;
@@ -169,8 +169,9 @@ describe('the web page', { concurrency: false }, () => {
     world.relay.disconnect();
     // After ten seconds, the banner links to the other addresses of the cluster.
     await page.clock.fastForward(11_000);
-    await page.getByRole('link', { name: new URL(world.server).host }).click();
-    await page.waitForURL(`${world.server}/runs`);
+    const target = await page.getByRole('link', { name: new URL(world.server).host }).getAttribute('href');
+    assert.equal(target, `${world.server}/runs`);
+    await loadPage(page, target);
     await page.locator('.live.is-live').waitFor();
     world.relay.reconnect();
   });
