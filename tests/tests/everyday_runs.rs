@@ -153,7 +153,7 @@ fn names_of_tasks_are_complete_and_on_one_line_in_a_pipe() {
     let run = pipeline_run("names", &json!({"tasks": [task(name, "echo built"), rows]}));
     let output = Tenon::host().run(&run, &[]).expect(0).stdout;
     assert!(output.contains(&format!("[{name} : s] built")), "{output}");
-    assert!(output.contains("one\\ntwo") && !output.contains("one\ntwo"), "{output}");
+    assert!(output.contains("one↵two") && !output.contains("one\ntwo"), "{output}");
 }
 
 #[test]

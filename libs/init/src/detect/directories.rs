@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Recipe;
+use crate::codes::INIT_NO_TESTS;
 use crate::pipeline::SOURCE;
 use crate::project::{Project, is_generated_directory};
 use crate::toolchain::Language;
@@ -138,7 +139,7 @@ impl<'a> FoundProjects<'a> {
 if (cd "{SOURCE}" && find . -mindepth 2 -maxdepth 5) | grep -vE "^./($known)(/|$)|/([.]|(build|dist|node_modules|vendor)/)" |
   grep -E '/({})$'; then
   echo 'No task tests these projects. Run "tenon init --detect --force", which replaces this file,'
-  echo 'or write their tasks and add their directories to "known" in this step. [init/no-tests]'; exit 1
+  echo 'or write their tasks and add their directories to "known" in this step. [{INIT_NO_TESTS}]'; exit 1
 fi
 "#,
             known.join("|"),

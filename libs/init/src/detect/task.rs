@@ -1,6 +1,7 @@
 //! Converts a recipe to a task.
 
 use super::{C_EXTENSIONS, Recipe, find_test_file, find_unused_tests, lines, working_directory};
+use crate::codes::INIT_NO_TESTS;
 use crate::pipeline::{EnvValue, SOURCE, Step, Task};
 use crate::project::Project;
 use crate::tool_caches;
@@ -10,7 +11,8 @@ use crate::toolchain::{Language, install_missing_programs};
 const NO_TESTS_COMMAND: &str = "echo 'No tests have run.'";
 /// A shell condition that prints the files whose names suggest tests.
 const HAS_TEST_FILES: &str = "find . -maxdepth 5 -type f | grep -vE '/([.]|node_modules/|vendor/|build/|dist/)' | grep -iE '[^a-z]tests?[^a-z]|[.]spec[.]'";
-const UNUSED_TESTS_COMMAND: &str = "echo 'These files seem to be tests. Add the command that runs them to this step. [init/no-tests]'; exit 1";
+const UNUSED_TESTS_MESSAGE: &str =
+    "These files seem to be tests. Add the command that runs them to this step.";
 
 pub(super) fn create_task(
     project: &Project<'_>,
@@ -64,12 +66,13 @@ pub(super) fn create_task(
 /// Returns the commands that look for tests in each run, for a project that has none yet.
 fn search_tests(project: &Project<'_>, recipe: &Recipe) -> Vec<String> {
     let mut branches = recipe.later_tests.clone();
+    let failure = format!("echo '{UNUSED_TESTS_MESSAGE} [{INIT_NO_TESTS}]'; exit 1");
     // pytest searches all files. Those that already look like tests are reported by `tenon init`.
     if recipe.language != Some(Language::Python) && find_unused_tests(project).is_none() {
-        branches.push((HAS_TEST_FILES.to_owned(), UNUSED_TESTS_COMMAND.to_owned()));
+        branches.push((HAS_TEST_FILES.to_owned(), failure));
     } else if recipe.program == "cc" && find_test_file(project, &C_EXTENSIONS).is_none() {
         let condition = format!("{HAS_TEST_FILES} | grep -E '[.]c(c|pp|xx)?$'");
-        branches.push((condition, UNUSED_TESTS_COMMAND.to_owned()));
+        branches.push((condition, failure));
     }
     let mut commands = recipe.check.clone();
     for (index, (condition, command)) in branches.iter().enumerate() {
