@@ -33,7 +33,8 @@ pub struct HousekeepingArgs {
     pub keep_image: Vec<String>,
 
     /// Time to keep the volumes of a failed run, in hours, so that you can inspect their
-    /// files; below --disk-floor-mib, the largest are deleted earlier
+    /// files; below --disk-floor-mib, the largest are deleted earlier. A rerun with `--from-failed`
+    /// starts from snapshots instead
     #[arg(long, default_value_t = 168, value_name = "HOURS", help_heading = HEADING,
           value_parser = clap::value_parser!(u64).range(1..=876_000))]
     pub keep_claims_hours: u64,
