@@ -1,3 +1,5 @@
+//! Tests clean copies of real Git repositories.
+
 use std::path::PathBuf;
 use std::process::Command;
 
