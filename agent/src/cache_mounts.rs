@@ -11,7 +11,7 @@ use crate::pod::{Bind, ContainerPlan, PodDir, PodPlan};
 
 /// The name of the directory of an attempt that contains its caches.
 pub const CACHES_DIR: &str = "caches";
-/// The name of the file in a cached directory whose time is the [`start_time`].
+/// The name of a marker file in each cache. [`start_time`] reads this file's timestamp.
 pub const STARTED_FILE: &str = "started";
 const SHELL_MOUNTS_FILE: &str = "mounts.json";
 

@@ -149,8 +149,8 @@ pub trait Containers: Send + Sync {
     }
     /// Returns an object through which probes and lifecycle hooks can access a running sidecar.
     fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>>;
-    /// Returns details about an exited container for reporting, such as its ID. `may` indicates
-    /// that the container may have run out of memory.
+    /// Returns details about an exited container for reporting, such as its ID.
+    /// The parameter `may` is true if the container may have run out of memory.
     fn exit_details(
         &self,
         index: usize,

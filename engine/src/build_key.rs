@@ -135,8 +135,8 @@ fn to_text(value: &impl Serialize, materials: &RunInputs) -> Result<String, Exce
     })
 }
 
-/// Returns the names in all references that begin with `start`, regardless of their notation. For
-/// `$(params.a.b)` and `$(params['a.b'])`, these are `a` and `b`.
+/// Returns the names in all references that begin with `start`, regardless of their notation.
+/// For example, both `$(params.a.b)` and `$(params['a.b'])` contain the names `a` and `b`.
 fn find_names(text: &str, start: &str) -> BTreeSet<String> {
     let references = text.split(start).skip(1).filter_map(|rest| rest.split(')').next());
     references.flat_map(split_names).map(str::to_owned).collect()

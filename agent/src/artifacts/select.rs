@@ -212,7 +212,7 @@ struct FileSearch<'a> {
     omissions: &'a mut Omissions,
     /// For the root and each entered directory, whether a pattern includes all of its content.
     included_parents: Vec<bool>,
-    /// The total length of the paths of `files`.
+    /// The total length in bytes of the paths of the selected files.
     path_bytes: usize,
     cost: &'a mut SearchCost,
 }

@@ -12,7 +12,7 @@ pub const ANNOTATION: &str = "tenon.dev/clean-copy";
 /// The start of the names of the volumes that Tekton creates for workspaces.
 const WORKSPACE_VOLUME_PREFIX: &str = "ws-";
 
-/// A workspace that the containers of a task only see as a copy.
+/// A workspace for which the task's containers mount a clean copy instead of the original.
 #[derive(Debug)]
 pub struct CopiedWorkspace {
     pub name: String,

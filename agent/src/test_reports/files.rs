@@ -22,7 +22,7 @@ const LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 2_000_000 };
 const ENTRY_COST: u64 = 100;
 /// The maximum total length in bytes of the paths of the reports, and of the links to search.
 const MAX_PATH_BYTES: usize = 8 << 20;
-/// The maximum number of warnings about the search.
+/// The maximum number of warnings that the search for test reports produces.
 const MAX_WARNINGS: usize = 100;
 /// The maximum size of a single test report, in bytes.
 const MAX_REPORT_BYTES: u64 = 32 << 20;

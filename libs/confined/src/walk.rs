@@ -11,7 +11,8 @@ use crate::{ConfinedDir, Entry, descriptor_path};
 /// The limits of a walk. Exceeding one is an error of the kind [`ErrorKind::QuotaExceeded`].
 #[derive(Clone, Copy, Debug)]
 pub struct WalkLimits {
-    /// Maximum number of nested directories below the root. Each needs two file descriptors.
+    /// Maximum number of nested directories below the root.
+    /// The walk keeps two file descriptors open for each level.
     pub depth: usize,
     /// Maximum total number of entries in the directories that are entered.
     pub entries: usize,

@@ -48,8 +48,8 @@ struct Recipe {
     test: Vec<String>,
     /// The commands that run instead of `test` if the project has no tests yet.
     check: Vec<String>,
-    /// The ways to run tests that are added later, as `(shell condition, command)`. They follow
-    /// `check`, and the first condition that holds selects the command.
+    /// Pairs of a shell condition and a command, for tests that are added after `tenon init`.
+    /// After the commands in `check`, the task runs the first command whose condition is true.
     later_tests: Vec<(String, String)>,
     lint: Vec<String>,
     /// The commands that run linters which are added later. A Makefile does not replace them.

@@ -62,7 +62,7 @@ pub fn list_stages() -> Vec<&'static str> {
     IMAGES.iter().map(|image| image.stage).collect()
 }
 
-/// Returns the repository and the tag of a stage in the registry.
+/// Returns the image name, including its tag, for a stage of the Dockerfile.
 pub fn find_name(stage: &str) -> Result<&'static str> {
     let image = IMAGES.iter().find(|image| image.stage == stage);
     image.map(|image| image.name).ok_or_else(|| format!("there is no image {stage}"))

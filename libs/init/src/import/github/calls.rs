@@ -73,8 +73,8 @@ fn self_contained_jobs(project: &Project<'_>, root: &Node) -> Option<Jobs> {
     Some(jobs)
 }
 
-/// Copies the entries that `inner` lacks from the mapping `key` of `outer`. Returns `None` if one of
-/// the mappings is computed.
+/// Copies the entries that `inner` lacks from the mapping `key` of `outer`.
+/// Returns `None` if either node has an expression in place of this mapping.
 fn inherit(project: &Project<'_>, inner: &mut Node, outer: &Node, key: &str) -> Option<()> {
     let Some(shared) = outer.get(key) else { return Some(()) };
     project.budget.charge_size(shared.size()).ok()?;

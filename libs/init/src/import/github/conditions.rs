@@ -1,7 +1,8 @@
 //! Decides for which events a job runs.
 //!
-//! If a condition cannot be evaluated, the job runs. That can only reveal more failures. A job that
-//! ordinary changes do not start may be a deployment, so it only runs if it seems to be a check.
+//! If a condition cannot be evaluated, the job runs, because skipping it could hide a failure.
+//! A job that ordinary changes do not start may be a deployment. Such a job only runs if it seems
+//! to be a check.
 
 use std::collections::BTreeSet;
 

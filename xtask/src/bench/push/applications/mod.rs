@@ -29,7 +29,7 @@ pub struct Application {
     variables: &'static str,
     /// Removes the application's own output from the caches of the baseline. It is not measured.
     clean: &'static str,
-    /// The goal for a new agent, as a share of the time without caches.
+    /// The longest acceptable time on a new agent, as a fraction of the time without caches.
     new_agent_share: Option<f64>,
 }
 
