@@ -11,11 +11,11 @@ use serde::de::DeserializeOwned;
 
 use crate::cache_support::IdMapping;
 use crate::failure::Failure;
-use crate::native::clone_access::UserSource;
 use crate::pod::{self, DefaultEnv, PodPlan, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::record::{ContainerDetails, RecordFile};
 use crate::running_attempt::Attempt;
+use crate::write_access::UserSource;
 
 /// A signal for a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

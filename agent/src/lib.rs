@@ -70,6 +70,7 @@ pub mod test_reports;
 mod transfers;
 mod user_shells;
 mod workspaces;
+mod write_access;
 
 pub use agent::{Agent, AgentOptions};
 pub use credentials::CredentialSources;

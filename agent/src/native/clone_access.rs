@@ -6,52 +6,27 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use rustix::fs::{AtFlags, Mode, Uid};
-use tenon_confined::{ConfinedDir, Entry, Visit, Visitor, WalkEntry, WalkLimits, descriptor_path};
+use tenon_confined::{ConfinedDir, Entry, Visit, WalkEntry, descriptor_path};
 use tenon_proto::agent::v1::TaskInvocation;
 use tokio::task::spawn_blocking;
 
 use super::git_modes::{CloneMounts, MARKER_ATTRIBUTE, MARKER_FILE, MOUNTS_VARIABLE};
 use super::plan::{is_clone, set_variable};
-use crate::cache_support::CacheSupport;
 use crate::directories::user;
 use crate::failure::Failure;
-use crate::pod::{Bind, ContainerPlan, PodPlan, PullPolicy, runs_dir};
+use crate::pod::{Bind, ContainerPlan, PodPlan, runs_dir};
 use crate::running_attempt::Attempt;
+use crate::write_access::{Grant, ReadableEntries, UserSource, WALK_LIMITS, Writers, find_writers};
 
 /// The number of directory levels of a claim in which the agent looks for clones.
 const SEARCH_DEPTH: usize = 3;
-const WALK_LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 10_000_000 };
-/// `chown` takes the next ID to mean "do not change".
-const MAX_USER_ID: u32 = u32::MAX - 1;
-/// The capabilities with which root can use the files of any owner.
-const ROOT_CAPABILITIES: [&str; 3] = ["CHOWN", "DAC_OVERRIDE", "FOWNER"];
 
 /// Prevents two attempts from both becoming the owner of a clone.
 static CHANGE_LOCK: Mutex<()> = Mutex::new(());
-
-/// The source of the users that containers run as.
-#[derive(Clone, Copy)]
-pub enum UserSource<'a> {
-    /// The containers have no images, so only their security contexts count.
-    Plan,
-    Images(&'a dyn CacheSupport),
-    /// The containers run on another machine.
-    Unknown,
-}
-
-/// The users who must be able to write to a clone, besides root.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Writers {
-    Nobody,
-    User(u32),
-    Everybody,
-}
 
 /// Gives the containers of an attempt access to existing clones, and tells its steps `git-clone`
 /// where they may use ordinary modes. Fails if the images are unavailable.
@@ -69,9 +44,8 @@ pub(crate) async fn prepare(
     if clones.is_empty() && !plan.steps.iter().any(is_clone) {
         return Ok(());
     }
-    let writers = find_writers(attempt, users, plan).await?;
-    if writers != Writers::Nobody {
-        let change = move || clones.iter().try_for_each(|clone| clone.grant_access(writers));
+    if let Some(grant) = select_grant(attempt, users, plan).await? {
+        let change = move || clones.iter().try_for_each(|clone| clone.grant_access(grant));
         if let Err(error) = spawn_blocking(change).await.map_err(io::Error::other)? {
             plan.warnings.push(format!("steps may be unable to write to the checkout: {error}"));
         }
@@ -102,50 +76,30 @@ fn max_clone_depth(attempt: &Attempt<'_>, bind: &Bind) -> Option<usize> {
     SEARCH_DEPTH.checked_sub(sub_path.components().count())
 }
 
-async fn find_writers(
+/// Returns the change that the containers need for a clone of root, or `None` if they need none.
+async fn select_grant(
     attempt: &Attempt<'_>,
     users: UserSource<'_>,
     plan: &PodPlan,
-) -> Result<Writers, Failure> {
-    let (ids, has_machine_ids): (Vec<i64>, bool) = match users {
-        UserSource::Plan => {
-            let ids = plan.containers().map(|container| container.identity.user.unwrap_or(0));
-            (ids.collect(), true)
-        }
+) -> Result<Option<Grant>, Failure> {
+    let has_machine_ids = match users {
+        UserSource::Plan => true,
         UserSource::Images(backend) if backend.id_mapping(plan).offset == 0 => {
-            let mut lookup = PodPlan { remembering: None, ..plan.clone() };
-            lookup.steps.append(&mut lookup.sidecars);
-            for container in &mut lookup.steps {
-                if container.pull_policy == PullPolicy::Always {
-                    container.pull_policy = PullPolicy::IfNotPresent;
-                }
-            }
-            let users = backend.step_users(attempt, &lookup, &[]).await?;
-            let ids = users.iter().map(|user| i64::from(user.uid));
-            (ids.collect(), backend.id_mapping(plan).has_machine_ids)
+            backend.id_mapping(plan).has_machine_ids
         }
-        UserSource::Images(_) | UserSource::Unknown => return Ok(Writers::Everybody),
+        UserSource::Images(_) | UserSource::Unknown => return Ok(Some(Grant::Everybody)),
     };
-    let can_set_owner = has_machine_ids && user() == 0;
-    let mut writers = Writers::Nobody;
-    for (container, id) in plan.containers().zip(ids) {
-        let mounts_claim =
-            container.binds.iter().any(|bind| writable_claim(attempt, bind).is_some());
-        let uses_clone = mounts_claim || plan.steps.iter().any(is_clone);
-        writers = match (u32::try_from(id), writers) {
-            _ if !uses_clone => writers,
-            (Ok(0), _) if has_root_rights(container) => writers,
-            (Ok(id @ 1..=MAX_USER_ID), Writers::Nobody) if can_set_owner => Writers::User(id),
-            (Ok(id), Writers::User(known)) if id == known => writers,
-            _ => Writers::Everybody,
-        };
-    }
-    Ok(writers)
-}
-
-fn has_root_rights(container: &ContainerPlan) -> bool {
-    let rights = &container.rights;
-    rights.privileged || ROOT_CAPABILITIES.iter().all(|name| rights.capabilities.has(name))
+    let creates_clone = plan.steps.iter().any(is_clone);
+    let uses_clone = |container: &ContainerPlan| {
+        creates_clone || container.binds.iter().any(|bind| writable_claim(attempt, bind).is_some())
+    };
+    Ok(match find_writers(attempt, users, plan, uses_clone).await? {
+        Writers::Nobody => None,
+        Writers::One((id, _)) if id != 0 && has_machine_ids && user() == 0 => {
+            Some(Grant::Owner(id))
+        }
+        _ => Some(Grant::Everybody),
+    })
 }
 
 /// The location of a clone that is not world-writable.
@@ -153,23 +107,6 @@ struct ClonePath {
     claim: PathBuf,
     /// The path inside the claim.
     path: PathBuf,
-}
-
-/// A visitor that ignores the directories that steps have made private.
-struct ReadableEntries<F>(F);
-
-impl<F: FnMut(&WalkEntry<'_>) -> io::Result<Visit>> Visitor for ReadableEntries<F> {
-    fn enter(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
-        match self.0(entry) {
-            // Another task has removed the entry.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Visit::Skip),
-            result => result,
-        }
-    }
-
-    fn unreadable(&mut self, _path: &Path, _error: io::Error) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 fn find_clones(claim: &Path) -> Vec<ClonePath> {
@@ -204,39 +141,13 @@ fn is_closed_clone(entry: Entry) -> bool {
 }
 
 impl ClonePath {
-    fn grant_access(&self, writers: Writers) -> io::Result<()> {
+    fn grant_access(&self, grant: Grant) -> io::Result<()> {
         let _lock = CHANGE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let root = ConfinedDir::open(&self.claim)?.find_without_links(&self.path)?;
-        let owner = root.metadata.uid();
-        let new_owner = match writers {
-            Writers::User(id) if id == owner => return Ok(()),
-            Writers::User(id) if owner == 0 => Some(id),
-            _ => None,
-        };
-        let visit = |entry: &WalkEntry<'_>| {
-            let entry = entry.open()?;
-            let found = &entry.metadata;
-            // Git creates no private files, special files or hard links.
-            let is_plain = found.is_dir() || found.is_file() && found.nlink() == 1;
-            let is_public = found.mode() & 0o4004 == 0o004;
-            if !is_plain || !is_public || found.uid() != owner {
-                return Ok(Visit::Skip);
-            }
-            change_entry(&entry, new_owner).map(|()| Visit::Enter)
-        };
-        ConfinedDir::from_handle(&root)?.walk(WALK_LIMITS, &mut ReadableEntries(visit))?;
-        // The directory is changed last, because it tells later attempts that nothing is left to do.
-        change_entry(&root, new_owner)
+        match (grant, root.metadata.uid()) {
+            (Grant::Owner(id), owner) if id == owner => Ok(()),
+            (_, 0) => grant.apply_to_tree(&root),
+            _ => Grant::Everybody.apply_to_tree(&root),
+        }
     }
-}
-
-/// Changes the owner of an entry. With `None`, lets everybody write to it if its owner can.
-fn change_entry(entry: &Entry, new_owner: Option<u32>) -> io::Result<()> {
-    let mode = entry.metadata.mode() & 0o7777;
-    if let Some(id) = new_owner {
-        rustix::fs::chownat(entry.as_fd(), "", Some(Uid::from_raw(id)), None, AtFlags::EMPTY_PATH)?;
-    } else if mode & 0o200 != 0 {
-        rustix::fs::chmod(descriptor_path(entry), Mode::from_raw_mode(mode | 0o022))?;
-    }
-    Ok(())
 }

@@ -30,7 +30,6 @@ use crate::cache_support::{CacheSupport as _, IdMapping};
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
-use crate::native::clone_access::UserSource;
 use crate::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::record::{ContainerDetails, RecordFile};
@@ -38,6 +37,7 @@ use crate::runner::images::has_cached_result;
 use crate::runner::{ContainerEvent, Containers, Signal};
 use crate::running_attempt::Attempt;
 use crate::shell::TerminalSize;
+use crate::write_access::UserSource;
 
 pub(super) mod caches;
 mod creation;

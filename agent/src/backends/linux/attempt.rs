@@ -28,7 +28,6 @@ use crate::backend::Backend as _;
 use crate::cache_support::{CacheSupport as _, IdMapping};
 use crate::failure::Failure;
 use crate::lending::OwnershipHelper as _;
-use crate::native::clone_access::UserSource;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
 use crate::policy::{HOST_NAME, UserIsolation};
 use crate::probe::SidecarAccess;
@@ -36,6 +35,7 @@ use crate::proxies::proxy_variables;
 use crate::record::ContainerDetails;
 use crate::runner::{ContainerEvent, Containers, Signal};
 use crate::running_attempt::Attempt;
+use crate::write_access::UserSource;
 use crate::{codes, process};
 
 /// The exit code with which a launcher reports that it could not create its container.
