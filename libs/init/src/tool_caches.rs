@@ -32,7 +32,8 @@ const fn tool(
 }
 
 const TOOLS: [Tool; 14] = [
-    tool("cargo", Language::Rust, "", &["cargo/registry", "cargo/git"], &[]),
+    // Git dependencies are fetched in each run, because their servers can lose commits.
+    tool("cargo", Language::Rust, "", &["cargo/registry"], &[]),
     tool("crates", Language::Rust, "install_crate", &[], &["crates"]),
     tool("pip", Language::Python, "", &[], &["pip"]),
     tool("uv", Language::Python, "uv", &[], &["uv"]),

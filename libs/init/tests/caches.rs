@@ -12,7 +12,7 @@ fn import_jobs(jobs: &str) -> Created {
 #[test]
 fn compiled_dependencies_have_a_key_and_credentials_are_not_kept() {
     for (files, task, downloads, compiled) in [
-        ("Cargo.toml", "rust", "cargo/registry, cargo/git", "target"),
+        ("Cargo.toml", "rust", "cargo/registry", "target"),
         ("go.mod", "go", "go/modules", "go/build"),
         ("requirements.txt", "python", "", "pip, uv"),
         ("package.json package-lock.json", "node", "npm", ""),

@@ -57,8 +57,6 @@ fn package_managers_forget_local_packages_and_environments() {
     assert_kept(
         command,
         &[
-            (true, "cargo/git/db/log/objects/1", ""),
-            (false, "cargo/git/db/log/refs/remotes/origin/patch", ""),
             (true, "go/build/1-d", "/go/modules/log/log.go"),
             (false, "go/build/2-d", "/workspace/source/main.go"),
             (true, "gradle/caches/modules-2/log.jar", ""),
@@ -71,6 +69,9 @@ fn package_managers_forget_local_packages_and_environments() {
             (true, "pip/wheels/1/origin.json", r#"{"url": "https://example.com/log-1.tar.gz"}"#),
             (false, "pip/wheels/2/origin.json", r#"{"url": "file:///dist/app-1.tar.gz"}"#),
             (false, "pip/wheels/2/app.whl", ""),
+            (false, "pip/wheels/3/origin.json", r#"{"url": "https://a.test", "vcs_info": {}}"#),
+            (false, "uv/git-v0/db/log", ""),
+            (false, "uv/sdists-v9/git/log.whl", ""),
             (true, "uv/sdists-v9/pypi/log.whl", ""),
             (false, "uv/sdists-v9/path/app.whl", ""),
         ],

@@ -16,11 +16,9 @@ _use_bundler() {
   _set_defaults BUNDLE_USER_CACHE=/workspace/cache/bundler BUNDLE_GLOBAL_GEM_CACHE=true
 }
 
-# The official images set CARGO_HOME, so a default would have no effect. Cargo would still find a branch or tag
-# that the server of a Git dependency has deleted.
+# The official images set CARGO_HOME, so a default would have no effect.
 _use_cargo() {
   export CARGO_HOME=/workspace/cache/cargo
-  rm -rf /workspace/cache/cargo/git/db/*/refs/remotes /workspace/cache/cargo/git/db/*/packed-refs
 }
 
 _use_composer() {
@@ -60,11 +58,11 @@ _use_npm() {
   ! grep -rqs pacote:tarball:file: /workspace/cache/npm/_cacache/index-* || rm -rf /workspace/cache/npm/_cacache
 }
 
-# pip identifies a wheel that it has built from a local archive by the path alone.
+# pip identifies a wheel that it has built from a local archive by the path alone. A Git server can lose a commit.
 _use_pip() {
   _set_defaults PIP_CACHE_DIR=/workspace/cache/pip
-  # Forget the local packages that earlier runs have built.
-  grep -rls '"url": "file:' /workspace/cache/pip/wheels | sed 's,/[^/]*$,,' | xargs rm -rf
+  # Forget the packages that earlier runs have built from these sources.
+  grep -rlsE '"url": "file:|"vcs_info"' /workspace/cache/pip/wheels | sed 's,/[^/]*$,,' | xargs rm -rf
 }
 
 # Version 11 has renamed the variable.
@@ -76,10 +74,10 @@ _use_poetry() {
   _set_defaults POETRY_CACHE_DIR=/workspace/cache/poetry
 }
 
-# This deletes the builds of local packages, the environments of tools, and the lists of releases.
+# This deletes the builds of local packages, Git dependencies, the environments of tools, and the lists of releases.
 _use_uv() {
   _set_defaults UV_CACHE_DIR=/workspace/cache/uv UV_LINK_MODE=copy
-  (! cd /workspace/cache/uv 2>/dev/null || rm -rf sdists-*/path sdists-*/editable environments-* simple-* flat-index-*)
+  (! cd /workspace/cache/uv 2>/dev/null || rm -rf sdists-*/path sdists-*/editable sdists-*/git git-* environments-* simple-* flat-index-*)
 }
 
 # YARN_CACHE_FOLDER would also replace a cache that the project has committed.

@@ -17,12 +17,11 @@ use crate::{shell, tool_caches};
 
 /// The usual directories of package managers, relative to the project or the home directory. Each has
 /// its directory below [`CACHE`], whose first part is the name of the tool.
-const TOOL_DIRECTORIES: [(&str, &str); 17] = [
+const TOOL_DIRECTORIES: [(&str, &str); 16] = [
     (".cache/go-build", "go/build"),
     (".cache/pip", "pip"),
     (".cache/uv", "uv"),
     (".cache/yarn", "yarn"),
-    (".cargo/git", "cargo/git"),
     (".cargo/registry", "cargo/registry"),
     (".composer-cache", "composer"),
     (".composer/cache", "composer"),
