@@ -190,7 +190,7 @@ fn meson_is_only_trusted_with_tests_if_it_declares_some() {
 #[test]
 fn a_makefile_alone_defines_the_tests() {
     let shell = create(&[("Makefile", "test:\n\t./run-tests.sh\n")]);
-    assert_eq!(shell.script("make", "test"), "make test");
+    assert_eq!(shell.script("make", "test").lines().last(), Some("make test"));
     assert_eq!(shell.image("make"), "buildpack-deps:noble");
     assert_eq!(create(&[("Makefile", "check:\n\truby all.rb\n")]).image("make"), "ruby:3.4");
 }
@@ -270,23 +270,72 @@ fn tools_and_dependencies_are_installed_once() {
 #[test]
 fn a_service_that_is_added_later_fails_the_pipeline() {
     let created = create(&[("services/a b/main.c", ""), ("tools/fixtures/go.mod", "")]);
-    let script = format!("gcc() {{ :; }}\n{}", created.script("c-services-a-b", "build"));
-    for (file, code) in [
-        ("services/a b/Makefile", 0),
-        ("tools/fixtures/go.mod", 0),
-        ("docs/requirements.txt", 0),
-        ("services/new/package.json", 1),
-        ("worker/go.mod", 1),
+    for (file, is_rejected) in [
+        ("services/a b/Makefile", false),
+        ("tools/fixtures/go.mod", false),
+        ("docs/requirements.txt", false),
+        ("services/new/package.json", true),
+        ("apps/docs/package.json", true),
+        ("worker/go.mod", true),
     ] {
-        assert_eq!(run_with_file(&script, file, ""), Some(code), "{file}");
+        assert_eq!(rejects_files(&created, &[file]), is_rejected, "{file}");
     }
+}
+
+#[test]
+fn a_tested_project_that_is_added_beside_the_only_one_fails_the_pipeline() {
+    let workspace = ("package.json", r#"{"workspaces": ["./packages/**"]}"#);
+    for (root, files, is_rejected) in [
+        (("go.mod", ""), &["web/package.json", "web/src/a.test.js"][..], true),
+        (("go.mod", ""), &["client/go.mod", "client/a_test.go"], true),
+        (("go.mod", ""), &["native/Cargo.toml"], true),
+        (("go.mod", ""), &["scripts/requirements.txt", "scripts/latest.py"], false),
+        (("go.mod", ""), &["internal/testdata/a/go.mod", "internal/testdata/a/a_test.go"], false),
+        (("setup.py", ""), &["plugin/pyproject.toml", "plugin/tests/a.py"], true),
+        (("Cargo.toml", "[workspace]"), &["crates/new/Cargo.toml"], false),
+        (("settings.gradle", ""), &["new/build.gradle.kts", "new/src/test/A.kt"], false),
+        (workspace, &["packages/new/package.json", "packages/new/test/a.js"], false),
+        (workspace, &["site/package.json", "site/test/a.js"], true),
+    ] {
+        assert_eq!(rejects_files(&create(&[root]), files), is_rejected, "{files:?}");
+    }
+}
+
+#[test]
+fn the_projects_that_exist_at_the_start_never_fail_the_pipeline() {
+    let files =
+        ["go.mod", "a_test.go", "[c]/Makefile", "[c]/Tests.c", "tools/go.mod", "x/Cargo.toml"];
+    for count in 2..=files.len() {
+        let created = create(&files[..count].iter().map(|file| (*file, "")).collect::<Vec<_>>());
+        assert!(!rejects_files(&created, &files[..count]), "{}", created.plan.pipeline);
+    }
+}
+
+/// Returns whether the pipeline's search for new projects fails in a directory with these files.
+fn rejects_files(created: &super::Created, files: &[&str]) -> bool {
+    let commands = created.commands(created.names()[0]);
+    let check = commands.lines().find(|line| line.starts_with("reject_new_projects")).unwrap();
+    let [directory, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    for file in files {
+        std::fs::create_dir_all(directory.path().join(file).parent().unwrap()).unwrap();
+        std::fs::write(directory.path().join(file), "").unwrap();
+    }
+    let [shell, step] = ["shell", "step"].map(|name| state.path().join(name));
+    std::fs::write(&shell, tenon_job_shell::SHELL).unwrap();
+    std::fs::write(&step, check.replace("$(workspaces.source.path)", ".")).unwrap();
+    let mut command = std::process::Command::new("sh");
+    command.args([shell, step]).env("TENON_JOB_STATE", state.path()).current_dir(&directory);
+    let output = command.output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(printed.contains("[init/no-tests]"), !output.status.success(), "{output:?}");
+    !output.status.success()
 }
 
 #[test]
 fn npm_scripts_that_are_added_later_run() {
     let commands = create(&[("package.json", "{}")]).commands("node");
     let script = format!(
-        "npm() {{ :; }}; keep_variables() {{ :; }}; use_cache() {{ :; }}\n{}",
+        "npm() {{ :; }}; reject_new_projects() {{ :; }}; keep_variables() {{ :; }}; use_cache() {{ :; }}\n{}",
         commands.replace("1 npm run", "1 false")
     );
     for (name, succeeds) in [("build", false), ("lint", false), ("start", true)] {

@@ -9,6 +9,33 @@ pub const JOB: &str = "tenon.dev/job";
 /// The annotation with the names of the job's steps that also run after a failure.
 pub const ALWAYS_RUN: &str = "tenon.dev/always-run";
 
+// These lists are macros, because `concat!` accepts no constants.
+macro_rules! build_files {
+    () => {
+        "Cargo.toml|CMakeLists.txt|Gemfile|Makefile|Pipfile|build.gradle|build.gradle.kts|\
+         composer.json|go.mod|meson.build|package.json|pom.xml|pyproject.toml|requirements.txt|\
+         setup.py"
+    };
+}
+macro_rules! auxiliary_directories {
+    () => {
+        "__fixtures__|__tests__|bench|benches|benchmark|benchmarks|demo|deps|doc|docs|e2e|example|\
+         examples|external|fixtures|fuzz|playground|samples|template|templates|test|testdata|tests|\
+         third-party|third_party"
+    };
+}
+
+/// Returns whether `reject_new_projects` takes a file with this name as the sign of a project.
+pub fn is_build_file(name: &str) -> bool {
+    build_files!().split('|').any(|listed| listed == name)
+}
+
+/// Returns whether the build files in a directory with this name are usually examples, test data or
+/// other people's code.
+pub fn is_auxiliary_directory(name: &str) -> bool {
+    auxiliary_directories!().split('|').any(|listed| listed == name)
+}
+
 /// The functions that configure the caches of tools.
 pub const CACHE_FUNCTIONS: &str = include_str!("caches.sh");
 /// The script for `sh`. Its first argument is the file with the commands of a step.
@@ -17,6 +44,9 @@ pub const SHELL: &str = concat!(
     include_str!("exchange.sh"),
     include_str!("github.sh"),
     include_str!("gitlab.sh"),
+    concat!("_BUILD_FILES='", build_files!(), "'\n"),
+    concat!("_AUXILIARY_DIRECTORIES='", auxiliary_directories!(), "'\n"),
+    include_str!("projects.sh"),
     include_str!("tools.sh"),
     include_str!("variables.sh"),
     include_str!("step.sh"),

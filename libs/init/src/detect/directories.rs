@@ -2,38 +2,29 @@
 
 use std::collections::BTreeSet;
 
+use tenon_job_shell::is_auxiliary_directory;
+
 use super::Recipe;
-use crate::codes::INIT_NO_TESTS;
-use crate::pipeline::SOURCE;
 use crate::project::{Project, is_generated_directory};
 use crate::toolchain::Language;
 
-/// The directories whose build files are usually examples, test data or other people's code.
-const AUXILIARY_DIRECTORIES: &str = "__fixtures__ __tests__ bench benches benchmark benchmarks \
-    demo deps doc docs e2e example examples external fixtures fuzz playground samples template \
-    templates test testdata tests third-party third_party";
 /// The top-level directories whose projects get a task even if they have no tests.
 const SERVICE_DIRECTORIES: &str =
     "api apps backend client frontend libs modules packages server services ui web";
 /// The files that also occur in ordinary source directories.
 const AMBIGUOUS_FILES: &str = "app.py main.c main.cc main.cpp main.py Rakefile";
 
-/// The files that mark a new project when a task runs.
-const BUILD_FILES: &str = "Cargo.toml CMakeLists.txt Gemfile Makefile Pipfile build.gradle \
-    build.gradle.kts composer.json go.mod meson.build package.json pom.xml pyproject.toml \
-    requirements.txt setup.py";
-
 /// The projects that have been found so far. Parents must be added before their subdirectories.
 #[derive(Default)]
 pub(super) struct FoundProjects<'a>(Vec<FoundProject<'a>>);
 
-struct FoundProject<'a> {
-    directory: &'a str,
-    file: &'static str,
-    language: Option<Language>,
+pub(super) struct FoundProject<'a> {
+    pub directory: &'a str,
+    pub file: &'static str,
+    pub language: Option<Language>,
     has_tests: bool,
-    includes_subprojects: bool,
-    members: Vec<String>,
+    pub includes_subprojects: bool,
+    pub members: Vec<String>,
 }
 
 impl FoundProject<'_> {
@@ -50,7 +41,7 @@ impl FoundProject<'_> {
     }
 }
 
-fn matches_glob(pattern: &str, path: &str) -> bool {
+pub(super) fn matches_glob(pattern: &str, path: &str) -> bool {
     let regex = regex_lite::escape(pattern.trim_start_matches("./").trim_end_matches('/'))
         .replace(r"\*\*/", "(.*/)?")
         .replace(r"/\*\*", "(/.*)?")
@@ -77,7 +68,7 @@ impl<'a> FoundProjects<'a> {
 
     /// Returns whether a subdirectory can contain a separate project.
     pub fn may_have_project(&self, directory: &str) -> bool {
-        let is_auxiliary = directory.split('/').any(|name| is_listed(AUXILIARY_DIRECTORIES, name));
+        let is_auxiliary = directory.split('/').any(is_auxiliary_directory);
         if self.parents(directory).next().is_none() {
             // `apps/docs` is a service, and `tests` can be the only project of a repository.
             let parent = directory.rsplit_once('/').map_or("", |(parent, _)| parent);
@@ -110,41 +101,8 @@ impl<'a> FoundProjects<'a> {
         !is_included && (!is_ambiguous || directory.matches('/').count() < 2)
     }
 
-    /// Returns shell code that fails if a monorepo has a project that did not exist at `tenon init`.
-    pub fn reject_new_projects(&self, project: &Project<'_>) -> Option<String> {
-        let found = self.0.iter().map(|found| found.directory);
-        let mut known: BTreeSet<&str> = found.filter(|path| !path.is_empty()).collect();
-        if known.is_empty() {
-            return None;
-        }
-        // A workspace at the root tests its new members itself.
-        let is_member = |file: &str| {
-            self.0.iter().any(|root| {
-                root.directory.is_empty() && root.includes_subprojects && root.file == file
-            })
-        };
-        let files: Vec<&str> =
-            BUILD_FILES.split_whitespace().filter(|file| !is_member(file)).collect();
-        let is_in_project = |path: &&str| known.iter().any(|directory| is_below(path, directory));
-        let paths = project.paths().filter(|path| !is_in_project(path));
-        let unused: Vec<&str> = paths
-            .filter(|path| path.rsplit_once('/').is_some_and(|(_, name)| files.contains(&name)))
-            .collect();
-        known.extend(unused);
-        let is_special = |c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c);
-        let known: Vec<String> =
-            known.iter().map(|path| path.replace(is_special, "[^/]+")).collect();
-        Some(format!(
-            r#"known='{}|docs|examples|tests'
-if (cd "{SOURCE}" && find . -mindepth 2 -maxdepth 5) | grep -vE "^./($known)(/|$)|/([.]|(build|dist|node_modules|vendor)/)" |
-  grep -E '/({})$'; then
-  echo 'No task tests these projects. Run "tenon init --detect --force", which replaces this file,'
-  echo 'or write their tasks and add their directories to "known" in this step. [{INIT_NO_TESTS}]'; exit 1
-fi
-"#,
-            known.join("|"),
-            files.join("|")
-        ))
+    pub fn iter(&self) -> impl Iterator<Item = &FoundProject<'a>> {
+        self.0.iter()
     }
 
     fn parents(&self, directory: &str) -> impl Iterator<Item = &FoundProject<'a>> {

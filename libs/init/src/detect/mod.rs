@@ -7,6 +7,7 @@
 mod compiled;
 mod directories;
 pub mod dockerfile;
+mod new_projects;
 mod node;
 mod php;
 mod python;
@@ -140,9 +141,8 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
         pipeline.tasks.iter_mut().for_each(|task| task.gaps.clear());
     }
     // One task is enough, because no path filter ignores a new directory.
-    let mut steps = pipeline.tasks.iter_mut().flat_map(|task| &mut task.steps);
-    if let Some(step) = steps.find(|step| step.image.is_none()) {
-        step.script.insert_str(0, &found.reject_new_projects(project).unwrap_or_default());
+    if let Some(task) = pipeline.tasks.first_mut() {
+        new_projects::add_check(project, &found, task);
     }
     dockerfile::add_tasks(project, &build_contexts, &mut pipeline, notes);
     if pipeline.tasks.is_empty() {
