@@ -10,7 +10,7 @@ use serde_json::Value;
 use tenon_tests::containers::Mode;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::process::{self, Process};
-use tenon_tests::{CommandOutput, Tenon};
+use tenon_tests::{CommandOutput, Tenon, finish};
 
 /// The name, exit code and specification of each case. No case prints to stderr, because Kubernetes
 /// mixes it with stdout.
@@ -282,6 +282,48 @@ fn a_directory_goes_to_the_cluster_and_what_has_changed_comes_back() {
     let run = tenon.run(BUILD, &["-w", "src=src", "-o", "json"]).expect(5);
     tenon.tenon(&["runs", "files", "latest", "--to", "left"]).expect(0);
     check_built(&tenon, &run);
+}
+
+/// Runs `tenon` in the directory `project`.
+fn in_project(tenon: &Tenon, args: &[&str]) -> CommandOutput {
+    finish(tenon.command(args).current_dir(tenon.dir().join("project")).spawn().unwrap())
+}
+
+#[test]
+fn an_imported_workflow_has_the_same_result_on_the_cluster() {
+    let second = Fleet::start(1);
+    let tenon = Tenon::cluster(&kubeconfig(&second));
+    let workflow = "on: push
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    steps:
+    - uses: actions/checkout@v4
+    - run: echo WANTED=good >> $GITHUB_ENV
+    - run: test $(cat state) = $WANTED
+    - {run: echo @always, if: always()}
+";
+    tenon.file("project/.github/workflows/ci.yml", workflow);
+    in_project(&tenon, &["init"]).expect(0);
+    for (state, code) in [("good", 0), ("bad", 5)] {
+        tenon.file("project/state", state);
+        let log = in_project(&tenon, &["run", "-o", "json"]).expect(code).log();
+        assert!(log.iter().any(|line| line == "@always"), "{log:?}");
+    }
+}
+
+#[test]
+fn a_service_on_the_cluster_cannot_read_the_services_whose_changes_it_ignores() {
+    let second = Fleet::start(1);
+    let tenon = Tenon::cluster(&kubeconfig(&second));
+    for name in ["first", "second"] {
+        tenon.file(&format!("project/services/{name}/a.c"), "");
+        let makefile = "all:\ntest:\n\t@echo @ $$(cd ..; ls */a.c)\n";
+        tenon.file(&format!("project/services/{name}/Makefile"), makefile);
+    }
+    in_project(&tenon, &["init"]).expect(0);
+    let log = in_project(&tenon, &["run", "--pipeline", "first", "-o", "json"]).expect(0).log();
+    assert!(log.iter().any(|line| line == "@ first/a.c"), "{log:?}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! An `emptyDir` takes the place of the workspace, and a new first step fills it. The original is
 //! mounted read-only at another path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_engine::Submission;
 use tenon_engine::command::RunObject;
@@ -17,9 +17,12 @@ use crate::clean_copies::names;
 use crate::codes;
 use crate::error::{Error, Result};
 
+/// The arguments are the original, and the mount points in the copy that must stay empty.
 const COPY_SCRIPT: &str = r#"cp -RP "$1/." .
 rm -rf .tenon-tracked .tenon-artifacts
 if [ -d .git ] && command -v git >/dev/null; then git --git-dir=.git clean -fdqX; fi
+shift
+for mount; do find "$mount" -mindepth 1 -delete; done
 "#;
 
 type Annotations = BTreeMap<String, String>;
@@ -98,7 +101,7 @@ fn add_copy_step(
     if path.is_empty() {
         path = format!("/workspace/{workspace}");
     }
-    let step = Step {
+    let mut step = Step {
         name: name.clone(),
         image: model.image.clone(),
         image_pull_policy: model.image_pull_policy.clone(),
@@ -112,6 +115,7 @@ fn add_copy_step(
     new_path.set(format!("workspaces.{workspace}.path"), path.clone());
     apply_to_task_spec(spec, &new_path);
     new_path.apply_to_params(params, Kinds::All);
+    step.args.extend(find_empty_mounts(spec, &path));
     let mount = VolumeMount { name: name.clone(), mount_path: path, ..VolumeMount::default() };
     budget.charge(&step)?;
     budget.charge_copies(&mount, spec.sidecars.len())?;
@@ -120,6 +124,16 @@ fn add_copy_step(
     spec.volumes.push(Volume { name, empty_dir: Some(Default::default()), ..Volume::default() });
     spec.steps.insert(0, step);
     Ok(())
+}
+
+/// Returns the paths below `directory` at which all steps mount an `emptyDir`.
+fn find_empty_mounts(spec: &TaskSpec, directory: &str) -> Vec<String> {
+    let empty = spec.volumes.iter().filter(|volume| volume.empty_dir.is_some());
+    let empty: BTreeSet<&str> = empty.map(|volume| volume.name.as_str()).collect();
+    let prefix = format!("{}/", directory.trim_end_matches('/'));
+    let mounts = spec.step_template.iter().flat_map(|template| &template.volume_mounts);
+    let mounts = mounts.filter(|mount| empty.contains(mount.name.as_str()));
+    mounts.map(|mount| mount.mount_path.clone()).filter(|path| path.starts_with(&prefix)).collect()
 }
 
 fn refusal(workspace: &str, advice: &str) -> Error {
