@@ -11,11 +11,11 @@ use tenon_steps::config::GitClone;
 use tenon_steps::{Outcome, Result, TaskDirectories};
 
 use super::git::{configure, directory_path, local_git, run, run_checked};
-use super::git_fetch::{FetchRequest, check_out, init_clone, local_ref};
+use super::git_fetch::{FetchRequest, ObjectFormat, check_out, init_clone, local_ref};
 use super::git_merge::MergeTarget;
 use super::git_remote::remote_git;
-use super::git_revision::{RemoteRevision, Revision, find};
-use super::mirror::{self, Mirror};
+use super::git_revision::{RemoteRevision, Revision, find, is_commit_id};
+use super::mirror::{self, Fetched, Mirror};
 use super::submodules::Submodules;
 use super::{EVENT_REF_VARIABLE, git_lfs, git_modes};
 
@@ -46,8 +46,19 @@ async fn fill_directory(
     dir: &Path,
 ) -> Result<Outcome> {
     let GitClone { url, path, secret, .. } = config;
-    let RemoteRevision { revision, default_branch, format } =
-        find(remote, &config.revision, config.create.0 && merge_target.is_none()).await?;
+    let depth = config.depth.map_or(1, |depth| depth.0);
+    let lookup = find(remote, &config.revision, config.create.0 && merge_target.is_none());
+    // The fetch of a commit ID does not need to wait for the server's list of refs.
+    let early_fetch = async {
+        if !is_commit_id(&config.revision) {
+            return Ok(None);
+        }
+        let format = ObjectFormat::of_id(&config.revision);
+        let request = FetchRequest::new(&config.revision, depth, format);
+        fetch_with_mirror(remote, url, &request).await.map(Some)
+    };
+    let (RemoteRevision { revision, default_branch, format }, fetched_early) =
+        tokio::try_join!(lookup, early_fetch)?;
     let revision = match revision {
         Revision::Existing(revision) => revision,
         Revision::NewBranch(name) => {
@@ -58,11 +69,10 @@ async fn fill_directory(
             return Ok(create_outcome(output, "", &name));
         }
     };
-    let depth = config.depth.map_or(1, |depth| depth.0);
     let request = FetchRequest::new(&revision, depth, format);
-    let fetched = match Mirror::open(url) {
-        Some(mirror) => mirror.fetch(remote, &request).await?,
-        None => None,
+    let fetched = match fetched_early {
+        Some(fetched) => fetched,
+        None => fetch_with_mirror(remote, url, &request).await?,
     };
     // Other tasks can make Git run their programs in the workspace.
     mirror::close()?;
@@ -102,6 +112,18 @@ async fn fill_directory(
     }
     output.extend(remark);
     Ok(create_outcome(output, &commit, branch.unwrap_or_default()))
+}
+
+/// Fetches into a private repository. Returns `None` if the step cannot use a mirror.
+async fn fetch_with_mirror(
+    remote: &GitConfig,
+    url: &str,
+    request: &FetchRequest,
+) -> Result<Option<Fetched>> {
+    match Mirror::open(url) {
+        Some(mirror) => mirror.fetch(remote, request).await,
+        None => Ok(None),
+    }
 }
 
 /// Makes the ref `name` point to the checked-out commit, even if it has moved on the server since

@@ -21,7 +21,7 @@ mod offer;
 use serde::{Deserialize, Serialize};
 use tenon_blobs::ChunkId;
 
-pub(super) use fetch::{Mirror, close};
+pub(super) use fetch::{Fetched, Mirror, close};
 pub(crate) use offer::offer;
 
 /// The directory in the step's container through which the step uses a mirror.

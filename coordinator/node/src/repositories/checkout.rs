@@ -8,6 +8,7 @@ use tenon_engine::Time;
 use tenon_forge::{Event, EventKind, Repository, parse_ref_name, to_full_ref};
 use tenon_resolve::git::{GitConfig, SWITCH_TO_SHA256};
 use tenon_tekton::load::Source;
+use tokio::sync::OnceCell;
 
 use super::StepError;
 use super::branches::parse_ls_remote;
@@ -32,6 +33,12 @@ const ORIGIN: &str = "origin";
 /// The name of the Git remote for the fork that contains the commits of a pull request.
 const FORK: &str = "fork";
 
+/// The paths and object IDs of the YAML files below `.tekton/`.
+pub struct PipelineFiles {
+    names: Vec<String>,
+    ids: Vec<String>,
+}
+
 /// A fetched commit in a temporary directory, which is deleted when this value is dropped.
 pub struct Checkout {
     git: GitConfig,
@@ -40,6 +47,7 @@ pub struct Checkout {
     /// from there.
     source: (&'static str, String),
     listed_bytes: AtomicUsize,
+    pipeline_files: OnceCell<PipelineFiles>,
     /// The complete commit ID.
     pub commit: String,
     /// The first line of the commit message.
@@ -181,6 +189,7 @@ impl Checkout {
                     dir,
                     source,
                     listed_bytes: AtomicUsize::new(0),
+                    pipeline_files: OnceCell::new(),
                     commit,
                     title,
                     author,
@@ -279,6 +288,22 @@ impl Checkout {
 
     /// Returns all YAML files below `.tekton/`.
     pub async fn read_pipeline_files(&self) -> Result<Vec<Source>, StepError> {
+        let PipelineFiles { names, ids } = self.fetch_pipeline_files().await?;
+        let mut sources = Vec::new();
+        for (name, text) in names.iter().zip(self.read_files(ids).await?) {
+            let text = text
+                .ok_or_else(|| StepError::Temporary(format!("git cannot read the file {name}")))?;
+            sources.push(Source { name: name.clone(), text: text.into() });
+        }
+        Ok(sources)
+    }
+
+    /// Fetches the YAML files below `.tekton/`, unless an earlier call has done so.
+    pub async fn fetch_pipeline_files(&self) -> Result<&PipelineFiles, StepError> {
+        self.pipeline_files.get_or_try_init(|| self.list_and_fetch_pipeline_files()).await
+    }
+
+    async fn list_and_fetch_pipeline_files(&self) -> Result<PipelineFiles, StepError> {
         // With `-t`, the limit for the output also ends a walk through endless empty directories.
         let list = ["ls-tree", "-r", "-t", "-z", &self.commit, "--", ".tekton/"];
         let entries = self.run_required(&list).await?;
@@ -301,16 +326,10 @@ impl Checkout {
                 "the path of a YAML file in .tekton exceeds the limit of {MAX_PATH_BYTES} bytes"
             )));
         }
-        if ids.len() > 1 {
+        if !ids.is_empty() {
             self.prefetch_files(&ids).await?;
         }
-        let mut sources = Vec::new();
-        for (name, text) in names.into_iter().zip(self.read_files(&ids).await?) {
-            let text = text
-                .ok_or_else(|| StepError::Temporary(format!("git cannot read the file {name}")))?;
-            sources.push(Source { name, text: text.into() });
-        }
-        Ok(sources)
+        Ok(PipelineFiles { names, ids })
     }
 
     /// Fetches files by their object IDs in one request. Otherwise, Git sends a request for each
@@ -531,6 +550,7 @@ mod tests {
             dir,
             source: (ORIGIN, "HEAD".to_owned()),
             listed_bytes: AtomicUsize::new(0),
+            pipeline_files: OnceCell::new(),
             commit: "FETCH_HEAD".to_owned(),
             title: String::new(),
             author: String::new(),

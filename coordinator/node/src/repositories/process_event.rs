@@ -130,7 +130,16 @@ impl RepositoryWorker {
             let all = self.valid_deliveries_of(repository).await?;
             event.first = find_first_delivery(delivery, event, &all);
         }
-        let head = SourceHead::read(checkout, event).await?;
+        let is_admitted = matches!(admission, Admission::Start(_));
+        let needs_files = is_admitted && event.is_own_code() && outcome.check_file_bytes().is_ok();
+        // The two requests to the Git server overlap. An error recurs when the files are read.
+        let fetch_files = async {
+            if needs_files {
+                let _ = checkout.fetch_pipeline_files().await;
+            }
+        };
+        let (head, ()) = tokio::join!(SourceHead::read(checkout, event), fetch_files);
+        let head = head?;
         let (known, _) = store.read::<Head>(&event.source_key()).await?.unzip();
         let age = match is_open {
             Some(false) => CommitAge::ReplacedBy(String::new()),
@@ -138,7 +147,7 @@ impl RepositoryWorker {
         };
         outcome.selection = Selection::begin(store, &delivery.id, event, age).await?;
         outcome.selection.forge = delivery.forge;
-        outcome.selection.is_admitted = matches!(admission, Admission::Start(_));
+        outcome.selection.is_admitted = is_admitted;
         locate_on_main_branch(&mut outcome.selection, event, &head, checkout).await?;
         let (main_branch, current) = (head.main_branch(), current.as_ref());
         let fetched = FetchedEvent { repository, delivery, event, checkout, main_branch, current };
