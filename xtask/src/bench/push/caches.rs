@@ -40,12 +40,14 @@ pub fn change_of_readme(cluster: &Cluster<'_>, effort: Effort) -> Result<Vec<Mea
     tasks.extend(checks.iter().map(|name| task(name, &["build".to_owned()], "src out/build")));
     tasks.push(task("report", &checks, &reports.join(" ")));
     let spec = json!({"pipelineSpec": {"workspaces": workspaces, "tasks": tasks}});
-    let project = Project::create(cluster, "readme", cluster.testbed.path("readme"), spec, true)?;
+    let mut project =
+        Project::create(cluster, "readme", cluster.testbed.path("readme"), spec, true)?;
     for number in 0..200 {
         project.write(&format!("src/{number}.txt"), &format!("line {number}\n").repeat(200))?;
     }
     project.push("warm-up")?;
 
+    project.measures_first_status = true;
     let mut times = Vec::new();
     let mut first_statuses = Vec::new();
     let mut most_steps = 0;

@@ -93,12 +93,22 @@ impl<'a> Cluster<'a> {
         self.tenon(&[&add[..], &files].concat()).map(drop)
     }
 
+    /// Returns whether a run of this commit has ended.
+    pub fn has_ended_run(&self, commit: &str) -> Result<bool> {
+        let list = self.get(&format!("/v1/runs?commit={commit}"))?;
+        Ok(list["runs"].as_array().into_iter().flatten().any(|run| run["endedAt"].is_string()))
+    }
+
+    fn get(&self, path: &str) -> Result<Value> {
+        let address = self.server.trim_start_matches("http://");
+        http::send(address, &format!("GET {path}"), "", &Value::Null)
+    }
+
     /// Waits until a run has saved this number of cached directories. Agents save them in the
     /// background, which would disturb the next measurement.
     pub fn wait_for_saves(&self, run: &str, count: usize) -> Result {
-        let address = self.server.trim_start_matches("http://");
         http::poll(&format!("run {run} to save its cached directories"), SAVE_TIMEOUT, || {
-            let list = http::send(address, "GET /v1/cached-directories", "", &Value::Null)?;
+            let list = self.get("/v1/cached-directories")?;
             let directories = list["directories"].as_array().into_iter().flatten();
             let saved = directories.filter(|directory| directory["runId"] == run);
             Ok((saved.count() >= count).then_some(()))

@@ -21,13 +21,17 @@ pub struct Project<'a> {
     cluster: &'a Cluster<'a>,
     name: String,
     pub dir: PathBuf,
+    /// Whether pushes also measure the first commit status, which slows down the start of their runs.
+    pub measures_first_status: bool,
 }
 
 /// A push whose run has succeeded.
 pub struct Push {
     /// The time from the start of `git push` until Gitea had the final commit status.
     pub seconds: f64,
-    /// The time from the arrival of the webhook until Gitea had any commit status.
+    /// The time from the start of `git push` until the cluster received the webhook.
+    pub webhook_seconds: f64,
+    /// The time from the arrival of the webhook until a commit status was first seen.
     pub first_status_seconds: f64,
     pub events: Vec<Value>,
 }
@@ -64,7 +68,7 @@ impl<'a> Project<'a> {
     /// Connects the Git repository in `dir`, which has its own triggers.
     pub fn connect(cluster: &'a Cluster<'a>, name: &str, dir: PathBuf) -> Result<Project<'a>> {
         cluster.add_repository(name)?;
-        Ok(Project { cluster, name: name.to_owned(), dir })
+        Ok(Project { cluster, name: name.to_owned(), dir, measures_first_status: false })
     }
 
     pub fn write(&self, path: &str, content: &str) -> Result {
@@ -85,6 +89,11 @@ impl<'a> Project<'a> {
         let push_seconds = start.elapsed().as_secs_f64();
         let mut first_status = None;
         let status = http::poll("the commit status", RUN_TIMEOUT, || {
+            // Gitea starts five processes for each request, which would slow down the run.
+            let awaits_first = self.measures_first_status && first_status.is_none();
+            if !awaits_first && !self.cluster.has_ended_run(commit.trim())? {
+                return Ok(None);
+            }
             let combined = gitea.call(&request, &Value::Null)?;
             let statuses = combined["statuses"].as_array().map_or(&[][..], Vec::as_slice);
             if !statuses.is_empty() {
@@ -112,7 +121,7 @@ impl<'a> Project<'a> {
         let received = timeline::seconds_since(start_time, &deliveries[0]["receivedAt"]);
         let received = received.ok_or("the cluster does not list the delivery of the push")?;
         let first_status_seconds = first_status.unwrap_or(seconds) - received;
-        let push = Push { seconds, first_status_seconds, events };
+        let push = Push { seconds, webhook_seconds: received, first_status_seconds, events };
         eprint!("{}", timeline::format(&push, &deliveries[0], start_time, push_seconds));
         let cached_directories = push.cached_directories().count();
         if cached_directories > 0 {

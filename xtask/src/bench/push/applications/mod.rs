@@ -3,7 +3,7 @@
 //! The scripts in this folder create the applications, and list their packages in `dependencies.txt`.
 
 use super::cluster::{AGENTS, Cluster};
-use super::project::Project;
+use super::project::{Project, Push};
 use super::{Effort, compare};
 use crate::bench::measure::{Goal, Measure, median};
 use crate::command::{Result, repository};
@@ -62,11 +62,11 @@ impl Application {
         let (project, dependencies) = self.create(cluster)?;
         let source = read_file(&project.dir.join(self.file))?;
         let mut revision = 0;
-        let mut push_change = |purpose: &str| -> Result<f64> {
+        let mut push_change = |purpose: &str| -> Result<Push> {
             revision += 1;
             let line = self.line.replace('#', &revision.to_string());
             project.write(self.file, &format!("{source}{line}\n"))?;
-            Ok(project.push(purpose)?.seconds)
+            project.push(purpose)
         };
 
         cluster.use_agents(&AGENTS[..1])?;
@@ -81,13 +81,13 @@ impl Application {
         let mut new = Vec::new();
         for agent in AGENTS.into_iter().skip(1).take(effort.repetitions) {
             cluster.use_agents(&[agent])?;
-            new.push(push_change("new agent")?);
+            new.push(push_change("new agent")?.seconds);
         }
         let pipeline = read_file(&project.dir.join(PIPELINE_FILE))?
             .replace("tenon.dev/cache-paths", "example.com/cache-paths")
             .replace("tenon.dev/build-cache-paths", "example.com/build-cache-paths");
         project.write(PIPELINE_FILE, &pipeline)?;
-        let uncached = ("without caches", push_change("without caches")?);
+        let uncached = ("without caches", push_change("without caches")?.seconds);
 
         let name = |agent: &str| {
             format!("one-line change, {} with {dependencies} dependencies, {agent}", self.title)
@@ -98,7 +98,17 @@ impl Application {
         if self.new_agent_share.is_none() {
             on_new_agent.goal = Goal::None;
         }
-        Ok(vec![compare(name("warm agent"), median(warm), local, 1.15, 1.0), on_new_agent])
+        let in_total = median(warm.iter().map(|push| push.seconds).collect());
+        let after_webhook =
+            median(warm.iter().map(|push| push.seconds - push.webhook_seconds).collect());
+        let mut after_webhook =
+            compare(name("warm agent, after the webhook"), after_webhook, local, 1.0, 0.0);
+        after_webhook.goal = Goal::None;
+        Ok(vec![
+            compare(name("warm agent"), in_total, local, 1.15, 1.0),
+            after_webhook,
+            on_new_agent,
+        ])
     }
 
     /// Creates the application and its pipeline. Also returns the number of its dependencies.
