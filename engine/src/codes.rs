@@ -21,3 +21,4 @@ pub const RERUN_NOT_OVER: &str = "rerun/not-over"; // The run has not ended.
 pub const RERUN_ON_CLUSTER: &str = "rerun/on-cluster"; // Only `finally` tasks failed, and a Kubernetes cluster cannot run them alone.
 pub const RERUN_SUCCEEDED: &str = "rerun/succeeded"; // The run has no failed tasks.
 pub const RERUN_TASK_RUN: &str = "rerun/task-run"; // A single TaskRun can only be repeated completely.
+pub const TESTS_INCOMPLETE: &str = "tests/incomplete"; // The steps have succeeded, but a test report is missing or cut off.

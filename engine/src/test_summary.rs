@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The annotation with the paths of a task's test reports, which only agents interpret.
+pub(crate) const TEST_REPORTS: &str = "tenon.dev/test-reports";
+
 /// The maximum number of failed test cases that an event lists.
 const MAX_FAILURES: usize = 50;
 /// The maximum number of warnings about test reports that an event lists.
@@ -35,6 +38,10 @@ pub struct TestSummary {
     /// Short hashes of the names of the first passed test cases. Their format is internal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub passed_hashes: String,
+    /// Whether the task has written no report, or a report that is cut off. The first warning gives
+    /// the details.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
 }
 
 /// A test case that failed or is flaky.

@@ -30,6 +30,7 @@ mod sim;
 mod status;
 mod submit;
 mod task_cache;
+mod test_reports;
 mod timeouts;
 mod waiting_runs;
 mod warm_caches;

@@ -63,7 +63,7 @@ impl Sim {
     }
 
     /// Starts the first attempt of the latest run that waits for an agent.
-    fn start_next(&mut self) -> AttemptId {
+    pub fn start_next(&mut self) -> AttemptId {
         let waiting =
             self.engine.pending_work_of(self.run).into_iter().find_map(|work| match work {
                 Work::Place { attempt, .. } => Some(attempt),
@@ -77,7 +77,12 @@ impl Sim {
         attempt
     }
 
-    fn end_with_inputs(&mut self, attempt: &AttemptId, outcome: Outcome, used: Option<InputsUse>) {
+    pub fn end_with_inputs(
+        &mut self,
+        attempt: &AttemptId,
+        outcome: Outcome,
+        used: Option<InputsUse>,
+    ) {
         let claims = self.engine.claim_uses(attempt).into_iter();
         let saved = Transfer { snapshot: format!("after-{}", attempt.run), ..Transfer::default() };
         let workspaces = claims.map(|claim| WorkspaceUse {

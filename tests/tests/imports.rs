@@ -237,3 +237,17 @@ jobs:
     assert!(!log.contains("Bash syntax"), "{log}");
     assert!(!log.contains("@early") && !log.contains("@late"), "{log}");
 }
+
+#[test]
+fn a_job_that_does_not_write_its_test_report_fails() {
+    let job = "test: {script: [sh run-tests], artifacts: {reports: {junit: report.xml}}}";
+    let (project, _) = Project::import([(GITLAB, job)]);
+    for (tests, result) in [
+        ("echo '<testsuite><testcase/></testsuite>' > report.xml", "green"),
+        ("echo '<testsuite><testcase/>' > report.xml", "red"),
+        ("exit 0", "red"),
+    ] {
+        project.write("run-tests", tests);
+        assert_eq!(project.result(), result, "{tests}");
+    }
+}

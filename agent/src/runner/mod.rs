@@ -243,7 +243,8 @@ async fn end<C: Containers>(
     plan: &PodPlan,
     mut ran: Result<(), Failure>,
 ) -> Outcome {
-    let tested = test_reports::report_tests(containers.attempt(), plan).await;
+    let tested =
+        test_reports::report_tests(containers.attempt(), plan, containers.visible_files()).await;
     let mut reports = inputs::Reports { tested, artifacts: Vec::new() };
     if matches!(ran, Ok(()) | Err(Failure::Stopped)) {
         let saved = save_artifacts(containers.attempt(), plan).await;

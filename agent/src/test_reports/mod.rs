@@ -3,7 +3,7 @@
 //!
 //! Steps are not trusted: files outside of the task's directories are never read, and all sizes are
 //! limited. A missing, stale or unreadable report causes a warning, and a summary with an incomplete
-//! report always has a failure. Neither affects the result of the task.
+//! report always has a failure. The engine decides whether missing results fail the task.
 
 mod encoding;
 mod files;
@@ -25,7 +25,7 @@ use ulid::Ulid;
 
 use crate::clock::now_ms;
 use crate::mask::Masker;
-use crate::pod::PodPlan;
+use crate::pod::{PodPlan, VisibleFiles};
 use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
 
@@ -54,7 +54,11 @@ pub(crate) async fn before_steps(attempt: &Attempt<'_>, plan: &PodPlan) -> io::R
 
 /// Reads the test reports that an attempt has written, and sends their summary to the coordinators.
 /// Returns the summary, or `None` if the task declares no reports.
-pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Option<Tested> {
+pub(crate) async fn report_tests(
+    attempt: &Attempt<'_>,
+    plan: &PodPlan,
+    visible_files: VisibleFiles,
+) -> Option<Tested> {
     if plan.test_reports.is_empty() {
         return None;
     }
@@ -72,6 +76,8 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     let masker = Masker::for_logs(plan.secrets.iter().map(Vec::as_slice));
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &files, masker)).await;
     let mut tested = read.unwrap_or_default();
+    // The agent cannot see the reports that steps write on another machine.
+    tested.incomplete &= visible_files != VisibleFiles::Copies || tested.failed > 0;
     for warning in &tested.warnings {
         // The warning can contain a file name from the step, which must not add a line.
         attempt.sink.note(&format!("warning: {}", warning.replace('\n', "\\n"))).await;
@@ -136,6 +142,10 @@ struct Summary {
     warnings: Vec<String>,
     /// The first reason why results are missing.
     gap: Option<String>,
+    /// Whether any file is a report.
+    has_report: bool,
+    /// The warning about the first report that is cut off.
+    cut_off: Option<String>,
 }
 
 impl Summary {
@@ -151,9 +161,12 @@ impl Summary {
     }
 
     fn add_report(&mut self, path: &str, text: &str) {
-        let one = parse(text).unwrap_or_else(|error| {
+        let parsed = parse(text);
+        self.has_report |= parsed.as_ref().err().is_none_or(|error| error.results.passed > 0);
+        let one = parsed.unwrap_or_else(|error| {
             let warning = format!("test report {path}:{}: {}", error.line, error.why);
             if error.is_incomplete {
+                self.cut_off.get_or_insert_with(|| shorten_text(&warning, &self.masker));
                 self.add_gap(&warning);
             } else {
                 self.warn(&warning);
@@ -177,16 +190,24 @@ impl Summary {
     }
 
     fn finish(mut self) -> Tested {
+        // A report that exceeds the limits of the agent is not the fault of the task.
+        let lacks_reports = !self.has_report && self.gap.is_none() && self.results.failed == 0;
+        let incomplete = lacks_reports || self.cut_off.is_some();
         if let Some(gap) = self.gap.filter(|_| self.results.failed == 0) {
             self.results.add_placeholder(INCOMPLETE_REPORT, gap, 1);
         }
         let TestResults { passed, failed, skipped, failures, passed_names } = self.results;
         let mut warnings = self.warnings;
+        if let Some(first) = self.cut_off {
+            warnings.retain(|warning| *warning != first);
+            warnings.insert(0, first);
+        }
         if passed == 0 && failed == 0 && warnings.is_empty() {
             warnings.push(format!("according to the reports, no test ran ({skipped} skipped)"));
         }
         let passed_hashes = passed_names.iter().map(|name| test_names::hash(name)).collect();
-        Tested { passed, failed, skipped, left_out: 0, failures, warnings, passed_hashes }
+        let left_out = 0;
+        Tested { passed, failed, skipped, left_out, failures, warnings, passed_hashes, incomplete }
     }
 }
 
@@ -207,6 +228,25 @@ mod tests {
         assert_eq!((all.failed, all.failures.len()), (60, MAX_FAILURES));
         for text in all.failures.iter().flat_map(|test| [&test.name, &test.file, &test.message]) {
             assert!(text.len() <= MAX_TEXT_LENGTH && !text.contains("hunter"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_summary_is_incomplete_without_a_report_or_with_one_that_is_cut_off() {
+        let complete = "1..1\nok";
+        for (reports, is_incomplete) in [
+            (&[][..], true),
+            (&[""], true),
+            (&["<TestRun/>"], true),
+            (&[complete, "<testsuite><testcase/><testcase>"], true),
+            (&["1..2\nok\nBail out!"], true),
+            (&[complete, "<coverage/>"], false),
+            (&["<testsuites/>"], false),
+            (&["ok"], false),
+        ] {
+            let mut summary = Summary::default();
+            reports.iter().for_each(|report| summary.add_report("r", report));
+            assert_eq!(summary.finish().incomplete, is_incomplete, "{reports:?}");
         }
     }
 

@@ -202,6 +202,7 @@ fn tested_from_wire(tested: proto::Tested) -> TestSummary {
         failures: tested.failures.into_iter().map(failure).collect(),
         warnings: tested.warnings,
         passed_hashes: tested.passed_hashes,
+        incomplete: tested.incomplete,
     }
 }
 

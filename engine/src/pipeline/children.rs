@@ -146,6 +146,9 @@ impl Run {
             let embedded = state.task.task_spec.as_ref();
             let own = embedded.map(|embedded| &embedded.metadata.annotations);
             task_run.prefer_own_paths(&self.header, own);
+            if self.header.has_rules_of_generation_16() {
+                task_run.note_inherited_reports(&pipeline.object.metadata.annotations, own);
+            }
             let declared = pipeline.spec.as_ref().map_or(&[][..], |spec| &spec.params[..]);
             let given = &pipeline.object.spec.params;
             task_run.propagate_params_to_paths(&self.header, declared, given, budget);

@@ -52,9 +52,6 @@ pub const OFF: &str = "off";
 /// results.
 pub const REFRESH: &str = "refresh";
 
-/// The annotation with the paths of a task's test reports, which only agents interpret.
-const TEST_REPORTS: &str = "tenon.dev/test-reports";
-
 /// The version of the data from which cache keys are computed. Changing it makes all cached results
 /// invalid.
 const KEY_VERSION: u32 = 1;
@@ -294,7 +291,10 @@ fn declared_outputs(task_run: &TaskRunState, budget: &Budget) -> Result<serde_js
     let size = budget.charge_reading(&artifacts);
     let charged = size.and_then(|size| budget.charge_operations(size * OPERATIONS_PER_HASHED_BYTE));
     charged.map_err(|exceeded| exceeded.to_string())?;
-    Ok(json!([artifacts, task_run.object.metadata.annotations.get(TEST_REPORTS)]))
+    Ok(json!([
+        artifacts,
+        task_run.object.metadata.annotations.get(crate::test_summary::TEST_REPORTS)
+    ]))
 }
 
 /// Returns the names in the annotation [`IGNORE`], which do not affect the cache key.

@@ -189,7 +189,9 @@ impl TaskRunState {
         // Steps for which the agent did not report an end count as failed. Create their events
         // before computing the outcome.
         self.close_steps(ctx, time, Status::Failed, "");
-        verdict::container_verdict(self)
+        let verdict = verdict::container_verdict(self);
+        let has_succeeded = verdict.kind == TaskRunOutcomeKind::Succeeded;
+        self.missing_results_verdict().filter(|_| has_succeeded).unwrap_or(verdict)
     }
 
     /// Returns whether the agent has stopped the attempt because of its timeout. The agent measures

@@ -12,6 +12,7 @@ mod plan;
 mod report;
 mod results;
 mod status;
+mod test_reports;
 mod verdict;
 
 pub(crate) use attempt::{
@@ -164,6 +165,9 @@ pub(crate) struct TaskRunState {
     /// The hash of the PipelineTask for the key of its build caches, if it lists any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) build_definition: Option<String>,
+    /// Whether the paths of the test reports apply to all tasks of the run, some of which have none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    inherits_test_reports: bool,
 }
 
 impl TaskRunState {
@@ -203,6 +207,7 @@ impl TaskRunState {
             memo: None,
             path_lists: None,
             build_definition: None,
+            inherits_test_reports: false,
         }
     }
 

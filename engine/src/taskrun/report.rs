@@ -90,9 +90,10 @@ impl TaskRunState {
                 AttemptChange::None
             }
             Report::Tested { mut tests, .. } => {
-                // Older coordinators do not know this field.
+                // Older coordinators do not know these fields.
                 if !ctx.header.has_rules_of_generation_16() {
                     tests.passed_hashes.clear();
+                    tests.incomplete = false;
                 }
                 self.attempt.tests = Some(tests);
                 AttemptChange::None

@@ -85,6 +85,8 @@ pub struct Task {
     pub artifacts: Vec<Artifact>,
     /// The glob patterns of the test reports that the task writes.
     pub test_reports: Vec<String>,
+    /// True if the task succeeds even if it writes no test report.
+    pub may_lack_reports: bool,
     /// The directories that are kept for later runs of the task.
     pub cache_paths: Vec<String>,
     /// The directories with compiled files, which are only reused by tasks with the same definition.

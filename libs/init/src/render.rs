@@ -209,6 +209,10 @@ impl Writer {
             ("tenon.dev/cache-paths", task.cache_paths.join(", ")),
             ("tenon.dev/build-cache-paths", task.build_cache_paths.join(", ")),
             ("tenon.dev/test-reports", task.test_reports.join(", ")),
+            (
+                "tenon.dev/if-no-test-reports",
+                if task.may_lack_reports { "warn" } else { "" }.to_owned(),
+            ),
         ];
         if !task.artifacts.is_empty() || lists.iter().any(|(_, value)| !value.is_empty()) {
             self.line(6, "metadata:\n  annotations:");

@@ -152,3 +152,23 @@ unit:
 fn a_timeout_is_not_rounded() {
     assert_eq!(import("a: {script: [make], timeout: 1m 5s}").task("a")["timeout"], "65s");
 }
+
+#[test]
+fn only_a_job_that_names_its_own_report_must_write_it() {
+    let created = import(
+        "\
+.template: &template
+  artifacts: {reports: {junit: report.xml}}
+own:
+  script: [make test]
+  artifacts: {reports: {junit: report.xml}}
+extended: {extends: .template, script: [make lint]}
+aliased:
+  <<: *template
+  script: [make lint]
+",
+    );
+    let settings = ["own", "extended", "aliased"]
+        .map(|task| created.annotation(task, "tenon.dev/if-no-test-reports"));
+    assert_eq!(settings, ["", "warn", "warn"]);
+}

@@ -71,6 +71,6 @@ pub const LOST_FILES: u32 = 14;
 /// their inputs.
 pub const WARM_CACHES: u32 = 15;
 
-/// The version of the Raft command set that introduced build caches, and in which a task with a
-/// failed step is never cached.
+/// The version of the Raft command set that introduced build caches. From this version on, a task
+/// with a failed step is never cached, and a task with missing test results fails.
 pub const BUILD_CACHES: u32 = 16;

@@ -49,6 +49,15 @@ pub fn declare(
     }
 }
 
+/// Returns whether the test reports of the job `id` come from a template, an anchor or `default`. These
+/// often also apply to jobs without tests.
+pub fn inherits_reports(root: &Node, id: &str) -> bool {
+    let Some(job) = root.get(id) else { return true };
+    let reports = job.get("artifacts").and_then(|artifacts| artifacts.get("reports"));
+    // An anchor precedes its aliases.
+    reports.is_none_or(|reports| reports.location.line < job.location.line)
+}
+
 /// Returns a path relative to the project, or `None` if it is outside of the project or contains a
 /// variable that is only known when the task runs.
 fn to_path(node: &Node, variables: &Variables, notes: &mut Vec<Note>) -> Option<String> {

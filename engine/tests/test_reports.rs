@@ -1,0 +1,88 @@
+//! Tests of tasks whose test reports are missing or cut off.
+
+use serde_json::{Value, json};
+
+use super::sim::*;
+use tenon_engine::Submission;
+use tenon_engine::event::{Kind, Status};
+use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
+use tenon_engine::test_summary::TestSummary;
+
+const REPORTS: &str = "tenon.dev/test-reports";
+const IF_MISSING: &str = "tenon.dev/if-no-test-reports";
+
+fn create_run(of_run: Value, of_task: Value) -> Submission {
+    let mut test = task("test", &[], json!({}));
+    test["taskSpec"]["metadata"] = json!({"annotations": of_task});
+    let mut run = pipeline_run(json!({"pipelineSpec": {"tasks": [test]}}));
+    run.run.metadata_mut().annotations = serde_json::from_value(of_run).unwrap();
+    let context = run.context.get_or_insert_default();
+    context.has_warm_caches = true;
+    context.generation = Some(16);
+    run
+}
+
+fn own_reports() -> Submission {
+    create_run(json!({}), json!({REPORTS: "r.xml"}))
+}
+
+fn missing() -> TestSummary {
+    let warnings = vec!["no test report matches r.xml".to_owned()];
+    TestSummary { incomplete: true, warnings, ..TestSummary::default() }
+}
+
+fn cut_off() -> TestSummary {
+    TestSummary { passed: 3, failed: 1, ..missing() }
+}
+
+/// Runs the only step of a run, and returns the status and the message of its task.
+fn run_task(run: Submission, ending: Ending, tests: TestSummary) -> (Status, String) {
+    let mut sim = Sim::new(run);
+    let attempt = sim.start_next();
+    sim.step_ended(&attempt, StepEnd { step: "s".to_owned(), ending, ..StepEnd::default() });
+    sim.report(&attempt, Report::Tested { time: sim.now, tests: Box::new(tests) });
+    sim.end_with_inputs(&attempt, Outcome::Ran, None);
+    let end = sim.events.iter().find(|event| event.kind == Kind::TaskEnd).unwrap();
+    (end.status.unwrap(), end.message.clone().unwrap_or_default())
+}
+
+#[test]
+fn a_task_that_does_not_write_its_report_fails() {
+    let (status, message) = run_task(own_reports(), Ending::Completed, missing());
+    assert_eq!(status, Status::Failed);
+    for part in ["no test report matches r.xml", IF_MISSING, "[tests/incomplete]"] {
+        assert!(message.contains(part), "{message}");
+    }
+}
+
+#[test]
+fn an_optional_report_may_be_missing_but_not_cut_off() {
+    let inherited = || create_run(json!({REPORTS: "r.xml"}), json!({}));
+    let optional = || create_run(json!({}), json!({REPORTS: "r.xml", IF_MISSING: "warn"}));
+    for run in [inherited, optional] {
+        assert_eq!(run_task(run(), Ending::Completed, missing()).0, Status::Succeeded);
+        assert_eq!(run_task(run(), Ending::Completed, cut_off()).0, Status::Failed);
+    }
+    let required = create_run(json!({REPORTS: "r.xml"}), json!({IF_MISSING: "error"}));
+    assert_eq!(run_task(required, Ending::Completed, missing()).0, Status::Failed);
+}
+
+#[test]
+fn results_may_be_missing_after_a_skipped_step_or_an_allowed_failure() {
+    for ending in [Ending::Skipped, Ending::Continued] {
+        assert_eq!(run_task(own_reports(), ending, cut_off()).0, Status::Succeeded);
+    }
+}
+
+#[test]
+fn a_failed_step_remains_the_cause_of_the_failure() {
+    let (status, message) = run_task(own_reports(), Ending::Error, missing());
+    assert!(status == Status::Failed && !message.contains("tests/incomplete"), "{message}");
+}
+
+#[test]
+fn runs_of_earlier_generations_ignore_missing_results() {
+    let mut run = own_reports();
+    run.context.get_or_insert_default().generation = None;
+    assert_eq!(run_task(run, Ending::Completed, missing()).0, Status::Succeeded);
+}
