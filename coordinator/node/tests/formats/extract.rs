@@ -17,6 +17,17 @@ use tenon_store::{SledStore, Store, prefix};
 /// The byte in front of the JSON text of an active run.
 pub const ENGINE_VERSION: u8 = 1;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// The kinds of stored objects whose decrypted content becomes a record.
+const EXTRACTED_OBJECTS: [&str; 8] = [
+    "CommitChecks",
+    "Delivery",
+    "Head",
+    "IdTokenIssuer",
+    "Repository",
+    "Schedule",
+    "Sink",
+    "StatusRejection",
+];
 /// The kinds of values in the state that have no JSON fields: binary data, flags and numbers.
 const SKIPPED_KINDS: &[&str] = &[
     "engine",
@@ -121,8 +132,7 @@ impl Records {
             .or_else(|| text("/SubmitNumbered/submit/submission/run_id"));
         if let Some(run) = run {
             self.add("materials", &key.open_bytes(run, bytes).unwrap());
-        } else if matches!(kind, "Delivery" | "IdTokenIssuer" | "Repository" | "Schedule" | "Sink")
-        {
+        } else if EXTRACTED_OBJECTS.contains(&kind) {
             let name = format!("object/{kind}/{}/{}", part("namespace"), part("name"));
             self.add(&format!("object-{kind}"), &key.open_bytes(&name, bytes).unwrap());
         }
