@@ -56,3 +56,14 @@ fn the_copy_belongs_to_the_user_of_the_steps_and_can_contain_caches() {
     assert_eq!(run().log(), ["original", "1000 755", "a"]);
     assert!(!tenon.dir().join("app/cache").exists());
 }
+
+#[test]
+fn another_user_can_change_the_copy_on_the_host_whatever_the_umask_of_the_agent_is() {
+    let tenon = Tenon::host().wrapped_in(&["sh", "-c", "umask 077; exec \"$@\"", "sh"]);
+    create_worktree(&tenon);
+    let mut pipeline = pipeline(CHANGE);
+    let task = &mut pipeline["spec"]["tasks"][0]["taskSpec"];
+    task["steps"][0]["securityContext"] = json!({"runAsUser": 1000});
+    let run = tenon.run(&pipeline.to_string(), &["-w", "source=app", "-o", "json"]);
+    assert_eq!(run.expect(0).log(), ["original"]);
+}

@@ -36,8 +36,6 @@ const WORK_SUFFIX: &str = ".work";
 /// the container's working directory. `task_users` is the user namespace of the task, if it has
 /// one.
 pub fn make(launch: &Launch, image: &ImageLaunch, task_users: Option<&File>) -> Result<(), String> {
-    // SAFETY: umask does not access memory.
-    unsafe { libc::umask(0o022) };
     mount(None, "/", None, libc::MS_REC | libc::MS_PRIVATE, None)
         .map_err(describe_failure("make mounts private"))?;
     let cannot_mount = |one: &Mount, e: io::Error| format!("cannot mount {}: {e}", one.target);

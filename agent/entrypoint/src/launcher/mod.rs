@@ -170,6 +170,9 @@ fn isolate(
     host: Option<&UnprivilegedHost<'_>>,
     joined: libc::c_int,
 ) -> Result<(), String> {
+    // The user of the step must be able to enter the directories that are created for mounts.
+    // SAFETY: umask does not access memory.
+    unsafe { libc::umask(0o022) };
     identity::end_with_parent()?;
     control_groups.map_or(Ok(()), ControlGroups::join)?;
     // This is optional, because /proc is read-only in some containers.

@@ -35,8 +35,6 @@ impl<'a> UnprivilegedHost<'a> {
     /// and to the working directory.
     pub fn enter(&self) -> Result<(), String> {
         let cannot_mount = |one: &Mount, e: io::Error| format!("cannot mount {}: {e}", one.target);
-        // SAFETY: umask does not access memory.
-        unsafe { libc::umask(0o022) };
         mounts::make_private()?;
         let mut sources = Vec::new();
         for one in &self.launch.mounts {
