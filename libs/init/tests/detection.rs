@@ -276,7 +276,8 @@ fn a_service_that_is_added_later_fails_the_pipeline() {
         ("docs/requirements.txt", false),
         ("services/new/package.json", true),
         ("apps/docs/package.json", true),
-        ("worker/go.mod", true),
+        ("services/a b/worker/Cargo.toml", true),
+        ("deploy/Makefile", false),
     ] {
         assert_eq!(rejects_files(&created, &[file]), is_rejected, "{file}");
     }
@@ -284,7 +285,7 @@ fn a_service_that_is_added_later_fails_the_pipeline() {
 
 #[test]
 fn a_tested_project_that_is_added_beside_the_only_one_fails_the_pipeline() {
-    let workspace = ("package.json", r#"{"workspaces": ["./packages/**"]}"#);
+    let workspace = ("package.json", r#"{"workspaces": ["./packages/*", "libs/**", "!libs/old"]}"#);
     for (root, files, is_rejected) in [
         (("go.mod", ""), &["web/package.json", "web/src/a.test.js"][..], true),
         (("go.mod", ""), &["client/go.mod", "client/a_test.go"], true),
@@ -295,6 +296,11 @@ fn a_tested_project_that_is_added_beside_the_only_one_fails_the_pipeline() {
         (("Cargo.toml", "[workspace]"), &["crates/new/Cargo.toml"], false),
         (("settings.gradle", ""), &["new/build.gradle.kts", "new/src/test/A.kt"], false),
         (workspace, &["packages/new/package.json", "packages/new/test/a.js"], false),
+        (workspace, &["libs/a/b/package.json", "libs/a/b/test/a.js"], false),
+        (workspace, &["packages/a/b/package.json", "packages/a/b/test/a.js"], true),
+        (workspace, &["libs/old/package.json", "libs/old/test/a.js"], true),
+        (("go.mod", ""), &["api/Makefile", "api/openapi-spec.yaml", "api/test.tfvars"], false),
+        (("Gemfile", ""), &["spec/dummy/Gemfile", "spec/dummy/test/a.rb"], false),
         (workspace, &["site/package.json", "site/test/a.js"], true),
     ] {
         assert_eq!(rejects_files(&create(&[root]), files), is_rejected, "{files:?}");
@@ -302,23 +308,52 @@ fn a_tested_project_that_is_added_beside_the_only_one_fails_the_pipeline() {
 }
 
 #[test]
+fn a_new_member_in_the_list_of_a_workspace_needs_no_task() {
+    let created = create(&[("package.json", r#"{"workspaces": ["a"]}"#)]);
+    let files = ["package.json", "b/package.json", "b/test/a.js"];
+    assert!(rejects_files(&created, &files));
+    assert!(!rejects_files_with_text(&created, &files, "{\"workspaces\": [\n\"a\",\n\"b\"]}"));
+}
+
+#[test]
+fn a_service_with_the_name_of_an_auxiliary_directory_gets_a_task() {
+    let package = r#"{"scripts": {"test": "node --test"}}"#;
+    let created = create(&[("package.json", package), ("apps/docs/package.json", package)]);
+    assert_eq!(created.names(), ["node", "node-apps-docs"]);
+}
+
+#[test]
 fn the_projects_that_exist_at_the_start_never_fail_the_pipeline() {
     let files =
-        ["go.mod", "a_test.go", "[c]/Makefile", "[c]/Tests.c", "tools/go.mod", "x/Cargo.toml"];
+        ["go.mod", "a_test.go", "[c]/Makefile", "[c]/test_a.c", "tools/go.mod", "x/Cargo.toml"];
     for count in 2..=files.len() {
         let created = create(&files[..count].iter().map(|file| (*file, "")).collect::<Vec<_>>());
         assert!(!rejects_files(&created, &files[..count]), "{}", created.plan.pipeline);
     }
 }
 
+#[test]
+fn tests_below_the_searched_levels_also_make_a_project_known() {
+    let read = |_: &str| Ok(String::new());
+    let paths = vec!["go.mod".to_owned(), "native/Makefile".to_owned()];
+    let sources = vec!["native/a/b/c/d/tests/a.c".to_owned()];
+    let project = tenon_init::Project::new(paths, &read).with_source_files(sources);
+    let pipeline = tenon_init::plan(&project, tenon_init::Origin::Automatic).unwrap().pipeline;
+    assert!(pipeline.contains("reject_new_projects . native/Makefile"), "{pipeline}");
+}
+
 /// Returns whether the pipeline's search for new projects fails in a directory with these files.
 fn rejects_files(created: &super::Created, files: &[&str]) -> bool {
+    rejects_files_with_text(created, files, "")
+}
+
+fn rejects_files_with_text(created: &super::Created, files: &[&str], text: &str) -> bool {
     let commands = created.commands(created.names()[0]);
     let check = commands.lines().find(|line| line.starts_with("reject_new_projects")).unwrap();
     let [directory, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     for file in files {
         std::fs::create_dir_all(directory.path().join(file).parent().unwrap()).unwrap();
-        std::fs::write(directory.path().join(file), "").unwrap();
+        std::fs::write(directory.path().join(file), text).unwrap();
     }
     let [shell, step] = ["shell", "step"].map(|name| state.path().join(name));
     std::fs::write(&shell, tenon_job_shell::SHELL).unwrap();

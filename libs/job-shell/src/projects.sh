@@ -1,39 +1,58 @@
 # shellcheck shell=sh
-# The function of the job shell that notices projects for which the pipeline has no task. lib.rs defines the lists
-# _BUILD_FILES and _AUXILIARY_DIRECTORIES.
+# The function of the job shell that notices projects for which the pipeline has no task. lib.rs defines the regular
+# expressions in the upper-case variables.
 
-# reject_new_projects [--with-tests] ROOT PATTERN...: fails if a subdirectory of ROOT has a build file whose path matches
-# no pattern. With --with-tests, only projects that seem to have tests count.
+# reject_new_projects ROOT PATTERN...: fails if a subdirectory of ROOT contains a project that matches no pattern.
+#
+# A pattern names a build file or its directory. `*` matches a part of a name, and `**` any path. The last matching
+# pattern decides, and one that starts with `!` excludes its matches.
 reject_new_projects() (
-  with_tests=false
-  [ "$1" != --with-tests ] || { with_tests=true; shift; }
   cd "$1" || exit
   shift
-  found=$(_list_project_files . | grep -E "^./([^/]+/){1,4}(${_BUILD_FILES:?})\$" | while IFS= read -r path; do
-    _is_known_project "${path#./}" "$@" || { $with_tests && ! _has_tests "$path"; } || printf '%s\n' "${path#./}"
-  done)
+  found=$(_list_project_files . | cut -c 3- | grep -E "^([^/]+/){1,4}(${_BUILD_FILES:?})\$" | _remove_matches "$@" |
+    while IFS= read -r path; do
+      _is_auxiliary "$path" || _is_npm_member "$path" || ! _needs_task "$path" || printf '%s\n' "$path"
+    done)
   [ -n "$found" ] || exit 0
-  printf '%s\n' "$found" 'No task tests these projects. Run "tenon init --detect --force", which replaces the pipeline,' \
-    'or write their tasks and add their paths to reject_new_projects in this step. [init/no-tests]'
+  printf '%s\n' "$found" 'The pipeline was created before these projects, and has no task for them. [init/no-tests]' \
+    'Run "tenon init --detect --force", which replaces .tekton/pipeline.yaml. To keep that file, add the' \
+    'tasks that they need, and append these paths to its command reject_new_projects.'
   exit 1
 )
 
 _list_project_files() {
-  (cd "$1" && find . -maxdepth 8 \( -name '.?*' -o -name build -o -name dist -o -name node_modules -o -name target -o -name vendor -o -name venv \) -prune -o -type f -print)
+  (cd "./$1" && find . -maxdepth 8 \( -name '.?*' -o -name __pycache__ -o -name build -o -name dist -o -name node_modules \
+    -o -name target -o -name vendor -o -name venv \) -prune -o -type f -print)
 }
 
-_is_known_project() {
-  _path=$1
-  shift
-  for _pattern; do
-    # shellcheck disable=SC2254
-    case $_path in $_pattern | $_pattern/*) return 0 ;; esac
-  done
-  # `apps/docs` is a service, although `docs` and `apps/web/docs` are not.
-  printf '/%s\n' "$_path" | sed -E 's,^/(apps|packages|services)/[^/]*,,' | grep -qE "/(${_AUXILIARY_DIRECTORIES:?})/"
+_is_auxiliary() {
+  printf '/%s\n' "$1" | sed -E "s,^/(${_SERVICE_PARENTS:?})/[^/]*,," | grep -qE "/(${_AUXILIARY_DIRECTORIES:?})/"
 }
 
-# Rust's tests are usually part of the sources.
-_has_tests() {
-  [ "${1##*/}" = Cargo.toml ] || _list_project_files "${1%/*}" | grep -qiE '[^a-z](tests?|specs?)[^a-z]'
+# Prints the paths of the input that the patterns do not select.
+_remove_matches() (
+  all=$(cat)
+  printf '%s\n' "$@" | sed -E 's,[].^$+?(){}|\\[],\\&,g; s,\*,[^/]*,g; s,\[\^/\]\*\[\^/\]\*/,(.*/)?,g; s,\[\^/\]\*\[\^/\]\*,.*,g' | {
+    rest=$all
+    while IFS= read -r regex; do
+      case $regex in
+        '') ;;
+        '!'*) rest=$(printf '%s\n' "$rest" && printf '%s\n' "$all" | grep -xE -e "${regex#!}(/[^/]*)?") || : ;;
+        *) rest=$(printf '%s\n' "$rest" | grep -vxE -e "$regex(/[^/]*)?") || : ;;
+      esac
+    done
+    printf '%s\n' "$rest" | sort -u | sed '/^$/d'
+  }
+)
+
+# A workspace can list each of its members, so it needs no pattern for a new one.
+_is_npm_member() {
+  [ "${1##*/}" = package.json ] && [ -e package.json ] || return 1
+  tr -d '\n' < package.json | grep -oE '"workspaces"[^]]*' | grep -qF -e "\"${1%/*}\"" -e "\"./${1%/*}\""
+}
+
+# Projects without tests are usually helper scripts, unless they are services. Rust's tests are part of the sources.
+_needs_task() {
+  [ "${1##*/}" = Cargo.toml ] || printf '%s\n' "$1" | grep -qE "^(${_SERVICE_PARENTS:?})/[^/]+/[^/]+\$" ||
+    _list_project_files "${1%/*}" | grep -qE "${_TEST_FILES:?}"
 }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use tenon_job_shell::is_auxiliary_directory;
-
 use super::Recipe;
 use crate::project::{Project, is_generated_directory};
 use crate::toolchain::Language;
@@ -68,9 +66,9 @@ impl<'a> FoundProjects<'a> {
 
     /// Returns whether a subdirectory can contain a separate project.
     pub fn may_have_project(&self, directory: &str) -> bool {
-        let is_auxiliary = directory.split('/').any(is_auxiliary_directory);
+        let is_auxiliary = tenon_job_shell::is_auxiliary(directory);
         if self.parents(directory).next().is_none() {
-            // `apps/docs` is a service, and `tests` can be the only project of a repository.
+            // `libs/docs` is a service, and `tests` can be the only project of a repository.
             let parent = directory.rsplit_once('/').map_or("", |(parent, _)| parent);
             return !is_auxiliary || parent.is_empty() || is_listed(SERVICE_DIRECTORIES, parent);
         }

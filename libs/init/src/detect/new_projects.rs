@@ -2,92 +2,96 @@
 
 use std::collections::BTreeSet;
 
-use tenon_job_shell::{is_auxiliary_directory, is_build_file};
+use regex_lite::Regex;
+use tenon_job_shell::{TEST_FILES, is_auxiliary, is_build_file, is_service};
 
-use super::directories::{FoundProject, FoundProjects, is_below, matches_glob};
+use super::directories::{FoundProject, FoundProjects, matches_glob};
 use crate::pipeline::{SOURCE, Task};
-use crate::project::Project;
+use crate::project::{MAX_SOURCE_FILES, Project, is_generated_directory};
 use crate::shell;
 use crate::toolchain::Language;
+
+/// The number of directory levels in which the job shell looks for build files.
+const MAX_PROJECT_DEPTH: usize = 4;
 
 /// Starts a task with the job shell's function `reject_new_projects`, which gets the patterns of all
 /// current projects.
 pub(super) fn add_check(project: &Project<'_>, found: &FoundProjects<'_>, task: &mut Task) {
-    let (roots, services): (Vec<_>, Vec<_>) =
-        found.iter().partition(|found| found.directory.is_empty());
-    // Beside a single project, build files without tests usually belong to helper scripts.
-    let needs_tests = services.is_empty();
-    let members: BTreeSet<String> =
-        roots.iter().flat_map(|root| member_patterns(project, root)).collect();
-    let is_known = |path: &str| {
-        // The shell's `*` also matches slashes.
-        members.iter().any(|pattern| matches_glob(&pattern.replace('*', "**"), path))
-            || services.iter().any(|service| is_below(path, service.directory))
+    let mut patterns: Vec<String> =
+        found.iter().flat_map(|found| member_patterns(project, found)).collect();
+    let directories: BTreeSet<&str> = found.iter().map(|found| found.directory).collect();
+    let is_member = |path: &str| {
+        let last =
+            patterns.iter().rfind(|pattern| matches_glob(pattern.trim_start_matches('!'), path));
+        last.is_some_and(|pattern| !pattern.starts_with('!'))
     };
-    let tested = if needs_tests { find_tested_directories(project) } else { BTreeSet::new() };
-    let is_omitted_project = |path: &&str| {
-        path.rsplit_once('/').is_some_and(|(directory, name)| {
-            is_build_file(name)
-                && !is_auxiliary(directory)
-                && !is_known(path)
-                && (!needs_tests || name == "Cargo.toml" || tested.contains(directory))
-        })
-    };
-    let paths = services.iter().map(|service| service.directory);
-    let paths = paths.chain(project.paths().filter(is_omitted_project));
-    let mut patterns = members.clone();
-    patterns.extend(paths.map(|path| path.replace(is_pattern_character, "?")));
+    let omitted = list_projects(project)
+        .filter(|(directory, path)| !directories.contains(directory) && !is_member(path));
+    let mut known: BTreeSet<&str> = omitted.map(|(_, path)| path).collect();
+    known.extend(directories.iter().filter(|directory| !directory.is_empty()));
+    patterns.extend(known.into_iter().map(to_pattern));
 
-    let mut words = vec!["reject_new_projects".to_owned()];
-    words.extend(needs_tests.then(|| "--with-tests".to_owned()));
-    words.push(if task.working_dir == SOURCE { ".".to_owned() } else { format!("\"{SOURCE}\"") });
-    words.extend(patterns.iter().map(|pattern| shell::quote(pattern)));
+    let root = if task.working_dir == SOURCE { ".".to_owned() } else { format!("\"{SOURCE}\"") };
+    let patterns = patterns.iter().flat_map(|pattern| [" ".to_owned(), shell::quote(pattern)]);
+    let command = format!("reject_new_projects {root}{}\n", patterns.collect::<String>());
     if let Some(step) = task.steps.iter_mut().find(|step| step.image.is_none()) {
-        step.script.insert_str(0, &(words.join(" ") + "\n"));
+        step.script.insert_str(0, &command);
     }
 }
 
-/// Returns the patterns of the build files whose projects the task of the root also tests.
-fn member_patterns(project: &Project<'_>, root: &FoundProject<'_>) -> Vec<String> {
-    let file = match root.language {
-        _ if !root.includes_subprojects => return Vec::new(),
-        Some(Language::Python) if project.text(root.file).contains("[tool.uv.workspace]") => {
-            root.file
-        }
+/// Returns the patterns of the build files whose projects the task of `parent` also tests.
+fn member_patterns(project: &Project<'_>, parent: &FoundProject<'_>) -> Vec<String> {
+    let directory =
+        if parent.directory.is_empty() { String::new() } else { format!("{}/", parent.directory) };
+    let is_uv_workspace =
+        || project.text(&format!("{directory}{}", parent.file)).contains("[tool.uv.workspace]");
+    let file = match parent.language {
+        _ if !parent.includes_subprojects => return Vec::new(),
         // pytest lacks the dependencies of other packages.
-        Some(Language::Python) => "requirements.txt",
-        _ if root.file.contains(".gradle") => "build.gradle*",
-        _ => root.file,
+        Some(Language::Python) if !is_uv_workspace() => "requirements.txt",
+        _ if parent.file.contains(".gradle") => "build.gradle*",
+        _ if is_build_file(parent.file) => parent.file,
+        _ => return Vec::new(),
     };
-    let to_pattern = |member: &String| {
-        let member = member.trim_start_matches("./").trim_end_matches('/').replace("**", "*");
-        let member = member.replace(|c| c != '*' && is_pattern_character(c), "*");
-        format!("{member}/{file}")
+    let prefix = to_pattern(&directory);
+    let for_member = |member: &String| {
+        let (sign, path) = member.strip_prefix('!').map_or(("", &**member), |path| ("!", path));
+        let path = path.trim_start_matches("./").trim_end_matches('/');
+        format!("{sign}{prefix}{}/{file}", path.replace(char::is_control, "*"))
     };
-    if root.members.is_empty() {
-        return vec![format!("*/{file}")];
+    if parent.members.is_empty() {
+        return vec![format!("{prefix}**/{file}")];
     }
-    root.members.iter().filter(|member| !member.starts_with('!')).map(to_pattern).collect()
+    parent.members.iter().map(for_member).collect()
 }
 
-/// Returns the directories that may contain tests. They include all for which the job shell finds some.
-fn find_tested_directories<'p>(project: &'p Project<'_>) -> BTreeSet<&'p str> {
-    let mut directories = BTreeSet::new();
-    for path in project.paths() {
-        let lowercase = path.to_ascii_lowercase();
-        let last_word = lowercase.rfind("test").max(lowercase.rfind("spec")).unwrap_or(0);
-        directories.extend(path[..last_word].match_indices('/').map(|(end, _)| &path[..end]));
-    }
-    directories
+/// Returns the directory and the path of each build file that the job shell would take for a project.
+fn list_projects<'p>(project: &'p Project<'_>) -> impl Iterator<Item = (&'p str, &'p str)> {
+    // The two lists have different limits for the number and the depth of files.
+    let sources = project.source_files().iter().map(String::as_str);
+    let files: BTreeSet<&str> = project.paths().chain(sources).collect();
+    let lacks_files = project.source_files().len() > MAX_SOURCE_FILES;
+    let tested = find_tested_directories(&files);
+    files.into_iter().filter_map(move |path| {
+        let (directory, name) = path.rsplit_once('/')?;
+        let is_project = is_build_file(name)
+            && directory.split('/').count() <= MAX_PROJECT_DEPTH
+            && !directory.split('/').any(is_generated_directory)
+            && !is_auxiliary(directory);
+        let needs_task =
+            name == "Cargo.toml" || is_service(directory) || tested.contains(directory);
+        (is_project && (needs_task || lacks_files)).then_some((directory, path))
+    })
 }
 
-/// Returns whether the job shell ignores the build files in a directory.
-fn is_auxiliary(directory: &str) -> bool {
-    let is_service =
-        ["apps/", "packages/", "services/"].iter().any(|top| directory.starts_with(top));
-    directory.split('/').skip(if is_service { 2 } else { 0 }).any(is_auxiliary_directory)
+/// Returns the directories that contain tests at any depth.
+fn find_tested_directories<'p>(files: &BTreeSet<&'p str>) -> BTreeSet<&'p str> {
+    let test_files = Regex::new(TEST_FILES).expect("the pattern is a valid constant");
+    let tests = files.iter().filter(|path| test_files.is_match(path));
+    tests.flat_map(|path| path.match_indices('/').map(|(end, _)| &path[..end])).collect()
 }
 
-fn is_pattern_character(character: char) -> bool {
-    "*?[]\\".contains(character) || character.is_control()
+/// Returns a pattern that matches a path.
+fn to_pattern(path: &str) -> String {
+    path.replace(|character: char| character == '!' || character.is_control(), "*")
 }
