@@ -17,6 +17,7 @@ use crate::event_buffer::EventHeader;
 use crate::run::Run;
 use crate::task_cache::HIDDEN_SECRET_MARK;
 use crate::taskrun::{TaskRunState, find_step_actions};
+use crate::test_summary::{INCOMPLETE_TEST_REPORTS, TEST_REPORTS};
 
 /// The annotation that lists the directories which stay warm between runs.
 pub const CACHE_PATHS: &str = "tenon.dev/cache-paths";
@@ -243,7 +244,7 @@ fn remove_unbound(task_run: &TaskRunState, entries: &mut Vec<String>) {
 
 /// Returns the entries of an annotation of a TaskRun, with all variables substituted. `budget`
 /// cannot be used for anything else afterwards.
-fn resolve_entries(
+pub(crate) fn resolve_entries(
     task_run: &TaskRunState,
     text: &str,
     budget: &Budget,
@@ -292,8 +293,9 @@ impl TaskRunState {
         embedded: Option<&BTreeMap<String, String>>,
     ) {
         let own = embedded.unwrap_or(&self.resolved.annotations);
-        let clean_copy = header.has_rules_of_generation_16().then_some(CLEAN_COPY);
-        for key in list_annotations(header).chain(clean_copy) {
+        let newer = [CLEAN_COPY, TEST_REPORTS, INCOMPLETE_TEST_REPORTS];
+        let newer = newer.into_iter().filter(|_| header.has_rules_of_generation_16());
+        for key in list_annotations(header).chain(newer) {
             if let Some(value) = own.get(key) {
                 self.object.metadata.annotations.insert(key.to_owned(), value.clone());
             }
@@ -314,7 +316,8 @@ impl TaskRunState {
             own_given.iter().any(|param| param.name == *name)
                 || own_declared.iter().any(|param| param.name == *name && param.default.is_some())
         };
-        for key in list_annotations(header) {
+        let reports = header.has_rules_of_generation_16().then_some(TEST_REPORTS);
+        for key in list_annotations(header).chain(reports) {
             let Some(text) = self.object.metadata.annotations.get_mut(key) else { continue };
             if !text.contains("$(params") || self.resolved.annotations.contains_key(key) {
                 continue;

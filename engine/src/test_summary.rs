@@ -3,8 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The annotation with the paths of a task's test reports, which only agents interpret.
+/// The annotation with the paths of a task's test reports.
 pub(crate) const TEST_REPORTS: &str = "tenon.dev/test-reports";
+/// The annotation that lets a task succeed with missing test results, if its value is `warn`.
+pub(crate) const INCOMPLETE_TEST_REPORTS: &str = "tenon.dev/incomplete-test-reports";
 
 /// The maximum number of failed test cases that an event lists.
 const MAX_FAILURES: usize = 50;

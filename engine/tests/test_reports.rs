@@ -9,7 +9,7 @@ use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
 use tenon_engine::test_summary::TestSummary;
 
 const REPORTS: &str = "tenon.dev/test-reports";
-const IF_MISSING: &str = "tenon.dev/if-no-test-reports";
+const IF_MISSING: &str = "tenon.dev/incomplete-test-reports";
 
 fn create_run(of_run: Value, of_task: Value) -> Submission {
     let mut test = task("test", &[], json!({}));
@@ -56,22 +56,30 @@ fn a_task_that_does_not_write_its_report_fails() {
 }
 
 #[test]
-fn an_optional_report_may_be_missing_but_not_cut_off() {
+fn an_inherited_report_may_be_missing_but_not_cut_off() {
     let inherited = || create_run(json!({REPORTS: "r.xml"}), json!({}));
-    let optional = || create_run(json!({}), json!({REPORTS: "r.xml", IF_MISSING: "warn"}));
-    for run in [inherited, optional] {
-        assert_eq!(run_task(run(), Ending::Completed, missing()).0, Status::Succeeded);
-        assert_eq!(run_task(run(), Ending::Completed, cut_off()).0, Status::Failed);
-    }
-    let required = create_run(json!({REPORTS: "r.xml"}), json!({IF_MISSING: "error"}));
-    assert_eq!(run_task(required, Ending::Completed, missing()).0, Status::Failed);
+    assert_eq!(run_task(inherited(), Ending::Completed, missing()).0, Status::Succeeded);
+    assert_eq!(run_task(inherited(), Ending::Completed, cut_off()).0, Status::Failed);
 }
 
 #[test]
-fn results_may_be_missing_after_a_skipped_step_or_an_allowed_failure() {
-    for ending in [Ending::Skipped, Ending::Continued] {
-        assert_eq!(run_task(own_reports(), ending, cut_off()).0, Status::Succeeded);
+fn the_setting_of_the_task_overrides_that_of_the_run() {
+    for (of_run, own, status) in
+        [("error", "warn", Status::Succeeded), ("warn", "error", Status::Failed)]
+    {
+        for tests in [missing(), cut_off()] {
+            let run =
+                create_run(json!({REPORTS: "r.xml", IF_MISSING: of_run}), json!({IF_MISSING: own}));
+            assert_eq!(run_task(run, Ending::Completed, tests).0, status);
+        }
     }
+}
+
+#[test]
+fn a_skipped_step_only_explains_a_report_that_is_missing() {
+    assert_eq!(run_task(own_reports(), Ending::Skipped, missing()).0, Status::Succeeded);
+    assert_eq!(run_task(own_reports(), Ending::Skipped, cut_off()).0, Status::Failed);
+    assert_eq!(run_task(own_reports(), Ending::Continued, missing()).0, Status::Failed);
 }
 
 #[test]

@@ -571,6 +571,27 @@ fn a_path_in_both_lists_is_a_build_cache_from_generation_16_on() {
 }
 
 #[test]
+fn a_result_that_needed_no_test_report_does_not_satisfy_a_task_that_needs_one() {
+    let run = |setting: &str| {
+        let annotations = json!({
+            "tenon.dev/cache": "true",
+            "tenon.dev/test-reports": "r.xml",
+            "tenon.dev/incomplete-test-reports": setting,
+        });
+        with_generation(Some(16), run_of(vec![annotated("build", annotations)]))
+    };
+    let mut sim = Sim::new(run("warn"));
+    let attempt = sim.start_next();
+    sim.run_step(&attempt, "", None);
+    for (setting, has_result) in [("error", false), ("warn", true)] {
+        sim.push(run(setting));
+        let attempt = sim.start_next();
+        let images = sim.engine.cached_images(&attempt).unwrap();
+        assert_eq!(!images.is_empty(), has_result, "{setting}");
+    }
+}
+
+#[test]
 fn an_ignored_failure_of_a_step_prevents_caching_from_generation_16_on() {
     for (generation, expected) in [(None, CacheStatus::Stored), (Some(16), CacheStatus::NotCached)]
     {

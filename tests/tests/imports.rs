@@ -240,11 +240,14 @@ jobs:
 
 #[test]
 fn a_job_that_does_not_write_its_test_report_fails() {
-    let job = "test: {script: [sh run-tests], artifacts: {reports: {junit: report.xml}}}";
+    let job = "test:
+  parallel: 2
+  script: ['sh run-tests r$CI_NODE_INDEX.xml']
+  artifacts: {reports: {junit: r$CI_NODE_INDEX.xml}}";
     let (project, _) = Project::import([(GITLAB, job)]);
     for (tests, result) in [
-        ("echo '<testsuite><testcase/></testsuite>' > report.xml", "green"),
-        ("echo '<testsuite><testcase/>' > report.xml", "red"),
+        ("echo '<testsuite><testcase/></testsuite>' > $1", "green"),
+        ("echo '<testsuite><testcase/>' > $1", "red"),
         ("exit 0", "red"),
     ] {
         project.write("run-tests", tests);

@@ -134,6 +134,15 @@ fn read_reports(patterns: &str, files: &TaskFiles, masker: Masker) -> Tested {
     summary.finish()
 }
 
+/// Returns whether a file has the name of a report, but ends before its first line or XML element does.
+fn ends_before_content(path: &str, text: &str) -> bool {
+    let text = text.trim_start_matches('\u{feff}').trim();
+    let declaration = text.split_once("?>").filter(|_| text.starts_with("<?"));
+    let content = declaration.map_or(text, |(_, content)| content.trim_start());
+    [".xml", ".tap"].iter().any(|extension| path.ends_with(extension))
+        && (content.is_empty() || content.starts_with('<') && !content.contains('>'))
+}
+
 /// The combined results of a task's reports. It keeps only short and masked texts.
 #[derive(Default)]
 struct Summary {
@@ -165,7 +174,7 @@ impl Summary {
         self.has_report |= parsed.as_ref().err().is_none_or(|error| error.results.passed > 0);
         let one = parsed.unwrap_or_else(|error| {
             let warning = format!("test report {path}:{}: {}", error.line, error.why);
-            if error.is_incomplete {
+            if error.is_incomplete || ends_before_content(path, text) {
                 self.cut_off.get_or_insert_with(|| shorten_text(&warning, &self.masker));
                 self.add_gap(&warning);
             } else {
@@ -240,12 +249,15 @@ mod tests {
             (&["<TestRun/>"], true),
             (&[complete, "<testsuite><testcase/><testcase>"], true),
             (&["1..2\nok\nBail out!"], true),
+            (&["1..2\nok"], true),
+            (&[complete, ""], true),
+            (&[complete, "<?xml version='1.0'?>\n<testsuite name='a"], true),
             (&[complete, "<coverage/>"], false),
             (&["<testsuites/>"], false),
             (&["ok"], false),
         ] {
             let mut summary = Summary::default();
-            reports.iter().for_each(|report| summary.add_report("r", report));
+            reports.iter().for_each(|report| summary.add_report("r.xml", report));
             assert_eq!(summary.finish().incomplete, is_incomplete, "{reports:?}");
         }
     }
@@ -257,7 +269,7 @@ mod tests {
             ("ok\n    Bail out!", 1, INCOMPLETE_REPORT, "aborted"),
             ("TAP version 13\nok", 1, INCOMPLETE_REPORT, "no plan"),
             ("ok", 1, "", "no plan"),
-            ("1..2\nok\n1..1\nok", 2, "the plan", ""),
+            ("1..2\nok\n1..1\nok", 2, "the plan", "were planned"),
             ("1..0", 0, "", "no test ran"),
             ("", 0, "", "neither JUnit XML nor TAP"),
             ("<TestRun><UnitTestResult outcome='Failed'/></TestRun>", 0, "", "not JUnit"),

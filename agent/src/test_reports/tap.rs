@@ -55,7 +55,10 @@ pub fn parse(text: &str) -> Result<TestResults, ReportError> {
     if planned != tests {
         let message = format!("{planned} tests were planned, but {tests} ran");
         let count = planned.saturating_sub(tests).clamp(1, MAX_MISSING_TESTS);
-        results.add_placeholder(UNFINISHED_PLAN, message, count);
+        results.add_placeholder(UNFINISHED_PLAN, message.clone(), count);
+        if tests < planned {
+            return Err(results.into_error(text.lines().count(), message, true));
+        }
     }
     Ok(results)
 }
@@ -151,7 +154,7 @@ mod tests {
         let report = "TAP version 14\n1..7\nok 1 - adds\nnot ok 2 - divides\n  ---\n  message: 'by zero'\n  \
                       file: math.sh\n  line: 9\n  ...\nok 3 # SKIP no network\nnot ok 4 later # TODO\n    \
                       not ok 1 - inner\nnot ok 5\nokay then\nok\n";
-        let tested = parse(report).unwrap();
+        let tested = parse(report).unwrap_err().results;
         assert_eq!((tested.passed, tested.failed, tested.skipped), (2, 3, 2));
         let shown =
             |it: &TestFailure| format!("{}:{}:{:?}:{}", it.name, it.file, it.line, it.message);
@@ -166,7 +169,7 @@ mod tests {
         assert_eq!(parse("ok 1\nBail out! no disk").unwrap_err().line, 2);
         assert_eq!(parse("1..x").unwrap_err().line, 1);
         assert!(parse("hello").is_err());
-        assert_eq!(parse("1..4294967295").unwrap().failed, MAX_MISSING_TESTS);
+        assert_eq!(parse("1..4294967295").unwrap_err().results.failed, MAX_MISSING_TESTS);
     }
 
     #[test]

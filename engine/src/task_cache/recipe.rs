@@ -33,7 +33,9 @@ use crate::declared_paths::CLEAN_COPY;
 use crate::ids::hash;
 use crate::run::Run;
 use crate::shared::SharedClaims;
+use crate::taskrun::RequiredReports;
 use crate::taskrun::{TaskRunState, plan_of};
+use crate::test_summary::TEST_REPORTS;
 
 /// The annotation that enables the cache for a Task, or for all tasks of a run. Its value is
 /// `true`.
@@ -183,6 +185,14 @@ impl Run {
         {
             counts["cleanCopy"] = json!(workspaces);
         }
+        // A result without test reports must not satisfy a task that requires them.
+        if self.header.has_rules_of_generation_16()
+            && task_run.required_reports() != RequiredReports::None
+        {
+            let is_required = task_run.required_reports() == RequiredReports::Complete;
+            let paths = task_run.object.metadata.annotations.get(TEST_REPORTS);
+            counts["testReports"] = json!([paths, is_required]);
+        }
         // With files or values that are not in the key, a cloned project could forge the result.
         if let Some(project) = self.header.project().filter(|_| self.header.has_warm_caches())
             && (counts.get("cachePaths").is_some() || !ignored.is_empty())
@@ -291,10 +301,7 @@ fn declared_outputs(task_run: &TaskRunState, budget: &Budget) -> Result<serde_js
     let size = budget.charge_reading(&artifacts);
     let charged = size.and_then(|size| budget.charge_operations(size * OPERATIONS_PER_HASHED_BYTE));
     charged.map_err(|exceeded| exceeded.to_string())?;
-    Ok(json!([
-        artifacts,
-        task_run.object.metadata.annotations.get(crate::test_summary::TEST_REPORTS)
-    ]))
+    Ok(json!([artifacts, task_run.object.metadata.annotations.get(TEST_REPORTS)]))
 }
 
 /// Returns the names in the annotation [`IGNORE`], which do not affect the cache key.

@@ -44,7 +44,10 @@ impl TaskRunState {
         self.begun.get_or_insert(ctx.now);
         attempt.deadline = self.timeout.map(|timeout| ctx.now.plus_millis(timeout.as_millis()));
         match super::plan::plan_pod(self, ctx) {
-            Ok(plan) => {
+            Ok(mut plan) => {
+                if ctx.header.has_rules_of_generation_16() {
+                    self.resolve_report_paths(&mut plan.pod, &ctx.materials.budget);
+                }
                 let attempt = &mut self.attempt;
                 let priority = ctx.materials.policy.priority;
                 let requirements = requirements_of(&plan, priority);

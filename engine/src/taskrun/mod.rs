@@ -15,6 +15,8 @@ mod status;
 mod test_reports;
 mod verdict;
 
+pub(crate) use test_reports::RequiredReports;
+
 pub(crate) use attempt::{
     Attempt, AttemptPhase, SidecarEnd, SidecarProgress, StepProgress, WaitReason,
 };

@@ -85,7 +85,7 @@ pub struct Task {
     pub artifacts: Vec<Artifact>,
     /// The glob patterns of the test reports that the task writes.
     pub test_reports: Vec<String>,
-    /// True if the task succeeds even if it writes no test report.
+    /// True if the task succeeds even if its test reports are missing or cut off.
     pub may_lack_reports: bool,
     /// The directories that are kept for later runs of the task.
     pub cache_paths: Vec<String>,

@@ -210,7 +210,7 @@ impl Writer {
             ("tenon.dev/build-cache-paths", task.build_cache_paths.join(", ")),
             ("tenon.dev/test-reports", task.test_reports.join(", ")),
             (
-                "tenon.dev/if-no-test-reports",
+                "tenon.dev/incomplete-test-reports",
                 if task.may_lack_reports { "warn" } else { "" }.to_owned(),
             ),
         ];

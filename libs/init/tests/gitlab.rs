@@ -169,6 +169,6 @@ aliased:
 ",
     );
     let settings = ["own", "extended", "aliased"]
-        .map(|task| created.annotation(task, "tenon.dev/if-no-test-reports"));
+        .map(|task| created.annotation(task, "tenon.dev/incomplete-test-reports"));
     assert_eq!(settings, ["", "warn", "warn"]);
 }

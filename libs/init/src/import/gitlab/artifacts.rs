@@ -41,7 +41,10 @@ pub fn declare(
         task.add_artifact(Artifact { name, paths: included, options });
     }
     let reports = artifacts.get("reports");
-    task.test_reports = paths(reports, "junit");
+    let to_pattern = |path: String| if path.ends_with('/') { path + "**/*.xml" } else { path };
+    task.test_reports = paths(reports, "junit").into_iter().map(to_pattern).collect();
+    // Tenon's patterns have no alternatives, and end at a space.
+    task.may_lack_reports = task.test_reports.iter().any(|path| path.contains(['{', ' ']));
     let coverage = paths(reports.and_then(|it| it.get("coverage_report")), "path");
     if !coverage.is_empty() {
         let (name, options) = (format!("{id}-coverage"), retention.into_iter().collect());

@@ -315,7 +315,7 @@ fn translate_instance(
         decision.rule.and_then(|rule| rule.get("allow_failure")).or(node.get("allow_failure"));
     commands::add_scripts(node, allow_failure, save_caches, &mut script);
     artifacts::declare(id, node, &with_params, &mut script.task, notes);
-    script.task.may_lack_reports = !script.task.test_reports.is_empty()
+    script.task.may_lack_reports |= !script.task.test_reports.is_empty()
         && (artifacts::inherits_reports(file.root, id)
             || allow_failure.is_some_and(|node| node.get("exit_codes").is_some()));
     add_secrets(&mut script);
