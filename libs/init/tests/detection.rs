@@ -308,11 +308,22 @@ fn a_tested_project_that_is_added_beside_the_only_one_fails_the_pipeline() {
 }
 
 #[test]
+fn each_service_notices_the_new_projects_in_its_own_directory() {
+    let files = ["services/a/go.mod", "services/b/go.mod", "services/c/go.mod"];
+    let created = create(&files.map(|file| (file, "")));
+    for (directory, is_rejected) in [("services/b/new", true), ("services/c/new", false)] {
+        let new = format!("{directory}/Cargo.toml");
+        let files = [&files[..], &[&new]].concat();
+        assert_eq!(task_rejects_files(&created, "go-services-b", &files, ""), is_rejected);
+    }
+}
+
+#[test]
 fn a_new_member_in_the_list_of_a_workspace_needs_no_task() {
     let created = create(&[("package.json", r#"{"workspaces": ["a"]}"#)]);
     let files = ["package.json", "b/package.json", "b/test/a.js"];
     assert!(rejects_files(&created, &files));
-    assert!(!rejects_files_with_text(&created, &files, "{\"workspaces\": [\n\"a\",\n\"b\"]}"));
+    assert!(!task_rejects_files(&created, "node", &files, "{\"workspaces\": [\n\"a\",\n\"b\"]}"));
 }
 
 #[test]
@@ -344,11 +355,11 @@ fn tests_below_the_searched_levels_also_make_a_project_known() {
 
 /// Returns whether the pipeline's search for new projects fails in a directory with these files.
 fn rejects_files(created: &super::Created, files: &[&str]) -> bool {
-    rejects_files_with_text(created, files, "")
+    task_rejects_files(created, created.names()[0], files, "")
 }
 
-fn rejects_files_with_text(created: &super::Created, files: &[&str], text: &str) -> bool {
-    let commands = created.commands(created.names()[0]);
+fn task_rejects_files(created: &super::Created, task: &str, files: &[&str], text: &str) -> bool {
+    let commands = created.commands(task);
     let check = commands.lines().find(|line| line.starts_with("reject_new_projects")).unwrap();
     let [directory, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     for file in files {

@@ -140,10 +140,7 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
         // Each of these gaps would only repeat that of the whole project.
         pipeline.tasks.iter_mut().for_each(|task| task.gaps.clear());
     }
-    // One task is enough, because no path filter ignores a new directory.
-    if let Some(task) = pipeline.tasks.first_mut() {
-        new_projects::add_check(project, &found, task);
-    }
+    new_projects::add_checks(project, &found, &mut pipeline.tasks);
     dockerfile::add_tasks(project, &build_contexts, &mut pipeline, notes);
     if pipeline.tasks.is_empty() {
         pipeline.tasks.push(example_task(project));

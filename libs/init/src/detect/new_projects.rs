@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regex_lite::Regex;
 use tenon_job_shell::{TEST_FILES, is_auxiliary, is_build_file, is_service};
 
-use super::directories::{FoundProject, FoundProjects, matches_glob};
+use super::directories::{FoundProject, FoundProjects, is_below, matches_glob};
 use crate::pipeline::{SOURCE, Task};
 use crate::project::{MAX_SOURCE_FILES, Project, is_generated_directory};
 use crate::shell;
@@ -14,9 +14,46 @@ use crate::toolchain::Language;
 /// The number of directory levels in which the job shell looks for build files.
 const MAX_PROJECT_DEPTH: usize = 4;
 
-/// Starts a task with the job shell's function `reject_new_projects`, which gets the patterns of all
+/// Starts tasks with the job shell's function `reject_new_projects`, which gets the patterns of the
 /// current projects.
-pub(super) fn add_check(project: &Project<'_>, found: &FoundProjects<'_>, task: &mut Task) {
+///
+/// The first task searches the whole repository, because no path filter ignores a new directory. The
+/// task of a service cannot see the other services, so each of them also searches its own directory.
+pub(super) fn add_checks(project: &Project<'_>, found: &FoundProjects<'_>, tasks: &mut [Task]) {
+    let patterns = list_patterns(project, found);
+    let Some((first, others)) = tasks.split_first_mut() else { return };
+    add_check(first, &patterns);
+    if first.working_dir == SOURCE {
+        return;
+    }
+    let mut searched = BTreeSet::from([first.working_dir.clone()]);
+    for task in others.iter_mut().filter(|task| searched.insert(task.working_dir.clone())) {
+        let directory = task.working_dir.strip_prefix(SOURCE).unwrap_or_default();
+        let directory = to_pattern(directory.trim_start_matches('/'));
+        let applies = |pattern: &&String| match pattern.strip_prefix('!') {
+            Some(excluded) => is_below(excluded, &directory),
+            None => {
+                let start = pattern.split('*').next().unwrap_or_default();
+                is_below(pattern, &directory) || format!("{directory}/").starts_with(start)
+            }
+        };
+        let mut own = vec!["**".to_owned(), format!("!{directory}/**")];
+        own.extend(patterns.iter().filter(applies).cloned());
+        add_check(task, &own);
+    }
+}
+
+fn add_check(task: &mut Task, patterns: &[String]) {
+    let root = if task.working_dir == SOURCE { ".".to_owned() } else { format!("\"{SOURCE}\"") };
+    let patterns = patterns.iter().flat_map(|pattern| [" ".to_owned(), shell::quote(pattern)]);
+    let command = format!("reject_new_projects {root}{}\n", patterns.collect::<String>());
+    if let Some(step) = task.steps.iter_mut().find(|step| step.image.is_none()) {
+        step.script.insert_str(0, &command);
+    }
+}
+
+/// Returns the patterns of the current projects, and of the members that their workspaces can get.
+fn list_patterns(project: &Project<'_>, found: &FoundProjects<'_>) -> Vec<String> {
     let mut patterns: Vec<String> =
         found.iter().flat_map(|found| member_patterns(project, found)).collect();
     let directories: BTreeSet<&str> = found.iter().map(|found| found.directory).collect();
@@ -30,13 +67,7 @@ pub(super) fn add_check(project: &Project<'_>, found: &FoundProjects<'_>, task: 
     let mut known: BTreeSet<&str> = omitted.map(|(_, path)| path).collect();
     known.extend(directories.iter().filter(|directory| !directory.is_empty()));
     patterns.extend(known.into_iter().map(to_pattern));
-
-    let root = if task.working_dir == SOURCE { ".".to_owned() } else { format!("\"{SOURCE}\"") };
-    let patterns = patterns.iter().flat_map(|pattern| [" ".to_owned(), shell::quote(pattern)]);
-    let command = format!("reject_new_projects {root}{}\n", patterns.collect::<String>());
-    if let Some(step) = task.steps.iter_mut().find(|step| step.image.is_none()) {
-        step.script.insert_str(0, &command);
-    }
+    patterns
 }
 
 /// Returns the patterns of the build files whose projects the task of `parent` also tests.
