@@ -172,3 +172,10 @@ aliased:
         .map(|task| created.annotation(task, "tenon.dev/incomplete-test-reports"));
     assert_eq!(settings, ["", "warn", "warn"]);
 }
+
+#[test]
+fn braces_and_directories_in_the_paths_of_reports_become_patterns() {
+    let created = import("a: {script: [make], artifacts: {reports: {junit: ['{a,b}/r.xml', c/]}}}");
+    assert_eq!(created.annotation("a", "tenon.dev/test-reports"), "a/r.xml, b/r.xml, c/**/*.xml");
+    assert_eq!(created.annotation("a", "tenon.dev/incomplete-test-reports"), "");
+}

@@ -6,6 +6,8 @@ use crate::pipeline::{Artifact, Task};
 use crate::project::is_inside;
 use crate::{Note, codes};
 
+/// The maximum number of patterns for one path with braces.
+const MAX_ALTERNATIVES: usize = 16;
 const DAY_SECONDS: u64 = 86_400;
 /// The retention that replaces `expire_in: never`. The cluster reduces it to its own maximum.
 const FOREVER_DAYS: u64 = 36_500;
@@ -41,14 +43,25 @@ pub fn declare(
         task.add_artifact(Artifact { name, paths: included, options });
     }
     let reports = artifacts.get("reports");
-    let to_pattern = |path: String| if path.ends_with('/') { path + "**/*.xml" } else { path };
-    task.test_reports = paths(reports, "junit").into_iter().map(to_pattern).collect();
-    // Tenon's patterns have no alternatives, and end at a space.
+    task.test_reports = paths(reports, "junit").iter().flat_map(|path| to_patterns(path)).collect();
+    // These paths cannot be translated, because Tenon's patterns have no alternatives and no spaces.
     task.may_lack_reports = task.test_reports.iter().any(|path| path.contains(['{', ' ']));
     let coverage = paths(reports.and_then(|it| it.get("coverage_report")), "path");
     if !coverage.is_empty() {
         let (name, options) = (format!("{id}-coverage"), retention.into_iter().collect());
         task.add_artifact(Artifact { name, paths: coverage, options });
+    }
+}
+
+/// Converts the path of test reports to patterns. Only its first pair of braces is expanded.
+fn to_patterns(path: &str) -> Vec<String> {
+    let path = if path.ends_with('/') { format!("{path}**/*.xml") } else { path.to_owned() };
+    let parts = path.split_once('{').and_then(|(start, rest)| Some((start, rest.split_once('}')?)));
+    match parts {
+        Some((start, (names, end))) if names.split(',').count() <= MAX_ALTERNATIVES => {
+            names.split(',').map(|name| format!("{start}{name}{end}")).collect()
+        }
+        _ => vec![path],
     }
 }
 
