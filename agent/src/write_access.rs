@@ -91,7 +91,7 @@ fn has_root_rights(container: &ContainerPlan) -> bool {
     rights.privileged || ROOT_CAPABILITIES.iter().all(|name| rights.capabilities.has(name))
 }
 
-/// A visitor that ignores the directories that steps have made private.
+/// A visitor that skips unreadable directories, and entries that are removed during the walk.
 pub struct ReadableEntries<F>(pub F);
 
 impl<F: FnMut(&WalkEntry<'_>) -> io::Result<Visit>> Visitor for ReadableEntries<F> {

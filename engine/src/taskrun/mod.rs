@@ -167,7 +167,7 @@ pub(crate) struct TaskRunState {
     /// The hash of the PipelineTask for the key of its build caches, if it lists any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) build_definition: Option<String>,
-    /// Whether the paths of the test reports apply to all tasks of the run, some of which have none.
+    /// Whether the task only inherits the paths of its test reports from the PipelineRun.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     inherits_test_reports: bool,
 }

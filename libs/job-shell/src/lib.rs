@@ -36,7 +36,7 @@ macro_rules! test_files {
     };
 }
 
-/// The regular expression for the paths of tests, which start with a slash.
+/// A regular expression that matches the paths of test files. A path must include a directory, such as `./`.
 pub const TEST_FILES: &str = test_files!();
 
 /// Returns whether `reject_new_projects` takes a file with this name as the sign of a project.

@@ -14,8 +14,8 @@ use crate::toolchain::Language;
 /// The number of directory levels in which the job shell looks for build files.
 const MAX_PROJECT_DEPTH: usize = 4;
 
-/// Starts tasks with the job shell's function `reject_new_projects`, which gets the patterns of the
-/// current projects.
+/// Inserts a call of the job shell's function `reject_new_projects` at the start of tasks. Its arguments
+/// are the patterns of the current projects.
 ///
 /// The first task searches the whole repository, because no path filter ignores a new directory. The
 /// task of a service cannot see the other services, so each of them also searches its own directory.
