@@ -47,6 +47,8 @@ fn main() -> Result<()> {
             ".tenon.raft.v1",
             ".tenon.control.v1",
             ".tenon.agent.v1.PackedChunk",
+            ".tenon.agent.v1.PackContent",
+            ".tenon.agent.v1.WritePackRequest",
         ])
         .btree_map([".tenon.control.v1", ".tekton.results"]);
     json(&files, &mut config);

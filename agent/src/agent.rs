@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
+use crate::cluster_files;
 use crate::codes;
 use crate::departure::{DepartureOptions, prepare_exit, watch_for_interruption};
 use crate::guard::{Guard, GuardOptions, OnExpiry};
@@ -24,7 +25,7 @@ use crate::serve_options::ServeOptions;
 use crate::session::{ConnectionChange, SessionError, run_sessions};
 use crate::spool::{DiskSpool, RecoveredSpool, Spool};
 use crate::user_shells::UserShells;
-use crate::workspaces::{CoordinatorChunks, Workspaces};
+use crate::workspaces::Workspaces;
 
 /// The settings of an agent: its name, its capacity for attempts, and its local limits.
 #[derive(Clone, Debug, Default)]
@@ -162,7 +163,7 @@ impl Agent {
             hint: String::new(),
         })?;
         let workspaces = match self.backend.data_dir() {
-            Some(dir) => Workspaces::new(dir, Arc::new(CoordinatorChunks::new(&options))),
+            Some(dir) => Workspaces::new(dir, cluster_files::connect(&options)),
             None => Workspaces::default(),
         };
         let images = self.backend.images().await;

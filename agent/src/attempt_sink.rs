@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::backend::Sink;
 use crate::clock::now_ms;
+use crate::cluster_files::ClusterStore;
 use crate::directory_caches::{AttemptCaches, Saves};
 use crate::preparation::PreparationTimer;
 use crate::record::PendingMark;
@@ -43,7 +44,7 @@ pub(crate) struct AttemptSink {
     pub(crate) reports: mpsc::Sender<AttemptMessage>,
     pub(crate) preparing: PreparationTimer,
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
-    pub(crate) chunk_store: OnceLock<Option<Arc<dyn ChunkStore>>>,
+    pub(crate) chunk_store: OnceLock<Option<ClusterStore>>,
     pub(crate) caches: Option<AttemptCaches>,
     /// The value of `Ended.inputs`.
     inputs_use: Mutex<Option<InputsUse>>,
@@ -164,7 +165,7 @@ impl Sink for AttemptSink {
     }
 
     fn chunk_store(&self) -> Option<Arc<dyn ChunkStore>> {
-        self.chunk_store.get()?.clone()
+        self.chunk_store.get()?.as_ref().map(|create| create())
     }
 
     fn progress(&self, what: &str, done: u64, total: u64) {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use tenon_client::{Client, Options};
 use tenon_proto::agent::v1::{ClaimUse, PrepareExitRequest, claim_use};
 use tokio::process::Command;
 use tokio::sync::watch;
@@ -76,13 +75,11 @@ pub(crate) async fn prepare_exit(
     mut drained: watch::Receiver<bool>,
     shutdown: &CancellationToken,
 ) -> Result<(), SessionError> {
-    let client_options = Options { access: options.access, ..Options::default() };
-    let client = Client::new(&options.servers, client_options).map_err(|it| to_error(&it))?;
     let mut missing = Vec::new();
     loop {
         let ask = async {
             drained.wait_for(|drained| *drained).await.ok()?;
-            Some(client.prepare_exit(request.clone()).await)
+            Some(async { options.create_client()?.prepare_exit(request.clone()).await }.await)
         };
         let Some(Some(response)) = shutdown.run_until_cancelled(ask).await else { return Ok(()) };
         match response {

@@ -74,7 +74,7 @@ pub trait Sink: Send + Sync {
     fn pulled(&self, image: &str, since_ms: i64, failed: bool) {
         let _ = (image, since_ms, failed);
     }
-    /// Returns the chunk store of the cluster for artifacts, or `None` if there is no cluster.
+    /// Returns the chunk store of the cluster for one transfer, or `None` if there is no cluster.
     fn chunk_store(&self) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {
         None
     }

@@ -2,17 +2,17 @@
 
 use std::path::PathBuf;
 
-use tenon_client::Access;
-use tokio::sync::watch;
+use tenon_client::{Access, Client, Options};
 
 use crate::health::Health;
 use crate::housekeeping::disk::FreeSpaceLimit;
+use crate::members::Coordinators;
 
 /// The configuration of the agent's connection to a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ServeOptions {
-    /// The URLs of some or all coordinators, as returned by [`tenon_client::connect::urls`].
-    pub servers: Vec<String>,
+    /// The addresses of the cluster.
+    pub coordinators: Coordinators,
     /// The credentials with which the agent connects to the cluster, such as its certificate.
     pub access: Access,
     /// The disks that must have free space for the agent to accept new work. Their state is sent
@@ -27,7 +27,12 @@ pub struct ServeOptions {
     /// The ID of the cluster that the agent is known to belong to. The agent does not work for
     /// older clusters.
     pub cluster: Option<String>,
-    /// The URL of the latest session's coordinator, or an empty text before the first session. It may
-    /// have replaced all `servers`. Clones of the options share this value.
-    pub session_url: watch::Sender<String>,
+}
+
+impl ServeOptions {
+    /// Creates a client for the coordinators that are known now.
+    pub(crate) fn create_client(&self) -> tenon_client::Result<Client> {
+        let options = Options { access: self.access.clone(), ..Options::default() };
+        Client::new(&self.coordinators.urls(), options)
+    }
 }

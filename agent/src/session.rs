@@ -105,14 +105,15 @@ pub(crate) async fn run_sessions(
     shells: &Arc<UserShells>,
     mut on_change: impl FnMut(ConnectionChange),
 ) -> Result<(), SessionError> {
-    let mut route = Route::new(options.servers.clone(), random());
+    let mut route = Route::new(options.coordinators.urls(), random());
     let mut cluster = options.cluster.clone();
     let mut told = false;
     loop {
+        route.learn(options.coordinators.urls());
         let next = route.next_try();
         tokio::time::sleep(next.pause).await;
         let mut welcomed = |welcome: &Welcome| {
-            options.session_url.send_replace(next.url.clone());
+            options.coordinators.set_session(&next.url);
             on_change(ConnectionChange::Connected {
                 url: next.url.clone(),
                 node: welcome.node_name.clone(),
@@ -211,7 +212,7 @@ async fn run_session(
         }
         next
     });
-    let mut client = AgentsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+    let mut client = AgentsClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE);
     let answer = timeout(WELCOME_TIMEOUT, async {
         let mut stream = client.session(said).await?.into_inner();
         let first = stream.message().await?;
@@ -293,6 +294,7 @@ async fn run_session(
             SessionEnd::After(error)
         }
         why = beating => SessionEnd::After(connection_error(url, why)),
+        never = options.coordinators.follow(channel, &options.access) => match never {},
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tenon_backoff::Backoff;
@@ -11,31 +12,31 @@ use tokio_util::sync::CancellationToken;
 
 use crate::lease::LeaseView;
 
-/// The maximum time for which saving or restoring a snapshot is retried after temporary errors.
+/// The maximum time for which a save or a restore is retried without any progress.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delays between attempts to save or restore a snapshot.
 const BACKOFF: Backoff = Backoff::from_millis(250, 5_000);
 /// The disk space in bytes that the artifacts of a local run leave free for its events.
 pub const MIN_FREE_BYTES: u64 = 100_000_000;
 
-/// Retries an operation after transient errors until it succeeds, `stop` fires, or
-/// [`RETRY_TIMEOUT`] expires. The timeout is not enforced while the agent is disconnected from the
-/// cluster.
+/// Retries an operation after transient errors until it succeeds, `stop` fires, or it has transferred
+/// nothing for [`RETRY_TIMEOUT`]. The timeout is not enforced while the agent is disconnected from
+/// the cluster.
 pub(crate) async fn retry<T: Send + 'static>(
     stop: &CancellationToken,
     lease: &LeaseView,
     work: impl Fn(&Options) -> tenon_blobs::Result<T> + Send + Sync + 'static,
 ) -> tenon_blobs::Result<T> {
-    let (began, work) = (Instant::now(), Arc::new(work));
+    let (mut last_progress, work) = (Instant::now(), Arc::new(work));
     let mut delays = BACKOFF.delays();
     loop {
         let (options, work) = (Options::default(), work.clone());
-        let cancel = options.cancel.clone();
+        let (cancel, progress) = (options.cancel.clone(), options.progress.clone());
         let mut working = tokio::task::spawn_blocking(move || work(&options));
         let done = tokio::select! {
             done = &mut working => done,
             () = stop.cancelled() => {
-                cancel.store(true, std::sync::atomic::Ordering::Relaxed);
+                cancel.store(true, Ordering::Relaxed);
                 working.await
             }
         };
@@ -43,9 +44,14 @@ pub(crate) async fn retry<T: Send + 'static>(
             let action = "work on a workspace".to_owned();
             Err(Error::Remote { action, reason: error.to_string() })
         });
+        if progress.transferred.load(Ordering::Relaxed) > 0 {
+            last_progress = Instant::now();
+            delays.reset();
+        }
         match done {
             Err(error)
-                if error.is_transient() && (began.elapsed() < RETRY_TIMEOUT || !lease.holds()) =>
+                if error.is_transient()
+                    && (last_progress.elapsed() < RETRY_TIMEOUT || !lease.holds()) =>
             {
                 tracing::debug!(%error, "a workspace operation has failed; retrying");
                 tokio::select! {

@@ -15,7 +15,7 @@ use tenon_agent::guard::{GuardOptions, OnExpiry};
 use tenon_agent::pod::RecoveredWork;
 use tenon_agent::record::Mark;
 use tenon_agent::spool::{DiskSpool, SpoolOptions};
-use tenon_agent::{Agent, AgentOptions, ConnectionChange, ServeOptions};
+use tenon_agent::{Agent, AgentOptions, ConnectionChange, Coordinators, ServeOptions};
 use tenon_proto::agent::v1::{
     AttemptId, Output, Ran, RunSpec, StepStarted, Stop, Stopped, TaskInvocation, ended, report,
 };
@@ -166,7 +166,10 @@ async fn until(cluster: &Arc<Mutex<Cluster>>, what: &str, holds: impl Fn(&Cluste
 }
 
 fn options(cluster: &Arc<Mutex<Cluster>>) -> ServeOptions {
-    ServeOptions { servers: cluster.lock().unwrap().urls.clone(), ..Default::default() }
+    ServeOptions {
+        coordinators: Coordinators::new(cluster.lock().unwrap().urls.clone()),
+        ..Default::default()
+    }
 }
 
 #[tokio::test]
@@ -313,7 +316,7 @@ async fn output_waits_for_a_coordinator() {
     let shutdown = CancellationToken::new();
     let (changes, mut changed) = tokio::sync::mpsc::unbounded_channel();
     let agent = agent(&backend).serve(
-        ServeOptions { servers: vec![url.clone()], ..Default::default() },
+        ServeOptions { coordinators: Coordinators::new(vec![url.clone()]), ..Default::default() },
         shutdown.clone(),
         move |change| {
             changes.send(change).unwrap();

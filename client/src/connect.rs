@@ -79,6 +79,16 @@ fn parse_url(text: &str) -> Result<String> {
 /// Connects to the coordinator at `url`, through a proxy if the [`ProxySettings`] select one.
 /// Frequent HTTP/2 pings detect if the coordinator hangs.
 pub async fn connect(url: &str, access: &Access) -> Result<Channel> {
+    connect_with_pings(url, access, true).await
+}
+
+/// Like [`connect`], but sends pings only during requests. An agent keeps such a connection to each
+/// coordinator, so idle ones must cost nothing.
+pub async fn connect_for_transfers(url: &str, access: &Access) -> Result<Channel> {
+    connect_with_pings(url, access, false).await
+}
+
+async fn connect_with_pings(url: &str, access: &Access, pings_while_idle: bool) -> Result<Channel> {
     let proxy = ProxySettings::current().proxy_for(url)?;
     let has_proxy = proxy.is_some();
     let (interval, timeout) =
@@ -87,7 +97,7 @@ pub async fn connect(url: &str, access: &Access) -> Result<Channel> {
         set_common_options(endpoint, has_proxy)
             .http2_keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
-            .keep_alive_while_idle(true)
+            .keep_alive_while_idle(pings_while_idle)
     };
     access.dial_through(proxy, url, ExpectedCoordinator::AnyNode, tune).await
 }

@@ -6,6 +6,7 @@ pub const CONFLICT_NO_ISSUER: &str = "conflict/no-issuer"; // The cluster does n
 pub const DEADLINE_EXCEEDED: &str = "deadline/exceeded"; // The request was not completed in time, but may still take effect.
 pub const DENIED_FORK: &str = "denied/fork"; // Pull requests from forks get no ID tokens and no external secrets.
 pub const DENIED_METHOD: &str = "denied/method"; // The coordinator does not know the API method.
+pub const DENIED_SNAPSHOT: &str = "denied/snapshot"; // The origin of the run, or the agent, may not use the snapshot.
 pub const INFRA_AGENT_RESTARTED: &str = "infra/agent-restarted"; // The agent was restarted and cannot continue the attempt.
 pub const INFRA_WORKSPACE_LOST: &str = "infra/workspace-lost"; // The only copy of a workspace is lost.
 pub const INFRA_WORKSPACE_RESTORE: &str = "infra/workspace-restore"; // The agent cannot restore a workspace.

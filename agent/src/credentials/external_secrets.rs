@@ -88,7 +88,7 @@ fn parse_placeholder(json: &str) -> Option<(Secret, ExternalSecret)> {
 
 /// Reads external secrets with the identity of one attempt.
 struct SecretReader<'a> {
-    cluster: &'a Client,
+    cluster: Client,
     command: &'a SecretsCommand,
     attempt: AttemptId,
     authorization: SecretAuthorization,
@@ -101,7 +101,7 @@ impl<'a> SecretReader<'a> {
         sources: &'a CredentialSources,
         attempt: AttemptId,
     ) -> Result<Result<SecretReader<'a>, String>, Failure> {
-        let Some(cluster) = &sources.cluster else {
+        let Some(cluster) = sources.create_client() else {
             let reason = "only the agents of a cluster fetch external secrets; in a local run, \
                           pass the values with --secret";
             return Ok(Err(reason.to_owned()));

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenon_backoff::Backoff;
-use tenon_client::Client;
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{AttemptId, IssueTokenRequest};
 use tokio::time::sleep;
@@ -29,7 +28,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(1000, 30_000);
 
 /// Writes the ID tokens of one attempt.
 pub struct TokenWriter {
-    cluster: Option<Client>,
+    sources: CredentialSources,
     attempt: AttemptId,
     /// The private directory of the attempt, which contains the volumes with tokens.
     private: PathBuf,
@@ -49,8 +48,8 @@ impl TokenWriter {
         #[expect(clippy::disallowed_methods, reason = "no container mounts this file")]
         let issued = fs::read(private.join(ISSUED_TOKENS_FILE));
         masker.add_lines(&issued.unwrap_or_default());
-        let (cluster, attempt) = (sources.cluster.clone(), attempt.clone());
-        TokenWriter { cluster, attempt, private, masker: masker.clone() }
+        let (sources, attempt) = (sources.clone(), attempt.clone());
+        TokenWriter { sources, attempt, private, masker: masker.clone() }
     }
 
     /// Writes the first token to each token file of a plan.
@@ -113,7 +112,7 @@ impl TokenWriter {
     /// Requests a token and writes it to its file. Returns the token's lifetime in seconds, or the
     /// reason why the attempt gets no tokens.
     async fn write_token(&self, file: &TokenFile) -> Result<Result<u64, String>, Failure> {
-        let Some(cluster) = &self.cluster else {
+        let Some(cluster) = self.sources.create_client() else {
             return Ok(Err("only a cluster can issue ID tokens, and this is a local run".into()));
         };
         let request = IssueTokenRequest {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use command::SecretsCommand;
-use tenon_client::{Client, Options};
+use tenon_client::Client;
 
 use crate::cancel::Cancel;
 use crate::codes;
@@ -21,7 +21,7 @@ use crate::serve_options::ServeOptions;
 /// sources, as in a local run.
 #[derive(Clone, Default)]
 pub struct CredentialSources {
-    cluster: Option<Client>,
+    cluster: Option<ServeOptions>,
     command: Option<Arc<SecretsCommand>>,
 }
 
@@ -33,10 +33,15 @@ impl CredentialSources {
         CredentialSources { cluster: None, command }
     }
 
-    /// Selects the cluster that issues ID tokens. The connection is opened by the first request.
+    /// Selects the cluster that issues ID tokens.
     pub(crate) fn set_cluster(&mut self, options: &ServeOptions) {
-        let access = options.access.clone();
-        self.cluster = Client::new(&options.servers, Options { access, ..Options::default() }).ok();
+        self.cluster = Some(options.clone());
+    }
+
+    /// Returns a client for the current coordinators, or `None` in a local run. Its first request
+    /// opens the connection.
+    fn create_client(&self) -> Option<Client> {
+        self.cluster.as_ref()?.create_client().ok()
     }
 }
 

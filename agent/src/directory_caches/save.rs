@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tenon_blobs::{ChunkStore, SnapshotIndex};
+use tenon_blobs::SnapshotIndex;
 use tenon_confined::{ConfinedDir, MAX_MEASURED_LEVELS};
 use tenon_entrypoint::cache_job::{Adaptation, CacheAction, OWNERS_FILE};
 use tenon_journal::output::format_size;
@@ -20,6 +20,7 @@ use super::{Cache, State, blocking, remove};
 use crate::backend::{Backend, Sink};
 use crate::cache_support::IdMapping;
 use crate::clock::now_ms;
+use crate::cluster_files::ClusterStore;
 use crate::directories::{remove_tree, user};
 use crate::lease::LeaseView;
 use crate::mask::Masker;
@@ -76,7 +77,7 @@ impl Saves {
     /// `chunks` is the cluster's chunk store, or `None` in a local run.
     pub async fn run(
         mut self,
-        chunks: Option<Arc<dyn ChunkStore>>,
+        chunks: Option<ClusterStore>,
         sink: &dyn Sink,
         stop: &CancellationToken,
         lease: &LeaseView,
@@ -87,7 +88,7 @@ impl Saves {
         let mut outcomes = Vec::new();
         for save in &self.pending {
             let local_directory = save.request.local_directory.clone();
-            let store = Store { cluster: chunks.clone(), local_directory };
+            let store = Store { cluster: chunks.as_ref().map(|create| create()), local_directory };
             outcomes.push(match &recorded {
                 Ok(()) => save.upload(store, stop, lease).await,
                 Err(problem) => Err(problem.clone()),

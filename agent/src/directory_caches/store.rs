@@ -14,7 +14,7 @@ use crate::lease::LeaseView;
 const MIN_FREE_BYTES: u64 = 1_000_000_000;
 /// The maximum time to wait while another process uses the local chunk store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of retries of a transfer after temporary errors.
+/// The maximum number of retries of a transfer that makes no progress.
 const MAX_RETRIES: u32 = 5;
 
 /// The chunk store of the cluster, or the directory of the store for local runs.
@@ -38,7 +38,11 @@ impl Store {
         }
         let retries = AtomicU32::new(0);
         let done = crate::transfers::retry(stop, lease, move |options| {
-            match self.open().and_then(|store| work(&*store, options)) {
+            let done = self.open().and_then(|store| work(&*store, options));
+            if options.progress.transferred.load(Ordering::Relaxed) > 0 {
+                retries.store(0, Ordering::Relaxed);
+            }
+            match done {
                 Err(error @ (Error::NoSpace { .. } | Error::Locked { .. })) => Ok(Err(error)),
                 Err(error) if retries.fetch_add(1, Ordering::Relaxed) < MAX_RETRIES => Err(error),
                 done => Ok(done),

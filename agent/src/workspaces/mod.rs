@@ -6,7 +6,6 @@
 //! soon as no attempt uses it any more. The [`notes`] allow a restarted agent to complete an
 //! interrupted save.
 
-mod chunks;
 mod marker;
 mod notes;
 mod removal;
@@ -17,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use tenon_blobs::{ChunkStore, Error, SnapshotId, SnapshotIndex, is_unfinished};
+use tenon_blobs::{Error, SnapshotId, SnapshotIndex, is_unfinished};
 use tenon_proto::agent::v1::claim_use::From;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
@@ -28,13 +27,13 @@ use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, RwLock};
 use crate::attempt_sink::AttemptSink;
 use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
+use crate::cluster_files::ClusterStore;
 use crate::codes;
 use crate::directories::{make_dir, remove_tree_async, unique_number, user};
 use crate::error::BackendError;
 use crate::owner::{Owner, own_directory};
 use crate::pod::claims;
 use crate::transfers::{millis, retry};
-pub(crate) use chunks::CoordinatorChunks;
 use marker::Marker;
 use notes::Notes;
 
@@ -49,7 +48,7 @@ pub(crate) struct Workspaces {
 struct ClaimStore {
     runs: PathBuf,
     notes: Notes,
-    chunks: Arc<dyn ChunkStore>,
+    chunks: ClusterStore,
     locks: Mutex<HashMap<PathBuf, DirectoryLocks>>,
 }
 
@@ -82,7 +81,7 @@ struct ClaimInUse {
 impl Workspaces {
     /// Creates the manager of the claims in an agent's directory. `chunks` is the store for the
     /// snapshots of the claims.
-    pub fn new(data_dir: &Path, chunks: Arc<dyn ChunkStore>) -> Workspaces {
+    pub fn new(data_dir: &Path, chunks: ClusterStore) -> Workspaces {
         let store = ClaimStore {
             runs: data_dir.join("runs"),
             notes: Notes::new(data_dir),
@@ -98,7 +97,7 @@ impl Workspaces {
     }
 
     /// Returns the chunk store of the cluster, or `None` if the agent does not belong to a cluster.
-    pub fn chunk_store(&self) -> Option<Arc<dyn ChunkStore>> {
+    pub fn chunk_store(&self) -> Option<ClusterStore> {
         self.store.as_ref().map(|store| store.chunks.clone())
     }
 
@@ -337,7 +336,7 @@ impl ClaimStore {
             self.remove_or_move(dir).await?;
         }
         make_dir(dir, 0o777)?;
-        let (chunks, to) = (self.chunks.clone(), dir.to_owned());
+        let (chunks, to) = ((self.chunks)(), dir.to_owned());
         let restored = retry(&cancel.stop, &cancel.lease, move |options| {
             let file = marker::index(&to);
             let index = SnapshotIndex::load(&file);
@@ -359,7 +358,7 @@ impl ClaimStore {
 
     async fn save(&self, dir: &Path, cancel: &Cancel) -> Result<Transfer, Error> {
         let began = Instant::now();
-        let (chunks, from) = (self.chunks.clone(), dir.to_owned());
+        let (chunks, from) = ((self.chunks)(), dir.to_owned());
         let saved = retry(&cancel.unwanted, &cancel.lease, move |options| {
             let file = marker::index(&from);
             let index = SnapshotIndex::load(&file);

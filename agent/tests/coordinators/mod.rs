@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use futures_util::Stream;
 use tenon_proto::agent::v1::agents_server::{Agents, AgentsServer};
 use tenon_proto::agent::v1::{
-    Acknowledge, AgentMessage, AttemptId, CoordinatorMessage, EndRun, Hello, Report, RunSpec, Stop,
-    TaskInvocation, Welcome, agent_message::Message as Says, coordinator_message::Message, report,
+    Acknowledge, AgentMessage, AttemptId, CoordinatorMessage, EndRun, Hello, MemberAddresses,
+    Report, RunSpec, Stop, TaskInvocation, WatchMembersRequest, Welcome,
+    agent_message::Message as Says, coordinator_message::Message, report,
 };
 use tenon_proto::control::v1::Error;
 use tenon_proto::status::to_status;
@@ -216,6 +217,14 @@ impl SimulatedSession {
 #[tonic::async_trait]
 impl Agents for Node {
     type SessionStream = Answers;
+    type WatchMembersStream = futures_util::stream::Empty<Result<MemberAddresses, Status>>;
+
+    async fn watch_members(
+        &self,
+        _: Request<WatchMembersRequest>,
+    ) -> Result<Response<Self::WatchMembersStream>, Status> {
+        Err(Status::unimplemented("like an older release"))
+    }
 
     async fn session(
         &self,

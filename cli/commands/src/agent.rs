@@ -15,7 +15,9 @@ use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::housekeeping::disk::FreeSpaceLimit;
 use tenon_agent::owner::{Owner, hand_over_runs};
 use tenon_agent::spool::{DiskSpool, RecoveredSpool, SpoolOptions};
-use tenon_agent::{Agent, AgentOptions, ConnectionChange, ServeOptions, SessionError};
+use tenon_agent::{
+    Agent, AgentOptions, ConnectionChange, Coordinators, ServeOptions, SessionError,
+};
 use tenon_client::Access;
 use tenon_client::connect::urls;
 use tenon_tekton::validate::label_faults;
@@ -84,7 +86,9 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
     runtime()?.block_on(async {
         let _metrics_server = telemetry::start(args, &mut options).await?;
         let dir = data_dir.join("tls");
-        let joined = joining::join_as_agent(&dir, &options.name, &servers, args.join.as_deref()).await;
+        let coordinators = Coordinators::stored_in(data_dir.join("members"), servers.clone());
+        let (urls, token) = (coordinators.urls(), args.join.as_deref());
+        let joined = joining::join_as_agent(&dir, &options.name, &urls, token).await;
         let identity = match joined {
             Ok(identity) => identity,
             Err(failure) if failure.code.as_ref().is_some_and(|code| code.starts_with("denied/")) => {
@@ -99,7 +103,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
                     .hint("create a join token with `tenon tokens join`, and start the agent with --join TOKEN"));
             }
             let backend = detect::BackendChoice::Auto;
-            return serve(args, options, servers, Access::default(), backend, data_dir, spool).await;
+            return serve(args, options, coordinators, Access::default(), backend, data_dir, spool).await;
         };
         if is_pool_serial(&identity.current().certificate().serial) {
             if is_new {
@@ -115,9 +119,9 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
         // The users of a secured cluster do not necessarily trust each other.
         let backend = detect::BackendChoice::Isolated;
         tokio::select! {
-            ended = serve(args, options, servers.clone(), access, backend, data_dir, spool) => ended,
+            ended = serve(args, options, coordinators.clone(), access, backend, data_dir, spool) => ended,
             // `joining::renew_certificates` never returns.
-            () = joining::renew_certificates(&dir, &servers, &identity) => Ok(Exit::Success),
+            () = joining::renew_certificates(&dir, &coordinators, &identity) => Ok(Exit::Success),
         }
     })
 }
@@ -209,7 +213,7 @@ fn renew_incarnation(
 async fn serve(
     args: &AgentArgs,
     mut options: AgentOptions,
-    servers: Vec<String>,
+    coordinators: Coordinators,
     access: Access,
     default_backend: detect::BackendChoice,
     data_dir: PathBuf,
@@ -218,7 +222,7 @@ async fn serve(
     let mut signals = departure::AgentSignals::listen(args.finish_on_sigterm)?;
     let (shutdown, finish) = (CancellationToken::new(), CancellationToken::new());
     let mut conditions = departure::options(args, finish.clone());
-    let mut connection = ServeOptions { servers, access, ..ServeOptions::default() };
+    let mut connection = ServeOptions { coordinators, access, ..ServeOptions::default() };
     loop {
         let is_first = connection.cluster.is_none();
         let owner = owner_of(&data_dir, options.incarnation.clone())?;
@@ -249,7 +253,7 @@ async fn serve(
         }
         if is_first {
             let AgentOptions { name, slots, .. } = &options;
-            let servers = connection.servers.join(", ");
+            let servers = connection.coordinators.configured().join(", ");
             terminal::note(&format!("agent {name} with {slots} slots connects to {servers}"));
         }
         let guard = GuardOptions {

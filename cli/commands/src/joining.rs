@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tenon_agent::Coordinators;
 use tenon_client::{Access, Client, Options};
 use tenon_engine::Time;
 use tenon_proto::control::v1::{
@@ -183,7 +184,11 @@ async fn join(
 
 /// Renews the certificate of an agent whenever two thirds of its lifetime have passed. Runs until
 /// the process ends.
-pub async fn renew_certificates(dir: &Path, servers: &[String], identity: &SharedIdentity) {
+pub async fn renew_certificates(
+    dir: &Path,
+    coordinators: &Coordinators,
+    identity: &SharedIdentity,
+) {
     loop {
         let left = identity.current().certificate().renew_at() - terminal::now().0;
         if left > 0 {
@@ -191,7 +196,7 @@ pub async fn renew_certificates(dir: &Path, servers: &[String], identity: &Share
             tokio::time::sleep(left.min(CHECK_INTERVAL)).await;
             continue;
         }
-        if let Err(failure) = renew_once(dir, servers, identity).await {
+        if let Err(failure) = renew_once(dir, &coordinators.urls(), identity).await {
             terminal::note(&format!("cannot renew the certificate: {}", failure.message));
             // A short-lived certificate must not expire during the delay.
             let left = identity.current().certificate().until - terminal::now().0;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::{Stream, stream};
 use tenon_engine::Time;
 use tenon_engine::explain::{Explanation, TaskState};
 use tenon_engine::work::Usage;
 use tenon_fault::Result;
+use tenon_proto::agent::v1::MemberAddresses;
 use tenon_proto::control::v1::{Agent, AgentAttempt};
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::replica::AgentRecord;
@@ -14,6 +16,21 @@ use super::Handle;
 use super::membership::stopping_error;
 
 impl Handle {
+    /// Returns the addresses of the members, and again after each change.
+    pub fn watch_member_addresses(&self) -> Result<impl Stream<Item = MemberAddresses> + use<>> {
+        let member = self.require_member()?;
+        let (cluster_id, mut members) = (member.identity.cluster.clone(), member.members.clone());
+        members.mark_changed();
+        Ok(stream::unfold(members, move |mut members| {
+            let cluster_id = cluster_id.clone();
+            async move {
+                members.changed().await.ok()?;
+                let urls = members.borrow_and_update().values().map(|it| it.url.clone()).collect();
+                Some((MemberAddresses { cluster_id, urls }, members))
+            }
+        }))
+    }
+
     /// Returns all agents, sorted by name. Blocks the thread briefly.
     pub fn agents(&self) -> Result<Vec<Agent>> {
         self.require_member()?;

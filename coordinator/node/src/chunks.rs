@@ -53,3 +53,14 @@ pub fn to_fault(error: &Error) -> Fault {
     };
     Fault::new(code, error.to_string())
 }
+
+/// Fails if a request has more chunks, packs or bytes than `limit`.
+pub fn check_limit(count: usize, limit: usize) -> Result<()> {
+    if count <= limit {
+        return Ok(());
+    }
+    Err(Fault::new(
+        codes::TOO_LARGE_CHUNKS,
+        format!("the request is too large: {count}; the limit is {limit}"),
+    ))
+}

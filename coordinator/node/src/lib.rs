@@ -76,7 +76,7 @@ mod verification_policies;
 mod workspaces;
 
 pub use approvals::PendingApproval;
-pub use blobs::{ClusterChunks, Holder};
+pub use blobs::{ClusterChunks, Commit, Holder};
 pub use blocking::{
     StreamMemory, ThreadLimit, blocking, end_turn, wait_for_reader, with_permit, with_thread,
 };

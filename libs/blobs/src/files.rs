@@ -40,6 +40,7 @@ pub struct SnapshotFile {
     pub is_executable: bool,
     /// The modification time, in seconds since the Unix epoch.
     pub modified: i64,
+    snapshot: SnapshotId,
     segments: Vec<Segment>,
 }
 
@@ -55,9 +56,16 @@ impl MemoryUse {
 }
 
 impl SnapshotFile {
-    fn new(path: PathBuf, meta: &Meta, size: u64) -> SnapshotFile {
+    fn new(snapshot: SnapshotId, path: PathBuf, meta: &Meta, size: u64) -> SnapshotFile {
         let is_executable = meta.mode & 0o100 != 0;
-        SnapshotFile { path, size, is_executable, modified: meta.mtime.0, segments: Vec::new() }
+        SnapshotFile {
+            path,
+            size,
+            is_executable,
+            modified: meta.mtime.0,
+            snapshot,
+            segments: Vec::new(),
+        }
     }
 
     /// Returns the approximate memory that this description occupies, in bytes.
@@ -84,7 +92,7 @@ impl SnapshotFile {
             record = find_linked_file(&mut manifest, to)?;
         }
         let Record::File { meta, size, .. } = record else { return Ok(None) };
-        let mut file = SnapshotFile::new(path.to_owned(), &meta, size);
+        let mut file = SnapshotFile::new(id, path.to_owned(), &meta, size);
         let mut memory = MemoryUse::default();
         while let Some(Record::Segment(segment)) = manifest.next()? {
             memory.charge(SEGMENT_BYTES)?;
@@ -151,7 +159,7 @@ impl SnapshotFiles {
                     linked_files.extend(linked.then_some(files.len()));
                     let path = directory.join(OsString::from_vec(name));
                     memory.charge(FILE_BYTES + path.capacity())?;
-                    files.push(SnapshotFile::new(path, &meta, size));
+                    files.push(SnapshotFile::new(id, path, &meta, size));
                 }
                 Record::Segment(segment) => {
                     memory.charge(SEGMENT_BYTES)?;
@@ -202,6 +210,8 @@ impl SnapshotFiles {
 /// files share a chunk.
 pub struct ContentReader<'a> {
     store: &'a dyn ChunkStore,
+    /// The snapshot of the file that is being read.
+    snapshot: Option<SnapshotId>,
     cached_id: Option<ChunkId>,
     cached_content: Vec<u8>,
     /// The chunks that were requested ahead for the next segments.
@@ -213,6 +223,7 @@ impl<'a> ContentReader<'a> {
     pub fn new(store: &'a dyn ChunkStore) -> ContentReader<'a> {
         ContentReader {
             store,
+            snapshot: None,
             cached_id: None,
             cached_content: Vec::new(),
             prefetched: VecDeque::new(),
@@ -221,6 +232,7 @@ impl<'a> ContentReader<'a> {
 
     /// Returns the content of a file as a stream. A missing or damaged chunk causes an I/O error.
     pub fn read<'r>(&'r mut self, file: &'r SnapshotFile) -> impl Read + use<'r, 'a> {
+        self.snapshot = Some(file.snapshot);
         FileContent { reader: self, segments: &file.segments, zeros: 0, piece: Cursor::default() }
     }
 
@@ -238,6 +250,7 @@ impl<'a> ContentReader<'a> {
                 let mut ids = vec![id];
                 ids.extend(next.iter().take(BATCH_SIZE - 1).filter_map(Segment::chunk));
                 ids.dedup();
+                self.snapshot.map_or(Ok(()), |snapshot| self.store.select_snapshot(snapshot))?;
                 self.prefetched = self.store.get(&ids)?.into();
             }
             let chunk = self.prefetched.pop_front().ok_or(Error::Missing { id })?;

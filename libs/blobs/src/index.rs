@@ -5,8 +5,8 @@
 //! the kernel's clock would look the same. Therefore, the index only contains files whose last
 //! change is older than the beginning of the save.
 //!
-//! The index file has a magic number with a version, the entries, and a CRC-32C of both. A damaged
-//! file, or one with another version, is ignored.
+//! The index file has a magic number with a version, the ID of the snapshot, the entries, and a
+//! CRC-32C. A damaged file, or one with an unknown version, is ignored.
 
 use std::collections::HashMap;
 use std::fs::OpenOptions;
@@ -15,10 +15,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use crate::manifest::{Decoder, Encode, Record, Segment, Xattrs};
-use crate::{Error, Result};
+use crate::{ChunkId, Error, Result, SnapshotId};
 
 /// The magic bytes at the start of an index file. The last byte is the format version.
-const MAGIC: [u8; 8] = *b"TNNINDX\x01";
+const MAGIC: [u8; 8] = *b"TNNINDX\x02";
+/// The magic bytes of the format without the ID of the snapshot.
+const FIRST_MAGIC: [u8; 8] = *b"TNNINDX\x01";
 
 /// Maximum number of file segments in an index, which caps its memory use at about 200 MB. Files
 /// that do not fit in the index are reread on every save.
@@ -35,6 +37,7 @@ const MAX_XATTR_BYTES: usize = 4 << 10;
 pub struct SnapshotIndex {
     files: HashMap<Box<[u8]>, IndexEntry>,
     segments: usize,
+    snapshot: Option<SnapshotId>,
 }
 
 /// The state of a file when it was last saved or restored.
@@ -68,9 +71,15 @@ impl SnapshotIndex {
         }
     }
 
-    /// Drops the index entries of files that changed at or after `moment`. Such a file could change
-    /// again without getting a new timestamp, and the change would go unnoticed.
-    pub(crate) fn forget_since(&mut self, moment: (i64, u32)) {
+    /// Returns the snapshot that was saved or restored, if it is known.
+    pub fn snapshot(&self) -> Option<SnapshotId> {
+        self.snapshot
+    }
+
+    /// Records the snapshot, and drops the entries of files that changed at or after `moment`. Such
+    /// a file could change again without getting a new timestamp, and the change would go unnoticed.
+    pub(crate) fn finish(&mut self, snapshot: SnapshotId, moment: (i64, u32)) {
+        self.snapshot = Some(snapshot);
         self.files.retain(|_, known| known.seen.ctime < moment);
     }
 
@@ -85,8 +94,13 @@ impl SnapshotIndex {
         if crc32c::crc32c(body) != u32::from_le_bytes(*sum) {
             return None;
         }
-        let mut rest = Decoder(body.strip_prefix(MAGIC.as_slice())?);
-        let mut index = SnapshotIndex::default();
+        let (magic, body) = body.split_first_chunk()?;
+        let (mut rest, mut index) = (Decoder(body), SnapshotIndex::default());
+        match *magic {
+            MAGIC => index.snapshot = ChunkId::from_bytes(&rest.bytes(32).ok()?).map(SnapshotId),
+            FIRST_MAGIC => {}
+            _ => return None,
+        }
         while !rest.0.is_empty() {
             let path = rest.bytes(1 << 20).ok()?;
             let mut time = || Some((rest.number().ok()? as i64, rest.small().ok()?));
@@ -108,6 +122,7 @@ impl SnapshotIndex {
     /// Writes the index to a file. Replaces an existing file.
     pub fn store(&self, file: &Path) -> Result<()> {
         let mut bytes = MAGIC.to_vec();
+        bytes.bytes(self.snapshot.as_ref().map_or(&[], |id| &id.0.0));
         for (path, known) in &self.files {
             bytes.bytes(path);
             for (seconds, nanoseconds) in [known.seen.mtime, known.seen.ctime] {
@@ -136,7 +151,6 @@ impl SnapshotIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ChunkId;
 
     #[test]
     fn index_can_be_loaded_unless_damaged() {
@@ -153,6 +167,7 @@ mod tests {
             let xattrs = vec![(b"user.x".to_vec(), b"\0y".to_vec())];
             index.insert(path, IndexEntry { seen, xattrs, content });
         }
+        index.finish(SnapshotId(id), (8, 0));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("index");
         assert_eq!(SnapshotIndex::load(&file), None);

@@ -7,6 +7,8 @@
 //! - A [`LocalStore`] stores chunks in files on a local disk. An [`ObjectStore`] stores them at an
 //!   address with `s3://`, `gs://`, `az://`, `http://`, `file://` or `memory://`. Other crates can
 //!   implement [`ChunkStore`] too.
+//! - A [`PackWriter`] combines the chunks of a snapshot into large objects, and a [`PackedSnapshot`]
+//!   reads them.
 //!
 //! Agents move workspaces between machines in this way. All functions of this crate block the
 //! calling thread. The crate knows nothing about runs and agents.
@@ -27,6 +29,7 @@ mod memory_budget;
 #[cfg(feature = "object-store")]
 mod object;
 mod options;
+mod packs;
 mod remove;
 mod restore;
 mod save;
@@ -44,8 +47,11 @@ pub use index::SnapshotIndex;
 pub use inventory::{EntryKind, Fingerprint, Inventory};
 pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
 #[cfg(feature = "object-store")]
-pub use object::{ObjectStore, Registration, SweepOutcome};
+pub use object::{GRACE_PERIOD, ObjectStore, PackAccess, Registration, StoredList, SweepOutcome};
 pub use options::{Options, Progress};
+pub use packs::{
+    MAX_PACK_BYTES, Pack, PackList, PackName, PackWriter, PackedSnapshot, ReadPack, WritePack,
+};
 pub use remove::remove;
 pub use restore::{
     Entry, Listing, MARKER, RestoreResult, chunks_of, is_marked_unfinished, is_unfinished, list,

@@ -1,16 +1,16 @@
 //! A store for chunks in an object store. The `object_store` crate supports `s3://`, `gs://`,
 //! `az://`, `http(s)://` (WebDAV), `file:///` and `memory:///`.
 //!
-//! Each chunk is a separate object with the name `chunks/<first two digits>/<id>`. Therefore,
-//! several agents can write without coordination, an interrupted save only needs to write the
-//! missing chunks, and garbage collection only lists and deletes objects. Each chunk needs a
-//! request, but several requests run at the same time, and small files share a chunk.
+//! Agents store their snapshots in packs ([`packed`]). As a [`ChunkStore`], this store keeps each chunk
+//! as a separate object with the name `chunks/<first two digits>/<id>`. Backups, uploads of users and
+//! older releases use this form, because they send chunks without naming their snapshot.
 //!
 //! The age of an object is the time since it was written, and requests do not change it. Therefore,
-//! an object that is older than a week is reported as missing, so that the save writes it again.
+//! a chunk that is older than a week is reported as missing, so that the save writes it again.
 
 mod connect;
 mod files;
+mod packed;
 mod presence;
 mod registrations;
 mod sweep;
@@ -24,15 +24,21 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
+use object_store::signer::Signer;
 use object_store::{ObjectStore as Objects, ObjectStoreExt as _};
 use tokio::runtime::Runtime;
 use url::Url;
 
 use crate::{ChunkId, ChunkStore, EncodedChunk, Error, MAX_PACKED, Result};
+use packed::SnapshotCache;
 use sweep::DeletionLocks;
 
+pub use packed::{PackAccess, StoredList};
 pub use registrations::Registration;
-pub use sweep::SweepOutcome;
+pub use sweep::{GRACE_PERIOD, SweepOutcome};
+
+/// The folder of the chunks that are objects of their own.
+const CHUNKS: &str = "chunks";
 
 /// The age at which a stored chunk is due for a refresh. Older chunks are reported as missing, so
 /// that a save uploads them again and age-based garbage collection spares them.
@@ -47,6 +53,8 @@ const OPTION_PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 /// A chunk store backed by object storage, such as S3.
 pub struct ObjectStore {
     objects: Arc<dyn Objects>,
+    /// Creates presigned URLs, if the store supports them.
+    signer: Option<Arc<dyn Signer>>,
     /// The path part of the store's URL.
     root: Path,
     /// The store's URL with passwords and options removed, for use in messages.
@@ -55,6 +63,7 @@ pub struct ObjectStore {
     /// dropped.
     runtime: Option<Runtime>,
     deletion_locks: DeletionLocks,
+    snapshots: SnapshotCache,
 }
 
 impl ObjectStore {
@@ -74,12 +83,13 @@ impl ObjectStore {
         if parsed.scheme() == "http" {
             options.push(("allow_http".into(), "true".into()));
         }
-        let (mut objects, root) = connect::open(&parsed, options).map_err(|error| {
-            // The message can contain the address with its password.
-            bad(one_line(&error).replace(parsed.as_str(), &without_secrets(url)))
-        })?;
+        let connect::Connection { mut objects, signer, root } = connect::open(&parsed, options)
+            .map_err(|error| {
+                // The message can contain the address with its password.
+                bad(one_line(&error).replace(parsed.as_str(), &without_secrets(url)))
+            })?;
         if parsed.scheme() == "file" {
-            objects = Box::new(LocalFileSystem::new().with_fsync(true));
+            objects = Arc::new(LocalFileSystem::new().with_fsync(true));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -88,11 +98,13 @@ impl ObjectStore {
             .build()
             .map_err(|error| bad(format!("cannot start threads: {error}")))?;
         Ok(ObjectStore {
-            objects: objects.into(),
+            objects,
+            signer,
             root,
             url: without_secrets(url),
             runtime: Some(runtime),
             deletion_locks: DeletionLocks::new(),
+            snapshots: SnapshotCache::default(),
         })
     }
 
@@ -108,7 +120,7 @@ impl ObjectStore {
 
     fn path(&self, id: &ChunkId) -> Path {
         let name = id.to_string();
-        self.root.clone().join("chunks").join(&name[..2]).join(name.as_str())
+        self.root.clone().join(CHUNKS).join(&name[..2]).join(name.as_str())
     }
 
     /// Runs a request on the threads of this store and waits for the result. Unlike `block_on`,

@@ -54,14 +54,14 @@ pub struct Options {
     /// Whether a restore syncs the file system. Without this, a power failure can damage the
     /// restored files and invalidate their index.
     pub sync: bool,
-    /// The progress of a save.
+    /// The progress of a save or a restore.
     pub progress: Arc<Progress>,
     /// Cancels the operation when it is set to `true`. The operation then returns
     /// [`Error::Cancelled`].
     pub cancel: Arc<AtomicBool>,
 }
 
-/// The progress of a save.
+/// The progress of a save or a restore.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// The number of files to save. It is 0 until the directory scan has finished.
@@ -71,6 +71,8 @@ pub struct Progress {
     pub bytes: AtomicU64,
     /// The number of bytes that were read so far.
     pub read: AtomicU64,
+    /// The number of bytes that were sent to the store, or received from it by a restore.
+    pub transferred: AtomicU64,
 }
 
 impl Default for Options {

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use crate::{ChunkId, EncodedChunk, Result};
+use crate::{ChunkId, Description, EncodedChunk, Result, SnapshotId};
 
 /// A content-addressed store for chunks.
 ///
@@ -26,6 +26,24 @@ pub trait ChunkStore: Send + Sync {
     /// The content is not verified until a chunk is unpacked. Callers should limit the number of
     /// IDs, because each chunk can be up to [`MAX_PACKED`](crate::MAX_PACKED) bytes long.
     fn get(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>>;
+
+    /// Says that the following calls of `get` request chunks of this snapshot. A store that keeps
+    /// chunks in packs can only find them through their snapshot.
+    fn select_snapshot(&self, _id: SnapshotId) -> Result<()> {
+        Ok(())
+    }
+
+    /// Says that the following calls of `missing` and `put` belong to one new snapshot. `previous`
+    /// is the last snapshot of the same directory. Until `finish_save`, `put` may buffer chunks.
+    fn begin_save(&self, _previous: Option<SnapshotId>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Completes a snapshot whose other chunks were passed to the store. Returns `false` if the
+    /// caller must store the root like any other chunk.
+    fn finish_save(&self, _root: &EncodedChunk, _manifest: &Description) -> Result<bool> {
+        Ok(false)
+    }
 
     /// Creates a copy of a file that shares its disk blocks (a reflink). Returns `None` if the file
     /// system does not support this.
@@ -77,6 +95,18 @@ impl<S: ChunkStore + ?Sized> ChunkStore for std::sync::Arc<S> {
 
     fn get(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
         (**self).get(ids)
+    }
+
+    fn select_snapshot(&self, id: SnapshotId) -> Result<()> {
+        (**self).select_snapshot(id)
+    }
+
+    fn begin_save(&self, previous: Option<SnapshotId>) -> Result<()> {
+        (**self).begin_save(previous)
+    }
+
+    fn finish_save(&self, root: &EncodedChunk, manifest: &Description) -> Result<bool> {
+        (**self).finish_save(root, manifest)
     }
 
     fn share(&self, file: &File) -> Result<Option<SharedFile>> {

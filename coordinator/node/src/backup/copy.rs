@@ -80,18 +80,21 @@ impl<'a> Target<'a> {
         let snapshots: Vec<SnapshotId> = snapshots.iter().copied().collect();
         let needed = Mutex::new(BTreeSet::new());
         let incomplete = Mutex::new(BTreeSet::new());
+        let groups = Mutex::new(Vec::new());
         in_parallel(&snapshots, |snapshot| {
-            let (chunks, is_readable) = self.read_manifest(*snapshot, source)?;
-            lock(&needed).extend(chunks);
+            let (mut chunks, is_readable) = self.read_manifest(*snapshot, source)?;
+            let mut needed = lock(&needed);
+            chunks.retain(|id| needed.insert(*id) && !self.has(id));
+            chunks.shrink_to_fit();
+            lock(&groups).extend((!chunks.is_empty()).then_some((*snapshot, chunks)));
             if !is_readable {
                 lock(&incomplete).insert(*snapshot);
             }
             Ok(())
         })?;
         let mut chunks: BTreeSet<ChunkId> = std::mem::take(&mut *lock(&needed));
-        let wanted: Vec<ChunkId> = chunks.iter().filter(|id| !self.has(id)).copied().collect();
-        self.copy_chunks(&wanted, source)?;
-        let absent: HashSet<ChunkId> = wanted.into_iter().filter(|id| !self.has(id)).collect();
+        self.copy_groups(std::mem::take(&mut *lock(&groups)), source)?;
+        let absent: HashSet<ChunkId> = chunks.iter().filter(|id| !self.has(id)).copied().collect();
         if !absent.is_empty() {
             chunks.retain(|id| !absent.contains(id));
             // The manifests are read again, because their lists together can be very large.
@@ -105,6 +108,24 @@ impl<'a> Target<'a> {
         }
         let incomplete = std::mem::take(&mut *lock(&incomplete));
         Ok(Copied { chunks, incomplete })
+    }
+
+    /// Copies chunks snapshot by snapshot. A coordinator finds the chunks in packs fastest after a
+    /// request for their snapshot's root.
+    fn copy_groups(
+        &self,
+        groups: Vec<(SnapshotId, Vec<ChunkId>)>,
+        source: ChunkSource<'_>,
+    ) -> Result<()> {
+        let copy = |(snapshot, ids): &(SnapshotId, Vec<ChunkId>)| {
+            source(&[snapshot.0])?;
+            self.copy_chunks(ids, source)
+        };
+        // A large group uses several threads by itself.
+        let (small, large): (Vec<_>, Vec<_>) =
+            groups.into_iter().partition(|(_, ids)| ids.len() <= MAX_CHUNKS_PER_REQUEST);
+        in_parallel(&small, copy)?;
+        large.iter().try_for_each(copy)
     }
 
     /// Copies those of the chunks that the source has.

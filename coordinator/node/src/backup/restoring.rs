@@ -2,14 +2,14 @@
 //!
 //! The identity of the member is written last, so that an interrupted restore cannot be started.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::Read;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::SystemTime;
 
 use serde::Serialize;
-use tenon_blobs::{ChunkId, ChunkStore, LocalStore, ObjectStore, Registration};
+use tenon_blobs::{ChunkId, ChunkStore, LocalStore, ObjectStore, Registration, SnapshotId};
 use tenon_journal::disk;
 use tenon_proto::raft::v1::Chunk;
 use tenon_replica::Error;
@@ -148,15 +148,17 @@ fn restore_files(
     let dir = target.dir.join("blobs");
     let has_local_files = restored.includes_files || dir.exists();
     let cluster = restored.cluster.clone();
-    let mut copy =
-        |store: &dyn ChunkStore, had: &(dyn Fn(&ChunkId) -> bool + Sync)| -> Result<()> {
-            let show_progress = |bytes: u64| progress("restoring files", bytes);
-            let target = Target::new(store, had, &show_progress);
-            let copied = target.copy_snapshots(&owners.snapshots(), source)?;
-            restored.file_bytes = target.added_bytes();
-            restored.missing_files = owners.select(&copied.incomplete);
-            Ok(())
-        };
+    let mut copy = |snapshots: BTreeSet<SnapshotId>,
+                    store: &dyn ChunkStore,
+                    had: &(dyn Fn(&ChunkId) -> bool + Sync)|
+     -> Result<()> {
+        let show_progress = |bytes: u64| progress("restoring files", bytes);
+        let target = Target::new(store, had, &show_progress);
+        let copied = target.copy_snapshots(&snapshots, source)?;
+        restored.file_bytes = target.added_bytes();
+        restored.missing_files = owners.select(&copied.incomplete);
+        Ok(())
+    };
     if let Some(url) = target.blobs {
         let store = ObjectStore::new(url, ObjectStore::options_of_environment())?;
         // The original cluster may still be running, and must keep the files of this one.
@@ -165,17 +167,23 @@ fn restore_files(
             created: SystemTime::now(),
             snapshots: owners.snapshots(),
         })?;
+        let (mut unpacked, mut packs) = (BTreeSet::new(), HashSet::new());
+        for snapshot in owners.snapshots() {
+            if !store.has_all_packs(snapshot, &mut packs)? {
+                unpacked.insert(snapshot);
+            }
+        }
         let existing = store.list_chunks()?;
-        copy(&store, &|id: &ChunkId| existing.contains(id))
+        copy(unpacked, &store, &|id: &ChunkId| existing.contains(id))
     } else if has_local_files {
         let store = LocalStore::open(&dir, 0)?;
-        copy(&store, &|id: &ChunkId| {
+        copy(owners.snapshots(), &store, &|id: &ChunkId| {
             store.missing(&[*id]).is_ok_and(|missing| missing.is_empty())
         })?;
         Ok(store.close()?)
     } else {
         // The directory is not created, so that the user can still move the old one to its place.
-        copy(&NoStore, &|_: &ChunkId| false)
+        copy(owners.snapshots(), &NoStore, &|_: &ChunkId| false)
     }
 }
 

@@ -7,7 +7,7 @@
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-use tenon_blobs::{Error, SweepOutcome};
+use tenon_blobs::{ChunkId, SweepOutcome};
 use tenon_consensus::Role;
 use tenon_fault::Result;
 
@@ -25,10 +25,17 @@ pub(crate) async fn maintain_chunks(node: Weak<Shared>) {
     let mut ended = member.ended.clone();
     drop(member);
     let clean_up_regularly = async {
+        let mut last_sweep: Option<Instant> = None;
         loop {
             tokio::time::sleep(handle.options().sweep_every).await;
-            if let Err(error) = handle.clean_up_chunks().await {
-                tracing::warn!(%error, "cannot delete unneeded workspace chunks; will retry");
+            let is_due =
+                last_sweep.is_none_or(|last| last.elapsed() >= handle.full_check_interval());
+            match handle.clean_up(is_due).await {
+                Ok(true) => last_sweep = Some(Instant::now()),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "cannot delete unneeded workspace chunks; will retry");
+                }
             }
         }
     };
@@ -42,6 +49,11 @@ pub(crate) async fn maintain_chunks(node: Weak<Shared>) {
 impl Handle {
     /// Copies missing workspace chunks, and deletes chunks that are no longer needed.
     pub async fn clean_up_chunks(&self) -> Result<()> {
+        self.clean_up(true).await.map(drop)
+    }
+
+    /// Returns whether this node has cleaned up the object store.
+    async fn clean_up(&self, includes_object_store: bool) -> Result<bool> {
         let member = self.require_member()?;
         self.read_barrier(tokio::time::Instant::now() + CONFIRM_TIMEOUT).await?;
         let leads = member.standing.raft().role == Role::Leader;
@@ -55,22 +67,22 @@ impl Handle {
         if !is_shared || !member.blobs.previous().is_empty() {
             self.copy_and_clean_up_disk().await?;
         }
-        if is_shared && leads {
+        let sweeps = is_shared && leads && includes_object_store;
+        if sweeps {
             self.clean_up_object_store(member.identity.cluster.clone()).await?;
         }
-        Ok(())
+        Ok(sweeps)
     }
 
     async fn copy_and_clean_up_disk(&self) -> Result<()> {
         let began = Instant::now();
         let grace_period = self.options().unasked;
         // A full disk prevents the copy, and only the deletion can free space.
-        let (mut needed, copied) = match self.copy_needed_chunks().await {
+        let (needed, copied) = match self.copy_needed_chunks().await {
             Ok(copy) => (copy.needed, Ok(copy.copied)),
             Err(fault) => (self.find_needed_chunks().await?, Err(fault)),
         };
-        // An object store keeps unused chunks for longer than reruns can use them.
-        needed.extend(self.find_chunks_for_reruns().await?);
+        let for_reruns = self.find_chunks_for_reruns().await?;
         let had_all_chunks = matches!(copied, Ok(0));
         let clean_up = move |stores: &Stores| {
             // During the grace period, an agent can still report a snapshot in a previous store.
@@ -81,8 +93,8 @@ impl Handle {
             }
             if let Store::Own(store) = &stores.current {
                 // `needed` lacks the snapshots that were saved during the copy.
-                let swept =
-                    store.sweep(&|id| needed.contains(id), grace_period + began.elapsed())?;
+                let is_needed = |id: &ChunkId| needed.contains(id) || for_reruns.contains(id);
+                let swept = store.sweep(&is_needed, grace_period + began.elapsed())?;
                 if swept.chunks > 0 {
                     tracing::info!(chunks = swept.chunks, bytes = swept.freed, "removed chunks");
                 }
@@ -94,31 +106,27 @@ impl Handle {
     }
 
     async fn clean_up_object_store(&self, cluster: String) -> Result<()> {
-        self.register_snapshots(&self.find_needed_snapshots().await?).await?;
-        let handle = self.clone();
-        let find_needed = move || {
-            let needed = handle.shared.runtime.block_on(handle.find_needed_chunks());
-            needed.map_err(|fault| Error::Remote {
-                action: "determine the needed chunks".to_owned(),
-                reason: fault.to_string(),
-            })
-        };
+        let mut needed = self.find_needed_snapshots().await?;
+        needed.extend(self.find_snapshots_for_reruns().await?);
+        self.register_snapshots(&needed).await?;
         let sweep = move |stores: &Stores| {
-            let Some(store) = stores.shared() else { return Ok(SweepOutcome::Deleted(0)) };
+            let Some(store) = stores.shared() else { return Ok(SweepOutcome::default()) };
             for file in store.list_stopped_clusters()? {
                 tracing::info!(
                     "keeping the files of a stopped cluster; if it is no longer needed, delete {file}"
                 );
             }
-            store.sweep(&cluster, &find_needed)
+            store.sweep(&cluster, needed)
         };
-        match self.with_stores(sweep).await? {
-            SweepOutcome::Deleted(0) => {}
-            SweepOutcome::Deleted(chunks) => tracing::info!(chunks, "removed chunks"),
-            SweepOutcome::BlockedBy(file) => tracing::warn!(
+        let SweepOutcome { deleted, blocked_by } = self.with_stores(sweep).await?;
+        if deleted > 0 {
+            tracing::info!(objects = deleted, "removed unneeded files from the object store");
+        }
+        if let Some(file) = blocked_by {
+            tracing::warn!(
                 "unused files stay in the object store, because another cluster with an older release \
                  has used it; when that cluster is upgraded or no longer needed, delete {file}"
-            ),
+            );
         }
         Ok(())
     }

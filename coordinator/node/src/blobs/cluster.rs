@@ -1,6 +1,7 @@
 //! Access to the chunks of all nodes as a single store, for code that may block.
 
 use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, sorted_chunks_of};
 use tenon_engine::{Submission, VerifiedOrigin};
@@ -23,12 +24,18 @@ pub struct ClusterChunks {
     node: Handle,
     /// Cancelled when nobody waits for the result any more. All further requests then fail.
     abandoned: CancellationToken,
+    /// The snapshot that is being read.
+    snapshot: Mutex<Option<SnapshotId>>,
 }
 
 impl ClusterChunks {
     /// Creates a store that sends its requests through `node`.
     pub fn new(node: &Handle) -> ClusterChunks {
-        ClusterChunks { node: node.clone(), abandoned: CancellationToken::new() }
+        ClusterChunks {
+            node: node.clone(),
+            abandoned: CancellationToken::new(),
+            snapshot: Mutex::default(),
+        }
     }
 
     fn wait<T>(
@@ -145,11 +152,21 @@ impl ChunkStore for ClusterChunks {
     }
 
     fn get(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
+        let snapshot = *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
         let mut chunks = Vec::with_capacity(ids.len());
         for ids in ids.chunks(MAX_CHUNKS_PER_REQUEST) {
             let first = ids.first().copied();
-            chunks.extend(self.wait("get chunks", first, self.node.get_chunks(ids.to_vec()))?);
+            chunks.extend(self.wait(
+                "get chunks",
+                first,
+                self.node.get_chunks_of(snapshot, ids.to_vec()),
+            )?);
         }
         Ok(chunks)
+    }
+
+    fn select_snapshot(&self, id: SnapshotId) -> Result<()> {
+        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(id);
+        Ok(())
     }
 }

@@ -5,7 +5,7 @@
 //! a change of `--blobs`. A node checks its files when it starts, when the voters change, when the
 //! leader asks for it, and before each garbage collection on its disk.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -15,6 +15,7 @@ use tenon_fault::{Fault, Result};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Stores;
+use super::needed::NeededChunks;
 use crate::Handle;
 
 /// The maximum number of chunks in one request to another node.
@@ -69,7 +70,7 @@ pub(super) async fn copy_when_needed(handle: &Handle) {
 /// The result of a successful copy.
 pub(super) struct CompletedCopy {
     /// All chunks that the cluster needed when the copy began.
-    pub needed: HashSet<ChunkId>,
+    pub needed: NeededChunks,
     /// The number of copied chunks.
     pub copied: u64,
 }
@@ -113,10 +114,12 @@ impl Handle {
     ) -> Result<CompletedCopy> {
         let needed = self.find_chunks_of(snapshots).await?;
         let (uncopied, needed) = self
-            .with_stores(move |stores| Ok((stores.find_uncopied(&needed.ids)?, needed)))
+            .with_stores(move |stores| {
+                Ok((stores.find_uncopied(needed.ids.keys().copied())?, needed))
+            })
             .await?;
         let total = uncopied.len() as u64;
-        let copied = self.copy_chunks(check, uncopied).await?;
+        let copied = self.copy_chunks(check, uncopied, &needed).await?;
         if needed.lacks_manifest || copied < total {
             self.with_stores(Stores::check_missing_chunks_are_lost).await?;
         }
@@ -125,16 +128,28 @@ impl Handle {
 
     /// Copies as many of these chunks as possible, and returns their number. Fails at the end if a
     /// node that does not respond may have one of the others.
-    async fn copy_chunks(&self, check: u64, ids: Vec<ChunkId>) -> Result<u64> {
+    async fn copy_chunks(
+        &self,
+        check: u64,
+        ids: Vec<ChunkId>,
+        needed: &NeededChunks,
+    ) -> Result<u64> {
         let total = ids.len() as u64;
         if total == 0 {
             return Ok(0);
         }
         self.shared.copy_progress.set_copying(check, 0, total);
         tracing::info!(chunks = total, "copying missing files");
-        let mut batches = stream::iter(ids)
-            .chunks(BATCH_SIZE)
-            .map(|batch| self.copy_batch(batch))
+        // Chunks in packs can only be found through their snapshot.
+        let mut groups: BTreeMap<SnapshotId, Vec<ChunkId>> = BTreeMap::new();
+        for id in ids {
+            groups.entry(needed.snapshots[needed.ids[&id] as usize]).or_default().push(id);
+        }
+        let mut batches = stream::iter(groups)
+            .flat_map(|(snapshot, ids)| {
+                stream::iter(ids).chunks(BATCH_SIZE).map(move |batch| (snapshot, batch))
+            })
+            .map(|(snapshot, batch)| self.copy_batch(snapshot, batch))
             .buffer_unordered(CONCURRENT_BATCHES);
         let mut copied = 0;
         let mut failure = None;
@@ -154,8 +169,12 @@ impl Handle {
     }
 
     /// Returns the number of copied chunks, and the error of a node that may have the others.
-    async fn copy_batch(&self, ids: Vec<ChunkId>) -> Result<(u64, Option<Fault>)> {
-        let (found, failure) = self.find_chunks(&ids).await?;
+    async fn copy_batch(
+        &self,
+        snapshot: SnapshotId,
+        ids: Vec<ChunkId>,
+    ) -> Result<(u64, Option<Fault>)> {
+        let (found, failure) = self.find_chunks(Some(snapshot), &ids).await?;
         let chunks = Vec::from_iter(found.into_values());
         let count = chunks.len() as u64;
         self.with_stores(move |stores| stores.current.chunks().put(&chunks)).await?;

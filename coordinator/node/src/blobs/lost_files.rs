@@ -4,11 +4,11 @@
 //! All snapshots are checked when a node starts, and regularly by the leader. A single snapshot is
 //! checked as soon as a task or a download cannot read it. A check that fails changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
-use tenon_blobs::{ChunkId, SnapshotId};
+use tenon_blobs::SnapshotId;
 use tenon_consensus::Role;
 use tenon_fault::Result;
 use tenon_replica::Coordinator;
@@ -19,6 +19,7 @@ use tenon_replica::wall_clock::now;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::presence::PresentObjects;
 use crate::Handle;
 use crate::membership::stopping_error;
 use crate::node::Shared;
@@ -101,7 +102,9 @@ async fn check_regularly(node: &Weak<Shared>) {
         let interval = handle.shared.options.sweep_every;
         let result = match last_complete_check {
             Some(_) if !is_leader => Ok(()),
-            Some(last) if last.elapsed() < interval => handle.check_files(Scope::Lost).await,
+            Some(last) if last.elapsed() < handle.full_check_interval() => {
+                handle.check_files(Scope::Lost).await
+            }
             _ => handle.check_all_files().await.inspect(|()| last_complete_check = Some(began)),
         };
         if let Err(error) = result {
@@ -192,10 +195,12 @@ impl Handle {
                 of_artifacts.add(snapshot, artifact.lost);
             }
         }
-        let is_empty = of_runs.0.is_empty() && of_artifacts.0.is_empty();
-        let present = match scope {
-            Scope::All if !is_empty => self.list_shared_chunks().await?,
-            _ => HashSet::new(),
+        let mut present = match scope {
+            Scope::All => {
+                let ids = of_runs.0.keys().chain(of_artifacts.0.keys());
+                self.list_present(ids.filter_map(|id| id.parse().ok()).collect()).await?
+            }
+            Scope::Lost | Scope::Only(_) => PresentObjects::default(),
         };
         for MarkedSnapshots(snapshots) in [of_runs, of_artifacts] {
             let mut snapshots: Vec<(String, Marks)> = snapshots.into_iter().collect();
@@ -206,7 +211,7 @@ impl Handle {
             });
             for batch in snapshots.chunks(SNAPSHOTS_PER_COMMAND) {
                 let mut command = empty_command();
-                let result = self.find_changes(batch, &present, &mut command).await;
+                let result = self.find_changes(batch, &mut present, &mut command).await;
                 self.store_marks(command).await?;
                 result?;
             }
@@ -218,7 +223,7 @@ impl Handle {
     async fn find_changes(
         &self,
         snapshots: &[(String, Marks)],
-        present: &HashSet<ChunkId>,
+        present: &mut PresentObjects,
         command: &mut MarkFiles,
     ) -> Result<()> {
         for (id, marks) in snapshots {

@@ -6,6 +6,8 @@
 //! single node. A chunk can be read from any node. Each node copies the chunks that it lacks
 //! ([`copies`]), and deletes those to which the replicated state no longer refers
 //! ([`chunk_cleanup`]).
+//!
+//! With an object store, agents transfer whole packs of chunks themselves ([`packs`]).
 
 mod artifacts;
 mod chunk_cleanup;
@@ -17,9 +19,11 @@ mod lost_files;
 mod member_files;
 mod needed;
 mod owners;
+mod packs;
 mod presence;
 mod receipts;
 mod stores;
+mod tickets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +31,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tenon_blobs::{ChunkId, EncodedChunk, Error};
+use tenon_blobs::{ChunkId, EncodedChunk, Error, SnapshotId};
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::raft::v1::chunks_request::Ask;
@@ -46,6 +50,7 @@ pub(crate) use copy_progress::CopyProgress;
 pub(crate) use lost_files::{FirstCheck, watch_files};
 pub(crate) use member_files::PendingRemoval;
 pub(crate) use owners::snapshots_of;
+pub use packs::Commit;
 pub use receipts::Holder;
 pub(crate) use stores::Stores;
 
@@ -59,6 +64,9 @@ const MAX_MANIFEST_READS: usize = 4;
 /// The maximum number of blocking threads that wait for chunks. Fetching a chunk needs another
 /// thread from tokio's pool of 512, so these must never fill the pool.
 const MAX_CHUNK_READS: usize = 128;
+/// An object store is checked this many times less often than a disk, by default twice a day, because
+/// its requests cost money.
+const OBJECT_STORE_INTERVAL_FACTOR: u32 = 72;
 
 /// The number of coordinators that must have a chunk.
 #[derive(Clone, Copy)]
@@ -192,9 +200,19 @@ impl Handle {
     }
 
     /// Returns the chunks with the given IDs, in the same order. Fails with `not-found/chunk` if
-    /// one of them is not stored on any coordinator.
+    /// one of them is not stored on any coordinator. Chunks in packs are only found if their
+    /// snapshot was read recently.
     pub async fn get_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
-        let (found, failure) = self.find_chunks(&ids).await?;
+        self.get_chunks_of(None, ids).await
+    }
+
+    /// Like [`Handle::get_chunks`], but also finds all chunks in the packs of `snapshot`.
+    pub async fn get_chunks_of(
+        &self,
+        snapshot: Option<SnapshotId>,
+        ids: Vec<ChunkId>,
+    ) -> Result<Vec<EncodedChunk>> {
+        let (found, failure) = self.find_chunks(snapshot, &ids).await?;
         let chunk = |id: &ChunkId| {
             // The chunk is only reported as missing if all nodes have responded.
             let missing =
@@ -206,7 +224,12 @@ impl Handle {
 
     /// Returns the chunks with these IDs, except those that no coordinator has.
     pub async fn get_existing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
-        let (found, failure) = self.find_chunks(&ids).await?;
+        let (mut found, failure) = self.find_chunks(None, &ids).await?;
+        let absent = Vec::from_iter(ids.iter().filter(|id| !found.contains_key(id)).copied());
+        if failure.is_none() && !absent.is_empty() && self.has_object_store() {
+            let packed = self.search_packs(self.find_needed_snapshots().await?, absent).await?;
+            found.extend(packed.into_iter().map(|chunk| (chunk.id, chunk)));
+        }
         failure
             .map_or_else(|| Ok(ids.iter().filter_map(|id| found.get(id).cloned()).collect()), Err)
     }
@@ -215,12 +238,13 @@ impl Handle {
     /// found, and a store or node that may have it has failed, also returns that error.
     async fn find_chunks(
         &self,
+        snapshot: Option<SnapshotId>,
         ids: &[ChunkId],
     ) -> Result<(BTreeMap<ChunkId, EncodedChunk>, Option<Fault>)> {
         let mut found: BTreeMap<ChunkId, EncodedChunk> = BTreeMap::new();
         let wanted = ids.to_vec();
         let (here, failure) =
-            self.with_stores(move |stores| Ok(stores.read_existing(&wanted))).await?;
+            self.with_stores(move |stores| Ok(stores.read_existing(snapshot, &wanted))).await?;
         found.extend(here.into_iter().map(|chunk| (chunk.id, chunk)));
         let mut failure = failure.as_ref().map(to_fault);
         for node in self.other_members()? {
@@ -229,7 +253,8 @@ impl Handle {
             if left.is_empty() {
                 break;
             }
-            match self.request_chunks(node, Ask::Get(ChunkIds { ids: left })).await {
+            let request = create_request(snapshot, Ask::Get(ChunkIds { ids: left }));
+            match self.send_chunk_request(node, request).await {
                 Ok(reply) => {
                     let chunks = from_wire(Chunks { chunks: reply.chunks });
                     let chunks = blocking(move || verify_chunks(chunks?)).await?;
@@ -250,12 +275,12 @@ impl Handle {
             let files = self.shared.copy_progress.report(query.check);
             return Ok(ChunksReply { files: Some(files), ..ChunksReply::default() });
         }
-        let mut reply = ChunksReply::default();
+        let (mut reply, snapshot) = (ChunksReply::default(), request.snapshot.parse().ok());
         match request.ask {
             Some(Ask::Missing(ids)) => {
                 let ids = ids_from_wire(ids)?;
                 let missing = if request.only_unreadable {
-                    self.with_stores(move |stores| stores.filter_unreadable(&ids)).await?
+                    self.with_stores(move |stores| stores.filter_unreadable(snapshot, &ids)).await?
                 } else {
                     self.with_stores(move |stores| stores.current.chunks().missing(&ids)).await?
                 };
@@ -268,8 +293,9 @@ impl Handle {
             }
             Some(Ask::Get(ids)) => {
                 let ids = ids_from_wire(ids)?;
-                let (chunks, failure) =
-                    self.with_stores(move |stores| Ok(stores.read_existing(&ids))).await?;
+                let (chunks, failure) = self
+                    .with_stores(move |stores| Ok(stores.read_existing(snapshot, &ids)))
+                    .await?;
                 if let Some(error) = failure {
                     return Err(to_fault(&error));
                 }
@@ -283,6 +309,17 @@ impl Handle {
             }
         }
         Ok(reply)
+    }
+
+    /// Returns the interval at which the whole store of chunks is checked and cleaned up.
+    fn full_check_interval(&self) -> Duration {
+        let factor = if self.has_object_store() { OBJECT_STORE_INTERVAL_FACTOR } else { 1 };
+        self.options().sweep_every.saturating_mul(factor)
+    }
+
+    /// Returns whether this node stores new chunks in an object store.
+    pub fn has_object_store(&self) -> bool {
+        self.member().is_some_and(|member| member.blobs.shared().is_some())
     }
 
     /// Returns the ID of this node, and the IDs of all voters.
@@ -319,7 +356,7 @@ impl Handle {
 
     /// Sends a request for chunks to another node.
     async fn request_chunks(&self, node: u64, ask: Ask) -> Result<ChunksReply> {
-        self.send_chunk_request(node, ChunksRequest { ask: Some(ask), ..Default::default() }).await
+        self.send_chunk_request(node, create_request(None, ask)).await
     }
 
     /// Adds the header to a request, and sends it to another node.
@@ -364,6 +401,11 @@ impl Handle {
             Err(_) => Err(unreachable("it does not respond".to_owned())),
         }
     }
+}
+
+fn create_request(snapshot: Option<SnapshotId>, ask: Ask) -> ChunksRequest {
+    let snapshot = snapshot.as_ref().map(SnapshotId::to_string).unwrap_or_default();
+    ChunksRequest { ask: Some(ask), snapshot, ..ChunksRequest::default() }
 }
 
 fn no_majority() -> Fault {

@@ -1,7 +1,7 @@
 //! Determines the snapshots and chunks that the cluster needs, and registers them in its object
 //! store.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,6 +9,7 @@ use tenon_blobs::{ChunkId, ChunkStore, Error, Registration, SnapshotId, chunks_o
 use tenon_fault::{Fault, Result};
 use tokio::time::Instant;
 
+use super::Stores;
 use crate::chunks::to_fault;
 use crate::{Handle, blocking};
 
@@ -18,7 +19,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The chunks of a set of snapshots.
 #[derive(Default)]
 pub(super) struct NeededChunks {
-    pub ids: HashSet<ChunkId>,
+    /// For each chunk, the index in `snapshots` of one snapshot that contains it.
+    pub ids: HashMap<ChunkId, u32>,
+    pub snapshots: Vec<SnapshotId>,
     /// Whether the manifest of a snapshot is in none of the stores.
     pub lacks_manifest: bool,
     /// The error that has kept a manifest from being read, in which case `ids` is incomplete.
@@ -26,15 +29,19 @@ pub(super) struct NeededChunks {
 }
 
 impl NeededChunks {
-    /// Returns the IDs if they are complete, so that all other chunks may be deleted.
-    pub fn into_complete(self) -> Result<HashSet<ChunkId>> {
-        self.failure.map_or(Ok(self.ids), Err)
+    /// Fails unless the IDs are complete, so that all other chunks may be deleted.
+    pub fn into_complete(self) -> Result<NeededChunks> {
+        self.failure.clone().map_or(Ok(self), Err)
+    }
+
+    pub fn contains(&self, id: &ChunkId) -> bool {
+        self.ids.contains_key(id)
     }
 }
 
 impl Handle {
     /// Returns the snapshots that the cluster needs. Fails unless this node's state is current.
-    pub(super) async fn find_needed_snapshots(&self) -> Result<BTreeSet<SnapshotId>> {
+    pub async fn find_needed_snapshots(&self) -> Result<BTreeSet<SnapshotId>> {
         self.read_barrier(Instant::now() + CONFIRM_TIMEOUT).await?;
         let handle = self.clone();
         blocking(move || {
@@ -48,20 +55,26 @@ impl Handle {
         .await
     }
 
-    /// Returns all chunks that the cluster needs.
-    pub(super) async fn find_needed_chunks(&self) -> Result<HashSet<ChunkId>> {
+    /// Returns all chunks that the cluster needs, except those in the packs of the current store.
+    pub(super) async fn find_needed_chunks(&self) -> Result<NeededChunks> {
         self.find_chunks_of(self.find_needed_snapshots().await?).await?.into_complete()
     }
 
-    /// Reads the manifests of snapshots, and returns their chunks.
+    /// Reads the manifests of snapshots, and returns their chunks. Skips the snapshots that the
+    /// current store has in packs.
     pub(super) async fn find_chunks_of(
         &self,
-        snapshots: BTreeSet<SnapshotId>,
+        mut snapshots: BTreeSet<SnapshotId>,
     ) -> Result<NeededChunks> {
+        let select_unpacked = move |stores: &Stores| {
+            stores.shared().map_or(Ok(()), |store| store.retain_unpacked(&mut snapshots))?;
+            Ok(Vec::from_iter(snapshots))
+        };
+        let snapshots = self.with_stores(select_unpacked).await?;
         self.read_chunks(move |store| {
-            let mut needed = NeededChunks::default();
-            for snapshot in snapshots {
-                match chunks_of(snapshot, store, &mut |id| _ = needed.ids.insert(id)) {
+            let mut needed = NeededChunks { snapshots, ..NeededChunks::default() };
+            for (index, &snapshot) in (0..).zip(&needed.snapshots) {
+                match chunks_of(snapshot, store, &mut |id| _ = needed.ids.insert(id, index)) {
                     Ok(()) => {}
                     Err(error) if error.is_broken_snapshot() => {
                         needed.lacks_manifest |= matches!(error, Error::Missing { .. });

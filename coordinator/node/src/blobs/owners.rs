@@ -131,6 +131,20 @@ impl Handle {
         self.query(look).await.ok_or_else(stopping_error)
     }
 
+    /// Returns whether an agent has received a snapshot for a current attempt, or for a cached
+    /// directory that it has not saved yet. The grant for these outlives its attempt.
+    pub async fn has_given_snapshot(&self, agent: String, snapshot: SnapshotId) -> Result<bool> {
+        if self.snapshots_of_agent(agent.clone()).await?.contains(&snapshot) {
+            return Ok(true);
+        }
+        let id = snapshot.to_string();
+        self.read_directory_caches(move |table| {
+            let mut grants = table.grants().filter(|grant| grant.agent == agent);
+            grants.any(|grant| grant.snapshots().any(|granted| granted == id))
+        })
+        .await
+    }
+
     /// Fails unless a new run with this origin may start with these snapshots.
     pub(super) async fn check_snapshot_owners(
         &self,

@@ -5,31 +5,48 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use tenon_blobs::{ChunkId, ChunkStore, Error, ObjectStore, SnapshotId, sorted_chunks_of};
+use tenon_blobs::{ChunkId, ChunkStore, Error, Pack, SnapshotId, sorted_chunks_of};
 use tenon_fault::Result;
 use tenon_proto::agent::v1::ChunkIds;
 use tenon_proto::raft::v1::ChunksRequest;
 use tenon_proto::raft::v1::chunks_request::Ask;
 
-use super::Stores;
+use super::{Stores, create_request};
 use crate::Handle;
 use crate::chunks::to_fault;
 
 /// The maximum number of chunks that are looked up at once.
 const BATCH_SIZE: usize = 1024;
 
+/// The objects that a check has already found in the object store.
+#[derive(Default)]
+pub(super) struct PresentObjects {
+    chunks: HashSet<ChunkId>,
+    packs: HashSet<Pack>,
+}
+
 impl Handle {
-    /// Returns whether a chunk of a snapshot is lost. The chunks in `present` are not looked up.
+    /// Returns whether a chunk of a snapshot is lost. The objects in `present` are not looked up.
     pub(super) async fn is_snapshot_lost(
         &self,
         snapshot: SnapshotId,
-        present: &HashSet<ChunkId>,
+        present: &mut PresentObjects,
     ) -> Result<bool> {
+        let mut packs = std::mem::take(&mut present.packs);
+        let check_packs = move |stores: &Stores| {
+            let found = stores.shared().map(|store| store.has_all_packs(snapshot, &mut packs));
+            Ok((found.unwrap_or(Ok(false))?, packs))
+        };
+        let has_all_packs;
+        (has_all_packs, present.packs) = self.with_stores(check_packs).await?;
+        if has_all_packs {
+            return Ok(false);
+        }
         let read = move |store: &dyn ChunkStore| Ok(sorted_chunks_of(snapshot, store));
         let is_lost = match self.read_manifest(read).await? {
             Ok(mut chunks) => {
-                chunks.retain(|id| !present.contains(id));
-                self.is_any_chunk_absent(&chunks).await?
+                chunks.retain(|id| !present.chunks.contains(id));
+                self.is_any_chunk_absent(snapshot, &chunks).await?
             }
             Err(Error::Missing { .. } | Error::Damaged { .. }) => true,
             // The snapshot is stored as it was saved, but it is invalid.
@@ -42,18 +59,29 @@ impl Handle {
         Ok(is_lost)
     }
 
-    /// Lists the chunks in the object store, which saves a request for each of them. The list is
-    /// empty for a local store.
-    pub(super) async fn list_shared_chunks(&self) -> Result<HashSet<ChunkId>> {
-        self.with_stores(|stores| {
-            stores.shared().map_or(Ok(HashSet::new()), ObjectStore::list_chunks)
+    /// Finds the chunks of these snapshots in a listing of the object store, which saves a request for
+    /// each of them. The result is empty for a local store.
+    pub(super) async fn list_present(
+        &self,
+        snapshots: BTreeSet<SnapshotId>,
+    ) -> Result<PresentObjects> {
+        if !self.has_object_store() {
+            return Ok(PresentObjects::default());
+        }
+        let needed = self.find_chunks_of(snapshots).await?;
+        self.with_stores(move |stores| {
+            let mut chunks: HashSet<ChunkId> = needed.ids.into_keys().collect();
+            for absent in stores.find_uncopied(chunks.iter().copied())? {
+                chunks.remove(&absent);
+            }
+            Ok(PresentObjects { chunks, packs: HashSet::new() })
         })
         .await
     }
 
-    async fn is_any_chunk_absent(&self, chunks: &[ChunkId]) -> Result<bool> {
+    async fn is_any_chunk_absent(&self, snapshot: SnapshotId, chunks: &[ChunkId]) -> Result<bool> {
         for batch in chunks.chunks(BATCH_SIZE) {
-            if !self.filter_absent(batch.to_vec()).await?.is_empty() {
+            if !self.filter_absent(Some(snapshot), batch.to_vec()).await?.is_empty() {
                 return Ok(true);
             }
         }
@@ -61,16 +89,20 @@ impl Handle {
     }
 
     /// Returns the chunks in `ids` that no member can read.
-    pub(super) async fn filter_absent(&self, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
-        let mut ids = self.with_stores(move |stores| stores.filter_unreadable(&ids)).await?;
+    pub(super) async fn filter_absent(
+        &self,
+        snapshot: Option<SnapshotId>,
+        ids: Vec<ChunkId>,
+    ) -> Result<Vec<ChunkId>> {
+        let mut ids =
+            self.with_stores(move |stores| stores.filter_unreadable(snapshot, &ids)).await?;
         let mut failure = None;
         for node in self.other_members()? {
             if ids.is_empty() {
                 break;
             }
             let ask = Ask::Missing(ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() });
-            let request =
-                ChunksRequest { ask: Some(ask), only_unreadable: true, ..Default::default() };
+            let request = ChunksRequest { only_unreadable: true, ..create_request(snapshot, ask) };
             match self.send_chunk_request(node, request).await {
                 Ok(reply) => {
                     let missing: BTreeSet<ChunkId> =

@@ -36,6 +36,16 @@ pub enum Holder {
     Agent(String),
 }
 
+impl Holder {
+    pub(super) fn kind_and_name(&self) -> (&'static str, &str) {
+        match self {
+            Holder::Token(id) => ("token", id),
+            Holder::Namespace(name) => ("namespace", name),
+            Holder::Agent(name) => ("agent", name),
+        }
+    }
+}
+
 impl Handle {
     /// Records for at least an hour that `holder` has access to a snapshot.
     pub async fn issue_receipt(&self, holder: &Holder, snapshot: SnapshotId) -> Result<()> {
@@ -73,7 +83,7 @@ impl Handle {
     ) -> Result<bool> {
         for id in self.receipt_ids(holder, snapshot, -1..=0)? {
             // A broken store or member must not block the reports of agents.
-            let absent = timeout(SEARCH_TIMEOUT, self.filter_absent(vec![id])).await;
+            let absent = timeout(SEARCH_TIMEOUT, self.filter_absent(None, vec![id])).await;
             if matches!(absent, Ok(Ok(absent)) if absent.is_empty()) {
                 return Ok(true);
             }
@@ -112,11 +122,7 @@ impl Handle {
         snapshot: SnapshotId,
         period: i64,
     ) -> Result<EncodedChunk> {
-        let (kind, name) = match holder {
-            Holder::Token(id) => ("token", id),
-            Holder::Namespace(name) => ("namespace", name),
-            Holder::Agent(name) => ("agent", name),
-        };
+        let (kind, name) = holder.kind_and_name();
         // BLAKE3 is not subject to length extension, so a secret prefix authenticates the text.
         let text = format!("{} receipt {period} {snapshot} {kind} {name}", self.secrets_key()?);
         EncodedChunk::new(&ChunkId::of(text.as_bytes()).0).map_err(|error| to_fault(&error))

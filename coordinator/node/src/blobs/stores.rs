@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, ObjectStore, Result};
+use tenon_blobs::{
+    ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, ObjectStore, Result, SnapshotId,
+};
 use tenon_journal::disk::Disk;
 
 use crate::NodeOptions;
@@ -52,21 +54,46 @@ impl Store {
         }
     }
 
-    /// Returns those of a few chunks that the store does not have, regardless of their age.
-    fn filter_absent(&self, ids: &[ChunkId]) -> Result<Vec<ChunkId>> {
-        match self {
-            Store::Own(store) => store.missing(ids),
-            Store::Shared(store) => store.absent_chunks(ids),
+    /// Returns those of a few chunks that the store does not have, regardless of their age. Also
+    /// searches the packs of `snapshot`.
+    fn filter_absent(&self, snapshot: Option<SnapshotId>, ids: &[ChunkId]) -> Result<Vec<ChunkId>> {
+        match (self, snapshot) {
+            (Store::Own(store), _) => store.missing(ids),
+            (Store::Shared(store), None) => store.absent_chunks(ids),
+            (Store::Shared(store), Some(id)) => {
+                store.absent_chunks(&store.filter_unpacked(id, ids)?)
+            }
         }
     }
 
-    /// Returns the requested chunks, except those that are missing or damaged.
-    fn read_existing(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
+    /// Returns the requested chunks in any order, except those that are missing or damaged. Without
+    /// `snapshot`, it searches the packs of the snapshots that were read recently.
+    fn read_existing(
+        &self,
+        snapshot: Option<SnapshotId>,
+        ids: &[ChunkId],
+    ) -> Result<Vec<EncodedChunk>> {
+        let Store::Shared(store) = self else { return self.read_unpacked(ids) };
+        let absent_from = |found: &[EncodedChunk]| -> Vec<ChunkId> {
+            ids.iter().filter(|id| found.iter().all(|chunk| chunk.id != **id)).copied().collect()
+        };
+        let mut found = store.read_recently_packed(snapshot, ids)?;
+        found.extend(self.read_unpacked(&absent_from(&found))?);
+        let left = absent_from(&found);
+        // A download begins with a request for the root alone.
+        let root = (ids.len() == 1).then(|| SnapshotId(ids[0]));
+        if let Some(snapshot) = snapshot.or(root).filter(|_| !left.is_empty()) {
+            found.extend(store.read_packed(snapshot, &left)?);
+        }
+        Ok(found)
+    }
+
+    fn read_unpacked(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
         let mut wanted = ids.to_vec();
         loop {
             match self.chunks().get(&wanted) {
                 Err(Error::Damaged { id, .. } | Error::Missing { id }) => {
-                    let absent = self.filter_absent(&wanted)?;
+                    let absent = self.filter_absent(None, &wanted)?;
                     wanted.retain(|other| *other != id && !absent.contains(other));
                 }
                 result => return result,
@@ -139,7 +166,11 @@ impl Stores {
 
     /// Returns the requested chunks that one of the stores has, in any order. If a chunk was not
     /// found, and a store that may have it has failed, also returns the error of this store.
-    pub fn read_existing(&self, ids: &[ChunkId]) -> (Vec<EncodedChunk>, Option<Error>) {
+    pub fn read_existing(
+        &self,
+        snapshot: Option<SnapshotId>,
+        ids: &[ChunkId],
+    ) -> (Vec<EncodedChunk>, Option<Error>) {
         // The disk comes first, because a broken object store needs a long time to fail.
         let mut stores = self.previous();
         let position = stores.iter().take_while(|store| store.url().is_none()).count();
@@ -148,7 +179,7 @@ impl Stores {
         let mut left = ids.to_vec();
         let mut failure = None;
         for (index, store) in stores.iter().enumerate() {
-            match store.read_existing(&left) {
+            match store.read_existing(snapshot, &left) {
                 Ok(chunks) if index == position => found.extend(chunks),
                 // A damaged chunk must not be copied to the current store.
                 Ok(chunks) => found.extend(
@@ -189,20 +220,31 @@ impl Stores {
     }
 
     /// Returns those of a few chunks that none of the stores has.
-    pub fn filter_unreadable(&self, ids: &[ChunkId]) -> Result<Vec<ChunkId>> {
-        let mut absent = self.current.filter_absent(ids)?;
+    pub fn filter_unreadable(
+        &self,
+        snapshot: Option<SnapshotId>,
+        ids: &[ChunkId],
+    ) -> Result<Vec<ChunkId>> {
+        let mut absent = self.current.filter_absent(snapshot, ids)?;
         for store in self.previous() {
-            absent = store.filter_absent(&absent).map_err(|error| self.explain_previous(error))?;
+            absent = store
+                .filter_absent(snapshot, &absent)
+                .map_err(|error| self.explain_previous(error))?;
         }
         Ok(absent)
     }
 
-    /// Returns those of the cluster's chunks that the current store does not have.
-    pub fn find_uncopied(&self, needed: &HashSet<ChunkId>) -> Result<Vec<ChunkId>> {
+    /// Returns those of many chunks that the current store does not have outside of packs.
+    pub fn find_uncopied(&self, needed: impl Iterator<Item = ChunkId>) -> Result<Vec<ChunkId>> {
         match &self.current {
-            _ if needed.is_empty() => Ok(Vec::new()),
-            Store::Own(store) => store.missing(&Vec::from_iter(needed.iter().copied())),
-            Store::Shared(store) => Ok(needed.difference(&store.list_chunks()?).copied().collect()),
+            Store::Own(store) => store.missing(&Vec::from_iter(needed)),
+            Store::Shared(store) => {
+                let mut unlisted: HashSet<ChunkId> = needed.collect();
+                if !unlisted.is_empty() {
+                    store.visit_chunks(&mut |id| _ = unlisted.remove(&id))?;
+                }
+                Ok(Vec::from_iter(unlisted))
+            }
         }
     }
 

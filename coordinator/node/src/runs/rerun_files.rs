@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tenon_blobs::{ChunkId, chunks_of};
+use tenon_blobs::{ChunkId, SnapshotId, chunks_of};
 use tenon_engine::rerun::{FileHistory, Rerun};
 use tenon_engine::{Claim, RunId, Submission};
 use tenon_fault::Result;
@@ -83,9 +83,9 @@ impl Handle {
         }
     }
 
-    /// Returns the chunks with which the reruns of recently failed runs would start. Unreadable runs
-    /// and snapshots are skipped, because a rerun can create their files again.
-    pub(crate) async fn find_chunks_for_reruns(&self) -> Result<HashSet<ChunkId>> {
+    /// Returns the snapshots with which the reruns of recently failed runs would start. Unreadable
+    /// runs are skipped, because a rerun can create their files again.
+    pub(crate) async fn find_snapshots_for_reruns(&self) -> Result<BTreeSet<SnapshotId>> {
         let handle = self.clone();
         let find = move || {
             let mut runs = Vec::new();
@@ -96,12 +96,18 @@ impl Handle {
                 ControlFlow::Continue(())
             })?;
             let snapshots = runs.into_iter().filter_map(|run| handle.find_rerun_snapshots(run));
-            Ok(snapshots.flatten().collect::<BTreeSet<_>>())
+            Ok(snapshots.flatten().filter_map(|id| id.parse().ok()).collect())
         };
-        let snapshots = blocking(find).await?;
+        blocking(find).await
+    }
+
+    /// Returns the chunks of [`Handle::find_snapshots_for_reruns`], except those of unreadable
+    /// snapshots.
+    pub(crate) async fn find_chunks_for_reruns(&self) -> Result<HashSet<ChunkId>> {
+        let snapshots = self.find_snapshots_for_reruns().await?;
         self.read_chunks(move |store| {
             let mut chunks = HashSet::new();
-            for snapshot in snapshots.iter().filter_map(|id| id.parse().ok()) {
+            for snapshot in snapshots {
                 if let Err(error) = chunks_of(snapshot, store, &mut |id| _ = chunks.insert(id)) {
                     tracing::debug!(%error, "cannot keep a snapshot for reruns");
                 }

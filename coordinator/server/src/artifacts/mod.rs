@@ -108,7 +108,8 @@ impl Api {
             return Err(Fault::new(codes::NOT_FOUND_CHUNK, message));
         }
         drop(files);
-        let chunks = self.before_deadline(&context, self.node.get_chunks(ids)).await;
+        let snapshot = record.saved.snapshot.as_ref().and_then(|id| id.parse().ok());
+        let chunks = self.before_deadline(&context, self.node.get_chunks_of(snapshot, ids)).await;
         self.explain_missing_chunk(&record, chunks).await.map(to_wire)
     }
 

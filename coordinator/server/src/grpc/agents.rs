@@ -9,7 +9,8 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_node::{SendingEnd, SessionChannels};
 use tenon_proto::agent::v1::agents_server::Agents;
 use tenon_proto::agent::v1::{
-    AgentMessage, CoordinatorMessage, Hello, agent_message, coordinator_message,
+    AgentMessage, CoordinatorMessage, Hello, MemberAddresses, WatchMembersRequest, agent_message,
+    coordinator_message,
 };
 use tenon_trust::Subject;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +33,16 @@ const FAILED_CHECK_DELAY: Duration = Duration::from_secs(1);
 #[tonic::async_trait]
 impl Agents for Service {
     type SessionStream = ResponseStream<CoordinatorMessage>;
+    type WatchMembersStream = ResponseStream<MemberAddresses>;
+
+    async fn watch_members(
+        &self,
+        _: Request<WatchMembersRequest>,
+    ) -> Result<Response<Self::WatchMembersStream>, Status> {
+        let addresses = self.api.node.watch_member_addresses().map_err(to_status)?;
+        let shutdown = self.api.shutdown.clone().cancelled_owned();
+        Ok(Response::new(Box::pin(addresses.map(Ok).take_until(shutdown))))
+    }
 
     async fn session(
         &self,

@@ -1,11 +1,15 @@
 //! The gRPC services `tenon.agent.v1.Blobs` and `tenon.control.v1.Files`: upload and download of
 //! chunks for agents and for users.
 
-use tenon_fault::{Fault, Result, codes};
+use tenon_fault::Result;
 use tenon_node::blocking;
-use tenon_node::chunks::{from_wire, ids_from_wire, to_wire, verify_chunks};
+use tenon_node::chunks::{check_limit, from_wire, ids_from_wire, to_wire, verify_chunks};
 use tenon_proto::agent::v1::blobs_server::Blobs;
-use tenon_proto::agent::v1::{ChunkIds, Chunks, Kept};
+use tenon_proto::agent::v1::{
+    ChunkIds, Chunks, CommitSnapshotRequest, CreatePacksRequest, GrantPacksRequest, Kept,
+    OpenSnapshotRequest, OpenSnapshotResponse, PackContent, PackGrants, ReadPackRequest,
+    WritePackRequest,
+};
 use tenon_proto::control::v1::files_server::Files;
 use tonic::{Request, Response, Status};
 
@@ -68,6 +72,84 @@ impl Blobs for Service {
     async fn get(&self, request: Request<ChunkIds>) -> Result<Response<Chunks>, Status> {
         self.load_chunks(request).await
     }
+
+    async fn open_snapshot(
+        &self,
+        request: Request<OpenSnapshotRequest>,
+    ) -> Result<Response<OpenSnapshotResponse>, Status> {
+        let work = async {
+            let context = request_context(&request)?;
+            self.api
+                .before_deadline(&context, self.api.open_snapshot(request.into_inner(), &context))
+                .await
+        };
+        self.with_metrics("snapshot_open", work).await.map(Response::new)
+    }
+
+    async fn grant_packs(
+        &self,
+        request: Request<GrantPacksRequest>,
+    ) -> Result<Response<PackGrants>, Status> {
+        let work = async {
+            let context = request_context(&request)?;
+            self.api
+                .before_deadline(&context, self.api.grant_packs(request.into_inner(), &context))
+                .await
+        };
+        self.with_metrics("packs_grant", work).await.map(Response::new)
+    }
+
+    async fn create_packs(
+        &self,
+        request: Request<CreatePacksRequest>,
+    ) -> Result<Response<PackGrants>, Status> {
+        let work = async {
+            let context = request_context(&request)?;
+            self.api
+                .before_deadline(&context, self.api.create_packs(request.into_inner(), &context))
+                .await
+        };
+        self.with_metrics("packs_create", work).await.map(Response::new)
+    }
+
+    async fn read_pack(
+        &self,
+        request: Request<ReadPackRequest>,
+    ) -> Result<Response<PackContent>, Status> {
+        let work = async {
+            let context = request_context(&request)?;
+            self.api
+                .before_deadline(&context, self.api.read_pack(request.into_inner(), &context))
+                .await
+        };
+        self.with_metrics("packs_read", work).await.map(Response::new)
+    }
+
+    async fn write_pack(
+        &self,
+        request: Request<WritePackRequest>,
+    ) -> Result<Response<Kept>, Status> {
+        let work = async {
+            let context = request_context(&request)?;
+            self.api
+                .before_deadline(&context, self.api.write_pack(request.into_inner(), &context))
+                .await
+        };
+        self.with_metrics("packs_write", work).await.map(Response::new)
+    }
+
+    async fn commit_snapshot(
+        &self,
+        request: Request<CommitSnapshotRequest>,
+    ) -> Result<Response<Kept>, Status> {
+        let work = async {
+            let context = request_context(&request)?;
+            self.api
+                .before_deadline(&context, self.api.commit_snapshot(request.into_inner(), &context))
+                .await
+        };
+        self.with_metrics("snapshot_commit", work).await.map(Response::new)
+    }
 }
 
 #[tonic::async_trait]
@@ -86,14 +168,4 @@ impl Files for Service {
     async fn get_chunks(&self, request: Request<ChunkIds>) -> Result<Response<Chunks>, Status> {
         self.load_chunks(request).await
     }
-}
-
-fn check_limit(count: usize, limit: usize) -> Result<()> {
-    if count <= limit {
-        return Ok(());
-    }
-    Err(Fault::new(
-        codes::TOO_LARGE_CHUNKS,
-        format!("the request is too large: {count}; the limit is {limit}"),
-    ))
 }

@@ -12,6 +12,7 @@
 //! agent proves the upload of each snapshot that it reports in the same way.
 
 mod downloads;
+mod packs;
 mod reports;
 
 use std::collections::BTreeSet;
@@ -100,7 +101,16 @@ impl Api {
         ids: Vec<ChunkId>,
         context: &RequestContext,
     ) -> Result<Vec<EncodedChunk>> {
-        let chunks = self.node.get_chunks(ids).await?;
+        let chunks = match self.node.get_chunks(ids.clone()).await {
+            Err(fault)
+                if fault.code() == codes::NOT_FOUND_CHUNK && self.node.has_object_store() =>
+            {
+                self.before_deadline(context, self.find_in_packs(ids, context))
+                    .await?
+                    .ok_or(fault)?
+            }
+            chunks => chunks?,
+        };
         let Some(holder) = restricted_holder(&context.caller) else { return Ok(chunks) };
         let copies = chunks.clone();
         let wanted: Vec<_> =
@@ -249,17 +259,45 @@ impl Api {
             return Ok(self.can_user_read(&context.caller, root, context.deadline).await?
                 && self.search_snapshots(holder, chunk, [root].into(), context).await?);
         }
+        self.search_snapshots(holder, chunk, self.find_snapshots_of_user(context).await?, context)
+            .await
+    }
+
+    /// Returns the snapshots of the namespaces that the caller can access.
+    async fn find_snapshots_of_user(
+        &self,
+        context: &RequestContext,
+    ) -> Result<BTreeSet<SnapshotId>> {
         self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
         let (node, user) = (self.node.clone(), context.caller.clone());
-        let own = blocking(move || {
+        blocking(move || {
             let mut own = BTreeSet::new();
             node.visit_snapshots(&mut |namespace, id| {
                 own.extend(user.can_access(namespace).then_some(id));
                 ControlFlow::Continue(())
             })?;
             Ok(own)
-        });
-        self.search_snapshots(holder, chunk, own.await?, context).await
+        })
+        .await
+    }
+
+    /// Searches the packs of all snapshots that the caller can read, for a download that continues
+    /// after a pause or on another coordinator. Returns `None` unless all chunks are found.
+    async fn find_in_packs(
+        &self,
+        ids: Vec<ChunkId>,
+        context: &RequestContext,
+    ) -> Result<Option<Vec<EncodedChunk>>> {
+        let search = async {
+            let snapshots = match restricted_holder(&context.caller) {
+                Some(Holder::Agent(name)) => self.node.snapshots_of_agent(name).await?,
+                Some(_) => self.find_snapshots_of_user(context).await?,
+                None => self.node.find_needed_snapshots().await?,
+            };
+            self.node.search_packs(snapshots, ids.clone()).await
+        };
+        let found = with_permit(&self.downloads.search_permits, search).await?;
+        Ok(ids.iter().map(|id| found.iter().find(|chunk| chunk.id == *id).cloned()).collect())
     }
 
     /// Returns whether one of the given snapshots contains a chunk. If so, `holder` may continue to

@@ -41,6 +41,7 @@ impl<'a> ManifestReader<'a> {
             budget: SnapshotBudget::default(),
             chunks: vec![id.0],
         };
+        store.select_snapshot(id)?;
         let root = store.get(&[id.0])?.pop().ok_or(Error::Missing { id: id.0 })?;
         let mut buffer = Vec::new();
         let root = root.unpack(&mut buffer)?;

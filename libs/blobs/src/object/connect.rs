@@ -1,22 +1,37 @@
 //! Creates the client for an object store, which trusts the CA certificates of the machine.
 
+use std::sync::Arc;
+
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::http::HttpBuilder;
 use object_store::path::Path;
+use object_store::signer::Signer;
 use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreScheme, Result};
 use tenon_webclient::MachineCertificates;
 use url::{Position, Url};
 
-/// Returns the store at a URL, and the path within the store. Unknown options are ignored.
+/// The prefixes of the names of options with which the client encrypts objects. A presigned URL would
+/// store an object without them.
+const ENCRYPTION_OPTIONS: [&str; 2] = ["server_side_encryption", "sse_"];
+
+/// The client for an object store.
+pub(super) struct Connection {
+    pub objects: Arc<dyn ObjectStore>,
+    pub signer: Option<Arc<dyn Signer>>,
+    /// The path within the store.
+    pub root: Path,
+}
+
+/// Creates the client for the store at a URL. Unknown options are ignored.
 ///
 /// `object_store::parse_url_opts` has no option for certificates, and would trust only
 /// `SSL_CERT_FILE` if this variable is set.
-pub(super) fn open(
-    url: &Url,
-    options: Vec<(String, String)>,
-) -> Result<(Box<dyn ObjectStore>, Path)> {
+pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<Connection> {
+    let (scheme, root) = ObjectStoreScheme::parse(url)?;
+    let mut names = options.iter().map(|(key, _)| key.trim_start_matches("aws_"));
+    let encrypts = names.any(|name| ENCRYPTION_OPTIONS.iter().any(|part| name.starts_with(part)));
     // The builders have the same methods, but no common trait.
     macro_rules! build {
         ($builder:ty, $url:expr, $client:expr) => {{
@@ -26,21 +41,36 @@ pub(super) fn open(
                     builder = builder.with_config(key, value);
                 }
             }
-            Box::new(builder.build()?)
+            Arc::new(builder.build()?)
         }};
     }
-    let (scheme, path) = ObjectStoreScheme::parse(url)?;
-    let store: Box<dyn ObjectStore> = match scheme {
-        ObjectStoreScheme::AmazonS3 => build!(AmazonS3Builder, url.as_str(), client()?),
-        // Google's metadata server, which issues the access tokens, only supports HTTP.
-        ObjectStoreScheme::GoogleCloudStorage => {
-            build!(GoogleCloudStorageBuilder, url.as_str(), client()?.with_allow_http(true))
+    let (objects, signer) = match scheme {
+        ObjectStoreScheme::AmazonS3 => {
+            with_signer(build!(AmazonS3Builder, url.as_str(), client()?))
         }
-        ObjectStoreScheme::MicrosoftAzure => build!(MicrosoftAzureBuilder, url.as_str(), client()?),
-        ObjectStoreScheme::Http => build!(HttpBuilder, &url[..Position::BeforePath], client()?),
-        _ => return object_store::parse_url_opts(url, options),
+        // Google's metadata server, which issues the access tokens, only supports HTTP.
+        ObjectStoreScheme::GoogleCloudStorage => with_signer(build!(
+            GoogleCloudStorageBuilder,
+            url.as_str(),
+            client()?.with_allow_http(true)
+        )),
+        ObjectStoreScheme::MicrosoftAzure => {
+            with_signer(build!(MicrosoftAzureBuilder, url.as_str(), client()?))
+        }
+        ObjectStoreScheme::Http => {
+            let objects: Arc<dyn ObjectStore> =
+                build!(HttpBuilder, &url[..Position::BeforePath], client()?);
+            (objects, None)
+        }
+        _ => (object_store::parse_url_opts(url, options)?.0.into(), None),
     };
-    Ok((store, path))
+    Ok(Connection { objects, signer: signer.filter(|_| !encrypts), root })
+}
+
+fn with_signer<Store: ObjectStore + Signer>(
+    store: Arc<Store>,
+) -> (Arc<dyn ObjectStore>, Option<Arc<dyn Signer>>) {
+    (store.clone(), Some(store))
 }
 
 fn client() -> Result<ClientOptions> {

@@ -4,12 +4,15 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStoreExt as _};
 use url::Url;
 
 use super::{ObjectStore, is_not_found};
 use crate::{ChunkId, Error, Result};
+
+/// The number of objects in one page of a listing.
+const PAGE_SIZE: usize = 1000;
 
 impl ObjectStore {
     /// Creates a store for an existing directory on this machine.
@@ -53,7 +56,49 @@ impl ObjectStore {
         format!("chunks/{}/{name}", &name[..2])
     }
 
-    fn file(&self, name: &str) -> Path {
+    /// Lists the objects in a folder and below it, without holding all of them in memory.
+    pub(super) fn list_pages(
+        &self,
+        folder: &str,
+    ) -> impl Iterator<Item = Result<Vec<ObjectMeta>>> + use<'_> {
+        let (objects, path) = (self.objects.clone(), self.file(folder));
+        // The listing must be created on the threads of the store.
+        let listed = stream::once(async move { objects.list(Some(&path)) }).flatten();
+        let mut pages = Some(listed.chunks(PAGE_SIZE).boxed());
+        std::iter::from_fn(move || {
+            let mut rest = pages.take()?;
+            let next = self.wait("list files", async move {
+                let page = rest.next().await.unwrap_or_default();
+                Ok((page.into_iter().collect::<object_store::Result<Vec<_>>>()?, rest))
+            });
+            match next {
+                Ok((page, _)) if page.is_empty() => None,
+                Ok((page, rest)) => {
+                    pages = Some(rest);
+                    Some(Ok(page))
+                }
+                Err(error) => Some(Err(error)),
+            }
+        })
+    }
+
+    /// Returns those of the objects that still exist.
+    pub(super) fn retain_existing(&self, listed: Vec<ObjectMeta>) -> Result<Vec<ObjectMeta>> {
+        let objects = self.objects.clone();
+        self.wait("find existing files", async move {
+            let mut existing = Vec::new();
+            for object in listed {
+                match objects.head(&object.location).await {
+                    Ok(object) => existing.push(object),
+                    Err(error) if is_not_found(&error) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(existing)
+        })
+    }
+
+    pub(super) fn file(&self, name: &str) -> Path {
         name.split('/').fold(self.root.clone(), |path, part| path.join(part))
     }
 
@@ -77,18 +122,20 @@ impl ObjectStore {
 
     /// Deletes files. Ignores files that do not exist.
     pub fn remove_files(&self, names: &[String]) -> Result<()> {
+        self.remove_paths(names.iter().map(|name| self.file(name)).collect())
+    }
+
+    /// Tries to delete all objects, even if one fails.
+    pub(super) fn remove_paths(&self, paths: Vec<Path>) -> Result<()> {
+        if paths.is_empty() {
+            return Ok(());
+        }
         let objects = self.objects.clone();
-        let paths: Vec<_> = names.iter().map(|name| Ok(self.file(name))).collect();
         self.wait("delete files", async move {
-            let removed = objects.delete_stream(stream::iter(paths).boxed());
-            removed
-                .map(|result| match result {
-                    Err(error) if !is_not_found(&error) => Err(error),
-                    _ => Ok(()),
-                })
-                .try_collect::<Vec<()>>()
-                .await
-                .map(drop)
+            let results = objects.delete_stream(stream::iter(paths).map(Ok).boxed());
+            let results: Vec<_> = results.collect().await;
+            let mut errors = results.into_iter().filter_map(std::result::Result::err);
+            errors.find(|error| !is_not_found(error)).map_or(Ok(()), Err)
         })
     }
 

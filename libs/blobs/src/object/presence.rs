@@ -6,20 +6,24 @@ use std::future::ready;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
 
-use super::{MAX_CONCURRENT_REQUESTS, ObjectStore, is_not_found};
+use super::{CHUNKS, MAX_CONCURRENT_REQUESTS, ObjectStore, is_not_found};
 use crate::{ChunkId, Error, Result};
 
 impl ObjectStore {
-    /// Returns the IDs of all chunks in the store.
+    /// Returns the IDs of all chunks that are objects of their own.
     pub fn list_chunks(&self) -> Result<HashSet<ChunkId>> {
-        let (objects, chunks) = (self.objects.clone(), self.root.clone().join("chunks"));
-        self.wait("list the chunks", async move {
-            let listed = objects.list(Some(&chunks));
-            let ids = listed.try_filter_map(|object| {
-                ready(Ok(object.location.filename().and_then(|name| name.parse::<ChunkId>().ok())))
-            });
-            ids.try_collect().await
-        })
+        let mut ids = HashSet::new();
+        self.visit_chunks(&mut |id| _ = ids.insert(id))?;
+        Ok(ids)
+    }
+
+    /// Calls `visit` for each chunk that is an object of its own.
+    pub fn visit_chunks(&self, visit: &mut dyn FnMut(ChunkId)) -> Result<()> {
+        for page in self.list_pages(CHUNKS) {
+            let page = page?;
+            page.iter().filter_map(|it| it.location.filename()?.parse().ok()).for_each(&mut *visit);
+        }
+        Ok(())
     }
 
     /// Returns the IDs in `ids` that the store does not have. Needs one request for each ID.

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt as _;
 
-use super::{ObjectStore, now};
+use super::{CHUNKS, ObjectStore, now};
 use crate::{Error, Result, SnapshotId};
 
 /// The folder with one file for each cluster.
@@ -17,7 +17,7 @@ const FOLDER: &str = "clusters";
 const UNKNOWN_CLUSTER: &str = "unknown";
 /// The content of the file of [`UNKNOWN_CLUSTER`], for operators who find it.
 const UNKNOWN_CLUSTER_NOTE: &str = "A cluster with an older release of Tenon has used this store. \
-    No unused data is deleted while this file exists.\n\
+    Nothing in chunks/ is deleted while this file exists.\n\
     Delete this file when that cluster is upgraded or no longer needed.\n";
 /// The tolerated difference between the clocks of a coordinator and the store.
 const CLOCK_TOLERANCE: Duration = Duration::from_mins(1);
@@ -40,11 +40,19 @@ pub(super) struct OtherCluster {
     pub snapshots: Vec<SnapshotId>,
 }
 
+/// The other clusters that use a store.
+#[derive(Default)]
+pub(super) struct OtherClusters {
+    pub known: Vec<OtherCluster>,
+    /// Whether a cluster uses the store without registering.
+    pub has_unknown: bool,
+}
+
 impl ObjectStore {
     /// Creates or updates the registration of a cluster.
     ///
     /// Older releases do not register. If the first cluster that registers finds chunks from before
-    /// its creation, it therefore records an unknown cluster, which stops all deletions.
+    /// its creation, it therefore records an unknown cluster, so that no single chunk is deleted.
     pub fn register(&self, registration: &Registration) -> Result<()> {
         if self.list_files(FOLDER)?.is_empty()
             && self.has_chunks_from_before(registration.created - CLOCK_TOLERANCE)?
@@ -74,19 +82,19 @@ impl ObjectStore {
 
     /// Returns whether a cluster other than `own` and `known` has registered.
     pub(super) fn has_new_cluster(&self, own: &str, known: &[OtherCluster]) -> Result<bool> {
-        let is_new = |name: &str| name != own && known.iter().all(|other| other.name != name);
+        let is_new = |name: &str| {
+            ![own, UNKNOWN_CLUSTER].contains(&name) && known.iter().all(|other| other.name != name)
+        };
         Ok(self.list_files(FOLDER)?.iter().any(|(name, _)| is_new(name)))
     }
 
-    /// Reads the registrations of all clusters except `own`. Returns `None` if an unknown cluster
-    /// uses the store.
-    pub(super) fn read_other_clusters(&self, own: &str) -> Result<Option<Vec<OtherCluster>>> {
-        let mut others = Vec::new();
+    /// Reads the registrations of all clusters except `own`.
+    pub(super) fn read_other_clusters(&self, own: &str) -> Result<OtherClusters> {
+        let mut others = OtherClusters::default();
         for (name, updated) in self.list_files(FOLDER)? {
             if name == UNKNOWN_CLUSTER {
-                return Ok(None);
-            }
-            if name != own
+                others.has_unknown = true;
+            } else if name != own
                 && let Some(content) = self.get_file(&file_of(&name))?
             {
                 let text = String::from_utf8_lossy(&content);
@@ -99,14 +107,14 @@ impl ObjectStore {
                     })
                 });
                 let snapshots = snapshots.collect::<Result<_>>()?;
-                others.push(OtherCluster { name, updated, snapshots });
+                others.known.push(OtherCluster { name, updated, snapshots });
             }
         }
-        Ok(Some(others))
+        Ok(others)
     }
 
     fn has_chunks_from_before(&self, time: SystemTime) -> Result<bool> {
-        let (objects, chunks) = (self.objects.clone(), self.root.clone().join("chunks"));
+        let (objects, chunks) = (self.objects.clone(), self.root.clone().join(CHUNKS));
         self.wait("list the chunks", async move {
             let mut listed = objects.list(Some(&chunks));
             while let Some(object) = listed.try_next().await? {

@@ -15,7 +15,7 @@ use crate::manifest::Segment;
 use crate::{ChunkId, Error, Result};
 
 /// Batch size for requests to the store, in chunks.
-const BATCH_SIZE: usize = 32;
+const BATCH_SIZE: usize = 64;
 
 /// Upper limit for the block size of a file system, in bytes.
 const MAX_BLOCK_SIZE: u64 = 1 << 20;
@@ -80,7 +80,8 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
     for ids in ids.chunks(BATCH_SIZE) {
         shared.check()?;
         for packed in shared.store.get(ids)? {
-            shared.fetched_bytes.fetch_add(packed.bytes.len() as u64, Ordering::Relaxed);
+            let bytes = packed.bytes.len() as u64;
+            shared.fetched_bytes.fetch_add(bytes, Ordering::Relaxed);
             let content = packed.unpack_member(buffer)?;
             for want in wanted.get(&packed.id).into_iter().flatten() {
                 let end = (want.from + want.length) as usize;
@@ -94,6 +95,7 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
                     .write_all_at(part, want.offset)
                     .map_err(|error| want.target.failed("write", error))?;
             }
+            shared.options.progress.transferred.fetch_add(bytes, Ordering::Relaxed);
         }
     }
     Ok(())

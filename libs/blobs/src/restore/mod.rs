@@ -143,7 +143,7 @@ pub fn restore_into(
             .map_err(Error::io("set the permissions", dir))?,
     }
     let mut index = shared.take_index();
-    index.forget_since(moment);
+    index.finish(id, moment);
     Ok(RestoreResult {
         index,
         files: counts.0,

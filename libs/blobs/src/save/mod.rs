@@ -94,6 +94,7 @@ pub fn save(
     let memory = MemoryBudget::default();
     let DirectoryWalk { mut items, mut skipped, mut unreadable, mut changed, ignored, .. } =
         DirectoryWalk::of(dir, &top, options, &memory)?;
+    store.begin_save(previous.and_then(SnapshotIndex::snapshot))?;
     let upload = Upload::new(store, options);
     if let Some(previous) = previous {
         plan::reuse_unchanged(&mut items, previous, &upload, &memory)?;
@@ -135,10 +136,10 @@ pub fn save(
     write_manifest(items, &mut writer, &mut saved, options)?;
     let root = writer.finish()?;
     batch.flush()?;
-    upload.finish(&root)?;
     saved.id = SnapshotId(root.id);
-    saved.description = Description::new(description, root);
-    saved.index.forget_since(begun);
+    saved.description = Description::new(description, root.clone());
+    upload.finish(&root, &saved.description)?;
+    saved.index.finish(saved.id, begun);
     saved.new_chunks = upload.new_chunks.load(Ordering::Relaxed);
     saved.new_bytes = upload.new_bytes.load(Ordering::Relaxed);
     Ok(saved)
@@ -155,20 +156,21 @@ fn read_all(
     options: &Options,
     memory: &MemoryBudget,
 ) -> Result<(Vec<ReadPart>, u64)> {
+    let groups = plan::group_jobs(jobs, options.threads);
     let next = AtomicUsize::new(0);
     let work = || {
         let mut reader = Reader::new(items, dir, top, ChunkBatch::new(upload), options, memory);
-        while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let done = options.check().and_then(|()| reader.run_job(job));
-            if let Err(error) = done {
+        while let Some(group) = groups.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let run = |job: &ReadJob| options.check().and_then(|()| reader.run_job(job));
+            if let Err(error) = group.iter().try_for_each(run) {
                 // After an error, the other threads must not start more jobs.
-                next.store(jobs.len(), Ordering::Relaxed);
+                next.store(groups.len(), Ordering::Relaxed);
                 return Err(error);
             }
         }
         reader.finish()
     };
-    let threads = options.threads.clamp(1, jobs.len().max(1));
+    let threads = options.threads.clamp(1, groups.len().max(1));
     let results: Vec<Result<(Vec<ReadPart>, u64)>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         threads

@@ -18,6 +18,9 @@ use crate::{ChunkId, Result, SnapshotIndex, sys};
 
 use super::upload::Upload;
 
+/// The maximum number of consecutive jobs that one thread takes at once.
+const MAX_JOBS_PER_GROUP: usize = 128;
+
 /// A unit of work for a reader thread: a group of small files, or a slice of a larger file.
 pub(crate) enum ReadJob {
     /// Small files that are packed into one chunk, given as indexes into the item list.
@@ -63,6 +66,16 @@ pub(crate) fn plan(items: &mut [Item], root: impl AsFd) -> Vec<ReadJob> {
         jobs.push(ReadJob::Together(together));
     }
     jobs
+}
+
+/// Divides the jobs into groups that one thread runs in order. Neighbouring files then end up side by
+/// side in a pack, so that a restore reads them with one request.
+pub(crate) fn group_jobs(jobs: &[ReadJob], threads: usize) -> Vec<&[ReadJob]> {
+    // Each thread gets several groups, so that all threads end at about the same time.
+    let size = (jobs.len() / (threads.max(1) * 8)).clamp(1, MAX_JOBS_PER_GROUP);
+    let is_large =
+        |job: &ReadJob| matches!(job, ReadJob::Slice { length, .. } if *length > SLICE_SIZE / 8);
+    jobs.split_inclusive(is_large).flat_map(|small| small.chunks(size)).collect()
 }
 
 /// Reuses the chunks recorded in the index for unchanged files, provided that the store still has

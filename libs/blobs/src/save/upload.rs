@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use crate::{ChunkId, ChunkStore, EncodedChunk, Options, Result};
+use crate::{ChunkId, ChunkStore, Description, EncodedChunk, Options, Result};
 
 /// Maximum size of the chunks that are sent to the store at once, in bytes.
 const BATCH_BYTES: usize = 4 << 20;
@@ -84,12 +84,16 @@ impl<'a> Upload<'a> {
         let bytes: usize = chunks.iter().map(|chunk| chunk.bytes.len()).sum();
         self.new_chunks.fetch_add(chunks.len() as u64, Ordering::Relaxed);
         self.new_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.options.progress.transferred.fetch_add(bytes as u64, Ordering::Relaxed);
         Ok(())
     }
 
     /// Stores the root chunk, after all others are stored.
-    pub fn finish(&self, root: &EncodedChunk) -> Result<()> {
+    pub fn finish(&self, root: &EncodedChunk, manifest: &Description) -> Result<()> {
         self.ask_again()?;
+        if self.store.finish_save(root, manifest)? {
+            return Ok(());
+        }
         match self.store.missing(&[root.id])?.is_empty() {
             true => Ok(()),
             false => self.put(std::slice::from_ref(root)),

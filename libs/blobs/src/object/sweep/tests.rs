@@ -1,6 +1,6 @@
 //! Tests of the garbage collection in an object store that several clusters use.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -60,7 +60,7 @@ impl Bucket {
 
     /// Collects the garbage as a cluster that needs nothing.
     fn sweep_as(&self, cluster: &str) -> SweepOutcome {
-        self.open().sweep(cluster, &|| Ok(HashSet::new())).unwrap()
+        self.open().sweep(cluster, BTreeSet::new()).unwrap()
     }
 }
 
@@ -69,28 +69,21 @@ fn unneeded_chunks_are_deleted_after_nine_days() {
     let bucket = Bucket::used_by(&["production"]);
     let [needed, unneeded] = ["needed", "unneeded"].map(|content| bucket.save(content));
     bucket.let_days_pass(8);
-    assert_eq!(bucket.sweep_as("production"), SweepOutcome::Deleted(0));
+    assert_eq!(bucket.sweep_as("production"), SweepOutcome::default());
     bucket.let_days_pass(2);
-    let store = bucket.open();
-    store
-        .sweep("production", &|| sorted_chunks_of(needed, &store).map(HashSet::from_iter))
-        .unwrap();
+    bucket.open().sweep("production", [needed].into()).unwrap();
     assert!(bucket.has(needed) && !bucket.has(unneeded));
 }
 
 #[test]
 fn a_chunk_that_is_written_again_after_the_listing_is_kept() {
     let bucket = Bucket::used_by(&["production"]);
-    let unneeded = bucket.save("unneeded");
-    bucket.save("release");
+    let (store, release) = (bucket.open(), bucket.save("release"));
+    let listed = sorted_chunks_of(release, &store).unwrap();
     bucket.let_days_pass(10);
-    let saved_again = std::cell::Cell::new(None);
-    let save_during_sweep = || {
-        saved_again.set(Some(bucket.save("release")));
-        Ok(HashSet::new())
-    };
-    bucket.open().sweep("production", &save_during_sweep).unwrap();
-    assert!(bucket.has(saved_again.get().unwrap()) && !bucket.has(unneeded));
+    let saved_again = bucket.save("release");
+    store.delete_if_written_before(crate::object::now() - 3600, &listed).unwrap();
+    assert!(bucket.has(saved_again));
 }
 
 #[test]
@@ -121,7 +114,8 @@ fn nothing_is_deleted_while_a_cluster_with_an_older_release_may_use_the_store() 
     bucket.let_days_pass(10);
     bucket.register("rehearsal", &[]);
     let marker = bucket.0.path().canonicalize().unwrap().join("clusters/unknown");
-    let blocked = SweepOutcome::BlockedBy(format!("file://{}", marker.display()));
+    let blocked =
+        SweepOutcome { deleted: 0, blocked_by: Some(format!("file://{}", marker.display())) };
     assert_eq!(bucket.sweep_as("rehearsal"), blocked);
     assert!(bucket.has(release));
 
@@ -137,7 +131,7 @@ fn nothing_is_deleted_if_a_registration_is_damaged() {
     let release = bucket.save("release");
     bucket.let_days_pass(30);
     fs::write(bucket.0.path().join("clusters/production"), "damage").unwrap();
-    let error = bucket.open().sweep("staging", &|| Ok(HashSet::new())).unwrap_err();
+    let error = bucket.open().sweep("staging", BTreeSet::new()).unwrap_err();
     assert!(error.to_string().contains("clusters/production"), "{error}");
     assert!(bucket.has(release));
 }
