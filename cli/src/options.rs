@@ -76,6 +76,7 @@ pub fn node_options(
         events_on_disk: args.events_on_disk.map(|size| size.0),
         keep: Policy { runs: args.keep_runs, age_ms: args.keep_runs_for },
         tidy_every: args.tidy_ms.map_or(usual.tidy_every, Duration::from_millis),
+        sweep_every: args.sweep_ms.map_or(usual.sweep_every, Duration::from_millis),
         output_limit: Some(args.output_limit.0).filter(|limit| *limit > 0),
         disk_reserve: args.disk_reserve.map(|size| size.0),
         log_segment_bytes: args.log_segment_kib.map_or(usual.log_segment_bytes, |kib| kib << 10),

@@ -11,6 +11,7 @@ pub mod event_schema;
 pub mod fleet;
 pub mod mount;
 pub mod process;
+pub mod seaweedfs;
 pub mod terminal;
 
 use std::ffi::OsStr;
@@ -357,6 +358,12 @@ pub fn http_get(address: &str, path: &str) -> Option<String> {
     stream.read_to_string(&mut answer).ok()?;
     let (head, body) = answer.split_once("\r\n\r\n")?;
     head.split(' ').nth(1).is_some_and(|code| code == "200").then(|| body.to_owned())
+}
+
+/// Adds up the samples in a Prometheus text whose names begin with `prefix`, and that contain `label`.
+pub fn sum_metric(metrics: &str, prefix: &str, label: &str) -> f64 {
+    let samples = metrics.lines().filter(|line| line.starts_with(prefix) && line.contains(label));
+    samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
 /// Calls `condition` until it returns `true`. Panics after [`LIMIT`]. The pauses grow with the

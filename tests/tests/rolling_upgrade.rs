@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
+use tenon_tests::seaweedfs::{BUCKET, SeaweedFs, client_variables};
 use tenon_tests::{Tenon, binary, finish, wait_until};
 
 /// A PipelineRun whose first task prints numbered lines until `DIRECTORY/open` exists. The
@@ -68,11 +69,28 @@ spec:
 
 #[test]
 #[ignore = "needs the previous release: `cargo xtask upgrade` builds it"]
-fn a_run_continues_while_each_process_is_upgraded() {
+fn a_cluster_with_files_on_its_disks_is_upgraded_during_a_run() {
+    upgrade_during_a_run(Tenon::host(), &[]);
+}
+
+#[test]
+#[ignore = "needs the previous release: `cargo xtask upgrade` builds it"]
+fn a_cluster_with_files_in_a_bucket_is_upgraded_during_a_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = SeaweedFs::start(dir.path());
+    let variables = client_variables(&store.address());
+    let tenon =
+        variables.iter().fold(Tenon::host(), |tenon, (name, value)| tenon.with_env(name, value));
+    upgrade_during_a_run(tenon, &["--blobs", &format!("s3://{BUCKET}/blobs")]);
+    let keys = store.list_keys().unwrap();
+    assert!(keys.iter().any(|key| key.starts_with("blobs/packs/")), "{keys:?}");
+}
+
+fn upgrade_during_a_run(tenon: Tenon, coordinator_args: &[&str]) {
     let previous = std::env::var_os("TENON_PREVIOUS").expect("TENON_PREVIOUS is set");
-    let mut tenon = Tenon::host().allowing_its_directory();
+    let mut tenon = tenon.allowing_its_directory();
     tenon.use_binary(PathBuf::from(&previous));
-    let mut fleet = Fleet::start_on(tenon, 3, &[]);
+    let mut fleet = Fleet::start_on(tenon, 3, coordinator_args);
     fleet.ask(&["claims", "create", "data"]).expect(0);
     assert_eq!(append_to_claim(&fleet, "before"), ["before"]);
     let gate = fleet.tenon.dir().join("gate");
@@ -92,6 +110,8 @@ fn a_run_continues_while_each_process_is_upgraded() {
         fleet.ask(&["cluster", "transfer", name]).expect(0);
         fleet.run(SHORT_RUN, &[]).expect(0);
     }
+    // The old agent saves files with the new coordinators.
+    assert_eq!(append_to_claim(&fleet, "during"), ["before", "during"]);
     fs::write(gate.join("open"), "").unwrap();
     finish(follower).expect(0);
     assert_has_every_line_once(&fs::read_to_string(&output).unwrap());
@@ -103,7 +123,7 @@ fn a_run_continues_while_each_process_is_upgraded() {
         fleet.tenon.tenon(&["events", "--kind", "run-end", "--server", url]).expect(0).events()
     };
     let expected = ended_runs(&fleet.coordinators[0].url);
-    assert_eq!(expected.len(), 9);
+    assert_eq!(expected.len(), 10);
     for coordinator in &fleet.coordinators {
         assert_eq!(ended_runs(&coordinator.url), expected, "{}", coordinator.name);
     }
@@ -130,8 +150,13 @@ fn assert_files_have_survived(fleet: &Fleet) {
     let _new_agent = fleet.agent("a2");
     fleet.until_up("a2");
     fleet.ask(&["agents", "cordon", "a1"]).expect(0);
-    assert_eq!(append_to_claim(fleet, "after"), ["before", "after"]);
+    assert_eq!(append_to_claim(fleet, "after"), ["before", "during", "after"]);
     assert_eq!(fleet.json(&["claims", "show", "data"])["agent"], "a2");
+
+    // The upgraded agent has an outdated copy, and reads what the new one has saved.
+    fleet.ask(&["agents", "cordon", "a2"]).expect(0);
+    fleet.ask(&["agents", "uncordon", "a1"]).expect(0);
+    assert_eq!(append_to_claim(fleet, "last"), ["before", "during", "after", "last"]);
 }
 
 /// Checks that the events contain the lines `line 1`, `line 2` and so on, without gaps or repeats.

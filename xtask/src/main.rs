@@ -10,12 +10,12 @@ mod bench;
 mod changes;
 mod chaos;
 mod command;
+mod conda_packages;
 mod debian_packages;
 mod dependencies;
 mod docker_daemon;
 mod features;
 mod files;
-mod gitea;
 mod images;
 mod journeys;
 mod lints;
@@ -74,7 +74,7 @@ fn main() -> ExitCode {
         "simulate" => return simulation::simulate(args),
         "chaos" => chaos::chaos(args, ask),
         "journeys" => journeys::run(args, ask),
-        "upgrade" => upgrade::test_upgrade(args),
+        "upgrade" => upgrade::test_upgrade(args, ask),
         "traces-backend" => check_options(args, &[]).and_then(|()| backends::test_traces()),
         "blobs-backend" => check_options(args, &[]).and_then(|()| backends::test_blobs()),
         "bench" => return bench::run(args, ask),

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use crate::command::Result;
+use crate::conda_packages::{GITEA, SEAWEEDFS};
 use crate::debian_packages::unpack_program;
 use crate::docker_daemon::{self, DockerDaemon};
 use crate::registry::Registries;
 use crate::test_selection::Need;
 use crate::timings::Step;
-use crate::{debian_packages, gitea, images, python, web};
+use crate::{debian_packages, images, python, web};
 
 /// The services and programs that the tests use. Services that were started for the tests stop when
 /// this value is dropped.
@@ -56,7 +57,8 @@ impl TestEnvironment {
         self.variables.extend(registries.variables().map(|(name, value)| (name, value.into())));
         let programs = [
             ("TENON_PROMETHEUS", unpack_program("prometheus", "usr/bin")?),
-            ("TENON_GITEA", gitea::prepare_program(ask)?),
+            (GITEA.variable, GITEA.prepare_program(ask)?),
+            (SEAWEEDFS.variable, SEAWEEDFS.prepare_program(ask)?),
             // Installing the package would start a system-wide service.
             ("TENON_NGINX", unpack_program("nginx", "usr/sbin/nginx")?),
             // The tests use this old version in addition to the installed one.

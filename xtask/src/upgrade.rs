@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use crate::backends::create_ignored_test;
 use crate::command::{Result, cargo, command, read_output, run, target_dir};
+use crate::conda_packages::SEAWEEDFS;
 use crate::features;
 use crate::timings::Step;
 
@@ -12,16 +13,17 @@ use crate::timings::Step;
 const RELEASES: &str = include_str!("../../tests/stored-formats/README.md");
 
 /// Tests the upgrade from the commit in `args`, or from the newest release.
-pub fn test_upgrade(args: &[String]) -> Result {
+pub fn test_upgrade(args: &[String], ask: bool) -> Result {
     let commit = match args {
         [] => find_newest_release().ok_or("tests/stored-formats/README.md lists no release")?.1,
         [commit] if !commit.starts_with('-') => commit,
         _ => return Err("unknown arguments; usage: cargo xtask upgrade [COMMIT]".to_owned()),
     };
+    let object_store = SEAWEEDFS.prepare_program(ask)?;
     let previous = build_commit(commit)?;
     features::build(&["tenon"])?;
     let mut test = create_ignored_test("tenon-tests", "rolling_upgrade::");
-    test.env("TENON_PREVIOUS", previous);
+    test.env("TENON_PREVIOUS", previous).env(SEAWEEDFS.variable, object_store);
     run(test)
 }
 

@@ -277,6 +277,11 @@ pub struct CoordinatorArgs {
           value_parser = clap::value_parser!(u64).range(10..))]
     pub tidy_ms: Option<u64>,
 
+    /// Interval between searches for files to delete, in milliseconds; for tests
+    #[arg(long, hide = true, value_name = "MS",
+          value_parser = clap::value_parser!(u64).range(10..))]
+    pub sweep_ms: Option<u64>,
+
     /// Time after which the coordinator saves its state and compacts the Raft log, in milliseconds;
     /// for tests
     #[arg(long, hide = true, value_name = "MS", value_parser = clap::value_parser!(i64).range(1..))]

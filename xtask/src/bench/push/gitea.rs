@@ -39,7 +39,7 @@ impl Gitea {
     pub fn start(testbed: &Testbed, ask: bool) -> Result<Gitea> {
         // Gitea refuses to run as root, and other users may be unable to read the checkout.
         let program = testbed.path("gitea");
-        std::fs::copy(crate::gitea::prepare_program(ask)?, &program)
+        std::fs::copy(crate::conda_packages::GITEA.prepare_program(ask)?, &program)
             .map_err(|error| format!("cannot copy Gitea: {error}"))?;
         let address = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
         let port = address.map_err(|error| format!("cannot find a free port: {error}"))?.port();
