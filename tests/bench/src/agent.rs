@@ -1,6 +1,6 @@
-//! Simulated agents. Each has a real gRPC session and many slots, and ends every attempt
-//! immediately. Like a real agent, it numbers its reports, keeps them until they are acknowledged,
-//! and repeats them in the next session.
+//! Simulated agents. Each has a real gRPC session and many slots, and by default ends every
+//! attempt immediately. Like a real agent, it numbers its reports, keeps them until they are
+//! acknowledged, and repeats them in the next session.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,12 +11,13 @@ use futures_util::FutureExt;
 use tenon_client::Access;
 use tenon_client::connect::connect_for_session;
 use tenon_client::route::Route;
+use tenon_journal::output::{ChunkBuilder, Stream};
 use tenon_proto::agent::v1::agents_client::AgentsClient;
 use tenon_proto::agent::v1::coordinator_message::Message as Told;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{
-    AgentMessage, AttemptId, Ended, Heartbeat, Hello, Ran, Report, Reports, Started, StepEnded,
-    StepStarted, agent_message, ended,
+    AgentMessage, AttemptId, Ended, Heartbeat, Hello, Output, Ran, Report, Reports, Started,
+    StepEnded, StepStarted, agent_message, ended,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -30,6 +31,16 @@ use crate::load::STEP;
 const BATCH: usize = 128;
 /// Capacity of the queue for outgoing messages.
 const WAITING: usize = 64;
+const LINE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What simulated agents report for each attempt.
+#[derive(Clone, Copy)]
+pub struct Work {
+    /// The names of the steps.
+    pub steps: &'static [&'static str],
+    /// The duration of the first step, which prints a line per second. The others end immediately.
+    pub seconds: u32,
+}
 
 /// A group of simulated agents. They stop when this value is dropped.
 pub struct Fleet {
@@ -40,6 +51,7 @@ pub struct Fleet {
 /// The progress that the simulated agents have observed.
 pub struct Board {
     tasks: AtomicU64,
+    expired_leases: AtomicU64,
     ended: Mutex<HashSet<String>>,
     /// Receives one permit for each run that has ended.
     pub room: Semaphore,
@@ -49,6 +61,11 @@ impl Board {
     /// Returns the number of tasks whose end the cluster has acknowledged.
     pub fn tasks(&self) -> u64 {
         self.tasks.load(Ordering::Relaxed)
+    }
+
+    /// Returns how often a heartbeat was only answered after the agent's lease had expired.
+    pub fn expired_leases(&self) -> u64 {
+        self.expired_leases.load(Ordering::Relaxed)
     }
 
     /// Returns the number of runs that have ended.
@@ -73,8 +90,14 @@ impl Fleet {
     /// Starts one simulated agent for each certificate. The certificates contain the names of the
     /// agents.
     pub fn secured(urls: &[String], agents: Vec<Access>, slots: u32) -> Fleet {
+        Fleet::with_work(urls, agents, slots, Work { steps: &[STEP], seconds: 0 })
+    }
+
+    /// Like [`Fleet::secured`], but for tasks with other steps.
+    pub fn with_work(urls: &[String], agents: Vec<Access>, slots: u32, work: Work) -> Fleet {
         let board = Arc::new(Board {
             tasks: AtomicU64::new(0),
+            expired_leases: AtomicU64::new(0),
             ended: Mutex::default(),
             room: Semaphore::new(0),
         });
@@ -92,6 +115,11 @@ impl Fleet {
                 answered: HashSet::new(),
                 runs: HashSet::new(),
                 welcomed: false,
+                work,
+                running: VecDeque::new(),
+                created: Instant::now(),
+                lease: Duration::ZERO,
+                lease_end: None,
             };
             tasks.spawn(agent.serve(Route::new(urls.to_vec(), number as u64 + 1)));
         }
@@ -126,6 +154,20 @@ struct Agent {
     runs: HashSet<String>,
     /// Whether the leader has accepted the current session.
     welcomed: bool,
+    work: Work,
+    /// The attempts that are printing, in the order of their next lines.
+    running: VecDeque<RunningAttempt>,
+    /// The number of a heartbeat is the time of its sending, in milliseconds since this instant.
+    created: Instant,
+    lease: Duration,
+    lease_end: Option<Instant>,
+}
+
+struct RunningAttempt {
+    id: AttemptId,
+    started_ms: i64,
+    printed: u32,
+    next_line: Instant,
 }
 
 impl Agent {
@@ -159,17 +201,27 @@ impl Agent {
         let mut beat = None;
         let mut every = Duration::ZERO;
         loop {
-            let beats = async {
-                match beat {
-                    Some(at) => sleep_until(at).await,
-                    None => std::future::pending().await,
+            while self.welcomed && self.sent < self.kept.len() {
+                let reports: Vec<Report> =
+                    self.kept.range(self.sent..).take(BATCH).cloned().collect();
+                self.sent += reports.len();
+                let message = agent_message::Message::Reports(Reports { reports });
+                if outbox.send(AgentMessage { message: Some(message) }).await.is_err() {
+                    return Ok(());
                 }
-            };
+            }
+            let next_line = self.running.front().map(|attempt| attempt.next_line);
             let mut told = tokio::select! {
                 told = stream.message() => told.map_err(refused)?,
-                () = beats => {
+                () = sleep_until_some(next_line) => {
+                    self.print_next_line();
+                    continue;
+                }
+                () = sleep_until_some(beat) => {
                     beat = Some(Instant::now() + every);
-                    let message = agent_message::Message::Heartbeat(Heartbeat::default());
+                    let number = self.created.elapsed().as_millis() as u64;
+                    let heartbeat = Heartbeat { number, ..Heartbeat::default() };
+                    let message = agent_message::Message::Heartbeat(heartbeat);
                     let _ = outbox.try_send(AgentMessage { message: Some(message) });
                     continue;
                 }
@@ -187,15 +239,6 @@ impl Agent {
                     None => break,
                 };
             }
-            while self.sent < self.kept.len() {
-                let reports: Vec<Report> =
-                    self.kept.range(self.sent..).take(BATCH).cloned().collect();
-                self.sent += reports.len();
-                let message = agent_message::Message::Reports(Reports { reports });
-                if outbox.send(AgentMessage { message: Some(message) }).await.is_err() {
-                    return Ok(());
-                }
-            }
         }
     }
 
@@ -206,6 +249,7 @@ impl Agent {
             slots: self.slots,
             backends: vec!["host".to_owned()],
             runs: self.runs.iter().cloned().collect(),
+            running: self.running.iter().map(|attempt| attempt.id.clone()).collect(),
             protocol: 1,
             software: "pretender".to_owned(),
             ..Hello::default()
@@ -216,6 +260,7 @@ impl Agent {
         match message {
             Told::Welcome(welcome) => {
                 self.welcomed = true;
+                self.lease = Duration::from_millis(welcome.lease_ms);
                 self.acknowledge(welcome.acknowledged);
             }
             Told::Acknowledge(acknowledge) => self.acknowledge(acknowledge.number),
@@ -237,37 +282,66 @@ impl Agent {
                 );
                 // A new leader repeats the messages of the previous leader.
                 if self.answered.insert(id) {
-                    self.pretend(&attempt);
+                    self.pretend(attempt);
                 }
             }
-            // No attempt needs to be stopped, because each one ends immediately.
-            Told::Stop(_)
-            | Told::Heartbeat(_)
-            | Told::Goodbye(_)
-            | Told::Shell(_)
-            | Told::RunWish(_) => {}
+            Told::Heartbeat(heartbeat) => self.renew_lease(heartbeat.number),
+            // No attempt needs to be stopped, because each one soon ends by itself.
+            Told::Stop(_) | Told::Goodbye(_) | Told::Shell(_) | Told::RunWish(_) => {}
         }
     }
 
-    fn pretend(&mut self, attempt: &AttemptId) {
-        let step = || STEP.to_owned();
-        let time = now_ms();
-        let ended = StepEnded {
-            step: step(),
-            started_at_ms: Some(time),
-            image_id: IMAGE.to_owned(),
-            ..StepEnded::default()
-        };
-        for what in [
-            What::Started(Started {}),
-            What::StepStarted(StepStarted { step: step() }),
-            What::StepEnded(ended),
-            What::Ended(Ended { outcome: Some(ended::Outcome::Ran(Ran {})), ..Ended::default() }),
-        ] {
-            self.last += 1;
-            let (number, attempt) = (self.last, Some(attempt.clone()));
-            self.kept.push_back(Report { number, attempt, time_ms: time, what: Some(what) });
+    fn pretend(&mut self, id: AttemptId) {
+        let (started_ms, step) = (now_ms(), self.work.steps[0].to_owned());
+        self.report(&id, What::Started(Started {}));
+        self.report(&id, What::StepStarted(StepStarted { step }));
+        self.proceed(RunningAttempt { id, started_ms, printed: 0, next_line: Instant::now() });
+    }
+
+    /// Schedules the next line of an attempt, or ends the attempt after its last line.
+    fn proceed(&mut self, mut attempt: RunningAttempt) {
+        if attempt.printed < self.work.seconds {
+            attempt.next_line += LINE_INTERVAL;
+            let index = self.running.partition_point(|other| other.next_line <= attempt.next_line);
+            return self.running.insert(index, attempt);
         }
+        for (index, step) in self.work.steps.iter().enumerate() {
+            let step = (*step).to_owned();
+            if index > 0 {
+                self.report(&attempt.id, What::StepStarted(StepStarted { step: step.clone() }));
+            }
+            let (started_at_ms, image_id) = (Some(attempt.started_ms), IMAGE.to_owned());
+            let ended = StepEnded { step, started_at_ms, image_id, ..StepEnded::default() };
+            self.report(&attempt.id, What::StepEnded(ended));
+        }
+        let outcome = Some(ended::Outcome::Ran(Ran {}));
+        self.report(&attempt.id, What::Ended(Ended { outcome, ..Ended::default() }));
+    }
+
+    fn print_next_line(&mut self) {
+        let Some(mut attempt) = self.running.pop_front() else { return };
+        attempt.printed += 1;
+        let line = format!("[{:04}] compiling a module of the project with -O2", attempt.printed);
+        let mut chunk = ChunkBuilder::new();
+        chunk
+            .push(now_ms(), Stream::Stdout, false, &line)
+            .expect("one short line fits into a chunk");
+        let ((lines, chunk), container) = (chunk.finish(), self.work.steps[0].to_owned());
+        self.report(&attempt.id, What::Output(Output { container, sidecar: false, lines, chunk }));
+        self.proceed(attempt);
+    }
+
+    fn report(&mut self, attempt: &AttemptId, what: What) {
+        self.last += 1;
+        let (number, attempt) = (self.last, Some(attempt.clone()));
+        self.kept.push_back(Report { number, attempt, time_ms: now_ms(), what: Some(what) });
+    }
+
+    fn renew_lease(&mut self, heartbeat: u64) {
+        if self.lease_end.is_some_and(|end| end < Instant::now()) {
+            self.board.expired_leases.fetch_add(1, Ordering::Relaxed);
+        }
+        self.lease_end = Some(self.created + Duration::from_millis(heartbeat) + self.lease);
     }
 
     fn acknowledge(&mut self, number: u64) {
@@ -277,6 +351,14 @@ impl Agent {
             tasks += u64::from(matches!(report.what, Some(What::Ended(_))));
         }
         self.board.tasks.fetch_add(tasks, Ordering::Relaxed);
+    }
+}
+
+/// Waits until a time, or forever if there is none.
+async fn sleep_until_some(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => std::future::pending().await,
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// Additional command-line options for each coordinator.
     options: Vec<String>,
+    /// Additional environment variables for each coordinator.
+    variables: Vec<(&'static str, String)>,
 }
 
 struct Node {
@@ -48,13 +50,25 @@ impl Cluster {
         size: usize,
         options: &[&str],
     ) -> Result<Cluster> {
+        Cluster::start_with_variables(setting, name, size, options, &[]).await
+    }
+
+    /// Starts a cluster whose coordinators get additional options and environment variables.
+    pub async fn start_with_variables(
+        setting: &Setting,
+        name: &str,
+        size: usize,
+        options: &[&str],
+        variables: &[(&'static str, String)],
+    ) -> Result<Cluster> {
         let mut nodes = Vec::new();
         for (number, port) in free_ports(size)?.into_iter().enumerate() {
             let dir = setting.dir(&format!("{name}-{}", number + 1))?;
             nodes.push(Node { dir, port, process: None });
         }
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        let mut cluster = Cluster { tenon: setting.tenon.clone(), nodes, options };
+        let mut cluster =
+            Cluster { tenon: setting.tenon.clone(), nodes, options, variables: variables.to_vec() };
         for number in 0..size {
             cluster.spawn(number)?;
         }
@@ -78,7 +92,7 @@ impl Cluster {
         let (name, listen) = (format!("c{}", number + 1), format!("127.0.0.1:{}", node.port));
         let mut command = Command::new(&self.tenon);
         coordinator(&mut command, &name, &listen, &node.dir);
-        command.args(&self.options);
+        command.args(&self.options).envs(self.variables.iter().cloned());
         node.process = Some(Process::start(command, &name, &node.dir.with_extension("log"))?);
         Ok(())
     }
@@ -107,6 +121,11 @@ impl Cluster {
     /// Resident memory of a node in MB.
     pub fn resident(&self, number: usize) -> Result<f64> {
         self.nodes[number].process.as_ref().ok_or("the node is not running")?.resident()
+    }
+
+    /// The highest resident memory of a node since its start, in MB.
+    pub fn peak_resident(&self, number: usize) -> Result<f64> {
+        self.nodes[number].process.as_ref().ok_or("the node is not running")?.peak_resident()
     }
 
     /// Returns a client that finds the leader itself.

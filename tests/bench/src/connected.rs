@@ -28,13 +28,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     let before = cluster.resident(leader)?;
     let began = Instant::now();
     let _fleet = Fleet::start(&cluster.urls(), agents, 8);
-    while up(&cluster, leader).await? < agents {
-        if began.elapsed() > ARRIVE {
-            let up = up(&cluster, leader).await?;
-            return Err(format!("{up} of {agents} agents have dialled in"));
-        }
-        sleep(Duration::from_millis(250)).await;
-    }
+    wait_for_agents(&cluster, leader, agents).await?;
     eprintln!("{agents} agents dialled in within {:.1} s", began.elapsed().as_secs_f64());
     sleep(SETTLE).await;
     let (at, used) = (Instant::now(), cluster.processor_time(leader)?);
@@ -60,6 +54,19 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     ])
 }
 
+/// Waits until this number of agents is connected.
+pub async fn wait_for_agents(cluster: &Cluster, leader: usize, agents: usize) -> Result<()> {
+    let began = Instant::now();
+    while up(cluster, leader).await? < agents {
+        if began.elapsed() > ARRIVE {
+            let up = up(cluster, leader).await?;
+            return Err(format!("{up} of {agents} agents have dialled in"));
+        }
+        sleep(Duration::from_millis(250)).await;
+    }
+    Ok(())
+}
+
 /// Returns the number of connected agents.
 async fn up(cluster: &Cluster, leader: usize) -> Result<usize> {
     let mut client = FleetClient::new(cluster.connect(leader).await?);
@@ -69,7 +76,7 @@ async fn up(cluster: &Cluster, leader: usize) -> Result<usize> {
 }
 
 /// Raises the limit on open files, because each session needs a connection.
-fn allow_many_files() -> Result<()> {
+pub fn allow_many_files() -> Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let limit = maximum.unwrap_or(u64::MAX);
     match setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {

@@ -9,6 +9,8 @@
 
 mod agent;
 mod artifacts;
+mod backlog;
+mod busy_agents;
 mod cached;
 mod churn;
 mod cluster;
@@ -16,6 +18,7 @@ mod connected;
 mod etcd;
 mod failover;
 mod figure;
+mod files;
 mod followers;
 mod footprint;
 mod http;
@@ -25,6 +28,7 @@ mod lean;
 mod lines;
 mod load;
 mod logs;
+mod neighbour;
 mod objects;
 mod past;
 mod process;
@@ -69,7 +73,20 @@ const SUITES: [(&str, &[&str]); 2] = [
             "logs",
         ],
     ),
-    ("fleet", &["start", "lines", "connected", "secured", "churn"]),
+    (
+        "fleet",
+        &[
+            "start",
+            "lines",
+            "connected",
+            "secured",
+            "churn",
+            "files",
+            "backlog",
+            "neighbour",
+            "agents",
+        ],
+    ),
 ];
 
 fn main() -> ExitCode {
@@ -109,6 +126,10 @@ async fn measure(setting: &Setting) -> Result<()> {
             "lines" => lines::measure(setting).await?,
             "churn" => churn::measure(setting).await?,
             "connected" => connected::measure(setting).await?,
+            "files" => files::measure(setting).await?,
+            "backlog" => backlog::measure(setting).await?,
+            "neighbour" => neighbour::measure(setting).await?,
+            "agents" => busy_agents::measure(setting).await?,
             _ => secured::measure(setting).await?,
         };
         figures.iter().for_each(Figure::print);

@@ -11,17 +11,19 @@ use crate::Result;
 pub trait ResourceUsage {
     /// Resident memory in MB.
     fn resident(&self) -> Result<f64>;
+    /// The highest resident memory since the start, in MB.
+    fn peak_resident(&self) -> Result<f64>;
     /// Returns the CPU time that the process has used, in seconds.
     fn processor_time(&self) -> Result<f64>;
 }
 
 impl ResourceUsage for Process {
     fn resident(&self) -> Result<f64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))
-            .map_err(|error| format!("the process is gone: {error}"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-        kilobytes.map(|kilobytes| kilobytes / 1024.0).ok_or("no VmRSS in its status".to_owned())
+        read_megabytes(self, "VmRSS:")
+    }
+
+    fn peak_resident(&self) -> Result<f64> {
+        read_megabytes(self, "VmHWM:")
     }
 
     fn processor_time(&self) -> Result<f64> {
@@ -38,6 +40,14 @@ impl ResourceUsage for Process {
             _ => Err(format!("not what /proc/PID/stat is: {stat}")),
         }
     }
+}
+
+fn read_megabytes(process: &Process, key: &str) -> Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{}/status", process.child.id()))
+        .map_err(|error| format!("the process is gone: {error}"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(key));
+    let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
+    kilobytes.map(|kilobytes| kilobytes / 1024.0).ok_or_else(|| format!("no {key} in its status"))
 }
 
 /// Returns TCP ports that are currently free.

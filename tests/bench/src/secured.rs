@@ -87,7 +87,7 @@ pub async fn admin_client(url: &str, dir: &std::path::Path) -> Result<Client> {
     client(url, Access::of_user(Some(token.trim()), None).map_err(|error| error.to_string())?)
 }
 
-fn client(url: &str, access: Access) -> Result<Client> {
+pub fn client(url: &str, access: Access) -> Result<Client> {
     let options = Options { access, ..Options::default() };
     Client::new(&[url], options).map_err(|error| error.to_string())
 }

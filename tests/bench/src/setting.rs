@@ -19,6 +19,8 @@ pub struct Setting {
     names: Vec<&'static str>,
     /// Whether to run fewer and shorter rounds, with less precise results.
     quick: bool,
+    /// The size of the loads, in percent of the usual size.
+    size: usize,
 }
 
 impl Setting {
@@ -29,7 +31,9 @@ impl Setting {
                 .map(|(suite, names)| format!("{suite}: {}", names.join(", ")))
                 .collect();
             let suites = suites.join("; ");
-            format!("usage: SUITE TENON DIRECTORY [--quick] [--only NAME].. ({suites})")
+            format!(
+                "usage: SUITE TENON DIRECTORY [--quick] [--size PERCENT] [--only NAME].. ({suites})"
+            )
         };
         let suite =
             arguments.next().and_then(|name| SUITES.iter().find(|(suite, _)| *suite == name));
@@ -40,9 +44,14 @@ impl Setting {
         };
         let mut only = Vec::new();
         let mut quick = false;
+        let mut size = None;
         while let Some(argument) = arguments.next() {
             match argument.as_str() {
                 "--quick" => quick = true,
+                "--size" => {
+                    let percent = arguments.next().and_then(|text| text.parse().ok());
+                    size = Some(percent.filter(|percent| *percent > 0).ok_or_else(usage)?);
+                }
                 "--only" => {
                     let name = arguments.next().filter(|name| names.contains(&name.as_str()));
                     only.push(name.ok_or_else(usage)?);
@@ -57,7 +66,8 @@ impl Setting {
         }
         let wanted = |name: &&&str| only.is_empty() || only.iter().any(|only| only == **name);
         let names = names.iter().filter(wanted).copied().collect();
-        Ok(Setting { tenon: tenon.into(), dir, names, quick })
+        let size = size.unwrap_or(if quick { 10 } else { 100 });
+        Ok(Setting { tenon: tenon.into(), dir, names, quick, size })
     }
 
     /// Returns the names of the selected benchmarks, in the order in which they run.
@@ -84,6 +94,11 @@ impl Setting {
     /// Returns `quick` if the option `--quick` is set, and otherwise `full`.
     pub fn count(&self, full: usize, quick: usize) -> usize {
         if self.quick { quick } else { full }
+    }
+
+    /// Adapts the usual size of a load to the options `--size` and `--quick`.
+    pub fn scale(&self, usual: usize) -> usize {
+        usual.saturating_mul(self.size).div_ceil(100)
     }
 
     /// Returns the duration of one round of a throughput benchmark.

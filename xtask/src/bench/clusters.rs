@@ -10,11 +10,21 @@ use serde_json::Value;
 
 use super::measure::{Goal, Measure};
 use crate::command::{Result, cargo, run as run_command, target_dir};
+use crate::conda_packages::{RCLONE, SEAWEEDFS};
+use crate::debian_packages;
 use crate::release_package::PROFILE;
 
 /// Builds Tenon and runs the cluster benchmark `suite` with `tenon-bench`. `options` are passed to
 /// `tenon-bench`.
-pub fn run(suite: &str, options: &[String]) -> Result<Vec<Measure>> {
+pub fn run(suite: &str, options: &[String], ask: bool) -> Result<Vec<Measure>> {
+    let has_option = |name: &str| options.iter().any(|option| option == name);
+    let mut programs = Vec::new();
+    if suite == "fleet" && (has_option("files") || !has_option("--only")) {
+        debian_packages::install_missing(ask, &[("curl", "curl"), ("zstd", "zstd")])?;
+        for package in [SEAWEEDFS, RCLONE] {
+            programs.push((package.variable, package.prepare_program(ask)?));
+        }
+    }
     run_command(cargo(&[
         "build",
         "--profile",
@@ -26,7 +36,7 @@ pub fn run(suite: &str, options: &[String]) -> Result<Vec<Measure>> {
     ]))?;
     let release = target_dir().join(PROFILE);
     let mut bench = Command::new(release.join("tenon-bench"));
-    bench.arg(suite).arg(release.join("tenon")).arg(target_dir()).args(options);
+    bench.arg(suite).arg(release.join("tenon")).arg(target_dir()).args(options).envs(programs);
     read_measures(bench)
 }
 

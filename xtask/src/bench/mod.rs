@@ -28,9 +28,11 @@ Suites:
   local          `tenon run` on this machine, compared with `docker run`
     --catalog DIR  Directory for the measurement of `tenon validate` [default: generated Tasks]
   control-plane  A cluster with simulated agents
-  fleet          A cluster with real agents
+  fleet          A cluster with real agents, or with many simulated ones
     --quick        Measure for a shorter time (control-plane and fleet)
     --only NAME    Only this measurement; can be repeated (control-plane and fleet)
+    --size PERCENT Size of the loads of files, backlog, neighbour and agents (fleet)
+                   [default: 100, or 10 with --quick]
   planning       The placement of tasks on agents, without a cluster
   push           From `git push` to the commit status, compared with a fresh local clone
     --quick        Measure only once, and with a smaller cache
@@ -53,7 +55,7 @@ pub fn run(args: &[String], ask: bool) -> ExitCode {
         Some("build") => build::run(),
         Some("builds") => builds::run(ask),
         Some("local") => local::run(catalog.map(String::as_str)),
-        Some(suite @ ("control-plane" | "fleet")) => clusters::run(suite, &options),
+        Some(suite @ ("control-plane" | "fleet")) => clusters::run(suite, &options, ask),
         Some("web") => web::run(&options),
         Some("planning") => planning::run(),
         Some("push") => push::run(&options, ask),
