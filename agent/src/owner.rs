@@ -131,10 +131,12 @@ pub fn own_directory(dir: &Path, owner: &Owner) -> Result<(), BackendError> {
 }
 
 /// Gives the directories of runs, which contain their claims, to another incarnation of an agent.
-/// That incarnation would otherwise delete them.
+/// That incarnation would otherwise delete them. It does not use the claims that an interrupted task
+/// has changed.
 pub fn hand_over_runs(data_dir: &Path, from: &Owner, to: &Owner) -> io::Result<()> {
     let previous = from.name();
     for run in directories_of(&crate::pod::runs_dir(data_dir), |owner| owner == previous)? {
+        crate::workspaces::discard_unfinished_claims(&run)?;
         fs::write(run.join(OWNER_FILE), to.name())?;
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! Tests of what users see after a restore or a loss of files.
 
 mod consumers;
+mod interrupted_tasks;
 mod lost_files;
 
 use std::fs;

@@ -4,12 +4,13 @@
 //! The [`marker`] of a claim's directory identifies the version that it contains. If this is the
 //! version that the coordinator expects, the directory is used. Otherwise it is created again as
 //! soon as no attempt uses it any more. The [`notes`] allow a restarted agent to complete an
-//! interrupted save.
+//! interrupted save, and the [`writers`] identify half-written claims after a restore of the cluster.
 
 mod marker;
 mod notes;
 mod removal;
 mod unsaved;
+mod writers;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
     AttemptId, ClaimUse, Infra, RunSpec, Stopped, TaskInvocation, Transfer, WorkspaceUse,
 };
+use tenon_tekton::pod::Pod;
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, RwLock};
 
 use crate::attempt_sink::AttemptSink;
@@ -36,6 +38,7 @@ use crate::pod::claims;
 use crate::transfers::{millis, retry};
 use marker::Marker;
 use notes::Notes;
+pub(crate) use writers::discard_unfinished_claims;
 
 /// Saves and restores persistent workspaces (claims) on this agent, so that tasks on different
 /// agents can share files.
@@ -118,7 +121,7 @@ impl Workspaces {
             let claim = store.make(backend, claim_use, sink, cancel).await;
             used.claims.push(claim.map_err(|failure| failure.into_outcome(&claim_use.name))?);
         }
-        let noted = store.notes.begin(&sink.attempt, &task.claim_uses);
+        let noted = store.begin(&sink.attempt, task, &used);
         noted.map_err(|error| ClaimError::Files(error).into_outcome("the attempt"))?;
         Ok(used)
     }
@@ -150,6 +153,13 @@ impl Workspaces {
         cancel: &Cancel,
     ) -> Vec<WorkspaceUse> {
         let Some(store) = &self.store else { return Vec::new() };
+        if has_finished(outcome, cancel) {
+            for claim in &used.claims {
+                if let Err(error) = writers::finish(&claim.dir, &sink.attempt) {
+                    tracing::warn!(%error, "cannot record that a workspace is complete");
+                }
+            }
+        }
         // The cached result of a task with declared inputs is applied to the claims.
         let is_applied = sink.inputs_use().is_some_and(|inputs| !inputs.used_key.is_empty());
         let ran = is_applied || matches!(outcome, Outcome::Ran(_) | Outcome::Stopped(_));
@@ -239,7 +249,37 @@ impl Workspaces {
     }
 }
 
+/// Returns whether an attempt has ended by itself or at the request of the cluster, so that it will
+/// not be repeated on the same files.
+fn has_finished(outcome: &Outcome, cancel: &Cancel) -> bool {
+    let is_interrupted = cancel.leaving.is_cancelled() || cancel.unwanted.is_cancelled();
+    match outcome {
+        Outcome::Infra(_) => false,
+        Outcome::Stopped(_) => cancel.stop.is_cancelled() && !is_interrupted,
+        _ => !is_interrupted,
+    }
+}
+
 impl ClaimStore {
+    /// Records on the disk which claims an attempt uses, and which of them it can change.
+    fn begin(
+        &self,
+        attempt: &AttemptId,
+        task: &TaskInvocation,
+        used: &ClaimsInUse,
+    ) -> std::io::Result<()> {
+        self.notes.begin(attempt, &task.claim_uses)?;
+        // Without a valid Pod, all claims count as writable.
+        let pod = Pod::from_json(&task.pod_json).unwrap_or_default();
+        let accesses = pod.claims();
+        for claim in &used.claims {
+            if accesses.get(claim.claim_use.name.as_str()).is_none_or(|access| access.writes) {
+                writers::begin(&claim.dir, attempt, &self.notes)?;
+            }
+        }
+        Ok(())
+    }
+
     fn uses_of(&self, dir: &Path) -> DirectoryLocks {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, it| Arc::strong_count(&it.used) + Arc::strong_count(&it.saved) > 2);
@@ -287,6 +327,7 @@ impl ClaimStore {
             prepared.map_err(|error| ClaimError::Files(std::io::Error::other(error.message)))?;
         }
         Marker::remove(&dir)?;
+        writers::clear(&dir)?;
         let restored = match &claim_use.from {
             Some(From::Empty(_)) => {
                 self.replace_by_empty(&dir).await?;

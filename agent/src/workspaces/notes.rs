@@ -55,6 +55,11 @@ impl Notes {
         (uses, Ended::decode(&read(OUTCOME_SUFFIX)[..]).unwrap_or_default().outcome)
     }
 
+    /// Returns whether the attempt with this key has begun, and its end is not reported yet.
+    pub fn contains(&self, key: &str) -> bool {
+        self.dir.join(format!("{key}.{CLAIMS_SUFFIX}")).exists()
+    }
+
     pub fn forget(&self, attempt: &AttemptId) {
         for what in [OUTCOME_SUFFIX, CLAIMS_SUFFIX] {
             let _ = fs::remove_file(self.file(attempt, what));

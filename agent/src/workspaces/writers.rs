@@ -1,0 +1,73 @@
+//! Records the attempts that have begun to change a claim, but have not finished.
+//!
+//! A restored cluster does not know the attempts that started after its backup, and would take their
+//! half-written files for those of the claim. The agent therefore discards such directories when its
+//! cluster is replaced. For `claims/NAME`, the directory `workspaces/NAME.writers` contains one empty
+//! file for each unfinished attempt.
+
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use tenon_proto::agent::v1::AttemptId;
+
+use super::marker::{Marker, beside, sync_parent};
+use super::notes::Notes;
+use crate::directories::{entries, make_dir};
+use crate::pod::attempt_key;
+
+const SUFFIX: &str = "writers";
+
+fn file_of(dir: &Path, attempt: &AttemptId) -> PathBuf {
+    beside(dir, SUFFIX).join(attempt_key(attempt))
+}
+
+/// Records that an attempt starts to change the claim in `dir`. It replaces the writers that no
+/// longer run, because their files become part of its own result.
+pub(super) fn begin(dir: &Path, attempt: &AttemptId, notes: &Notes) -> io::Result<()> {
+    let (writers, own) = (beside(dir, SUFFIX), file_of(dir, attempt));
+    if !writers.is_dir() {
+        make_dir(&writers, 0o700)?;
+        sync_parent(&writers)?;
+    }
+    File::create(&own)?;
+    sync_parent(&own)?;
+    for writer in entries(&writers)? {
+        if !notes.contains(&writer.file_name().to_string_lossy()) {
+            remove(&writer.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Records that an attempt has finished its changes of the claim in `dir`.
+pub(super) fn finish(dir: &Path, attempt: &AttemptId) -> io::Result<()> {
+    remove(&file_of(dir, attempt))
+}
+
+/// Forgets all writers of a directory whose files are replaced.
+pub(super) fn clear(dir: &Path) -> io::Result<()> {
+    entries(&beside(dir, SUFFIX))?.into_iter().try_for_each(|writer| remove(&writer.path()))
+}
+
+/// Prevents further use of the claims with unfinished writers in the directory of a run. The next
+/// task gets the claim's snapshot instead.
+pub(crate) fn discard_unfinished_claims(run_dir: &Path) -> io::Result<()> {
+    for claim in entries(&run_dir.join("claims"))? {
+        let dir = claim.path();
+        if entries(&beside(&dir, SUFFIX))?.into_iter().next().is_some() {
+            tracing::warn!(path = %dir.display(), "discarding the files of an interrupted task");
+            Marker::remove(&dir)?;
+        }
+    }
+    Ok(())
+}
+
+fn remove(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
