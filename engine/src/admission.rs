@@ -1,4 +1,4 @@
-//! Decides when the runs of a concurrency group can start.
+//! Decides when runs can start: first their concurrency group must have room, and then the memory.
 //!
 //! The annotations of each run set the limit of its group and what happens if the group is full:
 //! the run waits, is rejected, or cancels the others. Waiting runs start in the order of their
@@ -7,6 +7,7 @@
 use crate::command::{CancelMode, Submission};
 use crate::event_buffer::EventBuffer;
 use crate::groups::{Group, GroupId};
+use crate::growth::MemoryWait;
 use crate::policy::{GroupFullPolicy, GroupSettings};
 use crate::run::Run;
 use crate::{Engine, RunId, Time, VerifiedOrigin};
@@ -14,12 +15,14 @@ use crate::{Engine, RunId, Time, VerifiedOrigin};
 /// The maximum number of active runs that the message for a waiting run lists by name.
 const MAX_LISTED_RUNS: usize = 3;
 
-/// Whether a run can start now, or why its concurrency group prevents this.
+/// Whether a run can start now, or why not.
 pub(crate) enum Admission {
     /// The run starts immediately.
     Begins,
     /// The run waits because its concurrency group is full. Contains the message for users.
     Waits(String),
+    /// The run has a place in its concurrency group, but waits until other runs have freed memory.
+    WaitsForMemory(MemoryWait),
     /// The run is rejected because its concurrency group is full. Contains the message for users.
     Refused(String),
 }
@@ -57,9 +60,24 @@ impl Engine {
         log: &mut EventBuffer,
         submission: &Submission,
     ) -> Admission {
-        match Run::current_group_settings(submission) {
+        let admission = match Run::current_group_settings(submission) {
             Some(group) => self.admit(now, log, &Applicant::new(submission, group)),
             None => Admission::Begins,
+        };
+        // A run that is pending or cancelled does not need memory yet.
+        match submission.run.requested_status() {
+            "" => self.check_memory(submission, admission),
+            _ => admission,
+        }
+    }
+
+    /// Lets a run wait that could otherwise begin, if the memory is used.
+    fn check_memory(&self, submission: &Submission, admission: Admission) -> Admission {
+        match admission {
+            Admission::Begins => {
+                self.sizes.find_wait(submission).map_or(admission, Admission::WaitsForMemory)
+            }
+            other => other,
         }
     }
 
@@ -170,6 +188,8 @@ impl Engine {
             Some(group) => self.admit(now, log, &Applicant::new(held, group)),
             None => Admission::Begins,
         };
+        let Some(held) = self.runs.get(&id).and_then(Run::pending) else { return };
+        let admission = self.check_memory(held, admission);
         self.change(id, now, |run, now| run.release(now, log, admission));
     }
 
@@ -182,11 +202,13 @@ impl Engine {
                 Some(group) => self.admit(now, log, &Applicant::new(&complete, group)),
                 None => Admission::Begins,
             };
+            let admission = self.check_memory(&complete, admission);
             self.change(id, now, |run, now| run.resolve(now, log, complete, admission));
         }
     }
 
-    /// Starts the next waiting runs of all concurrency groups that may have room again.
+    /// Starts the next waiting runs of all concurrency groups that may have room again. Runs that have
+    /// waited for memory start with the next tick, so that their namespaces take turns.
     pub(crate) fn admit_waiting(&mut self, now: Time, log: &mut EventBuffer) {
         while let Some(id) = self.loosened.pop_first() {
             while let Some(group) = self.groups.get(&id) {
@@ -199,7 +221,18 @@ impl Engine {
                     self.change(next, now, |run, _| run.is_delayed = true);
                     break;
                 }
-                self.change(next, now, |run, now| run.start_waiting_run(now, log));
+                let held = self.runs.get(&next).and_then(Run::held_submission);
+                match held.and_then(|held| self.sizes.find_wait(held)) {
+                    Some(wait) => {
+                        self.change(next, now, |run, now| run.wait_for_memory(now, log, wait));
+                    }
+                    None => self.change(next, now, |run, now| run.start_waiting_run(now, log)),
+                }
+            }
+        }
+        for next in self.sizes.find_next_runs() {
+            if self.runs.get(&next).is_some_and(|run| !run.is_delayed) {
+                self.change(next, now, |run, _| run.is_delayed = true);
             }
         }
     }
@@ -209,7 +242,12 @@ impl Engine {
         if let Some(run) = self.runs.get(&id).filter(|run| run.is_delayed) {
             self.loosened.extend(run.group_state().map(|(group, _)| group));
             self.memo.resume_lookups(run);
-            self.change(id, now, |run, now| run.resume(now, log));
+            let is_next =
+                run.memory_queue_position().is_some() && self.sizes.find_next_runs().contains(&id);
+            self.change(id, now, |run, now| match is_next {
+                true => run.start_waiting_run(now, log),
+                false => run.resume(now, log),
+            });
         }
     }
 

@@ -1,10 +1,12 @@
 //! The error codes of this crate. The comments become `docs/reference/errors.md`.
 
-pub const ARTIFACTS_ANNOTATION: &str = "artifacts/annotation"; // The annotation that declares artifacts is invalid, so none are saved.
+pub const ARTIFACTS_ANNOTATION: &str = "artifacts/annotation"; // The annotation that declares artifacts is invalid, so the task will fail.
+pub const ARTIFACTS_NOT_SAVED: &str = "artifacts/not-saved"; // The steps have succeeded, but an artifact could not be saved.
 pub const CACHE_ANNOTATION: &str = "cache/annotation"; // A cache annotation has an invalid value.
 pub const CACHE_EQUAL_TASK: &str = "cache/equal-task"; // The task waits for the result of an identical task.
 pub const CACHE_UNKNOWN_CONTENT: &str = "cache/unknown-content"; // Caching is enabled for a task whose result cannot be cached.
 pub const CLAIM_LOST: &str = "claim/lost"; // The task starts with an empty claim, because its files are lost.
+pub const CLAIM_NOT_SAVED: &str = "claim/not-saved"; // The steps have succeeded, but a workspace could not be saved.
 pub const ENGINE_DAMAGED_STATE: &str = "engine/damaged-state"; // The stored state of a run is damaged.
 pub const ENGINE_STATE_VERSION: &str = "engine/state-version"; // This release cannot read the version of a run's stored state.
 pub const INFRA_ABANDONED: &str = "infra/abandoned"; // The run cannot continue, because its coordinator has crashed.

@@ -5,7 +5,7 @@
 //!
 //! The time to apply a command depends on the size of its run, but not on the number of runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenon_tekton::Object;
 use tenon_tekton::budget::Budget;
@@ -25,6 +25,9 @@ use crate::task_cache::TaskCache;
 use crate::work::{Usage, Work};
 use crate::{AttemptId, Command, Event, Kind, RunId, RunOutcome, Time, TraceContext};
 
+/// The number of costly submissions that the engine remembers.
+const MAX_COSTLY_STARTS: usize = 64;
+
 /// The state of all runs, which changes only through commands. In a cluster, all coordinators apply
 /// the same commands and therefore have the same state.
 #[derive(Clone, Debug)]
@@ -41,12 +44,14 @@ pub struct Engine {
     pub(crate) loosened: BTreeSet<GroupId>,
     pub(crate) shared: SharedClaims,
     pub(crate) memo: TaskCache,
-    sizes: RunSizes,
+    pub(crate) sizes: RunSizes,
     pub(crate) work: CommandWork,
     changed: BTreeSet<RunId>,
     /// The agents that have received or finished an attempt since the last call of
     /// [`Engine::take_moved`].
     moved: BTreeSet<String>,
+    /// The latest runs whose submission was costly. This is not part of the replicated state.
+    costly_starts: VecDeque<RunId>,
 }
 
 /// Compares the data that is the same on all coordinators, such as the runs. Notifications that the
@@ -88,6 +93,7 @@ impl Engine {
             work: CommandWork::default(),
             changed: BTreeSet::new(),
             moved: BTreeSet::new(),
+            costly_starts: VecDeque::new(),
         }
     }
 
@@ -123,6 +129,10 @@ impl Engine {
                     self.work.add(&run, &Budget::new());
                     self.runs.insert(id, run);
                     self.update_indexes(id);
+                    if self.work.is_costly() {
+                        self.costly_starts.push_front(id);
+                        self.costly_starts.truncate(MAX_COSTLY_STARTS);
+                    }
                 }
             }
             Command::Place { attempt, agent, labels, .. } => {
@@ -202,6 +212,11 @@ impl Engine {
     /// Returns the work of the latest command.
     pub fn last_command_work(&self) -> CommandWork {
         self.work
+    }
+
+    /// Returns whether applying a recent submission was costly.
+    pub fn had_costly_start(&self, run: RunId) -> bool {
+        self.costly_starts.contains(&run)
     }
 
     pub(crate) fn change(&mut self, id: RunId, now: Time, change: impl FnOnce(&mut Run, Time)) {
@@ -469,6 +484,11 @@ impl Engine {
     /// Returns the number of runs that wait because their concurrency group is full.
     pub fn waiting_in_groups(&self) -> usize {
         self.groups.waiting()
+    }
+
+    /// Returns the number of runs that wait until other runs have freed memory.
+    pub fn waiting_for_memory(&self) -> usize {
+        self.sizes.count_waiting()
     }
 
     /// Returns the IDs of all runs, sorted from oldest to newest.

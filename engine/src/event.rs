@@ -64,8 +64,8 @@ pub enum Kind {
     Error,
     /// Information for Tenon's developers.
     Debug,
-    /// The run waits. `reason` is `PipelineRunPending`, `TaskRunPending`, `ConcurrencyLimit`, or
-    /// begins with `Resolving`. Each new reason causes another event.
+    /// The run waits. `reason` is `PipelineRunPending`, `TaskRunPending`, `ConcurrencyLimit`,
+    /// `CoordinatorMemoryLimit`, or begins with `Resolving`. Each new reason causes another event.
     RunQueued,
     /// A task waits. `reason` says for what.
     TaskQueued,

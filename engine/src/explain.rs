@@ -97,7 +97,7 @@ pub struct TaskExplanation {
 pub enum TaskState {
     /// The task waits for other tasks of the Pipeline to end.
     Waiting,
-    /// The task is queued. Either the run has reached its parallelism limit, or the task is waiting
+    /// The task is queued. Either the run has enough active tasks, or the task is waiting
     /// to reuse the result of an identical running task.
     Queued,
     /// The task waits for a suitable agent.
@@ -363,6 +363,9 @@ impl Run {
 
     fn queued_message(&self) -> String {
         match self.materials.parallel {
+            _ if !self.has_room_for_pod() => {
+                "waits until earlier tasks of the run have started or ended".to_owned()
+            }
             Some(limit) => format!("waits because of the run's limit of parallel tasks: {limit}"),
             None => "waits for its turn".to_owned(),
         }

@@ -1,14 +1,14 @@
 //! Limits that runs share: the size of the active runs, and the work of one command.
 //!
 //! One user or push can start hundreds of runs, each with its own budget, and all coordinators keep
-//! them in memory. The large runs of a namespace therefore share a limit, which only counts the part
-//! of a run that exceeds [`FREE_SIZE`]. Higher limits apply to the whole size of all runs. The sizes
-//! are derived from the runs and are not stored.
+//! them in memory. When a namespace has used its share, further runs wait as text. Large runs wait
+//! first, so that a backlog of them leaves room for small ones. Only runs that grow beyond higher
+//! limits fail. The sizes are derived from the runs and are not stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::budget::{
-    Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE,
+    Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE, Weight,
 };
 
 use crate::origin::OriginClass;
@@ -17,38 +17,88 @@ use crate::{RunId, Submission, VerifiedOrigin};
 
 /// The size in bytes that a run can have, regardless of the large runs.
 const FREE_SIZE: usize = 512 << 10;
+/// A run is large if its submission has more than this size in bytes.
+const LARGE_SUBMISSION_SIZE: usize = 128 << 10;
+/// The size in bytes of a namespace's started runs at which further runs wait.
+const NAMESPACE_SHARE: usize = MAX_NAMESPACE_SIZE / 2;
+/// The backlog of a namespace in bytes at which further large runs wait.
+const BACKLOG_SHARE: usize = 192 << 20;
+/// The size in bytes of the cluster's started runs at which namespaces only get [`MINIMUM_SHARE`].
+const CLUSTER_SHARE: usize = MAX_CLUSTER_SIZE / 2;
+const MINIMUM_SHARE: usize = 16 << 20;
 /// The number of operations that a byte of growth adds to the work of a command.
 const OPERATIONS_PER_BYTE: usize = 8;
 
 /// The runs of one class in a namespace, or in the cluster for `None`.
 type Pool = (Option<String>, OriginClass);
+/// The runs of a namespace's pool that wait for memory: the large ones for `true`, or the others.
+type Queue = (Pool, bool);
 
 /// The total size of runs in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Size {
+    /// All runs except those that wait for memory.
     whole: usize,
-    /// The parts that exceed [`FREE_SIZE`].
+    /// The parts of `whole` that exceed [`FREE_SIZE`].
     excess: usize,
+    started: usize,
+    /// The parts of the started runs that exceed [`FREE_SIZE`], without the Pods on agents.
+    backlog: usize,
+    /// The runs that wait for memory.
+    queued: usize,
 }
 
 impl Size {
-    fn plus(self, other: Size) -> Size {
-        Size { whole: self.whole + other.whole, excess: self.excess + other.excess }
-    }
-
-    fn minus(self, other: Size) -> Size {
-        Size {
-            whole: self.whole.saturating_sub(other.whole),
-            excess: self.excess.saturating_sub(other.excess),
+    fn of(run: &Run) -> Size {
+        let own = run.materials.budget.size();
+        if run.memory_queue_position().is_some() {
+            return Size { queued: own, ..Size::default() };
+        }
+        let whole = own + run.pods.total();
+        let size = Size { whole, excess: whole.saturating_sub(FREE_SIZE), ..Size::default() };
+        let backlog = (own + run.pods.waiting()).saturating_sub(FREE_SIZE);
+        if run.held_submission().is_some() {
+            size
+        } else {
+            Size { started: whole, backlog, ..size }
         }
     }
+
+    fn combine(self, other: Size, operation: fn(usize, usize) -> usize) -> Size {
+        Size {
+            whole: operation(self.whole, other.whole),
+            excess: operation(self.excess, other.excess),
+            started: operation(self.started, other.started),
+            backlog: operation(self.backlog, other.backlog),
+            queued: operation(self.queued, other.queued),
+        }
+    }
+}
+
+/// How a run must wait for memory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryWait {
+    pub(crate) is_large: bool,
+    /// The size in bytes that the other waiting runs leave for this one.
+    pub(crate) room: usize,
+}
+
+/// What a run contributes to the totals.
+#[derive(Clone, Debug)]
+struct Member {
+    pools: [Pool; 2],
+    size: Size,
+    /// See [`Run::memory_queue_position`].
+    position: Option<(bool, i64)>,
 }
 
 /// The sizes of the active runs that have an origin.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunSizes {
-    runs: BTreeMap<RunId, ([Pool; 2], Size)>,
+    runs: BTreeMap<RunId, Member>,
     pools: BTreeMap<Pool, Size>,
+    /// The runs that wait for memory, with their sort keys.
+    queues: BTreeMap<Queue, BTreeSet<(i64, RunId)>>,
 }
 
 impl RunSizes {
@@ -56,55 +106,133 @@ impl RunSizes {
     /// that new runs fail before the active ones. `None` if it has no origin.
     pub(crate) fn ceiling_of_new(&self, submission: &Submission) -> Option<usize> {
         let quarters = submission.has_generation_15_limits().then_some(3);
-        Some(self.room(&pools_of(submission.origin.as_deref()?), Size::default(), quarters))
+        let pools = pools_of(submission.origin.as_deref()?);
+        Some(self.room(&pools, Size::default(), quarters, !can_wait(submission)))
     }
 
-    /// Returns the size in bytes up to which a run may grow now. `None` if it has no origin.
+    /// Returns the size in bytes up to which a run's budget may grow now. `None` if it has no origin.
     pub(crate) fn ceiling(&self, run: &Run) -> Option<usize> {
         let quarters = run.header.has_generation_15_limits().then_some(4);
-        Some(match self.runs.get(&run.id()) {
-            Some((pools, own)) => self.room(pools, *own, quarters),
+        let limits_excess = !run.header.has_rules_of_generation_16();
+        let room = match self.runs.get(&run.id()) {
+            Some(own) => self.room(&own.pools, own.size, quarters, limits_excess),
             None => {
-                self.room(&pools_of(run.materials.origin.as_deref()?), Size::default(), quarters)
+                let pools = pools_of(run.materials.origin.as_deref()?);
+                self.room(&pools, Size::default(), quarters, limits_excess)
             }
-        })
+        };
+        Some(room.saturating_sub(run.pods.total()))
     }
 
     /// `quarters` is the usable share of the totals. Runs of older releases replay without them.
-    fn room(&self, pools: &[Pool; 2], own: Size, quarters: Option<usize>) -> usize {
-        let others = |pool| self.pools.get(pool).copied().unwrap_or_default().minus(own);
+    fn room(
+        &self,
+        pools: &[Pool; 2],
+        own: Size,
+        quarters: Option<usize>,
+        limits_excess: bool,
+    ) -> usize {
+        let others = |pool| self.size_of(pool).combine(own, usize::saturating_sub);
         let [namespace, cluster] = pools.each_ref().map(others);
         let shared = FREE_SIZE + MAX_SHARED_SIZE.saturating_sub(namespace.excess);
         let Some(quarters) = quarters else { return shared };
         let left = |limit: usize, used: Size| (limit / 4 * quarters).saturating_sub(used.whole);
-        shared.min(left(MAX_NAMESPACE_SIZE, namespace)).min(left(MAX_CLUSTER_SIZE, cluster))
+        let room = left(MAX_NAMESPACE_SIZE, namespace).min(left(MAX_CLUSTER_SIZE, cluster));
+        if limits_excess { room.min(shared) } else { room }
+    }
+
+    /// Returns how a run must wait for memory, or `None` if it can start.
+    pub(crate) fn find_wait(&self, submission: &Submission) -> Option<MemoryWait> {
+        let [own, cluster] =
+            pools_of(submission.origin.as_deref().filter(|_| can_wait(submission))?);
+        let must_wait = |is_large: bool| {
+            !self.has_room(&own, is_large) || self.queues.contains_key(&(own.clone(), is_large))
+        };
+        // Most runs start without being measured.
+        if !must_wait(true) && !must_wait(false) {
+            return None;
+        }
+        let is_large = Weight::of(submission).size > LARGE_SUBMISSION_SIZE;
+        let left = |pool: &Pool, limit: usize| limit.saturating_sub(self.size_of(pool).queued);
+        let room = left(&own, NAMESPACE_SHARE).min(left(&cluster, CLUSTER_SHARE));
+        must_wait(is_large).then_some(MemoryWait { is_large, room })
+    }
+
+    /// Returns the first run of each queue that has room.
+    pub(crate) fn find_next_runs(&self) -> Vec<RunId> {
+        let open =
+            self.queues.iter().filter(|((pool, is_large), _)| self.has_room(pool, *is_large));
+        open.filter_map(|(_, runs)| Some(runs.first()?.1)).collect()
+    }
+
+    pub(crate) fn count_waiting(&self) -> usize {
+        self.queues.values().map(BTreeSet::len).sum()
+    }
+
+    /// Returns whether another run can start in the pool of a namespace.
+    fn has_room(&self, pool: &Pool, is_large: bool) -> bool {
+        let (own, cluster) = (self.size_of(pool), self.size_of(&(None, pool.1)));
+        let share = match cluster.started {
+            started if started < CLUSTER_SHARE => NAMESPACE_SHARE,
+            started if started < CLUSTER_SHARE + NAMESPACE_SHARE => MINIMUM_SHARE,
+            _ => 0,
+        };
+        own.started < share && (!is_large || own.backlog < BACKLOG_SHARE)
+    }
+
+    fn size_of(&self, pool: &Pool) -> Size {
+        self.pools.get(pool).copied().unwrap_or_default()
     }
 
     /// Records the current size of a run.
     pub(crate) fn update(&mut self, run: &Run) {
-        let whole = run.materials.budget.size();
-        let size = Size { whole, excess: whole.saturating_sub(FREE_SIZE) };
+        let (id, size, position) = (run.id(), Size::of(run), run.memory_queue_position());
         let origin = run.materials.origin.as_deref().filter(|_| !run.is_over());
-        if origin.is_some() && self.runs.get(&run.id()).is_some_and(|(_, known)| *known == size) {
+        let is_known = |known: &Member| (known.size, known.position) == (size, position);
+        if origin.is_some() && self.runs.get(&id).is_some_and(is_known) {
             return;
         }
-        if let Some((pools, before)) = self.runs.remove(&run.id()) {
-            self.change_pools(&pools, |total| total.minus(before));
+        if let Some(before) = self.runs.remove(&id) {
+            self.change_pools(&before, usize::saturating_sub);
+            self.change_queue(&before, |runs, turn| runs.remove(&(turn, id)));
         }
         if let Some(pools) = origin.map(pools_of) {
-            self.change_pools(&pools, |total| total.plus(size));
-            self.runs.insert(run.id(), (pools, size));
+            let member = Member { pools, size, position };
+            self.change_pools(&member, usize::saturating_add);
+            self.change_queue(&member, |runs, turn| runs.insert((turn, id)));
+            self.runs.insert(id, member);
         }
     }
 
-    fn change_pools(&mut self, pools: &[Pool; 2], change: impl Fn(Size) -> Size) {
-        for pool in pools {
-            let total = change(self.pools.remove(pool).unwrap_or_default());
+    fn change_pools(&mut self, member: &Member, operation: fn(usize, usize) -> usize) {
+        for pool in &member.pools {
+            let total = self.pools.remove(pool).unwrap_or_default().combine(member.size, operation);
             if total != Size::default() {
                 self.pools.insert(pool.clone(), total);
             }
         }
     }
+
+    fn change_queue(
+        &mut self,
+        member: &Member,
+        change: impl Fn(&mut BTreeSet<(i64, RunId)>, i64) -> bool,
+    ) {
+        let Some((is_large, turn)) = member.position else { return };
+        let queue = (member.pools[0].clone(), is_large);
+        let mut runs = self.queues.remove(&queue).unwrap_or_default();
+        change(&mut runs, turn);
+        if !runs.is_empty() {
+            self.queues.insert(queue, runs);
+        }
+    }
+}
+
+/// Returns whether a run waits for memory instead of failing. A nested run cannot, because the memory
+/// may belong to its parent, which waits for it.
+fn can_wait(submission: &Submission) -> bool {
+    let is_nested = submission.origin.as_ref().is_some_and(|origin| origin.parent().is_some());
+    submission.generation() >= Some(16) && !is_nested
 }
 
 fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
@@ -138,6 +266,11 @@ impl CommandWork {
     #[must_use]
     pub fn plus(self, other: CommandWork) -> CommandWork {
         CommandWork(self.0.saturating_add(other.0))
+    }
+
+    /// Returns whether the work takes long enough to delay other commands noticeably.
+    pub fn is_costly(self) -> bool {
+        self.0 >= MAX_OPERATIONS / 10
     }
 
     /// Returns whether further work must be left to the next tick.

@@ -18,6 +18,7 @@ mod event_schema;
 mod events;
 mod fatal_errors;
 mod groups;
+mod memory;
 mod origins;
 mod path_lists;
 mod published_schema;

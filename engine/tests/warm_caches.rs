@@ -6,11 +6,12 @@ use serde_json::{Value, json};
 
 use super::origins;
 use super::sim::*;
+use tenon_engine::artifacts::SavedArtifact;
 use tenon_engine::claims::Files;
 use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse};
 use tenon_engine::event::{Event, Kind};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd, Transfer, WorkspaceUse};
-use tenon_engine::task_cache::{CacheMode, CacheStatus, CacheUse, InputsUse, Snapshot};
+use tenon_engine::task_cache::{CacheMode, CacheStatus, CacheUse, InputsUse, Snapshot, TaskLimits};
 use tenon_engine::{AttemptId, Command, RunId, Submission, VerifiedOrigin, Work};
 
 const INPUTS: &str = "tenon.dev/inputs";
@@ -610,4 +611,85 @@ fn an_ignored_failure_of_a_step_prevents_caching_from_generation_16_on() {
         sim.end_with_inputs(&attempt, Outcome::Ran, None);
         assert_eq!(sim.cache_use().status, expected);
     }
+}
+
+/// Ends an attempt whose step has this exit code, and whose artifact or workspace has a problem.
+fn end_with_problems(sim: &mut Sim, exit_code: i32, [artifact, workspace]: [Option<&str>; 2]) {
+    let (attempt, time) = (sim.start_next(), sim.now);
+    let ending = if exit_code == 0 { Ending::Completed } else { Ending::Error };
+    let (step, image_id) = ("s".to_owned(), "sha256:1".to_owned());
+    sim.step_ended(&attempt, StepEnd { step, image_id, exit_code, ending, ..StepEnd::default() });
+    let artifacts = vec![SavedArtifact {
+        name: "app".to_owned(),
+        snapshot: artifact.is_none().then(|| "app".to_owned()),
+        problem: artifact.map(str::to_owned),
+        ..SavedArtifact::default()
+    }];
+    sim.report(&attempt, Report::ArtifactsSaved { time, artifacts, duration_ms: None });
+    let saved = Transfer { snapshot: "after".to_owned(), ..Transfer::default() };
+    let used = WorkspaceUse {
+        claim: sim.engine.claim_uses(&attempt).remove(0).name,
+        saved: workspace.is_none().then_some(saved),
+        message: workspace.map(str::to_owned),
+        ..WorkspaceUse::default()
+    };
+    sim.report(&attempt, Report::ended_with(time, Outcome::Ran, vec![used]));
+}
+
+#[test]
+fn a_task_with_unsaved_files_fails_from_generation_16_on() {
+    let full = Some("the store is full");
+    for (generation, exit_code, problems, reason) in [
+        (Some(16), 0, [full, None], "ArtifactNotSaved"),
+        (Some(16), 0, [None, full], "WorkspaceNotSaved"),
+        (Some(16), 0, [Some("no file matches dist"), None], "Succeeded"),
+        (Some(16), 1, [full, full], "StepFailed"),
+        (None, 0, [full, None], "Succeeded"),
+    ] {
+        let run = run_of(vec![annotated("build", json!({"tenon.dev/cache": "true"}))]);
+        let mut sim = Sim::with_export(with_generation(generation, run));
+        end_with_problems(&mut sim, exit_code, problems);
+        let end = sim.task_end();
+        assert_eq!(end.reason.as_deref(), Some(reason), "{problems:?}");
+        let message = end.message.clone().unwrap_or_default();
+        assert_eq!(
+            message.contains("the store is full"),
+            reason.ends_with("NotSaved"),
+            "{message}"
+        );
+        assert_eq!(sim.engine.cached_results().count(), usize::from(reason == "Succeeded"));
+    }
+}
+
+#[test]
+fn unsaved_files_use_up_a_retry() {
+    let mut build = annotated("build", json!({}));
+    build["retries"] = json!(1);
+    let mut sim = Sim::with_export(with_generation(Some(16), run_of(vec![build])));
+    end_with_problems(&mut sim, 0, [Some("the store is full"), None]);
+    end_with_problems(&mut sim, 0, [None, None]);
+    let end = sim.task_end();
+    assert_eq!((end.reason.as_deref(), end.attempt), (Some("Succeeded"), Some(2)));
+}
+
+#[test]
+fn a_workspace_that_cached_tasks_continue_counts_once() {
+    let tasks = (0..5).map(|number| {
+        let mut made = annotated(&format!("t{number}"), json!({"tenon.dev/cache": "true"}));
+        made["runAfter"] = json!(Vec::from_iter((number > 0).then(|| format!("t{}", number - 1))));
+        made
+    });
+    let mut sim = Sim::new(with_generation(Some(16), run_of(tasks.collect())));
+    sim.engine.set_task_limits(TaskLimits { namespace_bytes: 2_000, ..TaskLimits::CLUSTER });
+    for number in 0..5 {
+        let attempt = sim.start_next();
+        let (step, image_id) = ("s".to_owned(), "sha256:1".to_owned());
+        sim.step_ended(&attempt, StepEnd { step, image_id, ..StepEnd::default() });
+        let snapshot = format!("s{number}");
+        let saved = Some(Transfer { snapshot, bytes: 1_000, new_bytes: 50, duration_ms: 0 });
+        let claim = sim.engine.claim_uses(&attempt).remove(0).name;
+        let used = WorkspaceUse { claim, saved, ..WorkspaceUse::default() };
+        sim.report(&attempt, Report::ended_with(sim.now, Outcome::Ran, vec![used]));
+    }
+    assert_eq!(sim.engine.cached_results().count(), 5);
 }

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use tenon_engine::Time;
-use tenon_engine::task_cache::{CachedResult, merge};
+use tenon_engine::task_cache::{CachedResult, TaskLimits, merge};
 
 use crate::store::write_atomically;
 use crate::{Error, Result, Store};
@@ -25,8 +25,8 @@ impl Store {
     }
 
     /// Adds new task results to the cache, and refreshes the entries of reused results.
-    pub fn remember(&self, new: Vec<CachedResult>, now: Time) -> Result<()> {
-        self.change_remembered(|known| merge(known, new, now))
+    pub fn remember(&self, new: Vec<CachedResult>, limits: TaskLimits, now: Time) -> Result<()> {
+        self.change_remembered(|known| merge(known, new, limits, now))
     }
 
     /// Removes the cached task results for which `which` returns `true`, and returns their number.

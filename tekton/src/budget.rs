@@ -14,8 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tenon_weight::Weight;
-pub use tenon_weight::{ELEMENT_SIZE, OBJECT_SIZE};
+pub use tenon_weight::{ELEMENT_SIZE, OBJECT_SIZE, Weight};
 
 use crate::rejection::Rejection;
 use crate::v1::PipelineRunSpec;
@@ -186,6 +185,12 @@ impl Budget {
         self.check_room(bytes)?;
         self.size.store(self.size() + bytes, Ordering::Relaxed);
         self.charge_operations(bytes)
+    }
+
+    /// Takes the size of copies that no longer exist, or that are counted elsewhere, off the budget.
+    pub fn release(&mut self, bytes: usize) {
+        let size = self.size.get_mut();
+        *size = size.saturating_sub(bytes);
     }
 
     /// Charges `count` lasting copies of a value.

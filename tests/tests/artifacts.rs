@@ -111,12 +111,13 @@ fn artifacts_of_a_cluster_outlive_the_agent_and_the_leader() {
 }
 
 #[test]
-fn an_artifact_above_a_limit_is_not_saved() {
+fn an_artifact_above_a_limit_fails_its_task() {
     let fleet = Fleet::start(1);
     let problem = || list(&|args| fleet.ask(args))[0]["problem"].to_string();
     fleet.ask(&["artifacts", "limits", "--per-namespace", "3kB"]).expect(0);
     fleet.run(&task_run("file"), &[]).expect(0);
-    fleet.run(&task_run("file"), &[]).expect(0);
+    let events = fleet.run(&task_run("file"), &["-o", "json"]).expect(5).events();
+    assert!(events.iter().any(|event| event["reason"] == "ArtifactNotSaved"), "{events:?}");
     assert!(problem().contains("the namespace has only 1 kB of its 3 kB"), "{}", problem());
 
     fleet.ask(&["artifacts", "limits", "--per-artifact", "100"]).expect(0);
@@ -133,7 +134,7 @@ fn a_missing_or_invalid_artifact_is_explained() {
     let output = missing.stdout + &missing.stderr;
     assert!(output.contains("artifact app was not saved: no file matches dist"), "{output}");
 
-    let invalid = tenon.run(&task_run("{paths: file}"), &[]).expect(0);
+    let invalid = tenon.run(&task_run("{paths: file}"), &[]).expect(5);
     assert!(invalid.stderr.contains("unknown key \"paths\""), "{}", invalid.stderr);
     assert!(list(&|args| tenon.tenon(args))[0]["problem"].to_string().contains("unknown key"));
 }

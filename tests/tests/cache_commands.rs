@@ -115,6 +115,27 @@ fn a_local_rerun_can_ignore_or_replace_the_caches() {
 }
 
 #[test]
+fn cached_tasks_and_their_limits_survive_a_restart() {
+    let mut fleet = Fleet::start_on(Tenon::containers(), 1, &[]);
+    fleet.ask(&["cache", "limits", "--tasks-per-namespace", "1"]).expect(0);
+    let status = |fleet: &Fleet, namespace: &str, script: &str| {
+        let cached = json!({
+            "apiVersion": "tekton.dev/v1",
+            "kind": "TaskRun",
+            "metadata": {"generateName": "t-", "annotations": {"tenon.dev/cache": "true"}},
+            "spec": {"taskSpec": {"steps": [{"name": "s", "image": "busybox", "script": script}]}},
+        });
+        let output = fleet.run(&cached.to_string(), &["-o", "json", "-n", namespace]).expect(0);
+        task_end(&output)["cache"]["status"].clone()
+    };
+    assert_eq!([status(&fleet, "a", "date"), status(&fleet, "b", "date")], ["stored"; 2]);
+    fleet.coordinators[0].end(rustix::process::Signal::TERM);
+    fleet.restart(0);
+    assert_eq!([status(&fleet, "a", "id"), status(&fleet, "a", "date")], ["stored"; 2]);
+    assert_eq!(status(&fleet, "b", "date"), "hit");
+}
+
+#[test]
 fn a_rerun_on_a_cluster_can_ignore_cached_results() {
     let fleet = Fleet::start_on(Tenon::containers(), 1, &[]);
     let cached = json!({

@@ -334,15 +334,19 @@ fn coordinators_without_room_for_workspaces_leave_them_where_they_are() {
     let _full =
         ["c1", "c2", "c3"].map(|node| Mounted::tmpfs(tenon.dir().join(node).join("blobs"), "64m"));
     let fleet = Fleet::start_on(tenon, 3, &SHORT);
-    let said = fleet.run(&pipeline(&fleet, "[]", ":"), &["-o", "json"]).expect(0);
-    let events = said.events();
+    let ignoring_failure = |specs: &str| {
+        pipeline(&fleet, specs, ":")
+            .replace("- name: make", "- name: make\n      onError: continue")
+    };
+    let events = fleet.run(&ignoring_failure("[]"), &["-o", "json"]).expect(5).events();
     assert_eq!(lines(&events, "use"), SEEN);
     let make = ends(&events, "make")[0];
+    assert_eq!(make["reason"], "WorkspaceNotSaved");
     let told = make["workspaces"][0]["message"].as_str().unwrap();
     assert!(told.contains("[overloaded/blobs-full]"), "{told}");
     // A task that must run on another agent waits, and its status gives the reason.
     let specs = format!("[{{pipelineTaskName: use, {}}}]", on("a2"));
-    let (mut child, out) = fleet.start_run(&pipeline(&fleet, &specs, ":"), &[]);
+    let (mut child, out) = fleet.start_run(&ignoring_failure(&specs), &[]);
     let _guard = KillOnPanic(child.id());
     let mut other = fleet.agent("a2");
     wait_until("the reason", || saw(&out, "not have the run's volume"));

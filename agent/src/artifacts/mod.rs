@@ -58,7 +58,11 @@ pub async fn save_artifacts(
         let mut artifact = match save_artifact(attempt, plan, request, &mut work).await {
             Ok(Some(artifact)) => artifact,
             Ok(None) if request.ignore_missing => continue,
-            Ok(None) => unsaved(plan, &format!("no file matches {}", request.paths.join(", "))),
+            Ok(None) => {
+                // The coordinators fail the task for any problem that begins differently.
+                let problem = format!("no file matches {}", mask(plan, &request.paths.join(", ")));
+                SavedArtifact { problem, ..SavedArtifact::default() }
+            }
             Err(problem) => unsaved(plan, &problem),
         };
         (artifact.name, artifact.retention_days) = (request.name.clone(), request.retention_days);

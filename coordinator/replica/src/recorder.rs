@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::event::Status;
-use tenon_engine::task_cache::CachedResult;
+use tenon_engine::task_cache::{CachedResult, TaskLimits};
 use tenon_engine::{Event, RunId, RunOutcome, Submission, Time};
 use tenon_history::{RunFile, RunWriter, Store, Summary};
 use tenon_tekton::Object;
@@ -80,12 +80,17 @@ impl Recorder {
 
     /// Saves new task cache entries for later `tenon run` invocations. A cluster keeps these
     /// entries in its replicated state instead.
-    pub(crate) fn remember<'a>(&self, known: impl Iterator<Item = &'a CachedResult>, now: Time) {
+    pub(crate) fn remember<'a>(
+        &self,
+        known: impl Iterator<Item = &'a CachedResult>,
+        limits: impl FnOnce() -> TaskLimits,
+        now: Time,
+    ) {
         let Recorder::Directories(runs) = self else { return };
         let is_new = |known: &&CachedResult| runs.since.is_some_and(|since| known.used >= since);
         let new: Vec<CachedResult> = known.filter(is_new).cloned().collect();
         if !new.is_empty()
-            && let Err(error) = runs.store.remember(new, now)
+            && let Err(error) = runs.store.remember(new, limits(), now)
         {
             tracing::warn!(
                 %error,

@@ -19,6 +19,11 @@ pub struct RunPool {
 }
 
 impl VerifiedOrigin {
+    /// Returns the pool of the runs with this origin.
+    pub fn pool(&self) -> RunPool {
+        RunPool { namespace: self.namespace.clone(), class: self.class() }
+    }
+
     pub(crate) fn class(&self) -> OriginClass {
         OriginClass { is_main_branch: self.is_main_branch, is_pull_request: self.is_proposal() }
     }

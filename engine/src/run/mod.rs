@@ -6,6 +6,7 @@ mod cache;
 mod child_pipelines;
 mod expansion;
 mod objects;
+mod pods;
 mod reject;
 mod resolve;
 mod submit;
@@ -44,6 +45,8 @@ use crate::taskrun::{
 };
 use crate::work::{StopReason, Usage};
 use crate::{AttemptId, Report, Rerun, RunId, Time, codes};
+use pods::PodSizes;
+use waiting::HeldForMemory;
 
 /// The parts of a submission that the engine still needs after the run has started.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -121,8 +124,8 @@ pub(crate) struct Run {
     pub(crate) task_runs: Vec<TaskRunState>,
     pub(crate) custom_runs: Vec<CustomRunState>,
     pub(crate) by_name: BTreeMap<String, usize>,
-    /// The indexes of the TaskRuns that wait until the run's limit of parallel attempts allows them
-    /// to start.
+    /// The indexes of the TaskRuns that wait until the run's limits for parallel attempts and for
+    /// the size of Pods allow them to start.
     pub(crate) queue: VecDeque<usize>,
     /// The indexes of the TaskRuns whose current attempt has left the queue and has not ended.
     pub(crate) active: BTreeSet<usize>,
@@ -161,6 +164,11 @@ pub(crate) struct Run {
     /// if the run does not wait for this reason.
     #[serde(default)]
     held_by_group: Option<String>,
+    /// Set while the run waits until other runs have freed memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    held_for_memory: Option<HeldForMemory>,
+    #[serde(default, skip_serializing_if = "PodSizes::is_unused")]
+    pub(crate) pods: PodSizes,
     /// Whether a command had done too much work to start or continue the run. The run is then due
     /// for the next tick.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -253,7 +261,11 @@ impl Run {
         if run.materials.delegated {
             run.delegate = Some(agent.to_owned());
         }
+        let was_full = !run.has_room_for_pod();
         run.update_indexes(index);
+        if was_full && !run.queue.is_empty() && run.has_room_for_pod() {
+            run.advance(now, log);
+        }
     }
 
     /// Records why no agent can currently run the attempt, so that users can see the reason.
@@ -473,6 +485,7 @@ impl Run {
             self.claims.end_use(index);
         }
         self.due.set(index, task_run.timeout_deadline());
+        self.pods.update(index, task_run.attempt.phase);
         if task_run.has_pending_work() {
             self.to_do.insert(index);
         } else {
@@ -513,13 +526,13 @@ impl Run {
         task_run.check_plan(&context)
     }
 
-    /// Dequeues attempts until the run's parallelism limit is reached. Returns `true` if an attempt
+    /// Dequeues attempts until one of the run's limits is reached. Returns `true` if an attempt
     /// ended immediately, which makes room for more.
     fn release_queued(&mut self, now: Time, log: &mut EventBuffer) -> bool {
         let limit = self.materials.parallel.unwrap_or(u32::MAX).max(1);
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let mut again = false;
-        while self.active.len() < limit {
+        while self.active.len() < limit && self.has_room_for_pod() {
             let Some(index) = self.queue.pop_front() else {
                 break;
             };
@@ -541,9 +554,11 @@ impl Run {
     /// Queues an attempt for assignment to an agent. Returns `true` if the attempt ended
     /// immediately instead.
     fn wait_for_agent(&mut self, now: Time, log: &mut EventBuffer, index: usize) -> bool {
+        let size_before = self.materials.budget.size();
         let run = &mut *self;
         let (task_run, mut context) = with_task_run!(run, index, now, log);
         let change = task_run.release(&mut context);
+        run.account_for_pod(index, size_before);
         run.acts.push(ClaimChange::Waits(index));
         self.apply_attempt_change(index, change);
         change != AttemptChange::None

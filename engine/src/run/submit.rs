@@ -49,13 +49,23 @@ impl Run {
             _ if is_held => None,
             Admission::Waits(message) => Some(message),
             Admission::Begins => return Run::begin(now, log, header, submission, None, ceiling),
+            Admission::WaitsForMemory(queue) => {
+                let mut run = Run::new_held(now, submission, Budget::with_ceiling(ceiling));
+                run.wait_for_memory(now, log, queue);
+                return run;
+            }
             Admission::Refused(message) => {
                 let refusal = Rejection::new(GROUP_FULL, message);
                 return Run::begin(now, log, header, submission, Some(refusal), ceiling);
             }
         };
         match budget_while_waiting(&submission, ceiling) {
-            Ok(budget) => Run::new_waiting(now, log, submission, group_full, budget),
+            Ok(budget) => {
+                let mut run = Run::new_held(now, submission, budget);
+                run.held_by_group = group_full;
+                run.push_queued_event(now, log);
+                run
+            }
             Err(exceeded) => {
                 // Otherwise, the error would be about the status.
                 if is_pending(&submission.run) {
@@ -186,6 +196,8 @@ impl Run {
             memo_acts: Vec::new(),
             held: None,
             held_by_group: None,
+            held_for_memory: None,
+            pods: super::PodSizes::default(),
             is_delayed: false,
             unresolved: None,
             start: now,

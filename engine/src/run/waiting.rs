@@ -1,16 +1,17 @@
 //! Runs that cannot start yet.
 //!
-//! A run waits if it is pending, if its remote Tasks and Pipelines have not been fetched, or if its
-//! concurrency group is full. The event `run-queued` contains the reason. When the run can start or
-//! is cancelled, it is processed as if it had just been submitted.
+//! A run waits if it is pending, if its remote Tasks and Pipelines have not been fetched, if its
+//! concurrency group is full, or if other runs use the memory. The event `run-queued` contains the
+//! reason. When the run can start or is cancelled, it is processed as if it had just been submitted.
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use tenon_tekton::Object;
-use tenon_tekton::budget::{Budget, Exceeded};
+use tenon_tekton::budget::{Budget, Exceeded, LIMIT_EXCEEDED};
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::rejection::Rejection;
-use tenon_tekton::v1::{PipelineRunStatus, TaskRunStatus};
+use tenon_tekton::v1::{PipelineRunSpec, PipelineRunStatus, TaskRunSpec, TaskRunStatus};
 
 use super::submit::add_server_metadata;
 use super::{Run, RunInputs};
@@ -19,6 +20,7 @@ use crate::command::{CancelMode, RunObject, Submission};
 use crate::event::Kind;
 use crate::event_buffer::{EventBuffer, EventHeader};
 use crate::groups::{GroupId, GroupState};
+use crate::growth::MemoryWait;
 use crate::plan::turn;
 use crate::policy::{GroupSettings, RunPolicy};
 use crate::taskrun::condition;
@@ -29,6 +31,18 @@ const TASK_RUN: &str = "TaskRunPending";
 /// The reason that is shown for a run that waits or is rejected because its concurrency group is
 /// full.
 pub(super) const GROUP_FULL: &str = "ConcurrencyLimit";
+/// The reason and the message that are shown for a run that waits for memory.
+const MEMORY_FULL: &str = "CoordinatorMemoryLimit";
+const MEMORY_FULL_MESSAGE: &str = "earlier runs use this namespace's share of the coordinators' \
+    memory; the run starts when some of them have ended";
+
+/// The state of a run that waits for memory. Its `held` submission lacks the Tasks and Pipelines.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct HeldForMemory {
+    /// The complete submission as JSON, which needs a tenth of the memory.
+    submission: String,
+    is_large: bool,
+}
 
 /// Returns whether `spec.status` says that the run must wait until a user starts it.
 pub(super) fn is_pending(run: &RunObject) -> bool {
@@ -91,16 +105,22 @@ pub(super) fn budget_while_waiting(
     Ok(budget)
 }
 
+/// Removes everything from a submission except what describes the run.
+fn remove_definitions(submission: &mut Submission) {
+    submission.tasks.clear();
+    submission.pipelines.clear();
+    submission.step_actions.clear();
+    submission.service_accounts.clear();
+    submission.resolved.clear();
+    match &mut submission.run {
+        RunObject::PipelineRun(run) => run.spec = PipelineRunSpec::default(),
+        RunObject::TaskRun(run) => run.spec = TaskRunSpec::default(),
+    }
+}
+
 impl Run {
-    /// Creates a run that cannot start yet. If its concurrency group is full, `group_full` is the
-    /// message about this for users.
-    pub(super) fn new_waiting(
-        now: Time,
-        log: &mut EventBuffer,
-        mut submission: Submission,
-        group_full: Option<String>,
-        budget: Budget,
-    ) -> Run {
+    /// Creates a run that cannot start yet. The caller must record the reason.
+    pub(super) fn new_held(now: Time, mut submission: Submission, budget: Budget) -> Run {
         let id = submission.run_id;
         let mut header = EventHeader::new(id, TraceContext::of(id, &submission.run));
         header.describe(&submission, now);
@@ -129,12 +149,57 @@ impl Run {
         let object = &submission.run;
         let mut run = Run::new(now, header, object.metadata(), object.workspaces(), materials);
         run.held = Some(Box::new(submission));
-        run.held_by_group = group_full;
-        run.push_queued_event(now, log);
         run
     }
 
-    fn push_queued_event(&mut self, now: Time, log: &mut EventBuffer) {
+    /// Lets a held run wait for memory. It keeps its place in its concurrency group.
+    pub(crate) fn wait_for_memory(&mut self, now: Time, log: &mut EventBuffer, wait: MemoryWait) {
+        let Some(mut held) = self.held.take() else { return };
+        let (Ok(policy), Ok(submission)) = (RunPolicy::of(&held), serde_json::to_string(&held))
+        else {
+            // The start reports the invalid annotation.
+            return self.begin_held(now, log, *held, None);
+        };
+        let budget = Budget::with_ceiling(Some(wait.room));
+        let charged = budget.charge_size(submission.len() + held.materials_size.unwrap_or(0));
+        let rest = (held.run.metadata(), held.run.workspaces(), &held.flags, &held.rerun);
+        if let Err(exceeded) = charged.and_then(|()| budget.charge_copies(&rest, 2)) {
+            return self.begin_held(now, log, *held, Some(exceeded.into()));
+        }
+        self.header.describe(&held, now);
+        remove_definitions(&mut held);
+        (self.materials.policy, self.materials.budget) = (policy, budget);
+        (self.held, self.held_by_group, self.is_delayed) = (Some(held), None, false);
+        self.held_for_memory = Some(HeldForMemory { submission, is_large: wait.is_large });
+        self.push_queued_event(now, log);
+    }
+
+    /// Returns whether a run that waits for memory is large, and its sort key in the queue.
+    pub(crate) fn memory_queue_position(&self) -> Option<(bool, i64)> {
+        let held = self.held_for_memory.as_ref().filter(|_| !self.is_over())?;
+        Some((held.is_large, turn(self.materials.policy.priority, self.start)))
+    }
+
+    /// Returns the submission of a run that has not started.
+    pub(crate) fn held_submission(&self) -> Option<&Submission> {
+        self.held.as_deref()
+    }
+
+    /// Removes the complete submission from a held run. If it cannot be decoded, also returns an
+    /// error, with which the run must end.
+    fn take_held(&mut self) -> Option<(Box<Submission>, Option<Rejection>)> {
+        let held = self.held.take()?;
+        let Some(complete) = self.held_for_memory.take() else { return Some((held, None)) };
+        Some(match serde_json::from_str(&complete.submission) {
+            Ok(complete) => (complete, None),
+            Err(error) => {
+                let message = format!("the waiting run cannot be read ({error}): start it again");
+                (held, Some(Rejection::new(LIMIT_EXCEEDED, message)))
+            }
+        })
+    }
+
+    pub(super) fn push_queued_event(&mut self, now: Time, log: &mut EventBuffer) {
         let Some((reason, message)) = self.waiting_reason() else { return };
         let mut event = self.run_event(Kind::RunQueued, now);
         event.reason = Some(reason.to_owned());
@@ -148,6 +213,9 @@ impl Run {
         let held = self.held.as_ref()?;
         if let Some(full) = &self.held_by_group {
             return Some((GROUP_FULL, full.clone()));
+        }
+        if self.held_for_memory.is_some() {
+            return Some((MEMORY_FULL, MEMORY_FULL_MESSAGE.to_owned()));
         }
         if self.is_resolving() {
             let (reason, message) = resolving_reason(&held.run);
@@ -228,7 +296,11 @@ impl Run {
         let refusal = match admission {
             Admission::Begins if !held.to_resolve => None,
             Admission::Refused(message) => Some(Rejection::new(GROUP_FULL, message)),
-            Admission::Begins | Admission::Waits(_) => {
+            Admission::WaitsForMemory(wait) if !held.to_resolve => {
+                (self.held, self.start) = (Some(held), now);
+                return self.wait_for_memory(now, log, wait);
+            }
+            Admission::Begins | Admission::Waits(_) | Admission::WaitsForMemory(_) => {
                 self.materials.budget =
                     match budget_while_waiting(&held, self.materials.budget.ceiling()) {
                         Ok(budget) => budget,
@@ -262,10 +334,10 @@ impl Run {
         *self = Run::begin(now, log, self.header.clone(), held, refusal, ceiling);
     }
 
-    /// Starts a run that has waited because its concurrency group was full.
+    /// Starts a run that has waited for its concurrency group or for memory.
     pub(crate) fn start_waiting_run(&mut self, now: Time, log: &mut EventBuffer) {
-        if let Some(held) = self.held.take() {
-            self.begin_held(now, log, *held, None);
+        if let Some((held, refusal)) = self.take_held() {
+            self.begin_held(now, log, *held, refusal);
         }
     }
 
@@ -307,7 +379,7 @@ impl Run {
         if self.is_over() {
             return None;
         }
-        if let Some(held) = &self.held {
+        if let Some(held) = self.held.as_ref().filter(|_| self.held_for_memory.is_none()) {
             self.held_by_group.as_ref()?;
             let (group, _) = Run::future_group_settings(held)?;
             let priority = RunPolicy::of(held).unwrap_or_default().priority;
@@ -319,9 +391,9 @@ impl Run {
 
     /// Cancels a run that has not started.
     ///
-    /// A pending run can still execute its `finally` tasks. A run queued in a concurrency group
-    /// cannot, because the group has no room. Neither can a run waiting for remote objects, because
-    /// its tasks are unknown.
+    /// A pending run can still execute its `finally` tasks. A run that waits for its concurrency
+    /// group or for memory cannot, because there is no room. Neither can a run waiting for remote
+    /// objects, because its tasks are unknown.
     pub(super) fn cancel_waiting_run(
         &mut self,
         now: Time,
@@ -329,9 +401,10 @@ impl Run {
         mode: CancelMode,
         message: &str,
     ) {
-        let runs_finally = self.held_by_group.is_none() && !self.is_resolving();
+        let runs_finally =
+            self.held_by_group.is_none() && self.held_for_memory.is_none() && !self.is_resolving();
         let mode = if runs_finally { mode } else { CancelMode::Cancelled };
-        if let Some(mut held) = self.held.take() {
+        if let Some((mut held, _)) = self.take_held() {
             match &mut held.run {
                 RunObject::PipelineRun(run) => run.spec.status = mode.as_str().to_owned(),
                 RunObject::TaskRun(run) => {
@@ -346,7 +419,9 @@ impl Run {
     /// Returns the PipelineRun or TaskRun of a run that has never started. The run can already have
     /// ended.
     pub(super) fn waiting_object(&self) -> Option<Object> {
-        let held = self.held.as_ref()?;
+        let complete = self.held_for_memory.as_ref().map(|it| serde_json::from_str(&it.submission));
+        let complete: Option<Submission> = complete.and_then(Result::ok);
+        let held = complete.as_ref().or(self.held.as_deref())?;
         let (reason, message) = self.waiting_reason()?;
         let conditions = vec![match &self.outcome {
             Some(end) => {

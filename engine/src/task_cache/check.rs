@@ -96,7 +96,9 @@ fn check_task(
     }
     let key = artifacts::ANNOTATION;
     if let Some(Err(why)) = annotations.get(key).map(|text| artifacts::parse(text)) {
-        let message = format!("the annotation {key} is invalid, so no artifacts are saved: {why}");
+        let message = format!(
+            "the annotation {key} is invalid, so the task cannot save its artifacts and will fail: {why}"
+        );
         let path = format!("{before}metadata.annotations[{key}]");
         add_warning((codes::ARTIFACTS_ANNOTATION, message, path));
     }

@@ -157,11 +157,8 @@ fn filtered_volumes(task_run: &TaskRunState, pod: &Pod) -> Vec<String> {
 impl TaskCache {
     /// Returns the usable results with a base key. The one that was used last comes first.
     fn find_by_base_key(&self, base_key: &str, now: Time) -> Vec<&CachedResult> {
-        let is_match = |known: &&CachedResult| {
-            known.inputs.as_ref().is_some_and(|inputs| inputs.base_key == base_key)
-                && known.is_usable(now)
-        };
-        let mut found: Vec<&CachedResult> = self.known.values().filter(is_match).collect();
+        let usable = self.known.with_base_key(base_key).filter(|known| known.is_usable(now));
+        let mut found: Vec<&CachedResult> = usable.collect();
         found.sort_by_key(|known| Reverse((known.used, known.stored)));
         found
     }

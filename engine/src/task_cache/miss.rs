@@ -106,9 +106,10 @@ impl TaskCache {
             return Some(format!("an image has changed since run {}", known.run));
         }
         let latest_in = |scope: &Option<String>| {
-            let results = self.known.values().filter(|known| state.has_project_of(known));
+            let results =
+                self.known.of_task(&traits.task).filter(|known| state.has_project_of(known));
             let results = results.filter_map(|it| Some((it, it.traits.as_ref()?)));
-            let results = results.filter(|(_, it)| it.task == traits.task && it.scope == *scope);
+            let results = results.filter(|(_, it)| it.scope == *scope);
             // Runs of a pipeline often alternate between params.
             let closest =
                 results.max_by_key(|(known, it)| (it.params == traits.params, known.used));

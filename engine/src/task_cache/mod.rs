@@ -19,10 +19,14 @@
 pub(crate) mod attempt_state;
 mod cached_result;
 mod check;
+mod common_limits;
 mod detection;
 mod inputs;
+mod limits;
 mod miss;
 pub mod recipe;
+mod table;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,12 +37,15 @@ use crate::event_buffer::EventBuffer;
 use crate::run::Run;
 use crate::{AttemptId, Engine, RunId, StateError, Time};
 use attempt_state::{AttemptCacheState, LookupState};
-pub use cached_result::{CachedResult, Snapshot, merge};
-pub(crate) use cached_result::{MAX_RESULT_BYTES, image_digest};
+pub use cached_result::{CachedResult, Snapshot};
+pub(crate) use cached_result::{MAX_RESULT_BYTES, SnapshotBase, image_digest};
 pub use check::check;
 pub use inputs::{InputsKey, InputsRequest, InputsUse};
+pub use limits::{TaskLimitChanges, TaskLimits};
 pub use miss::TaskTraits;
 use recipe::TaskFingerprint;
+use table::ResultTable;
+pub use table::merge;
 
 /// The placeholder character for masked parts of Secrets. Results that contain it must not be
 /// cached, because only the run that wrote them can restore the masked text.
@@ -66,9 +73,7 @@ pub(crate) enum CacheChange {
 /// The cache of task results, and the tasks that wait for an identical task.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TaskCache {
-    /// The cached results by their cache keys. Tasks in different namespaces always have different
-    /// keys.
-    known: BTreeMap<String, CachedResult>,
+    known: ResultTable,
     /// For each cache key, the TaskRun that is currently running, and its name. Other TaskRuns with
     /// the same key wait until it has ended.
     holders: BTreeMap<String, (TaskRunIndex, String)>,
@@ -77,9 +82,6 @@ pub(crate) struct TaskCache {
     waiting: BTreeMap<String, BTreeSet<TaskRunIndex>>,
     /// The TaskRuns for which the engine still has to search the cache.
     asking: VecDeque<TaskRunIndex>,
-    /// Whether the cached results have changed since the last call of
-    /// [`Engine::export_remembered`].
-    changed: bool,
 }
 
 /// Compares the data that is the same on all coordinators. Pending cache lookups are ignored.
@@ -114,17 +116,9 @@ impl TaskCache {
         for act in std::mem::take(&mut run.memo_acts) {
             match act {
                 CacheChange::Asks(index) => self.asking.push_back((id, index)),
-                CacheChange::Remembers(outcome) => {
-                    let now = outcome.stored;
-                    self.known.insert(outcome.key.clone(), *outcome);
-                    cached_result::evict(&mut self.known, now);
-                    self.changed = true;
-                }
+                CacheChange::Remembers(outcome) => self.known.add(*outcome),
                 CacheChange::Takes(key) => {
-                    if let Some(known) = self.known.get_mut(&key) {
-                        known.record_use(run.latest());
-                        self.changed = true;
-                    }
+                    self.known.change(&key, |known| known.record_use(run.latest()));
                 }
                 CacheChange::Leaves(index, key) => {
                     let asker = (id, index);
@@ -174,13 +168,27 @@ impl TaskCache {
 
     /// Marks the files of these snapshots as lost or as available in all cached results.
     pub(crate) fn set_lost(&mut self, snapshots: &BTreeSet<String>, is_lost: bool) {
-        for result in self.known.values_mut() {
-            let ids = result.workspaces.values().map(|snapshot| &snapshot.id);
-            for id in ids.filter(|id| snapshots.contains(*id)) {
-                self.changed |=
-                    if is_lost { result.lost.insert(id.clone()) } else { result.lost.remove(id) };
-            }
+        let must_change = |result: &CachedResult| {
+            let mut ids = result.snapshots().map(|snapshot| &snapshot.id);
+            ids.any(|id| snapshots.contains(id) && result.lost.contains(id) != is_lost)
+        };
+        for key in self.find_keys(must_change) {
+            self.known.change(&key, |result| {
+                let ids = result.workspaces.values().map(|snapshot| &snapshot.id);
+                for id in ids.filter(|id| snapshots.contains(*id)) {
+                    if is_lost {
+                        result.lost.insert(id.clone());
+                    } else {
+                        result.lost.remove(id);
+                    }
+                }
+            });
         }
+    }
+
+    fn find_keys(&self, is_selected: impl Fn(&CachedResult) -> bool) -> Vec<String> {
+        let selected = self.known.values().filter(|result| is_selected(result));
+        selected.map(|result| result.key.clone()).collect()
     }
 
     /// Registers the running and waiting tasks of a deserialized run with the cache.
@@ -252,15 +260,15 @@ impl TaskCache {
             return LookupResult::Apart(why.clone());
         }
         let key = self.find_result_key(&fingerprint, now).to_owned();
-        let known = self.known.get_mut(&key).filter(|known| known.is_usable(now));
+        let known = self.known.get(&key).filter(|known| known.is_usable(now));
         // If the result was produced after this task left the queue, it is not older than a result
         // of the task itself. It is therefore accepted even if the run refreshes the cache.
         let is_fresh = known.as_ref().is_some_and(|known| known.placed > ticket.asked);
         let known = known.filter(|_| is_fresh || !ticket.refreshes);
         if let Some(known) = known.filter(|known| is_fresh || known.has_digests()) {
-            known.record_use(now);
-            let taken = Box::new(known.clone());
-            self.changed = true;
+            let mut taken = Box::new(known.clone());
+            taken.record_use(now);
+            self.known.change(&key, |known| known.record_use(now));
             return LookupResult::Takes(fingerprint, taken);
         }
         self.holders.insert(fingerprint.key.clone(), (asker, name.to_owned()));
@@ -352,6 +360,11 @@ impl Engine {
         self.has_warm_caches(run)
     }
 
+    /// Returns whether a run was submitted after all coordinators supported generation 16.
+    pub fn has_rules_of_generation_16(&self, run: RunId) -> bool {
+        self.runs.get(&run).is_some_and(|run| run.header.has_rules_of_generation_16())
+    }
+
     /// Returns whether a run can use cached directories and declare inputs.
     pub fn has_warm_caches(&self, run: RunId) -> bool {
         self.runs.get(&run).is_some_and(|run| run.header.has_warm_caches())
@@ -378,31 +391,47 @@ impl Engine {
     /// Removes all cached results for which `which` returns true. Returns the number of removed
     /// results.
     pub fn remove_cached_results(&mut self, which: impl Fn(&CachedResult) -> bool) -> usize {
-        let before = self.memo.known.len();
-        self.memo.known.retain(|_, known| !which(known));
-        let forgotten = before - self.memo.known.len();
-        self.memo.changed |= forgotten > 0;
-        forgotten
+        let keys = self.memo.find_keys(which);
+        keys.iter().filter_map(|key| self.memo.known.remove(key)).count()
+    }
+
+    /// Sets the limits for cached results. They take effect when the next result is added.
+    pub fn set_task_limits(&mut self, limits: TaskLimits) {
+        self.memo.known.limits = limits;
     }
 
     /// Replaces all cached results in the engine with these.
     pub fn remember(&mut self, known: impl IntoIterator<Item = CachedResult>) {
-        self.memo.known = known.into_iter().map(|known| (known.key.clone(), known)).collect();
+        self.memo.known = ResultTable::new(self.memo.known.limits, known);
     }
 
-    /// Serializes all cached results, so that another engine can import them. Returns `None` if
-    /// nothing has changed since the last call.
+    /// Serializes the cached results of runs before generation 16 as one list. Returns `None` if they
+    /// have not changed since the last call.
     pub fn export_remembered(&mut self) -> Option<Vec<u8>> {
-        if !std::mem::take(&mut self.memo.changed) {
+        if !std::mem::take(&mut self.memo.known.is_list_changed) {
             return None;
         }
-        serde_json::to_vec(&self.memo.known.values().collect::<Vec<_>>()).ok()
+        let listed = self.cached_results().filter(|result| !result.has_namespace_limits);
+        serde_json::to_vec(&listed.collect::<Vec<_>>()).ok()
     }
 
-    /// Replaces all cached results with those that another engine has exported.
+    /// Returns the key and the serialized value of each result of a later run that has changed since
+    /// the last call. The value is `None` if the result was removed.
+    pub fn export_changed_results(&mut self) -> Vec<(String, Option<Vec<u8>>)> {
+        let keys = std::mem::take(&mut self.memo.known.changed_keys);
+        let export = |key: String| {
+            let result = self.memo.known.get(&key).filter(|result| result.has_namespace_limits);
+            let json = result.and_then(|result| serde_json::to_vec(result).ok());
+            (key, json)
+        };
+        keys.into_iter().map(export).collect()
+    }
+
+    /// Adds the list of cached results that another engine has exported.
     pub fn import_remembered(&mut self, bytes: &[u8]) -> Result<(), StateError> {
-        let known = serde_json::from_slice::<Vec<CachedResult>>(bytes);
-        self.remember(known.map_err(|error| StateError::Damaged(error.to_string()))?);
+        let listed = serde_json::from_slice::<Vec<CachedResult>>(bytes);
+        let listed = listed.map_err(|error| StateError::Damaged(error.to_string()))?;
+        self.memo.known.load(listed);
         Ok(())
     }
 }

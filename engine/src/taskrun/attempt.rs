@@ -116,6 +116,9 @@ pub(crate) struct Attempt {
     /// attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) tests: Option<Box<TestSummary>>,
+    /// The message about the first artifact that could not be saved on the current agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unsaved_artifact: Option<String>,
     /// The earliest time at which the attempt can be assigned to an agent again after an
     /// infrastructure failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,6 +160,7 @@ impl Attempt {
             directory_caches: Vec::new(),
             prepared: None,
             tests: None,
+            unsaved_artifact: None,
             not_before: None,
             details: None,
         };
@@ -171,6 +175,7 @@ impl Attempt {
         self.agent = None;
         self.waits = None;
         self.agent_start = None;
+        self.unsaved_artifact = None;
         let id = AttemptId {
             run,
             task_run: task_run.to_owned(),

@@ -14,7 +14,7 @@ use crate::task_cache::attempt_state::{AttemptCacheState, LookupState};
 use crate::task_cache::recipe::{CACHE, MODE, OFF, REFRESH, TaskFingerprint};
 use crate::task_cache::{
     CacheMode, CacheStatus, CacheUse, CachedResult, HIDDEN_SECRET_MARK, InputsKey,
-    MAX_RESULT_BYTES, Snapshot, image_digest,
+    MAX_RESULT_BYTES, Snapshot, SnapshotBase, image_digest,
 };
 use crate::{Time, codes};
 
@@ -212,6 +212,9 @@ impl TaskRunState {
         }
         let made = match verdict.kind {
             TaskRunOutcomeKind::Succeeded => self.new_cache_entry(ctx, duration_ms),
+            _ if verdict.is_about_unsaved_files() && ctx.header.has_rules_of_generation_16() => {
+                return;
+            }
             // A forgotten input is a likely cause.
             TaskRunOutcomeKind::Failed if ticket.inputs.is_some() => {
                 Err(format!("the task failed, and only sees the files that {INPUTS} lists"))
@@ -250,6 +253,16 @@ impl TaskRunState {
         Ok((inputs.snapshots.clone(), Some(InputsKey { base_key, digest: inputs.digest.clone() })))
     }
 
+    /// Returns the snapshots with which the attempt's saved claims started, by volume.
+    fn snapshot_bases(&self, ticket: &AttemptCacheState) -> BTreeMap<String, SnapshotBase> {
+        let bases = ticket.fingerprint.claims.iter().filter_map(|(volume, content)| {
+            let used = self.attempt.workspaces.iter().find(|used| used.claim == content.claim)?;
+            let (id, new_bytes) = (content.snapshot.clone()?, used.saved.as_ref()?.new_bytes);
+            Some((volume.clone(), SnapshotBase { id, new_bytes }))
+        });
+        bases.collect()
+    }
+
     fn new_cache_entry(&self, ctx: &Context<'_>, duration_ms: i64) -> Result<CachedResult, String> {
         let ticket = self.memo.as_ref().ok_or("the cache was not searched for the task")?;
         let mut ends = self.attempt.steps.iter().filter_map(|step| step.end.as_ref());
@@ -283,6 +296,9 @@ impl TaskRunState {
             key = hash(&["inputs", &key, &inputs.digest, &json!(images).to_string()], 32);
             bytes += json!(workspaces).to_string().len() as u64;
         }
+        let has_namespace_limits = ctx.header.has_rules_of_generation_16();
+        // The snapshots of a task with declared inputs contain only its changes.
+        let has_bases = has_namespace_limits && inputs.is_none();
         Ok(CachedResult {
             key,
             namespace: ctx.header.namespace.clone(),
@@ -297,6 +313,8 @@ impl TaskRunState {
             steps,
             bytes,
             workspaces,
+            bases: if has_bases { self.snapshot_bases(ticket) } else { BTreeMap::new() },
+            has_namespace_limits,
             lost: std::collections::BTreeSet::new(),
             inputs,
             duration_ms: ctx.header.has_warm_caches().then_some(duration_ms),

@@ -285,6 +285,7 @@ impl TaskRunState {
         time: Time,
         verdict: TaskRunOutcome,
     ) -> AttemptChange {
+        let verdict = self.require_saved_files(ctx, verdict);
         let charged = ctx.materials.charge_message(ctx.header, &verdict.message);
         let verdict = charged.map_or_else(TaskRunOutcome::limit_exceeded, |()| verdict);
         // An attempt that was never on an agent has no `task-start` event yet. It is created now.
@@ -335,6 +336,7 @@ impl TaskRunState {
         attempt.phase = AttemptPhase::Over;
         attempt.pod = None;
         attempt.details = None;
+        attempt.unsaved_artifact = None;
         attempt.requirements = Arc::default();
         attempt.completion = Some(time);
         attempt.verdict = Some(verdict);

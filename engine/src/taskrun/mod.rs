@@ -13,6 +13,7 @@ mod report;
 mod results;
 mod status;
 mod test_reports;
+mod unsaved_files;
 mod verdict;
 
 pub(crate) use test_reports::RequiredReports;
@@ -26,7 +27,7 @@ pub(crate) use status::condition;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED};
+use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED, Weight};
 use tenon_tekton::names::without_random_suffix;
 use tenon_tekton::pipelinerun::ResolvedTask;
 use tenon_tekton::pod::Pod;
@@ -297,6 +298,14 @@ impl TaskRunState {
             }
             AttemptPhase::Queued | AttemptPhase::Over => None,
         }
+    }
+
+    /// Returns the sizes in bytes of what the current attempt keeps after its end, and of its Pod.
+    /// `None` if it has no Pod.
+    pub(crate) fn measure_expansion(&self) -> Option<(usize, usize)> {
+        let Attempt { task_spec, steps, sidecars, requirements, .. } = &self.attempt;
+        let pod = Weight::of(&(self.pod()?, requirements));
+        Some((Weight::of(&(task_spec, steps, sidecars)).size, pod.size))
     }
 
     /// Returns the PersistentVolumeClaims to which the TaskRun had write access. Returns `None`

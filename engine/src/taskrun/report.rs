@@ -32,6 +32,7 @@ impl TaskRunState {
         match report {
             Report::Started { .. } | Report::DirectoryCachesSaved { .. } => AttemptChange::None,
             Report::ArtifactsSaved { time, artifacts, duration_ms } => {
+                self.record_unsaved_artifact(ctx, &artifacts);
                 if let Some(duration_ms) = duration_ms {
                     self.record_upload(time, duration_ms.into(), &artifacts);
                 }

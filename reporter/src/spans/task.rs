@@ -31,6 +31,7 @@ impl Wait {
     fn span_name(&self) -> Option<&'static str> {
         match self.reason.as_deref()? {
             "ConcurrencyLimit" => Some("wait for concurrency group"),
+            "CoordinatorMemoryLimit" => Some("wait for memory"),
             codes::CACHE_EQUAL_TASK => Some("wait for identical task"),
             reason if reason.starts_with("Resolving") => Some("wait for remote references"),
             reason if reason.starts_with("quota/") => Some("wait for quota"),

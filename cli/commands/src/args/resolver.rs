@@ -107,9 +107,9 @@ impl CacheSelectionArgs {
     }
 }
 
-/// Show or change the limits for cached directories
+/// Show or change the limits for cached directories and cached tasks
 ///
-/// The next save evicts the least recently used directories that exceed the limits. Sizes are
+/// The next save evicts the least recently used entries that exceed the limits. Sizes are
 /// measured before compression.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -128,6 +128,18 @@ pub struct CacheLimitsArgs {
     /// Delete directories that were not used for this number of days
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
     pub unused_days: Option<u32>,
+    /// Maximum number of cached tasks in one namespace
+    #[arg(long, value_name = "COUNT")]
+    pub tasks_per_namespace: Option<u64>,
+    /// Maximum number of all cached tasks
+    #[arg(long, value_name = "COUNT")]
+    pub tasks_total: Option<u64>,
+    /// Maximum size of the files of one namespace's cached tasks, e.g. 200GB; shared files count once
+    #[arg(long, value_name = "SIZE")]
+    pub task_files_per_namespace: Option<Size>,
+    /// Maximum size of the files of all cached tasks, e.g. 1TB
+    #[arg(long, value_name = "SIZE")]
+    pub task_files_total: Option<Size>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use tenon_engine::Time;
+use tenon_engine::task_cache::TaskLimits;
 use tenon_proto::control::v1::{
     CacheLimits, CachedDirectory, ClearCachedDirectoriesRequest, ClearCachedDirectoriesResponse,
     GetCacheLimitsRequest, ListCachedDirectoriesRequest, SetCacheLimitsRequest,
@@ -86,23 +87,33 @@ impl CachedDirectories<'_> {
             max_namespace_bytes: args.per_namespace.map(|size| size.0),
             max_total_bytes: args.total.map(|size| size.0),
             unused_days: args.unused_days,
+            max_namespace_tasks: args.tasks_per_namespace,
+            max_total_tasks: args.tasks_total,
+            max_namespace_task_bytes: args.task_files_per_namespace.map(|size| size.0),
+            max_total_task_bytes: args.task_files_total.map(|size| size.0),
         };
+        let changes = CacheLimitChanges::try_from(request)?;
         let has_changes = request != SetCacheLimitsRequest::default();
         if let Some(server) = self.server {
             return with_cluster(server, async |remote| {
-                Ok(if has_changes {
+                let limits = if has_changes {
                     remote.client.set_cache_limits(request).await?
                 } else {
                     remote.client.get_cache_limits(GetCacheLimitsRequest {}).await?
-                })
+                };
+                if !changes.tasks.is_empty() && limits.max_total_tasks.is_none() {
+                    let message = "the cluster has ignored the limits for cached tasks";
+                    return Err(Failure::new(Exit::Environment, message)
+                        .hint("upgrade all coordinators, and repeat the command"));
+                }
+                Ok(limits)
             });
         }
         let caches = LocalCaches::new(self.state_dir);
         if has_changes {
-            let changes = CacheLimitChanges::try_from(request)?;
             caches.change(|table| table.change_limits(changes)).map_err(local_failure)?;
         }
-        Ok(caches.read().map_err(local_failure)?.table().limits().to_api())
+        Ok(caches.read().map_err(local_failure)?.table().limits().to_api(TaskLimits::LOCAL))
     }
 
     fn filter(&self, args: &CacheSelectionArgs) -> Result<CacheFilter, Failure> {
@@ -204,5 +215,13 @@ pub fn format_limits(limits: CacheLimits) -> String {
         ("total size", format_size(limits.max_total_bytes)),
         ("days without use", limits.unused_days.to_string()),
     ];
-    format_table(&["LIMIT", "VALUE"], &rows.map(|(name, value)| [name.to_owned(), value]))
+    let of_tasks = [
+        ("tasks per namespace", limits.max_namespace_tasks.map(|count| count.to_string())),
+        ("tasks in total", limits.max_total_tasks.map(|count| count.to_string())),
+        ("files of tasks per namespace", limits.max_namespace_task_bytes.map(format_size)),
+        ("files of tasks in total", limits.max_total_task_bytes.map(format_size)),
+    ];
+    let of_tasks = of_tasks.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let rows = rows.into_iter().chain(of_tasks).map(|(name, value)| [name.to_owned(), value]);
+    format_table(&["LIMIT", "VALUE"], &rows.collect::<Vec<_>>())
 }

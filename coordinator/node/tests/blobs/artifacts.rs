@@ -28,13 +28,22 @@ pub(super) async fn run_with(
     agent: &mut TestAgent,
     artifacts: Vec<SavedArtifact>,
 ) -> String {
+    run_to_status(node, agent, artifacts, "succeeded").await
+}
+
+async fn run_to_status(
+    node: &TestNode,
+    agent: &mut TestAgent,
+    artifacts: Vec<SavedArtifact>,
+    status: &str,
+) -> String {
     assert_eq!(node.post("/v1/runs", json!({"manifest": TASK_RUN})).await.status, 201);
     let attempt = next_start(agent).await.attempt.unwrap();
     agent
         .report(&attempt, What::ArtifactsSaved(ArtifactsSaved { artifacts, duration_ms: None }))
         .await;
     agent.succeed(&attempt).await;
-    node.wait_for_run_status(&attempt.run_id, "succeeded").await;
+    node.wait_for_run_status(&attempt.run_id, status).await;
     attempt.run_id
 }
 
@@ -95,6 +104,25 @@ async fn expired_artifacts_are_deleted_unless_their_run_is_pinned() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn equal_artifacts_count_once_until_the_last_one_is_removed() {
+    let mut nodes = cluster_with(1, at_once).await;
+    let node = &nodes[0];
+    node.post("/v1/artifact-storage", json!({"maxNamespaceBytes": 150})).await;
+    let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
+    let mut runs = Vec::new();
+    for _ in 0..2 {
+        runs.push(run_with(node, &mut agent, vec![artifact("app", &"same", 100)]).await);
+    }
+    let bytes = || node.handle().artifacts().unwrap().namespace_bytes("default");
+    for run in runs {
+        assert_eq!(bytes(), 100);
+        assert_eq!(node.ask("DELETE", &format!("/v1/runs/{run}"), &Value::Null).await.status, 200);
+    }
+    assert_eq!(bytes(), 0);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_coordinator_enforces_the_limits_and_lists_artifacts_in_pages() {
     let mut nodes = cluster_with(1, at_once).await;
     let node = &nodes[0];
@@ -103,8 +131,8 @@ async fn the_coordinator_enforces_the_limits_and_lists_artifacts_in_pages() {
         200
     );
     let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
-    let artifacts = ["a", "b", "c"].map(|name| artifact(name, &"snapshot", 100));
-    let run = run_with(node, &mut agent, artifacts.into()).await;
+    let artifacts = ["a", "b", "c"].map(|name| artifact(name, &name, 100));
+    let run = run_to_status(node, &mut agent, artifacts.into(), "failed").await;
 
     let first = node.get(&format!("/v1/artifacts?run={run}&pageSize=2")).await.json();
     assert!(first["artifacts"][0]["problem"].as_str().unwrap().contains("only 50 B of its 250 B"));

@@ -20,6 +20,7 @@ use tenon_replica::replica::{Meta, ObjectRecord, RunRecord};
 const KINDS: &[(&str, Rewrite)] = &[
     ("artifact", rewrite::<ArtifactRecord>),
     ("audit", rewrite::<tenon_node::audit::AuditLogEntry>),
+    ("cached-task", rewrite::<CachedResult>),
     ("claims", rewrite_claims),
     ("command", rewrite::<Command>),
     ("directory-cache", rewrite::<tenon_replica::directory_caches::CacheRecord>),

@@ -93,9 +93,16 @@ impl Server {
     }
 
     async fn start_with_options(options: ServerOptions, is_secured: bool) -> Server {
+        Server::start_node(options, is_secured, node_options).await
+    }
+
+    async fn start_node(
+        options: ServerOptions,
+        is_secured: bool,
+        change: fn(&mut NodeOptions),
+    ) -> Server {
         let (dir, scheme) = (TempDir::new().unwrap(), if is_secured { "https" } else { "http" });
-        let (mut node, listener) =
-            TestNode::start_without_api(dir, "n1", scheme, node_options).await;
+        let (mut node, listener) = TestNode::start_without_api(dir, "n1", scheme, change).await;
         let (handle, address) = (node.handle(), listener.local_addr().unwrap());
         handle.init(&[], deadline()).await.unwrap();
         if is_secured {

@@ -1,5 +1,7 @@
 //! Tests that the ID of a snapshot gives other teams and other agents no access to its files.
 
+mod packs;
+
 use std::sync::Mutex;
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, SnapshotId, save};
@@ -136,10 +138,11 @@ async fn end_with_snapshot(agent: &mut TestAgent, start: &TaskInvocation, snapsh
 
 /// Returns the request for a run in the namespace `a`, whose three tasks use one workspace in turn.
 /// The last task waits forever, because no agent has its label.
+/// Creates a run that continues after a task has failed, and whose third task waits forever.
 fn three_tasks() -> Value {
     let workspaces = json!([{"name": "w"}]);
     let spec = json!({"workspaces": workspaces, "steps": [{"name": "say", "image": "x"}]});
-    let task = |name: &str, after: &[&str]| json!({"name": name, "runAfter": after, "workspaces": workspaces, "taskSpec": spec});
+    let task = |name: &str, after: &[&str]| json!({"name": name, "runAfter": after, "onError": "continue", "workspaces": workspaces, "taskSpec": spec});
     let mut run = pipeline_run("three", &[]);
     let tasks = [task("one", &[]), task("two", &["one"]), task("three", &["two"])];
     let nowhere = json!({"nodeSelector": {"room": "none"}});

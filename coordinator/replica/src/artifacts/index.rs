@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tenon_engine::RunId;
+use tenon_engine::artifacts::SavedArtifact;
 use tenon_proto::control::v1::NamespaceArtifacts;
 
 use super::ArtifactRecord;
@@ -24,7 +25,43 @@ struct IndexTables {
 #[derive(Default)]
 struct NamespaceEntry {
     ids: BTreeSet<u64>,
+    /// The size in which equal snapshots count once.
     bytes: u64,
+    /// The size in which each artifact counts, as it does for runs before generation 16.
+    summed_bytes: u64,
+    /// The number of artifacts with each snapshot and size.
+    snapshots: BTreeMap<(String, u64), usize>,
+}
+
+impl NamespaceEntry {
+    fn add(&mut self, record: &ArtifactRecord) {
+        self.ids.insert(record.id);
+        self.summed_bytes += record.saved.bytes;
+        let count = self.snapshots.entry(snapshot_key(&record.saved)).or_default();
+        *count += 1;
+        if *count == 1 {
+            self.bytes += record.saved.bytes;
+        }
+    }
+
+    fn remove(&mut self, record: &ArtifactRecord) {
+        self.ids.remove(&record.id);
+        self.summed_bytes -= record.saved.bytes;
+        let key = snapshot_key(&record.saved);
+        match self.snapshots.get_mut(&key) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                self.snapshots.remove(&key);
+                self.bytes -= record.saved.bytes;
+            }
+        }
+    }
+}
+
+/// Identifies the files of an artifact. It includes the size, so that the totals do not depend on the
+/// order of the artifacts if agents report different sizes for a snapshot.
+fn snapshot_key(saved: &SavedArtifact) -> (String, u64) {
+    (saved.snapshot.clone().unwrap_or_default(), saved.bytes)
 }
 
 /// Selects artifacts from the index. The default selects all artifacts.
@@ -72,9 +109,25 @@ impl ArtifactIndex {
         self.list(ArtifactFilter { run: Some(run), ..Default::default() }, usize::MAX, &|_| true)
     }
 
-    /// Returns the total size of the artifacts in a namespace, in bytes before compression.
+    /// Returns the total size of the artifacts in a namespace, in bytes before compression. Equal
+    /// snapshots count once.
     pub fn namespace_bytes(&self, namespace: &str) -> u64 {
         self.tables().by_namespace.get(namespace).map_or(0, |entry| entry.bytes)
+    }
+
+    /// Returns the sizes of the artifacts in a namespace and in the cluster, as runs before generation
+    /// 16 count them.
+    pub(crate) fn summed_bytes(&self, namespace: &str) -> (u64, u64) {
+        let tables = self.tables();
+        let in_namespace = tables.by_namespace.get(namespace).map_or(0, |entry| entry.summed_bytes);
+        (in_namespace, tables.by_namespace.values().map(|entry| entry.summed_bytes).sum())
+    }
+
+    /// Returns whether an artifact in a namespace has the same files as `saved`.
+    pub(crate) fn has_files_of(&self, namespace: &str, saved: &SavedArtifact) -> bool {
+        let tables = self.tables();
+        let entry = tables.by_namespace.get(namespace);
+        entry.is_some_and(|entry| entry.snapshots.contains_key(&snapshot_key(saved)))
     }
 
     /// Returns the number of artifacts in a namespace.
@@ -112,8 +165,7 @@ impl ArtifactIndex {
         let Some(record) = tables.records.remove(&id) else { return };
         tables.by_run.remove(&(record.run, id));
         let Some(entry) = tables.by_namespace.get_mut(&record.namespace) else { return };
-        entry.ids.remove(&id);
-        entry.bytes -= record.saved.bytes;
+        entry.remove(&record);
         if entry.ids.is_empty() {
             tables.by_namespace.remove(&record.namespace);
         }
@@ -134,9 +186,7 @@ impl ArtifactIndex {
 impl IndexTables {
     fn insert(&mut self, record: ArtifactRecord) {
         self.by_run.insert((record.run, record.id));
-        let entry = self.by_namespace.entry(record.namespace.clone()).or_default();
-        entry.ids.insert(record.id);
-        entry.bytes += record.saved.bytes;
+        self.by_namespace.entry(record.namespace.clone()).or_default().add(&record);
         self.records.insert(record.id, Arc::new(record));
     }
 }

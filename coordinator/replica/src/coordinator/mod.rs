@@ -357,7 +357,7 @@ impl Coordinator {
                 Some(OwnProposal::Custom(attempt)) => {
                     self.duties.executors.finish_proposal(&attempt, true, self.steady);
                 }
-                Some(OwnProposal::Tick) if effects.has_exhausted_tick => {
+                Some(OwnProposal::Tick) if effects.has_costly_tick => {
                     self.tick_pause = TickPause::Measuring(self.steady);
                 }
                 _ => {}

@@ -1,6 +1,6 @@
-//! The leader's pause after a `Tick` that has reached the work limit of a command.
+//! The leader's pause after a `Tick` that has done costly work.
 //!
-//! Such a tick leaves runs for the next one. Without a pause, a queue of oversized runs would keep
+//! Such a tick often leaves runs for the next one. Without a pause, a queue of oversized runs would keep
 //! all coordinators busy until it is empty, and other requests would time out. The pause lasts as
 //! long as the tick took, which leaves half of the time for other work.
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tenon_engine::task_cache::{TaskLimitChanges, TaskLimits};
 use tenon_fault::{Fault, codes};
 use tenon_journal::output::format_size;
 use tenon_proto::control::v1 as api;
@@ -27,6 +28,9 @@ pub struct CacheLimits {
     pub max_total_bytes: u64,
     /// The number of days after which an unused directory is deleted.
     pub unused_days: u32,
+    /// The limits for cached tasks that a user has set.
+    #[serde(default, skip_serializing_if = "TaskLimitChanges::is_empty")]
+    pub tasks: TaskLimitChanges,
 }
 
 /// New values for the fields of [`CacheLimits`]. A field that is `None` does not change.
@@ -37,6 +41,8 @@ pub struct CacheLimitChanges {
     pub max_namespace_bytes: Option<u64>,
     pub max_total_bytes: Option<u64>,
     pub unused_days: Option<u32>,
+    #[serde(default, skip_serializing_if = "TaskLimitChanges::is_empty")]
+    pub tasks: TaskLimitChanges,
 }
 
 impl Default for CacheLimits {
@@ -46,6 +52,7 @@ impl Default for CacheLimits {
             max_namespace_bytes: 50 * GIGABYTE,
             max_total_bytes: 200 * GIGABYTE,
             unused_days: 14,
+            tasks: TaskLimitChanges::default(),
         }
     }
 }
@@ -63,6 +70,12 @@ impl TryFrom<api::SetCacheLimitsRequest> for CacheLimitChanges {
             max_namespace_bytes: request.max_namespace_bytes,
             max_total_bytes: request.max_total_bytes,
             unused_days: request.unused_days,
+            tasks: TaskLimitChanges {
+                namespace_tasks: request.max_namespace_tasks,
+                total_tasks: request.max_total_tasks,
+                namespace_bytes: request.max_namespace_task_bytes,
+                total_bytes: request.max_total_task_bytes,
+            },
         })
     }
 }
@@ -73,13 +86,19 @@ impl CacheLimits {
         CacheLimits { max_total_bytes: 30 * GIGABYTE, ..CacheLimits::default() }
     }
 
-    /// Converts the limits to the type that the API returns.
-    pub fn to_api(self) -> api::CacheLimits {
+    /// Converts the limits to the type that the API returns. `defaults` are the limits for cached
+    /// tasks that apply unless a user has set others.
+    pub fn to_api(self, defaults: TaskLimits) -> api::CacheLimits {
+        let tasks = defaults.with_changes(self.tasks);
         api::CacheLimits {
             max_directory_bytes: self.max_directory_bytes,
             max_namespace_bytes: self.max_namespace_bytes,
             max_total_bytes: self.max_total_bytes,
             unused_days: self.unused_days,
+            max_namespace_tasks: Some(tasks.namespace_tasks),
+            max_total_tasks: Some(tasks.total_tasks),
+            max_namespace_task_bytes: Some(tasks.namespace_bytes),
+            max_total_task_bytes: Some(tasks.total_bytes),
         }
     }
 
@@ -89,6 +108,7 @@ impl CacheLimits {
             max_namespace_bytes: changes.max_namespace_bytes.unwrap_or(self.max_namespace_bytes),
             max_total_bytes: changes.max_total_bytes.unwrap_or(self.max_total_bytes),
             unused_days: changes.unused_days.unwrap_or(self.unused_days),
+            tasks: changes.tasks.or(self.tasks),
         }
     }
 

@@ -54,7 +54,7 @@ pub struct Gauges {
     /// The number of task attempts that all connected agents together can execute at the same time.
     /// Only the leader reports it.
     pub slots: u64,
-    /// The number of runs that are waiting because their concurrency group has reached its limit.
+    /// The number of runs that are waiting for their concurrency group or for memory.
     pub queued_runs: u64,
     /// The number of stored artifacts.
     pub artifacts: u64,
@@ -111,7 +111,7 @@ pub(super) const GAUGES: [GaugeDefinition; 30] = [
         "Attempts that all connected agents can execute at the same time; only on the leader",
         |it| it.slots,
     ),
-    ("tenon_runs_queued", "Runs that wait because their concurrency group is full", |it| {
+    ("tenon_runs_queued", "Runs that wait for their concurrency group or for memory", |it| {
         it.queued_runs
     }),
     ("tenon_artifacts", "Stored artifacts", |it| it.artifacts),

@@ -199,7 +199,7 @@ impl Replica {
             false => self.engine.apply(command),
         };
         effects.entry_work = effects.entry_work.plus(self.engine.last_command_work());
-        effects.has_exhausted_tick |= is_tick && self.engine.last_command_work().is_exhausted();
+        effects.has_costly_tick |= is_tick && self.engine.last_command_work().is_costly();
         if let Some(ending) = ending {
             self.end_cache_grant(ending, &events)?;
         }
@@ -278,7 +278,8 @@ impl Replica {
         let objects = self.engine.remove_with_objects(run);
         self.end_cache_grants_of_run(run)?;
         let at = self.recorder.finish(run, &outcome, &objects)?;
-        self.recorder.remember(self.engine.cached_results(), self.meta.last_time);
+        let limits = || self.local_task_limits();
+        self.recorder.remember(self.engine.cached_results(), limits, self.meta.last_time);
         if let Some(recent) = self.index.recent().get_mut(&run) {
             let record = recent.record_mut();
             record.objects = Some(at);

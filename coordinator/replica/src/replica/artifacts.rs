@@ -45,8 +45,11 @@ impl Replica {
         if self.local_store().is_some() {
             return (u64::MAX, String::new());
         }
-        let (_, in_cluster) = self.artifacts.totals();
-        let in_namespace = self.artifacts.namespace_bytes(namespace);
+        let (in_namespace, in_cluster) = if self.engine.has_rules_of_generation_16(run) {
+            (self.artifacts.namespace_bytes(namespace), self.artifacts.totals().1)
+        } else {
+            self.artifacts.summed_bytes(namespace)
+        };
         let (bytes, message) = self.artifact_limits(run).available(in_namespace, in_cluster);
         let note = if self.leaves_reserve(run) { RESERVE_NOTE } else { "" };
         (bytes, message + note)
@@ -99,11 +102,13 @@ impl Replica {
     }
 
     /// Records the artifacts that an agent has reported. Reports about outdated attempts are ignored.
+    ///
+    /// Marks the `artifacts` that a limit refuses as unsaved, so that the engine fails the attempt.
     pub(super) fn add_artifacts(
         &mut self,
         time: Time,
         attempt: &AttemptId,
-        artifacts: &[SavedArtifact],
+        artifacts: &mut [SavedArtifact],
     ) -> Result<()> {
         let task = self.engine.agent_of(attempt).and(self.engine.task_name(attempt));
         let (Some(task), Some(run)) = (task, self.index.get(attempt.run)?) else { return Ok(()) };
@@ -124,8 +129,12 @@ impl Replica {
             self.artifacts.list(of_run, usize::MAX, &|it| it.task_run == attempt.task_run);
         let mut of_task: BTreeMap<String, u64> =
             earlier.iter().map(|it| (it.saved.name.clone(), it.id)).collect();
-        for saved in artifacts.iter().filter(|saved| !is_full || saved.snapshot.is_some()) {
-            let record = ArtifactRecord { saved: saved.clone(), ..origin.clone() };
+        for saved in artifacts.iter_mut().filter(|saved| !is_full || saved.snapshot.is_some()) {
+            let mut record = ArtifactRecord { saved: saved.clone(), ..origin.clone() };
+            self.apply_size_limits(&mut record);
+            if self.engine.has_rules_of_generation_16(attempt.run) {
+                saved.clone_from(&record.saved);
+            }
             self.add_artifact(record, &mut of_task)?;
         }
         if let Some(store) = self.local_store() {
@@ -133,6 +142,19 @@ impl Replica {
             store.put(attempt.run, RunFile::Artifacts, &records)?;
         }
         Ok(())
+    }
+
+    /// Removes the files from a new artifact if they exceed a limit. Parallel tasks may have used up
+    /// the storage since the attempt started.
+    fn apply_size_limits(&self, record: &mut ArtifactRecord) {
+        let SavedArtifact { name, bytes, retention_days, .. } = record.saved.clone();
+        let (available, limit) = self.available_artifact_bytes(record.run, &record.namespace);
+        let needs_no_space = self.engine.has_rules_of_generation_16(record.run)
+            && self.artifacts.has_files_of(&record.namespace, &record.saved);
+        if bytes > available && !needs_no_space {
+            let problem = Some(format!("its files have {}, but {limit}", format_size(bytes)));
+            record.saved = SavedArtifact { name, retention_days, problem, ..Default::default() };
+        }
     }
 
     /// Adds an artifact, which replaces one with the same name from an earlier attempt of the task.
@@ -143,13 +165,7 @@ impl Replica {
         mut record: ArtifactRecord,
         of_task: &mut BTreeMap<String, u64>,
     ) -> Result<()> {
-        // Parallel tasks may have used up the storage since the attempt started.
-        let (available, limit) = self.available_artifact_bytes(record.run, &record.namespace);
-        let SavedArtifact { name, bytes, retention_days, .. } = record.saved.clone();
-        if bytes > available {
-            let problem = Some(format!("its files have {}, but {limit}", format_size(bytes)));
-            record.saved = SavedArtifact { name, retention_days, problem, ..Default::default() };
-        }
+        let retention_days = record.saved.retention_days;
         if let Some(earlier) =
             of_task.get(&record.saved.name).and_then(|id| self.artifacts.get(*id))
         {

@@ -257,10 +257,11 @@ impl Replica {
         let limits = self.load_json(LIMITS_KEY)?.pop().unwrap_or_default();
         let (records, grants) = (self.load_json(RECORD_PREFIX)?, self.load_json(GRANT_PREFIX)?);
         self.directory_caches = CacheTable::new(limits, records, grants);
+        self.update_task_limits();
         Ok(())
     }
 
-    fn load_json<T: DeserializeOwned>(&self, key_prefix: &str) -> Result<Vec<T>> {
+    pub(super) fn load_json<T: DeserializeOwned>(&self, key_prefix: &str) -> Result<Vec<T>> {
         let mut values = Vec::new();
         self.values.scan(prefix(key_prefix.as_bytes()), &mut |_, value| {
             values.push(serde_json::from_slice(value));

@@ -140,8 +140,8 @@ pub struct ApplyEffects {
     pub leader: Option<(u64, u64)>,
     /// The work of all commands in the latest log entry, which share one limit.
     pub entry_work: tenon_engine::CommandWork,
-    /// True if a tick has done so much work that it may have left runs for the next one.
-    pub has_exhausted_tick: bool,
+    /// True if a tick has done so much work that the leader should pause before the next one.
+    pub has_costly_tick: bool,
     /// True if a quota may have been stored or removed.
     pub quotas_changed: bool,
     /// The number of events that were added to the event log.

@@ -97,6 +97,7 @@ impl Replica {
         if self.writing.is_some() || self.persisted == self.meta.applied {
             return None;
         }
+        self.store_changed_results();
         let recent = self.index.recent();
         let dirty = std::mem::take(&mut self.dirty);
         let runs = dirty.into_iter().filter_map(|run| {

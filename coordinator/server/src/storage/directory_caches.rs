@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tenon_engine::Time;
+use tenon_engine::task_cache::TaskLimits;
 use tenon_fault::Result;
 use tenon_proto::control::v1::{
     CacheLimits, ClearCachedDirectoriesRequest, ClearCachedDirectoriesResponse,
@@ -72,16 +73,16 @@ impl Api {
         Ok(CacheRecord::summarize_removal(&records))
     }
 
-    /// Returns the limits for cached directories.
+    /// Returns the limits for cached directories and cached tasks.
     pub async fn get_cache_limits(
         &self,
         _: GetCacheLimitsRequest,
         context: RequestContext,
     ) -> Result<CacheLimits> {
-        self.read_caches(&context, |table| table.limits().to_api()).await
+        self.read_caches(&context, |table| table.limits().to_api(TaskLimits::CLUSTER)).await
     }
 
-    /// Changes the limits for cached directories.
+    /// Changes the limits for cached directories and cached tasks.
     pub async fn set_cache_limits(
         &self,
         request: SetCacheLimitsRequest,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 
-use super::{ApplyContext, ReplicatedCommand};
+use super::{ApplyContext, ReplicatedCommand, TASK_CACHE_LIMITS};
 use crate::directory_caches::{CacheFilter, CacheLimitChanges};
 use crate::error::Result;
 use crate::replica::Reply;
@@ -23,10 +23,18 @@ pub enum DirectoryCacheChange {
     Clear(CacheFilter),
     /// Deletes the caches that have been unused for too long.
     Expire,
+    /// Changes the limits for cached directories and cached tasks.
     Limits(CacheLimitChanges),
 }
 
 impl ReplicatedCommand for ChangeDirectoryCaches {
+    fn content_generation(&self) -> u32 {
+        match &self.change {
+            DirectoryCacheChange::Limits(changes) if !changes.tasks.is_empty() => TASK_CACHE_LIMITS,
+            _ => 0,
+        }
+    }
+
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
@@ -36,6 +44,7 @@ impl ReplicatedCommand for ChangeDirectoryCaches {
             DirectoryCacheChange::Expire => table.expire(time),
             DirectoryCacheChange::Limits(changes) => table.change_limits(changes),
         })?;
+        replica.update_task_limits();
         Ok(Reply::Done { index })
     }
 }

@@ -2,12 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
-use tenon_engine::task_cache::CachedResult;
+use tenon_engine::task_cache::{CachedResult, TaskLimits};
 
 use super::{ApplyContext, ReplicatedCommand};
 use crate::error::{Error, Result};
 use crate::replica::record::keys;
 use crate::replica::{Replica, Reply};
+
+/// Prefix of the store keys for the results of runs from generation 16 on. Each value is a
+/// [`CachedResult`] as JSON. The results of older runs are one list in [`keys::REMEMBERED`].
+const KEY_PREFIX: &str = "cached-task/";
 
 /// Deletes results of cached tasks, so that these tasks run again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +44,34 @@ impl ReplicatedCommand for ClearCache {
 
 impl Replica {
     pub(in crate::replica) fn load_remembered(&mut self) -> Result<()> {
+        self.update_task_limits();
+        let results = self.load_json(KEY_PREFIX)?;
+        self.engine.remember(results);
         let Some(bytes) = self.store.get(keys::REMEMBERED)? else { return Ok(()) };
         self.engine.import_remembered(&bytes).map_err(|error| Error::Record(error.to_string()))
+    }
+
+    /// Adds the changed results to the values that the next persist point writes.
+    pub(in crate::replica) fn store_changed_results(&mut self) {
+        for (key, json) in self.engine.export_changed_results() {
+            let key = format!("{KEY_PREFIX}{key}").into_bytes();
+            match json {
+                Some(json) => self.values.put(key, json),
+                None => self.values.remove(key),
+            }
+        }
+    }
+
+    /// Passes the cluster's limits for cached tasks to the engine.
+    pub(in crate::replica) fn update_task_limits(&mut self) {
+        let changes = self.directory_caches().limits().tasks;
+        self.engine.set_task_limits(TaskLimits::CLUSTER.with_changes(changes));
+    }
+
+    /// Returns the limits for the cached tasks of `tenon run` on this machine.
+    pub(in crate::replica) fn local_task_limits(&self) -> TaskLimits {
+        let state = self.local_caches().and_then(|caches| caches.read().ok()).unwrap_or_default();
+        TaskLimits::LOCAL.with_changes(state.table().limits().tasks)
     }
 
     /// Adds cached task results that earlier processes of `tenon run` have stored. This must happen

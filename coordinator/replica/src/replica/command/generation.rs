@@ -74,3 +74,6 @@ pub const WARM_CACHES: u32 = 15;
 /// The version of the Raft command set that introduced build caches. From this version on, a task
 /// with a failed step is never cached, and a task with missing test results fails.
 pub const BUILD_CACHES: u32 = 16;
+
+/// The version of the Raft command set that introduced configurable limits for cached tasks.
+pub const TASK_CACHE_LIMITS: u32 = 16;

@@ -100,7 +100,7 @@ impl ApplyContext<'_> {
             effects.forged.extend(next.then_some((agent, attempt)));
             return Ok(Reply::Done { index });
         }
-        if let (true, Report::ArtifactsSaved { artifacts, .. }) = (next, &report) {
+        if let (true, Report::ArtifactsSaved { artifacts, .. }) = (next, &mut report) {
             replica.add_artifacts(time, &attempt, artifacts)?;
         }
         if let (true, Report::DirectoryCachesSaved { caches, .. }) = (next, &report) {

@@ -1,0 +1,104 @@
+//! Runs and tasks for which there is no memory wait for it.
+
+use serde_json::{Value, json};
+use tenon_engine::command::CancelMode;
+use tenon_engine::event::{Kind, Status};
+use tenon_engine::{RunId, Submission, VerifiedOrigin, Work};
+
+use super::origins;
+use super::sim::*;
+
+fn current(origin: VerifiedOrigin, mut run: Submission) -> Submission {
+    let context = run.context.get_or_insert_default();
+    (context.has_warm_caches, context.generation) = (true, Some(16));
+    origins::with(origin, run)
+}
+
+/// Returns a run whose Secrets count as 50 MiB, so that the seventh one must wait.
+fn heavy(origin: VerifiedOrigin) -> Submission {
+    let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    current(origin, Submission { materials_size: Some(50 << 20), ..run })
+}
+
+fn submit(sim: &mut Sim, number: u128, run: Submission) -> RunId {
+    let id = RunId(ulid::Ulid(RUN.0.0 + number));
+    sim.next(id, &format!("run{number}"), run);
+    id
+}
+
+/// Returns an engine whose manual runs have used their share.
+fn crowded() -> Sim {
+    let mut sim = Sim::with_export(heavy(origins::manual()));
+    for number in 1..6 {
+        submit(&mut sim, number, heavy(origins::manual()));
+    }
+    assert_eq!(sim.engine.waiting_for_memory(), 0);
+    sim
+}
+
+fn started_runs(sim: &Sim) -> Vec<&str> {
+    let starts = sim.events.iter().filter(|event| event.kind == Kind::RunStart);
+    starts.filter_map(|event| event.pipeline_run.as_deref()).collect()
+}
+
+#[test]
+fn runs_wait_in_their_order_while_other_namespaces_and_the_main_branch_start() {
+    let mut sim = crowded();
+    let waiting = [6, 7, 8].map(|number| submit(&mut sim, number, heavy(origins::manual())));
+    assert_eq!(sim.engine.waiting_for_memory(), 3);
+    assert_eq!(sim.condition().1, "CoordinatorMemoryLimit");
+    assert_eq!(sim.pipeline_run().spec.pipeline_spec.unwrap().tasks.len(), 1);
+    submit(&mut sim, 9, heavy(VerifiedOrigin { namespace: "other".into(), ..origins::manual() }));
+    submit(&mut sim, 10, heavy(origins::main_branch()));
+
+    sim.run = waiting[2];
+    assert_eq!(sim.finish().status, Status::Succeeded);
+    assert_eq!(started_runs(&sim)[6..], ["run9", "run10", "run6", "run7", "run8"]);
+    assert!(
+        sim.engine.runs().all(|run| sim.engine.outcome(run).unwrap().status == Status::Succeeded)
+    );
+}
+
+#[test]
+fn a_run_that_waits_for_memory_can_be_cancelled_and_keeps_its_place_in_its_group() {
+    let mut sim = crowded();
+    let deploy = || {
+        let mut run = heavy(origins::manual());
+        let annotations = &mut run.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/concurrency-key".into(), "deploy".into());
+        run
+    };
+    let first = submit(&mut sim, 6, deploy());
+    let second = submit(&mut sim, 7, deploy());
+    assert_eq!(sim.condition().1, "ConcurrencyLimit");
+
+    sim.run = first;
+    sim.cancel(CancelMode::CancelledRunFinally);
+    assert_eq!(sim.engine.outcome(first).unwrap().status, Status::Cancelled);
+    sim.run = second;
+    assert_eq!(sim.condition().1, "CoordinatorMemoryLimit");
+    assert_eq!(sim.finish().status, Status::Succeeded);
+}
+
+#[test]
+fn a_nested_run_does_not_wait_for_the_memory_of_its_parent() {
+    let mut sim = crowded();
+    let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    submit(&mut sim, 6, current(origins::manual().for_nested_run(RUN), run));
+    assert_eq!(started_runs(&sim).len(), 7);
+}
+
+#[test]
+fn a_matrix_whose_pods_exceed_the_size_of_a_run_is_expanded_gradually() {
+    let values: Vec<String> = (0..100).map(|number| number.to_string()).collect();
+    let mut wide = task("t", &[], json!({"matrix": {"params": [{"name": "n", "value": values}]}}));
+    let step = |number| json!({"name": format!("s{number}"), "image": "busybox", "script": "true"});
+    wide["taskSpec"]["steps"] = (0..10).map(step).collect::<Value>();
+    wide["taskSpec"]["stepTemplate"] = json!({"env": [{"name": "A", "value": "x".repeat(70_000)}]});
+    let mut sim = Sim::new(current(origins::manual(), pipeline(json!({"tasks": [wide]}))));
+
+    let is_waiting = |work: &Work| matches!(work, Work::Place { .. });
+    assert!((2..20).contains(&sim.engine.pending_work().into_iter().filter(is_waiting).count()));
+    assert_eq!(sim.finish().status, Status::Succeeded);
+    assert_eq!(sim.task_runs().len(), 100);
+}
