@@ -44,7 +44,9 @@ pub(crate) async fn retry<T: Send + 'static>(
             let action = "work on a workspace".to_owned();
             Err(Error::Remote { action, reason: error.to_string() })
         });
-        if progress.transferred.load(Ordering::Relaxed) > 0 {
+        // On a full disk, each try transfers some of the same files again.
+        let is_full = matches!(done, Err(Error::NoSpace { .. }));
+        if progress.transferred.load(Ordering::Relaxed) > 0 && !is_full {
             last_progress = Instant::now();
             delays.reset();
         }

@@ -116,6 +116,7 @@ impl ChunkStore for Transfer {
     }
 
     fn begin_save(&self, previous: Option<SnapshotId>) -> Result<()> {
+        *lock(&self.selected) = None;
         let mut upload = lock(&self.upload);
         if upload.is_none() {
             let base = previous.filter(|_| self.restarts.load(Ordering::Relaxed) == 0);

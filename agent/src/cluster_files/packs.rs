@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use prost::bytes::Bytes;
@@ -190,6 +190,9 @@ pub(super) struct PackUpload {
     unused: Mutex<Vec<Grant>>,
     /// The tickets of the stored packs.
     tickets: Mutex<Vec<PackTicket>>,
+    /// Set after an error. Packs are then sent one at a time, because on a slow network, concurrent
+    /// ones would all time out.
+    turn: OnceLock<Mutex<()>>,
 }
 
 impl PackUpload {
@@ -204,7 +207,13 @@ impl PackUpload {
         }
         let base = base.map_or(Ok(None), |id| transport.open(id))?;
         let writer = PackWriter::new(base.as_ref().map(|base| base.packed.clone()));
-        Ok(Some(PackUpload { writer, base, unused: Mutex::new(unused), tickets: Mutex::default() }))
+        Ok(Some(PackUpload {
+            writer,
+            base,
+            unused: Mutex::new(unused),
+            tickets: Mutex::default(),
+            turn: OnceLock::new(),
+        }))
     }
 
     pub fn missing(&self, ids: &[ChunkId]) -> Vec<ChunkId> {
@@ -240,6 +249,7 @@ impl PackUpload {
 
     /// Stores a pack. Each try uses a new name, because a failed request may still arrive later.
     fn write(&self, transport: &PackTransport, content: Bytes) -> Result<PackName> {
+        let _turn = self.turn.get().map(lock);
         let mut unused = lock(&self.unused);
         unused.retain(Grant::is_fresh);
         if unused.is_empty() {
@@ -251,7 +261,9 @@ impl PackUpload {
             source: std::io::Error::other("they no longer use an object store"),
         })?;
         drop(unused);
-        transport.write(&grant, content)?;
+        transport
+            .write(&grant, content)
+            .inspect_err(|_| _ = self.turn.get_or_init(Mutex::default))?;
         lock(&self.tickets).push(grant.ticket);
         Ok(grant.name)
     }

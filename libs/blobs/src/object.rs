@@ -18,7 +18,7 @@ mod sweep;
 use std::collections::HashSet;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -55,6 +55,8 @@ pub struct ObjectStore {
     objects: Arc<dyn Objects>,
     /// Creates presigned URLs, if the store supports them.
     signer: Option<Arc<dyn Signer>>,
+    /// The time at which `signer` has last failed.
+    signing_failed: Mutex<Option<Instant>>,
     /// The path part of the store's URL.
     root: Path,
     /// The store's URL with passwords and options removed, for use in messages.
@@ -100,6 +102,7 @@ impl ObjectStore {
         Ok(ObjectStore {
             objects,
             signer,
+            signing_failed: Mutex::default(),
             root,
             url: without_secrets(url),
             runtime: Some(runtime),

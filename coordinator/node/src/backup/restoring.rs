@@ -151,13 +151,13 @@ fn restore_files(
     let mut copy = |snapshots: BTreeSet<SnapshotId>,
                     store: &dyn ChunkStore,
                     had: &(dyn Fn(&ChunkId) -> bool + Sync)|
-     -> Result<()> {
+     -> Result<Vec<SnapshotId>> {
         let show_progress = |bytes: u64| progress("restoring files", bytes);
         let target = Target::new(store, had, &show_progress);
         let copied = target.copy_snapshots(&snapshots, source)?;
         restored.file_bytes = target.added_bytes();
         restored.missing_files = owners.select(&copied.incomplete);
-        Ok(())
+        Ok(snapshots.difference(&copied.incomplete).copied().collect())
     };
     if let Some(url) = target.blobs {
         let store = ObjectStore::new(url, ObjectStore::options_of_environment())?;
@@ -174,7 +174,9 @@ fn restore_files(
             }
         }
         let existing = store.list_chunks()?;
-        copy(unpacked, &store, &|id: &ChunkId| existing.contains(id))
+        let complete = copy(unpacked, &store, &|id: &ChunkId| existing.contains(id))?;
+        // Otherwise, later saves would build on a list whose packs are lost.
+        Ok(complete.into_iter().try_for_each(|snapshot| store.remove_lists(snapshot))?)
     } else if has_local_files {
         let store = LocalStore::open(&dir, 0)?;
         copy(owners.snapshots(), &store, &|id: &ChunkId| {
@@ -183,7 +185,7 @@ fn restore_files(
         Ok(store.close()?)
     } else {
         // The directory is not created, so that the user can still move the old one to its place.
-        copy(owners.snapshots(), &NoStore, &|_: &ChunkId| false)
+        copy(owners.snapshots(), &NoStore, &|_: &ChunkId| false).map(drop)
     }
 }
 

@@ -161,6 +161,16 @@ impl Handle {
         Ok(lost.filter_map(|(id, _)| id.parse().ok()).collect())
     }
 
+    /// Returns whether a snapshot is marked as the lost content of a claim.
+    pub(super) async fn is_lost_claim(&self, snapshot: SnapshotId) -> bool {
+        let id = Some(snapshot.to_string());
+        let search = move |coordinator: &Coordinator| {
+            let mut claims = coordinator.replica().engine().shared_claims();
+            claims.any(|(_, claim)| claim.lost.as_ref().is_some_and(|lost| lost.snapshot == id))
+        };
+        self.query(search).await == Some(true)
+    }
+
     async fn suspects(&self) -> Option<Suspects> {
         self.query(|coordinator| coordinator.replica().suspects().clone()).await
     }

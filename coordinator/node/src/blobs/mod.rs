@@ -226,7 +226,7 @@ impl Handle {
     pub async fn get_existing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
         let (mut found, failure) = self.find_chunks(None, &ids).await?;
         let absent = Vec::from_iter(ids.iter().filter(|id| !found.contains_key(id)).copied());
-        if failure.is_none() && !absent.is_empty() && self.has_object_store() {
+        if failure.is_none() && !absent.is_empty() && self.may_have_packs() {
             let packed = self.search_packs(self.find_needed_snapshots().await?, absent).await?;
             found.extend(packed.into_iter().map(|chunk| (chunk.id, chunk)));
         }

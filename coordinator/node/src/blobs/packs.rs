@@ -29,8 +29,9 @@ const MAX_UNNEEDED_AGE: Duration = Duration::from_secs(GRACE_PERIOD.as_secs() / 
 /// The age at which saving an unchanged snapshot writes its list again. The snapshot is then kept
 /// for longer than the agent can report it, even if the cluster stops needing it in the meantime.
 const LIST_REFRESH_AGE: Duration = Duration::from_secs(GRACE_PERIOD.as_secs() / 4);
-/// The maximum number of new packs whose existence is checked before a snapshot is accepted.
-const MAX_CHECKED_PACKS: usize = 256;
+/// The maximum number of packs whose existence is checked before a snapshot is accepted. A larger
+/// snapshot gets a random sample.
+const MAX_CHECKED_PACKS: usize = 1024;
 
 /// A new snapshot whose packs an agent has stored.
 pub struct Commit {
@@ -141,6 +142,9 @@ impl Handle {
     ) -> Result<()> {
         let snapshot = commit.list.snapshot();
         let base = match commit.base {
+            Some(base) if self.is_lost_claim(base).await => {
+                return Err(unusable_packs("files of the previous snapshot are lost"));
+            }
             Some(base) => self.find_pack_list(base).await?,
             None => None,
         };
@@ -189,7 +193,8 @@ impl Handle {
             || self.is_snapshot_of(stored.list.snapshot(), |_| true, deadline).await?)
     }
 
-    /// Fails unless each pack of a new snapshot belongs to its base, or was written by `holder`.
+    /// Fails unless each pack of a new snapshot exists, and belongs to its base or was written by
+    /// `holder`.
     async fn check_packs(
         &self,
         holder: Option<&Holder>,
@@ -200,18 +205,25 @@ impl Handle {
         let tickets = self.tickets(holder, PackAccess::Write)?;
         let check = |ticket: &PackTicket| tickets.check(ticket, MAX_UNNEEDED_AGE);
         let written: HashSet<PackName> = commit.tickets.iter().filter_map(check).collect();
-        let mut new = commit.list.packs().to_vec();
-        new.retain(|pack| !inherited.contains(pack));
-        if let Some(pack) = new.iter().find(|pack| !written.contains(&pack.name)) {
+        let mut packs = commit.list.packs().to_vec();
+        let is_foreign = |pack: &&Pack| !inherited.contains(pack) && !written.contains(&pack.name);
+        if let Some(pack) = packs.iter().find(is_foreign) {
             return Err(unusable_packs(&format!("pack {} has no valid ticket", pack.name)));
         }
-        // On the agent's network, another server may respond at the address of the store.
-        new.sort_unstable_by_key(|pack| pack.name);
-        new.truncate(MAX_CHECKED_PACKS);
-        match self.with_object_store(move |store| store.absent_packs(&new)).await?.iter().next() {
+        // The store may have lost an old pack. And on the agent's network, another server may respond
+        // at the address of the store.
+        let salt = new_name().0;
+        packs.sort_by_cached_key(|pack| ChunkId::of(&[salt, pack.name.0].concat()));
+        packs.truncate(MAX_CHECKED_PACKS);
+        match self.with_object_store(move |store| store.absent_packs(&packs)).await?.iter().next() {
             Some(pack) => Err(unusable_packs(&format!("pack {} is not in the store", pack.name))),
             None => Ok(()),
         }
+    }
+
+    /// Returns whether the current store or a previous one can contain packs.
+    pub fn may_have_packs(&self) -> bool {
+        self.member().is_some_and(|member| !member.blobs.object_stores().is_empty())
     }
 
     /// Returns those of the chunks that are in the packs of one of the snapshots. This can read the
@@ -221,14 +233,16 @@ impl Handle {
         snapshots: BTreeSet<SnapshotId>,
         mut ids: Vec<ChunkId>,
     ) -> Result<Vec<EncodedChunk>> {
-        let mut found = Vec::new();
-        for snapshot in snapshots {
-            let wanted = ids.clone();
-            found
-                .extend(self.with_object_store(move |it| it.read_packed(snapshot, &wanted)).await?);
-            ids.retain(|id| found.iter().all(|chunk| chunk.id != *id));
-            if ids.is_empty() {
-                break;
+        let (stores, mut found) = (self.require_member()?.blobs.object_stores(), Vec::new());
+        for store in stores {
+            for &snapshot in &snapshots {
+                let (store, wanted) = (store.clone(), ids.clone());
+                found
+                    .extend(self.with_stores(move |_| store.read_packed(snapshot, &wanted)).await?);
+                ids.retain(|id| found.iter().all(|chunk| chunk.id != *id));
+                if ids.is_empty() {
+                    return Ok(found);
+                }
             }
         }
         Ok(found)

@@ -198,6 +198,15 @@ impl Stores {
         (found, failure)
     }
 
+    /// Returns the current store and the previous ones, as far as they are object stores.
+    pub fn object_stores(&self) -> Vec<Arc<ObjectStore>> {
+        let select = |store: Store| match store {
+            Store::Own(_) => None,
+            Store::Shared(store) => Some(store),
+        };
+        [self.current.clone()].into_iter().chain(self.previous()).filter_map(select).collect()
+    }
+
     /// Fails if the bucket or the directory of an object store is not available.
     pub fn check_available(&self) -> Result<()> {
         for store in self.previous() {

@@ -102,9 +102,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Vec<EncodedChunk>> {
         let chunks = match self.node.get_chunks(ids.clone()).await {
-            Err(fault)
-                if fault.code() == codes::NOT_FOUND_CHUNK && self.node.has_object_store() =>
-            {
+            Err(fault) if fault.code() == codes::NOT_FOUND_CHUNK && self.node.may_have_packs() => {
                 self.before_deadline(context, self.find_in_packs(ids, context))
                     .await?
                     .ok_or(fault)?

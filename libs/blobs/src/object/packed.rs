@@ -8,10 +8,11 @@ mod cache;
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::signer::Method;
@@ -24,6 +25,10 @@ use crate::{ChunkId, EncodedChunk, Pack, PackList, PackName, PackedSnapshot, Res
 
 pub(super) const PACKS: &str = "packs";
 pub(super) const LISTS: &str = "snapshots";
+/// The number of URLs that are signed in sequence. Google's store can need a request for each.
+const URLS_PER_SIGNING_CALL: usize = 4;
+/// The time for which no URLs are signed after an error, which is usually a missing right.
+const SIGNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// The newest list of a snapshot.
 #[derive(Debug)]
@@ -64,19 +69,26 @@ pub(super) fn list_order(list: &ObjectMeta) -> (i64, Path) {
 
 impl ObjectStore {
     /// Returns a URL for each pack, with which anybody can access it until `lifetime` has passed.
-    /// Returns `None` if the store has no such URLs.
+    /// Returns `None` if the store has no such URLs, and for a while after an error.
     pub fn sign_packs(
         &self,
         names: &[PackName],
         access: PackAccess,
         lifetime: Duration,
     ) -> Result<Option<Vec<String>>> {
-        let Some(signer) = self.signer.clone() else { return Ok(None) };
-        let paths: Vec<Path> = names.iter().map(|name| self.pack_path(*name)).collect();
+        let lock = || self.signing_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_paused = lock().is_some_and(|time| time.elapsed() < SIGNING_PAUSE);
+        let Some(signer) = self.signer.clone().filter(|_| !is_paused) else { return Ok(None) };
         let method = if access == PackAccess::Read { Method::GET } else { Method::PUT };
-        let urls = self
-            .wait("sign URLs", async move { signer.signed_urls(method, &paths, lifetime).await })?;
-        Ok(Some(urls.into_iter().map(String::from).collect()))
+        let mut requests = Vec::new();
+        for names in names.chunks(URLS_PER_SIGNING_CALL) {
+            let paths: Vec<Path> = names.iter().map(|name| self.pack_path(*name)).collect();
+            let (signer, method) = (signer.clone(), method.clone());
+            requests.push(async move { signer.signed_urls(method, &paths, lifetime).await });
+        }
+        let urls = self.wait("sign URLs", try_join_all(requests));
+        let urls = urls.inspect_err(|_| *lock() = Some(Instant::now()))?;
+        Ok(Some(urls.into_iter().flatten().map(String::from).collect()))
     }
 
     /// Stores a pack.
@@ -173,6 +185,15 @@ impl ObjectStore {
         let absent = self.absent_packs(&packs)?;
         present.extend(packs.into_iter().filter(|pack| !absent.contains(pack)));
         Ok(absent.is_empty())
+    }
+
+    /// Deletes the lists of a snapshot that has lost packs, and that was stored again as single chunks.
+    pub fn remove_lists(&self, snapshot: SnapshotId) -> Result<()> {
+        for page in self.list_pages(&format!("{LISTS}/{snapshot}")) {
+            self.remove_paths(page?.into_iter().map(|list| list.location).collect())?;
+        }
+        self.snapshots.remove(snapshot);
+        Ok(())
     }
 
     /// Removes the snapshots that have a list of packs from `snapshots`.
