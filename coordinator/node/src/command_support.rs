@@ -135,7 +135,7 @@ impl Handle {
     ///
     /// The responses never add to the generations that [`Handle::check_generation`] remembers,
     /// because an operator may downgrade a member before the cluster first uses a new command.
-    async fn poll_oldest_generation(&self, member: &MemberNode) -> u32 {
+    pub(crate) async fn poll_oldest_generation(&self, member: &MemberNode) -> u32 {
         let mut oldest = GENERATION;
         for (id, _, supported) in self.ask_generations(member, |_| true).await {
             oldest = oldest.min(supported);

@@ -4,7 +4,7 @@ use tenon_engine::{RunId, Submission};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunMaterials;
 use tenon_replica::coordinator::RequestError;
-use tenon_replica::event_log::{DocumentKind, EventLogReader, Record};
+use tenon_replica::event_log::{DocumentKind, EventLogReader, Record, is_removed};
 use tenon_replica::replica::RunRecord;
 
 use super::Handle;
@@ -48,7 +48,8 @@ pub(crate) fn document(events: &EventLogReader, at: u64, kind: DocumentKind) -> 
     let gone =
         || Fault::new(codes::GONE_HISTORY, "the documents of the run were deleted from this node");
     let records = events.read(at, 1)?;
-    let (_, record) = records.first().filter(|(index, _)| *index == at).ok_or_else(gone)?;
+    let found = records.first().filter(|(index, record)| *index == at && !is_removed(record));
+    let (_, record) = found.ok_or_else(gone)?;
     match Record::parse(record).map_err(Fault::internal)? {
         Record::Document { kind: found, content, .. } if found == kind => Ok(content),
         _ => Err(Fault::internal(

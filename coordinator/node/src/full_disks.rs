@@ -38,6 +38,9 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 const VOTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for storing or reading the reports about disks, in milliseconds.
 const REPORT_TIMEOUT_MS: i64 = 2_000;
+/// The minimum size in bytes for closing the newest file of the event log early. Only closed files
+/// can be compacted.
+const MIN_CLOSED_SEGMENT_BYTES: u64 = 256 << 10;
 
 /// The state that is kept between two checks of the disks.
 #[derive(Default)]
@@ -146,8 +149,8 @@ impl Handle {
         }
     }
 
-    /// Deletes the output of deleted runs from the event log. The disk space becomes free when the
-    /// node saves its state the next time.
+    /// Deletes the output of deleted runs from the event log. This is only possible after the node
+    /// has saved its state, so it can take two calls.
     async fn free_disk_space(
         &self,
         member: &Arc<MemberNode>,
@@ -156,9 +159,10 @@ impl Handle {
         let look = |it: &tenon_replica::Coordinator| {
             let replica = it.replica();
             let meta = replica.meta();
-            (!meta.full_disks.is_empty(), replica.removed_runs(), meta.next_record)
+            let is_persisted = !replica.index().has_unpersisted_removals();
+            (!meta.full_disks.is_empty(), replica.removed_runs(), is_persisted)
         };
-        let (is_any_full, removed, persisted) =
+        let (is_any_full, removed, is_persisted) =
             self.query(look).await.ok_or_else(stopping_error)?;
         let disk = member.standing.storage.disk();
         // Removes the output even if the disk has free space again for another reason.
@@ -174,19 +178,11 @@ impl Handle {
         if !has_more {
             return Ok(());
         }
-        // While a backup reads the event log, nothing is deleted.
-        let Ok(not_copied) = member.copying.clone().try_write_owned() else { return Ok(()) };
-        let (events, index) = (member.events.clone(), member.index.clone());
-        let freed = blocking(move || {
-            let _not_copied = not_copied;
-            // If the record of a run cannot be read, its output is kept.
-            let mut is_gone = |run| index.get(run).is_ok_and(|record| record.is_none());
-            events.free_output(persisted, &mut is_gone).map_err(Fault::internal)
-        })
-        .await?;
-        *freed_for = Some(removed);
-        if freed > 0 {
-            tracing::info!(bytes = freed, "removed the output of deleted runs from the disk");
+        let journal = member.events.journal();
+        blocking(move || journal.end_segment(MIN_CLOSED_SEGMENT_BYTES).map_err(Fault::internal))
+            .await?;
+        if self.compact_events(member).await? && is_persisted {
+            *freed_for = Some(removed);
         }
         Ok(())
     }

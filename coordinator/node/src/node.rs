@@ -25,7 +25,7 @@ use tenon_fault::Fault;
 use tenon_journal::disk::Disk;
 use tenon_proto::raft::v1::Header;
 use tenon_replica::coordinator::{Coordinator, Input, KEEP_CLAIMS_MS, Options};
-use tenon_replica::event_log::{EventLog, EventLogReader};
+use tenon_replica::event_log::{Compactor, EventLog, EventLogReader};
 use tenon_replica::metrics::Metrics;
 use tenon_replica::recorder::Recorder;
 use tenon_replica::replica::snapshot::SnapshotSource;
@@ -161,6 +161,8 @@ pub struct MemberNode {
     pub(crate) unreachable: Mutex<std::collections::BTreeSet<u64>>,
     /// A lock that prevents records of the event log from being deleted while a backup copies them.
     pub(crate) copying: Arc<tokio::sync::RwLock<()>>,
+    /// Frees the disk space of removed runs in the event log.
+    pub(crate) compactor: Mutex<Compactor>,
     pub(crate) blobs: Arc<Stores>,
     pub(crate) archive: Option<Arc<EventArchive>>,
     pub(crate) raft: std::sync::mpsc::Sender<RaftInput>,
@@ -409,6 +411,7 @@ impl Shared {
             generations: Mutex::default(),
             unreachable: Mutex::default(),
             copying: Arc::default(),
+            compactor: Mutex::default(),
             blobs,
             archive,
             raft,

@@ -1,18 +1,18 @@
 //! Deletion of old runs.
 //!
 //! The leader regularly searches for runs whose retention has ended, and all members delete them.
-//! Each member then deletes the files of its event log that no run needs anymore. Each check
-//! considers all runs, so that a crash or an election leaves nothing behind.
+//! Each member then deletes the files of its event log that no run needs anymore, and compacts
+//! the others. Each check considers all runs, so that a crash or an election leaves nothing behind.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, PoisonError, Weak};
 
 use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::Run;
-use tenon_replica::command::{Command, Forget};
+use tenon_replica::command::{Command, Forget, GENERATION};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::retention::rules::{RetentionSettings, Rule};
 use tenon_replica::retention::skipped::AgeClock;
@@ -37,11 +37,12 @@ pub(crate) async fn delete_old_runs(node: Weak<Shared>) {
         tokio::time::sleep(every).await;
         let Some(shared) = node.upgrade() else { return };
         let handle = Handle { shared };
-        if handle.member().is_none_or(|member| *member.ended.borrow()) {
-            return;
-        }
+        let Some(member) = handle.member().filter(|member| !*member.ended.borrow()) else { return };
         if let Err(error) = handle.clean_up_history().await {
             tracing::warn!(%error, "cannot delete old runs; will retry");
+        }
+        if let Err(error) = handle.compact_events(&member).await {
+            tracing::warn!(%error, "cannot free the disk space of removed runs; will retry");
         }
     }
 }
@@ -70,6 +71,55 @@ impl Handle {
         })
         .await?;
         self.clear_archive(&member).await
+    }
+
+    /// Frees the disk space of removed runs in the files of the event log that other runs still
+    /// need. Returns false if some files must wait for a later call.
+    pub(crate) async fn compact_events(&self, member: &Arc<MemberNode>) -> Result<bool> {
+        let positions = self.query(|coordinator| {
+            let meta = coordinator.replica().meta();
+            (meta.forgotten_to, meta.next_record)
+        });
+        let (forgotten_to, persisted) = positions.await.ok_or_else(stopping_error)?;
+        let journal = member.events.journal();
+        let mut segments = blocking(move || Ok(journal.closed_segments())).await?;
+        segments.retain(|segment| segment.records.start < forgotten_to);
+        if segments.is_empty() {
+            return Ok(true);
+        }
+        // An earlier release can stop if it gets tombstones in a Raft snapshot that it does not
+        // install. Only a lack of space justifies this risk.
+        let is_urgent = member.standing.storage.disk().is_scarce();
+        if !is_urgent && self.poll_oldest_generation(member).await < GENERATION {
+            return Ok(false);
+        }
+        let (mut freed, mut result) = (0, Ok(true));
+        for segment in segments {
+            let is_ready = segment.records.end <= persisted && !*member.ended.borrow();
+            // While a backup reads the event log, nothing is deleted.
+            let not_copied = member.copying.clone().try_write_owned().ok();
+            let Some(not_copied) = not_copied.filter(|_| is_ready) else {
+                result = result.map(|_| false);
+                break;
+            };
+            let member = member.clone();
+            let compacted = blocking(move || {
+                let _not_copied = not_copied;
+                // If the record of a run cannot be read, its data is kept.
+                let is_deleted = |run| member.index.is_deleted(run).unwrap_or(false);
+                let mut compactor = member.compactor.lock().unwrap_or_else(PoisonError::into_inner);
+                Ok(compactor.compact(&member.events.journal(), &segment, &is_deleted)?)
+            });
+            // A damaged file must not prevent the compaction of the others.
+            match compacted.await {
+                Ok(bytes) => freed += bytes,
+                Err(error) => result = Err(error),
+            }
+        }
+        if freed > 0 {
+            tracing::info!(bytes = freed, "freed the disk space of removed runs");
+        }
+        result
     }
 
     async fn delete_past_runs(&self, member: &Arc<MemberNode>) -> Result<()> {

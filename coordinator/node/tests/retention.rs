@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
+use tenon_blobs::ChunkId;
 use tenon_engine::Time;
 use tenon_node::NodeOptions;
 use tenon_proto::agent::v1::coordinator_message::Message;
@@ -241,6 +243,106 @@ async fn stored_retention_rules_override_the_options() {
     assert_eq!(stays.fault(), (409, "conflict/run-pinned".to_owned()));
     nodes[0].post(&format!("/v1/runs/{}/unpin", ended[0]), json!({})).await;
     wait_until("one run", async || (runs(&nodes[2]).await == [&*ended[4]]).then_some(())).await;
+    stop(&mut nodes).await;
+}
+
+/// Like [`short_intervals`], but keeps all runs, and puts several of them into each file.
+fn keep_all_runs(options: &mut NodeOptions) {
+    short_intervals(options);
+    options.keep = Policy::default();
+    options.history_segment_bytes = 64 << 10;
+}
+
+/// Executes a run with about 30 kB of compressed output.
+async fn execute_run(node: &TestNode, agent: &mut TestAgent) -> String {
+    let run = node.submit().await;
+    let attempt = agent.next_attempt().await;
+    agent.begin(&attempt).await;
+    let line = |number| ChunkId::of(format!("{run}{number}").as_bytes()).to_string();
+    agent.print_lines(&attempt, &(0..900).map(line).collect::<Vec<_>>()).await;
+    agent.end(&attempt, 0).await;
+    node.wait_for_run_status(&run, "succeeded").await;
+    run
+}
+
+fn event_log_bytes(node: &TestNode) -> u64 {
+    let files = std::fs::read_dir(node.dir.path().join("events")).unwrap().flatten();
+    files.flat_map(|file| file.metadata()).map(|metadata| metadata.len()).sum()
+}
+
+/// Returns the events, the log and the objects of a run.
+async fn read_run(node: &TestNode, run: &str) -> Vec<String> {
+    let mut bodies = Vec::new();
+    for path in ["events", "logs?from=1&lines=1000", "objects"] {
+        let response = node.get(&format!("/v1/runs/{run}/{path}")).await;
+        assert_eq!(response.status, 200, "{response:?}");
+        bodies.push(response.text().to_owned());
+    }
+    bodies
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_space_of_removed_runs_is_freed_although_an_older_run_is_pinned() {
+    let mut nodes = cluster_with(1, keep_all_runs).await;
+    let mut agent = TestAgent::dial(&nodes[0].url, hello("a1", "x")).await.unwrap();
+    let pinned = execute_run(&nodes[0], &mut agent).await;
+    assert_eq!(nodes[0].post(&format!("/v1/runs/{pinned}/pin"), json!({})).await.status, 200);
+    let mut later = Vec::new();
+    for _ in 0..24 {
+        later.push(execute_run(&nodes[0], &mut agent).await);
+    }
+    drop(agent);
+    let content = read_run(&nodes[0], &pinned).await;
+    let full_size = event_log_bytes(&nodes[0]);
+    // This position is in the output of a run that is removed below.
+    let since = nodes[0].get(&format!("/v1/runs/{}/events", later[5])).await.seqs()[100];
+    let path = format!("/v1/events?since={since}&kind=run-end");
+    let run_ends = nodes[0].get(&path).await;
+    assert_eq!(run_ends.seqs().len(), 19);
+    let assert_complete = async |node: &TestNode| {
+        wait_until("a leader", async || (node.get("/readyz").await.status == 200).then_some(()))
+            .await;
+        assert!(read_run(node, &pinned).await == content, "the run differs on {}", node.name);
+        assert_eq!(node.get(&path).await.text(), run_ends.text());
+        wait_until("the space to be freed", async || {
+            (event_log_bytes(node) < full_size / 4).then_some(())
+        })
+        .await;
+    };
+
+    for run in &later {
+        assert_eq!(remove(&nodes[0], run, "").await.status, 200);
+    }
+    wait_until("the compaction", async || {
+        (event_log_bytes(&nodes[0]) < full_size / 4).then_some(())
+    })
+    .await;
+    assert_complete(&nodes[0]).await;
+
+    nodes[0].stop().await;
+    nodes[0].restart().await;
+    assert_complete(&nodes[0]).await;
+
+    let backup = nodes[0].get("/v1/cluster/backup").await;
+    assert_eq!(backup.status, 200);
+    let dir = TempDir::new().unwrap();
+    let restore =
+        || tenon_node::backup::restore(&mut &backup.body[..], dir.path(), "r1", &nodes[0].url);
+    tokio::task::block_in_place(restore).unwrap();
+    let mut restored = TestNode::start_with(dir, "r1", keep_all_runs).await;
+    assert_complete(&restored).await;
+    let rerun = restored.post(&format!("/v1/runs/{pinned}/rerun"), json!({})).await;
+    assert_eq!(rerun.status, 201, "{rerun:?}");
+    restored.stop().await;
+
+    // A new member gets the events with a Raft snapshot.
+    nodes.push(TestNode::start_with(TempDir::new().unwrap(), "n2", keep_all_runs).await);
+    wait_until("the new member", async || {
+        let added = nodes[0].post("/v1/cluster/members", json!({"url": nodes[1].url})).await;
+        (added.status == 200).then_some(())
+    })
+    .await;
+    assert_complete(&nodes[1]).await;
     stop(&mut nodes).await;
 }
 

@@ -8,6 +8,7 @@
 //! applying commands is not deterministic, and the coordinator stops (invariant 2).
 
 mod archived;
+mod compaction;
 #[cfg(test)]
 mod release_tests;
 mod removed;
@@ -28,13 +29,14 @@ use tokio::sync::watch;
 use crate::archive::ArchiveFolder;
 use crate::error::{Error, Result};
 use crate::pack::pack;
-pub use removed::hide_removed_output;
+pub use compaction::Compactor;
+pub use removed::{hide_removed_output, is_removed};
 
 /// Size limit in bytes of the in-memory cache of recent event log records. The cache spares most
 /// readers a disk access.
 const MAX_RECENT_BYTES: usize = 4 << 20;
-/// The size in bytes at which the event log rolls over to a new segment file. Segments are not
-/// compressed, because step output and documents are compressed already.
+/// The size in bytes at which the event log rolls over to a new segment file. Only a
+/// [`Compactor`] compresses segments, because step output and documents are compressed already.
 pub const SEGMENT_BYTES: u64 = 32 << 20;
 /// Approximate number of bytes that are read at once while searching for the next event.
 const SCAN_CHUNK_BYTES: usize = 256 << 10;
@@ -470,8 +472,8 @@ impl EventLogReader {
             at -= 1;
             match self.read(at, 1)?.first() {
                 Some((_, record)) if is_event(record) => return Ok(Some(at)),
-                // The previous event was output that has been deleted.
-                Some((_, record)) if removed::is_removed(record) => return Ok(None),
+                // The previous record belongs to a removed run, and has no lines to return.
+                Some((_, record)) if is_removed(record) => return Ok(None),
                 _ => {}
             }
         }

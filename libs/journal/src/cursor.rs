@@ -294,6 +294,33 @@ enum FillResult {
     Invalid(String),
 }
 
+/// Finds the block of a compressed segment that contains the record `index`. Returns the index of
+/// the block's first record, and its file offset.
+///
+/// Only block headers are read. Their checksums are verified when a cursor reads the block.
+pub(crate) fn find_block(
+    segment: &SegmentFile,
+    file: &dyn DiskFile,
+    index: u64,
+) -> Result<(u64, u64), Error> {
+    let mut found = (segment.first, SEGMENT_HEADER_SIZE);
+    let mut offset = SEGMENT_HEADER_SIZE;
+    while found.0 < index {
+        let mut head = [0; BLOCK_HEADER_SIZE];
+        let read = file.read_full_at(&mut head, offset);
+        let read = read.map_err(Error::io("read the file", &segment.path))?;
+        let [_, _, _, _, length0, length1, length2, length3, _, _, _, _, first @ ..] = head;
+        let first = u64::from_le_bytes(first);
+        if read < BLOCK_HEADER_SIZE || !(found.0..=index).contains(&first) {
+            break;
+        }
+        found = (first, offset);
+        let packed_length = u32::from_le_bytes([length0, length1, length2, length3]);
+        offset += BLOCK_HEADER_SIZE as u64 + u64::from(packed_length);
+    }
+    Ok(found)
+}
+
 /// Compresses records and returns them as a block of a compressed segment.
 pub(crate) fn encode_block(salt: u32, first: u64, raw: &[u8], level: i32) -> io::Result<Vec<u8>> {
     let packed = zstd::bulk::compress(raw, level)?;

@@ -54,5 +54,5 @@ pub use frame::MAX_RECORD;
 pub use journal::{Iter, Journal, Options, Verify};
 pub use reader::{Reader, Record};
 pub use recover::{RecoveryReport, TornWrite};
-pub use replace::Replacement;
+pub use replace::{ClosedSegment, Replacement};
 pub use watch::DirectoryWatch;

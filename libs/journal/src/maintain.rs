@@ -14,7 +14,7 @@ use crate::cursor::{CursorItem, MIN_BLOCK_SIZE, RecordCursor, encode_block};
 use crate::disk::FileWriter;
 use crate::journal::{Journal, Segment, Shared, WriterState, find_record_offset, lock};
 use crate::segment::{SEGMENT_HEADER_SIZE, SegmentFile, SegmentHeader};
-use crate::{Error, directory, frame, recover};
+use crate::{Error, Replacement, directory, frame, recover};
 
 /// Size in bytes above which the active segment is replaced by an empty one when none of its
 /// records are needed any more.
@@ -276,37 +276,48 @@ impl Shared {
             older.iter().filter(|segment| !segment.file.sealed).cloned().collect::<Vec<_>>()
         };
         for plain in &segments {
-            let sealed = self.compress_segment(plain, level)?;
-            let mut state = lock(&self.state);
-            if let Some(place) = state.segments.iter_mut().find(|place| place.file == plain.file) {
-                *place = sealed;
-            }
+            self.compress_segment(plain, level, &mut |_, _| None)?;
         }
         Ok(())
     }
 
-    fn compress_segment(&self, plain: &Segment, level: i32) -> Result<Segment, Error> {
-        let mut sealed = Segment::new(SegmentFile::new(&self.dir, plain.file.first, true));
+    /// Replaces a closed segment by a compressed one, and returns the new file. The caller holds the
+    /// maintenance lock.
+    pub(crate) fn compress_segment(
+        &self,
+        old: &Segment,
+        level: i32,
+        replacement: &mut Replacement<'_>,
+    ) -> Result<SegmentFile, Error> {
+        let mut sealed = Segment::new(SegmentFile::new(&self.dir, old.file.first, true));
         let mut seek_points = Vec::new();
         let mut offset = SEGMENT_HEADER_SIZE;
-        let mut cursor = self.open_cursor(plain, plain.file.first)?;
+        let mut cursor = self.open_cursor(old, old.file.first)?;
         self.write_segment(&sealed, |out| {
             let mut raw = Vec::new();
-            let mut first = plain.file.first;
+            let mut first = old.file.first;
             loop {
+                let index = cursor.next_index();
                 let next = cursor.next()?;
                 if let CursorItem::Record(payload) = &next {
-                    raw.extend_from_slice(
-                        &cursor.bytes()[payload.start - frame::HEADER_SIZE..payload.end],
-                    );
+                    match replacement(index, &cursor.bytes()[payload.clone()]) {
+                        // A closed segment is synced, so each record can state that the previous
+                        // one was synced.
+                        Some(new) => {
+                            frame::encode_record(&mut raw, self.salt, index, index - 1, &new);
+                        }
+                        None => raw.extend_from_slice(
+                            &cursor.bytes()[payload.start - frame::HEADER_SIZE..payload.end],
+                        ),
+                    }
                 }
                 let over = matches!(next, CursorItem::End);
                 if let CursorItem::Invalid(reason) = next {
-                    return Err(plain.file.damaged(cursor.offset(), reason));
+                    return Err(old.file.damaged(cursor.offset(), reason));
                 }
                 if raw.len() >= MIN_BLOCK_SIZE || (over && !raw.is_empty()) {
                     let block = encode_block(self.salt, first, &raw, level)
-                        .map_err(Error::io("compress the file", &plain.file.path))?;
+                        .map_err(Error::io("compress the file", &old.file.path))?;
                     write_bytes(out, &block, &sealed)?;
                     seek_points.push((first, offset));
                     offset += block.len() as u64;
@@ -319,10 +330,18 @@ impl Shared {
             }
         })?;
         seek_points.iter().for_each(|(index, offset)| sealed.add_seek_point(*index, *offset));
-        // From now on, the compressed file is valid. If the uncompressed one cannot be removed, the
-        // next `open` removes it.
-        let _ = self.remove_file(&plain.file.path);
-        Ok(sealed)
+        let file = sealed.file.clone();
+        if let Some(place) =
+            lock(&self.state).segments.iter_mut().find(|place| place.file == old.file)
+        {
+            *place = sealed;
+        }
+        if !old.file.sealed {
+            // From now on, the compressed file is valid. If the uncompressed one cannot be removed,
+            // the next `open` removes it.
+            let _ = self.remove_file(&old.file.path);
+        }
+        Ok(file)
     }
 
     /// Writes and syncs a new segment file, replacing any file with the same name. A compressed or

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use crate::cursor::{CursorItem, RecordCursor};
+use crate::cursor::{CursorItem, RecordCursor, find_block};
 use crate::disk::{self, Disk};
 use crate::journal::{Shared, lock};
 use crate::segment::{self, SegmentFile, SegmentHeader};
@@ -177,7 +177,13 @@ impl Reader {
             let Some(head) = SegmentHeader::read(segment, &*file)? else {
                 return Ok(None);
             };
-            let (index, offset) = self.find_seek_point(segment).unwrap_or((segment.first, 0));
+            // A compressed segment can be replaced at any time, so its offsets must come from the
+            // open file.
+            let (index, offset) = if segment.sealed {
+                find_block(segment, &*file, self.next)?
+            } else {
+                self.find_seek_point(segment).unwrap_or((segment.first, 0))
+            };
             return Ok(Some(RecordCursor::new(segment.clone(), file, head.salt, index, offset)));
         }
         Ok(None)

@@ -1,20 +1,29 @@
 //! Replaces old records by smaller ones, to free disk space in the middle of a journal.
 //!
-//! All records keep their indices. A new segment file replaces the old one under the same name.
-//! After a crash, one of them exists. Readers that have opened the old file can still read it.
+//! All records keep their indices. A compressed segment file replaces the old one. After a crash,
+//! one of them is valid. Readers that have opened the old file can still read it.
 
-use crate::cursor::CursorItem;
-use crate::disk::FileWriter;
-use crate::journal::{Journal, Segment, Shared, lock};
-use crate::maintain::write_bytes;
-use crate::{Error, frame};
+use std::ops::Range;
 
-/// A segment is rewritten only if this frees at least 1/N of its size, where N is this constant.
-const MIN_FREED_DENOMINATOR: u64 = 4;
+use crate::Error;
+use crate::journal::{Journal, lock};
 
-/// A callback that returns a record's new content, or `None` to leave the record unchanged. It is
-/// called twice per record and must return the same result both times.
+/// The zstd level of a segment whose records were replaced.
+const COMPRESSION_LEVEL: i32 = 3;
+
+/// A callback that returns a record's new content, or `None` to leave the record unchanged.
 pub type Replacement<'a> = dyn FnMut(u64, &[u8]) -> Option<Vec<u8>> + 'a;
+
+/// A segment to which no more records are appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClosedSegment {
+    /// The indices of the records in the segment.
+    pub records: Range<u64>,
+    /// The size of the file in bytes.
+    pub bytes: u64,
+    /// Whether the file is compressed.
+    pub is_compressed: bool,
+}
 
 impl Journal {
     /// Rolls over to a new segment if the current segment has at least `bytes` bytes. This makes
@@ -30,98 +39,44 @@ impl Journal {
         Ok(())
     }
 
-    /// Rewrites records before the index `until` to save space, and returns the number of bytes
-    /// freed. Skips the newest segment, compressed segments, and segments where the saving would be
-    /// too small. Other threads can keep appending meanwhile.
+    /// Returns all segments except the newest one, oldest first.
+    pub fn closed_segments(&self) -> Vec<ClosedSegment> {
+        let files: Vec<_> =
+            lock(&self.shared.state).segments.iter().map(|segment| segment.file.clone()).collect();
+        let pairs = files.iter().zip(files.iter().skip(1));
+        let closed = pairs.filter_map(|(file, next)| {
+            // Another thread may have deleted the file.
+            let bytes = self.shared.disk().length(&file.path).ok()?;
+            Some(ClosedSegment {
+                records: file.first..next.first,
+                bytes,
+                is_compressed: file.sealed,
+            })
+        });
+        closed.collect()
+    }
+
+    /// Rewrites a segment with replaced records, and compresses it. Returns the number of bytes
+    /// freed. Does nothing if the segment no longer exists. Other threads can keep appending
+    /// meanwhile.
     pub fn replace_records(
         &self,
-        until: u64,
+        segment: &ClosedSegment,
         replacement: &mut Replacement<'_>,
     ) -> Result<u64, Error> {
-        let segments = {
-            let state = self.shared.usable_state()?;
-            let ends = state.segments.iter().skip(1).map(|next| next.file.first);
-            let ended = state.segments.iter().zip(ends).filter(|(_, end)| *end <= until);
-            ended.filter(|(it, _)| !it.file.sealed).map(|(it, _)| it.file.first).collect::<Vec<_>>()
-        };
-        let mut freed = 0;
-        for first in segments {
-            let _maintenance = self.shared.lock_maintenance();
-            // The segment may have been deleted by another thread.
-            let segment = self
-                .shared
-                .usable_state()?
-                .segments
-                .iter()
-                .find(|it| it.file.first == first)
-                .cloned();
-            if let Some(segment) = segment.filter(|segment| !segment.file.sealed) {
-                freed += self.shared.replace_in_segment(&segment, replacement)?;
+        let shared = &self.shared;
+        let _maintenance = shared.lock_maintenance();
+        let old = shared.usable_state()?.segments.windows(2).find_map(|pair| match pair {
+            [old, next] if segment.records == (old.file.first..next.file.first) => {
+                Some(old.clone())
             }
-        }
-        Ok(freed)
-    }
-}
-
-impl Shared {
-    fn replace_in_segment(
-        &self,
-        old: &Segment,
-        replacement: &mut Replacement<'_>,
-    ) -> Result<u64, Error> {
-        let (mut size, mut freed) = (0, 0);
-        self.visit_records(old, |index, record| {
-            size += record.len() as u64;
-            if let Some(less) = replacement(index, record) {
-                freed += record.len().saturating_sub(less.len()) as u64;
-            }
-            Ok(())
-        })?;
-        if freed == 0 || freed < size / MIN_FREED_DENOMINATOR {
-            return Ok(0);
-        }
-        // The new segment has no seek points except its first record, which has the same offset in
-        // the old and in the new file.
-        let new = Segment::new(old.file.clone());
-        if let Some(place) = lock(&self.state).segments.iter_mut().find(|it| it.file == old.file) {
-            *place = new.clone();
-        }
-        self.write_segment(&new, |out: &mut FileWriter| {
-            let mut bytes = Vec::new();
-            self.visit_records(old, |index, record| {
-                bytes.clear();
-                let less = replacement(index, record);
-                // All segments except the newest one are synced. Therefore, each record can state
-                // that the previous one was synced.
-                frame::encode_record(
-                    &mut bytes,
-                    self.salt,
-                    index,
-                    index - 1,
-                    less.as_deref().unwrap_or(record),
-                );
-                write_bytes(out, &bytes, &new)
-            })
-        })?;
-        Ok(freed)
-    }
-
-    fn visit_records(
-        &self,
-        segment: &Segment,
-        mut visit_records: impl FnMut(u64, &[u8]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let mut cursor = self.open_cursor(segment, segment.file.first)?;
-        loop {
-            let index = cursor.next_index();
-            match cursor.next()? {
-                CursorItem::Record(payload) => visit_records(index, &cursor.bytes()[payload])?,
-                CursorItem::End => return Ok(()),
-                CursorItem::Invalid(reason) => {
-                    return Err(segment.file.damaged(cursor.offset(), reason));
-                }
-            }
-        }
+            _ => None,
+        });
+        let Some(old) = old else { return Ok(0) };
+        let new = shared.compress_segment(&old, COMPRESSION_LEVEL, replacement)?;
+        let bytes =
+            shared.disk().length(&new.path).map_err(Error::io("stat the file", &new.path))?;
+        Ok(segment.bytes.saturating_sub(bytes))
     }
 }
 
@@ -148,6 +103,13 @@ mod tests {
         (record.len() > 500).then(|| b"gone".to_vec())
     }
 
+    /// Applies [`drop_large`] to all segments that end at or before `until`.
+    fn replace_before(journal: &Journal, until: u64) -> Result<u64, Error> {
+        let segments = journal.closed_segments();
+        let selected = segments.iter().filter(|segment| segment.records.end <= until);
+        selected.map(|segment| journal.replace_records(segment, &mut drop_large)).sum()
+    }
+
     fn contents(journal: &Journal) -> Vec<(u64, Vec<u8>)> {
         journal.iter(journal.first_index()).map(Result::unwrap).collect()
     }
@@ -167,10 +129,10 @@ mod tests {
         assert_eq!(journal.read_range(10, 100).unwrap()[0].0, 10);
 
         journal.end_segment(1).unwrap();
-        let freed = journal.replace_records(200, &mut drop_large).unwrap();
+        let freed = replace_before(&journal, 200).unwrap();
         assert!(freed > 50_000);
         assert!(journal.disk_bytes() + freed <= before + 100);
-        assert_eq!(journal.replace_records(200, &mut drop_large).unwrap(), 0);
+        assert_eq!(replace_before(&journal, 200).unwrap(), 0);
         let now = contents(&journal);
         assert_eq!(now.len(), 300);
         let is_short = |index: &u64| now[*index as usize - 1].1 == b"gone";
@@ -185,6 +147,35 @@ mod tests {
     }
 
     #[test]
+    fn reading_starts_at_any_record_of_a_segment_that_was_rewritten_twice() {
+        let disk = SimDisk::new(1);
+        let options =
+            || Options { disk: disk.mount(), verify: crate::Verify::Tail, ..Options::default() };
+        let journal = Journal::open("/j", options()).unwrap().0;
+        for index in 1..=4000 {
+            journal.append(&[&record(index)]).unwrap();
+        }
+        journal.sync().unwrap();
+        journal.end_segment(1).unwrap();
+        let mut expected: Vec<_> = (0..=4000).map(record).collect();
+        for divisor in [7, 5] {
+            let mut replacement =
+                |index: u64, _: &[u8]| index.is_multiple_of(divisor).then(Vec::new);
+            journal.replace_records(&journal.closed_segments()[0], &mut replacement).unwrap();
+            expected.iter_mut().step_by(divisor as usize).for_each(Vec::clear);
+        }
+        let assert_readable = |journal: &Journal| {
+            for index in (1..=4000).step_by(93) {
+                let records = journal.read_range(index, 1).unwrap();
+                assert_eq!(records[0], (index, expected[index as usize].clone()));
+            }
+        };
+        assert_readable(&journal);
+        drop(journal);
+        assert_readable(&Journal::open("/j", options()).unwrap().0);
+    }
+
+    #[test]
     fn interrupted_replacement_leaves_valid_segments() {
         for seed in 0..60 {
             let disk = SimDisk::new(seed);
@@ -193,6 +184,10 @@ mod tests {
                 journal.append(&[&record(index)]).unwrap();
             }
             journal.sync().unwrap();
+            // The oldest segments are already compressed.
+            for segment in journal.closed_segments().iter().take(seed as usize % 3) {
+                journal.replace_records(segment, &mut |_, _| None).unwrap();
+            }
             let mut random = Random::new(seed);
             let fault = Fault {
                 on: None,
@@ -201,7 +196,7 @@ mod tests {
                 error: std::io::ErrorKind::StorageFull,
             };
             disk.inject(fault);
-            let replaced = journal.replace_records(u64::MAX, &mut drop_large);
+            let replaced = replace_before(&journal, u64::MAX);
             disk.clear_faults();
             if replaced.is_err() && seed % 2 == 0 {
                 // The journal accepts more records, unless the content of the disk is unknown.

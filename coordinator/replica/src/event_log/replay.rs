@@ -6,6 +6,7 @@
 use serde_json::Value;
 use tenon_history as history;
 
+use super::removed::{is_removed, is_replaceable, run_of};
 use super::{DocumentKind, EventLog, Record};
 use crate::error::Result;
 
@@ -22,6 +23,9 @@ impl EventLog {
 }
 
 /// Returns true if two event log records are equal except for the wording of messages.
+///
+/// The existing record can also be a tombstone from an interrupted transfer of a Raft snapshot. A
+/// later command then removes its run.
 pub(super) fn is_same_record(existing: &[u8], new: &[u8]) -> bool {
     let without_messages = |record| {
         split_record(record).map(|(mut content, rest)| {
@@ -30,6 +34,7 @@ pub(super) fn is_same_record(existing: &[u8], new: &[u8]) -> bool {
         })
     };
     existing == new
+        || is_removed(existing) && is_replaceable(new) && run_of(existing) == run_of(new)
         || without_messages(existing).is_some_and(|old| without_messages(new) == Some(old))
 }
 

@@ -209,6 +209,19 @@ fn the_event_log_starts_with_the_oldest_run() {
 }
 
 #[test]
+fn a_removed_run_only_counts_as_deleted_when_a_crash_cannot_bring_it_back() {
+    let mut member = TestMember::new();
+    let run = member.add_finished_run(1, 10, None);
+    let is_deleted = |member: &TestMember| member.replica.index().is_deleted(run).unwrap();
+    assert!(!is_deleted(&member));
+    member.replica.persist().unwrap();
+    member.forget(10, &[run], 0);
+    assert!(!is_deleted(&member) && member.replica.index().has_unpersisted_removals());
+    member.replica.persist().unwrap();
+    assert!(is_deleted(&member) && !member.replica.index().has_unpersisted_removals());
+}
+
+#[test]
 fn commands_can_be_applied_again_during_a_snapshot() {
     let mut member = TestMember::new();
     member.replica.persist().unwrap();

@@ -93,6 +93,19 @@ impl RunIndex {
         Ok(!self.is_forgotten(run) && self.store.get(&keys::run(run))?.is_some())
     }
 
+    /// Returns whether a run is unknown even to the persisted state, so that a crash cannot bring
+    /// it back.
+    pub fn is_deleted(&self, run: RunId) -> Result<bool> {
+        // A removed run stays in `forgotten` until the store is synced, so the store is read first.
+        let is_recent = self.recent().contains_key(&run);
+        Ok(!is_recent && self.store.get(&keys::run(run))?.is_none() && !self.is_forgotten(run))
+    }
+
+    /// Returns whether any run was removed after the last persist point.
+    pub fn has_unpersisted_removals(&self) -> bool {
+        !self.forgotten().in_range(..).is_empty()
+    }
+
     /// Returns all active runs.
     pub fn live(&self) -> Vec<RunId> {
         let is_live = |(_, recent): &(&RunId, &RecentRun)| !recent.over;

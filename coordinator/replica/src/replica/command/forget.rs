@@ -1,6 +1,7 @@
 //! The command that removes finished runs from the history. Readers stop seeing them immediately.
 //! They are deleted from the store when the state is next written to it. Their events stay in the
-//! event log until no run needs earlier records.
+//! event log until no run needs earlier records, but [`crate::event_log::Compactor`] deletes their
+//! output and documents.
 
 use std::collections::BTreeSet;
 
