@@ -22,7 +22,7 @@ pub enum WatchEventType {
 }
 
 /// Creates the events of one watch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WatchEventWriter {
     kind: &'static ResourceKind,
     format: ResponseFormat,

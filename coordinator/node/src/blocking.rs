@@ -7,6 +7,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use tenon_fault::{Fault, Result};
+use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::futures::TaskLocalFuture;
 
@@ -93,10 +94,7 @@ pub struct StreamMemory(Option<RequestCharge>);
 impl StreamMemory {
     /// Charges `bytes` to the client of the current request, if there is one.
     pub fn new(bytes: usize) -> Result<StreamMemory> {
-        match THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
-            Ok(Source::Client(client, _)) => Ok(StreamMemory(Some(client.admit(bytes)?))),
-            _ => Ok(StreamMemory(None)),
-        }
+        Ok(StreamMemory(current_client().map(|client| client.admit(bytes)).transpose()?))
     }
 
     /// Raises the charge to `bytes`, unless it is already higher. Fails if the budget is too small.
@@ -105,11 +103,11 @@ impl StreamMemory {
     }
 }
 
-/// Waits until the current request's client has read enough of its responses. [`blocking`] does so
-/// too.
-pub async fn wait_for_reader() {
-    if let Ok(Source::Client(client, _)) = THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
-        client.wait_for_reader().await;
+/// Returns the client whose threads the current future waits for, if there is one.
+pub(crate) fn current_client() -> Option<Arc<ClientBudget>> {
+    match THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
+        Ok(Source::Client(client, _)) => Some(client),
+        _ => None,
     }
 }
 
@@ -140,7 +138,15 @@ pub async fn with_permit<T>(
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = run_boxed(Box::new(move || Box::new(work()))).await?;
+    blocking_in(None, work).await
+}
+
+/// Like [`blocking`], but takes the thread from `pool` if there is one.
+pub(crate) async fn blocking_in<T: Send + 'static>(
+    pool: Option<&Runtime>,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = run_boxed(pool, Box::new(move || Box::new(work()))).await?;
     *done.downcast::<Result<T>>().map_err(|_| {
         Fault::internal("a blocking function has returned a value of the wrong type")
     })?
@@ -149,11 +155,18 @@ pub async fn blocking<T: Send + 'static>(
 type AnyResult = Box<dyn Any + Send>;
 
 /// With boxed types, this function is compiled only once, and not for each result type.
-async fn run_boxed(work: Box<dyn FnOnce() -> AnyResult + Send>) -> Result<AnyResult> {
+async fn run_boxed(
+    pool: Option<&Runtime>,
+    work: Box<dyn FnOnce() -> AnyResult + Send>,
+) -> Result<AnyResult> {
     let permits = acquire_permits().await?;
-    let thread = tokio::task::spawn_blocking(move || {
+    let work = move || {
         let _permits = permits;
         work()
-    });
+    };
+    let thread = match pool {
+        Some(pool) => pool.spawn_blocking(work),
+        None => tokio::task::spawn_blocking(work),
+    };
     thread.await.map_err(Fault::internal)
 }

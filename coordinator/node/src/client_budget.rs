@@ -1,7 +1,7 @@
 //! The threads and the memory that all requests of one client share on a coordinator.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use tenon_fault::{Fault, Result, codes};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -10,10 +10,15 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 /// time, for each thread of the client.
 const TURNS_PER_THREAD: usize = 8;
 
+static CORES: LazyLock<usize> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+
 /// The resources of one client. If the client uses them up, only its own requests wait or fail.
 pub struct ClientBudget {
     threads: Arc<Semaphore>,
     turns: Arc<Semaphore>,
+    /// Limits the client's streams to half of its threads, and to half of the cores.
+    stream_turns: Arc<Semaphore>,
     /// The limit for `request_bytes`. The same limit applies separately to `unsent_bytes`.
     max_bytes: usize,
     request_bytes: AtomicUsize,
@@ -39,6 +44,7 @@ impl ClientBudget {
         Arc::new(ClientBudget {
             threads: Arc::new(Semaphore::new(threads)),
             turns: Arc::new(Semaphore::new(threads * TURNS_PER_THREAD)),
+            stream_turns: Arc::new(Semaphore::new((threads.min(*CORES) / 2).max(1))),
             max_bytes,
             request_bytes: AtomicUsize::new(0),
             unsent_bytes: AtomicUsize::new(0),
@@ -75,6 +81,14 @@ impl ClientBudget {
     /// Waits until the client has few enough working requests for another one to begin.
     pub(crate) async fn acquire_turn(&self) -> Result<OwnedSemaphorePermit> {
         self.turns.clone().acquire_owned().await.map_err(Fault::internal)
+    }
+
+    /// Waits until another stream may produce a piece. Also returns whether it had to wait.
+    pub(crate) async fn acquire_stream_turn(&self) -> Result<(OwnedSemaphorePermit, bool)> {
+        if let Ok(turn) = self.stream_turns.clone().try_acquire_owned() {
+            return Ok((turn, false));
+        }
+        Ok((self.stream_turns.clone().acquire_owned().await.map_err(Fault::internal)?, true))
     }
 
     /// Waits for a free thread, and until the client has read enough of its responses.

@@ -61,18 +61,6 @@ impl EventSource {
         reader.first_index()
     }
 
-    /// Reads records from the in-memory cache, starting at the index `from`. Returns about
-    /// `max_bytes` of data, and at least one record if any exists.
-    ///
-    /// Returns `None` on a cache miss. Use [`EventSource::read`] in that case.
-    pub fn read_memory(&self, from: u64, max_bytes: usize) -> Option<Vec<(u64, Arc<[u8]>)>> {
-        let Log::Stored { reader, index } = &self.0 else { return Some(Vec::new()) };
-        let mut records = reader.read_tail(from, reader.visible(), max_bytes)?;
-        // After an error, the caller uses `read`, which reports it.
-        hide_removed_output(&mut records, index).ok()?;
-        Some(records)
-    }
-
     /// Reads records, beginning with the index `from`. Returns about `max_bytes`, but at least one
     /// record if there is one. Blocks the thread while it reads files.
     pub fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {

@@ -69,6 +69,7 @@ mod shells;
 mod sinks;
 pub mod stored;
 mod stored_object_reader;
+mod stream_turns;
 mod trace_export;
 mod transport;
 mod trust;
@@ -77,21 +78,20 @@ mod workspaces;
 
 pub use approvals::PendingApproval;
 pub use blobs::{ClusterChunks, Commit, Holder};
-pub use blocking::{
-    StreamMemory, ThreadLimit, blocking, end_turn, wait_for_reader, with_permit, with_thread,
-};
+pub use blocking::{StreamMemory, ThreadLimit, blocking, end_turn, with_permit, with_thread};
 pub use client_budget::{ClientBudget, RequestCharge, ResponseCharge};
 pub use cluster_change::ClusterChange;
 pub use cluster_status::Readiness;
 pub use event_source::EventSource;
 pub use node::{Handle, MemberNode, Node, ResultStream};
-pub use object_sizes::FULL_NAMESPACES;
+pub use object_sizes::{FULL_NAMESPACES, is_definition};
 pub use objects::ObjectChange;
 pub use options::NodeOptions;
 pub use run_objects::RunObjects;
 pub use runs::{RerunOptions, StartedRun};
 pub use session::{SendingEnd, SessionChannels};
 pub use stored_object_reader::StoredObjectReader;
+pub use stream_turns::{format_piece, in_stream_turn};
 pub use tenon_builtin::drivers::EXECUTOR_NAME;
 pub use trust::{NODE_CERTIFICATE, TLS_DIR, add_seconds, certificate_hosts};
 

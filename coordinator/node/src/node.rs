@@ -106,7 +106,7 @@ pub(crate) struct Shared {
     pub(crate) copying_chunks: tokio::sync::Mutex<()>,
     pub(crate) first_check: blobs::FirstCheck,
     pub(crate) storage_cache: quotas::StorageCache,
-    pub(crate) object_room: crate::object_sizes::ClusterRoom,
+    pub(crate) object_sizes: crate::object_sizes::ObjectSizes,
     pub(crate) parsers: ParserPool,
     pub(crate) forge_tokens: crate::repositories::tokens::TokenCache,
     /// Limits the commits that are read for requests and schedules at the same time.
@@ -195,7 +195,7 @@ impl Node {
             copying_chunks: tokio::sync::Mutex::default(),
             first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),
-            object_room: Default::default(),
+            object_sizes: Default::default(),
             parsers: ParserPool::new(options.parser_program.clone()),
             forge_tokens: Default::default(),
             fetch_slots: NamespaceSlots::default(),

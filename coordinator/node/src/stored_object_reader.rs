@@ -72,9 +72,11 @@ impl intake::StoredObjects for StoredObjectReader<'_> {
         }
         self.was_used = true;
         let mut names = Vec::new();
-        let visited = self.node.visit_stored_objects(kind, Some(namespace), &mut |object| {
-            names.push(object.key.name);
-            ControlFlow::Continue(())
+        let visited = self.node.require_member().and_then(|member| {
+            Ok(member.objects.visit(kind, Some(namespace), &mut |key, _| {
+                names.push(key.name);
+                ControlFlow::Continue(())
+            })?)
         });
         self.found(visited);
         names

@@ -70,7 +70,7 @@ pub struct Limits {
     /// Maximum size of the manifest of a run, in bytes.
     pub manifest_bytes: usize,
     /// Maximum total size of the stored objects of one kind in a namespace, in bytes. The cluster
-    /// has room for 16 times this size.
+    /// has room for 16 times this size. For definitions such as Pipelines, the factors are 4 and 32.
     pub namespace_object_bytes: usize,
     /// Maximum payload of a `Probe` request, in bytes.
     pub probe_bytes: usize,

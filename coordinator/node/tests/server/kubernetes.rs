@@ -563,3 +563,56 @@ async fn long_lists_and_watches_are_read_in_parts_without_gaps() {
     assert_eq!(events.iter().map(|event| name(&event["object"])).collect::<String>(), "cba");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn definitions_are_listed_in_pages_watched_changed_and_run() {
+    let server = Server::start(Limits::default()).await;
+    let pipelines = "/apis/tekton.dev/v1/namespaces/default/pipelines";
+    // Two of these Pipelines fill a part of a list.
+    for (name, team) in [("a", "x"), ("b", "y"), ("c", "x")] {
+        let mut spec = pipeline_run(name, &["t"])["spec"]["pipelineSpec"].take();
+        spec["description"] = "x".repeat(2100 << 10).into();
+        let pipeline = json!({"metadata": {"name": name, "labels": {"team": team}}, "spec": spec});
+        assert_eq!(server.post(pipelines, &pipeline.to_string()).await.status, 201);
+    }
+    let name = |object: &Value| {
+        assert_eq!(object["spec"]["tasks"][0]["name"], "t");
+        object["metadata"]["name"].as_str().unwrap().to_owned()
+    };
+    let names =
+        |list: &Value| list["items"].as_array().unwrap().iter().map(name).collect::<String>();
+    let list = async |query: &str| server.get(&format!("{pipelines}?{query}")).await;
+    assert_eq!(names(&list("").await.json()), "abc");
+    let first = list("labelSelector=team%3Dx&limit=1").await.json();
+    let next = first["metadata"]["continue"].as_str().unwrap();
+    let second = list(&format!("labelSelector=team%3Dx&limit=1&continue={next}")).await.json();
+    assert_eq!([names(&first), names(&second)], ["a", "c"]);
+    assert!(second["metadata"].get("continue").is_none());
+    assert_eq!(list("continue=x").await.status, 400);
+
+    let (path, merge) =
+        (format!("{pipelines}/a"), "content-type: application/merge-patch+json\r\n");
+    let patch = r#"{"spec": {"description": "short"}}"#;
+    assert_eq!(server.ask("PATCH", &path, merge, patch).await.status, 200);
+    let version = first["metadata"]["resourceVersion"].as_str().unwrap();
+    let changes = format!("{pipelines}?watch=1&timeoutSeconds=1&resourceVersion={version}");
+    let events = watch(&server, &changes).await;
+    assert_eq!(kinds(&events), ["MODIFIED"]);
+    assert_eq!(events[0]["object"], server.get(&path).await.json());
+
+    let run = json!({"metadata": {"name": "r"}, "spec": {"pipelineRef": {"name": "a"}}});
+    assert_eq!(server.post(RUNS, &run.to_string()).await.status, 201);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn deleting_a_namespace_frees_the_room_of_its_objects() {
+    let server =
+        Server::start(Limits { namespace_object_bytes: 18_000, ..Limits::default() }).await;
+    let (maps, value) = ("/api/v1/namespaces/team/configmaps", "x".repeat(10_000));
+    assert_eq!(server.post(maps, &map("a", &value)).await.status, 201);
+    assert_eq!(server.post(maps, &map("b", &value)).await.status, 413);
+    assert_eq!(server.ask("DELETE", "/api/v1/namespaces/team", "", "").await.status, 200);
+    assert_eq!(server.post(maps, &map("b", &value)).await.status, 201);
+    server.stop().await;
+}

@@ -24,9 +24,9 @@ pub struct AddedPart {
 }
 
 /// Buffers a subscription's events until the consumer takes them.
-pub trait EventBuffer: Default + Send + Sync {
+pub trait EventBuffer: Default + Send + 'static {
     /// The type in which a batch of events is returned.
-    type Batch;
+    type Batch: Send + 'static;
 
     /// Adds the event with the sequence number `seq`, omitting its first `skipped` lines of output.
     /// Also omits the lines that do not fit, because short lines grow a lot when they are formatted.

@@ -117,7 +117,7 @@ impl TaskRange {
 
 /// Returns the read size in bytes for the event log records from `first` to `last`. Short ranges
 /// are read one record at a time.
-pub fn read_size(first: u64, last: u64) -> usize {
+fn read_size(first: u64, last: u64) -> usize {
     if last - first < 4 { 1 } else { BATCH_BYTES }
 }
 

@@ -3,14 +3,16 @@
 //! The server reads the next events only when the client can receive them. A slow client therefore
 //! needs no memory on the server. If a client reads nothing for too long, its connection is closed.
 //! It can continue later at the same position without losing events.
+//!
+//! All reading, filtering and formatting happens in the client's turns ([`in_stream_turn`]).
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_history::{self as history, StoredEvent};
-use tenon_node::{EventSource, Handle, Readiness, blocking, wait_for_reader};
+use tenon_node::{EventSource, Handle, Readiness, blocking, format_piece, in_stream_turn};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::batch::LineBatch;
 use super::event_buffer::{EventBuffer, JsonLines};
 use super::event_filter::{EventFilter, EventHeader};
-use super::record_selector::{BATCH_BYTES, RecordSelector, read_records, read_size};
+use super::record_selector::{BATCH_BYTES, RecordSelector, read_records};
 use super::stream_limits::CountedStream;
 
 /// Maximum number of ranges of the event log that are read at once.
@@ -56,10 +58,27 @@ const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 /// determines the form in which the events are returned.
 pub struct Subscription<B = JsonLines> {
     node: Handle,
-    source: EventSource,
     visible: watch::Receiver<u64>,
     shutdown: CancellationToken,
     timeouts: StreamTimeouts,
+    /// Shared with the threads of the current turn. Only one side uses it at a time.
+    cursor: Arc<Mutex<Cursor<B>>>,
+    /// The time at which the last batch was returned, if more data was waiting then. Used to detect
+    /// slow clients.
+    last_returned_at: Option<Instant>,
+    /// The time at which this coordinator became unable to serve requests. Reset to `None` when it
+    /// is ready again or a new record arrives.
+    not_ready_since: Option<Instant>,
+    _counted: CountedStream,
+}
+
+/// Records of the event log, each with its index.
+type Records = Vec<(u64, Arc<[u8]>)>;
+
+/// The part of a subscription that reads and formats events. Its methods block the thread.
+struct Cursor<B> {
+    node: Handle,
+    source: EventSource,
     filter: EventFilter,
     run: String,
     /// The index of the next record to read from the event log.
@@ -72,13 +91,15 @@ pub struct Subscription<B = JsonLines> {
     has_ended: bool,
     /// Events that are ready for the client, but were not returned yet.
     buffer: B,
-    /// The time at which the last batch was returned, if more data was waiting then. Used to detect
-    /// slow clients.
-    last_returned_at: Option<Instant>,
-    /// The time at which this coordinator became unable to serve requests. Reset to `None` when it
-    /// is ready again or a new record arrives.
-    not_ready_since: Option<Instant>,
-    _counted: CountedStream,
+}
+
+/// The result of one turn of a subscription.
+enum Progress<T> {
+    Batch(T),
+    /// Records were read, but none matched the filter.
+    Skipped,
+    /// All visible records were read before this turn.
+    CaughtUp,
 }
 
 impl<B: EventBuffer> Subscription<B> {
@@ -106,12 +127,9 @@ impl<B: EventBuffer> Subscription<B> {
             })
             .await?
         };
-        Ok(Subscription {
-            node,
+        let cursor = Cursor {
+            node: node.clone(),
             source,
-            visible,
-            shutdown,
-            timeouts,
             run: filter.run.map(|run| run.to_string()).unwrap_or_default(),
             seq: filter.since,
             filter,
@@ -120,6 +138,13 @@ impl<B: EventBuffer> Subscription<B> {
             selector: RecordSelector::default(),
             has_ended: false,
             buffer: B::default(),
+        };
+        Ok(Subscription {
+            node,
+            visible,
+            shutdown,
+            timeouts,
+            cursor: Arc::new(Mutex::new(cursor)),
             last_returned_at: None,
             not_ready_since: None,
             _counted: counted,
@@ -129,21 +154,37 @@ impl<B: EventBuffer> Subscription<B> {
     /// Returns the `seq` of the last event that was examined. Events up to this number were
     /// returned or did not match the filter.
     pub fn seq(&self) -> u64 {
-        self.seq
+        lock(&self.cursor).seq
     }
 
     /// Returns the next events. If the filter asks for new events, waits until some arrive. Must
     /// not be called again after an error.
     pub async fn next(&mut self) -> Result<StreamItem<B::Batch>> {
-        self.next_before(Instant::now() + self.timeouts.idle_interval).await
+        self.next_with(|batch| batch).await
     }
 
-    /// Returns the next events without waiting, or [`StreamItem::Idle`] if there are none.
-    pub async fn next_available(&mut self) -> Result<StreamItem<B::Batch>> {
-        self.next_before(Instant::now()).await
+    /// Like [`Subscription::next`], but also applies `convert` to the batch in the client's turn.
+    pub async fn next_with<T: Send + 'static>(
+        &mut self,
+        convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
+    ) -> Result<StreamItem<T>> {
+        self.next_before(Instant::now() + self.timeouts.idle_interval, convert).await
     }
 
-    async fn next_before(&mut self, idle_at: Instant) -> Result<StreamItem<B::Batch>> {
+    /// Like [`Subscription::next_with`], but returns [`StreamItem::Idle`] instead of waiting for new
+    /// events.
+    pub async fn next_available<T: Send + 'static>(
+        &mut self,
+        convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
+    ) -> Result<StreamItem<T>> {
+        self.next_before(Instant::now(), convert).await
+    }
+
+    async fn next_before<T: Send + 'static>(
+        &mut self,
+        idle_at: Instant,
+        convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
+    ) -> Result<StreamItem<T>> {
         if let Some(taken) = self.last_returned_at.take()
             && taken.elapsed() > self.timeouts.stall_timeout
         {
@@ -152,33 +193,33 @@ impl<B: EventBuffer> Subscription<B> {
         if self.shutdown.is_cancelled() {
             return Err(stopping_error());
         }
-        if let Some(batch) = self.take_batch() {
-            return Ok(StreamItem::Batch(batch));
-        }
-        while !self.has_ended {
+        while !lock(&self.cursor).is_finished() {
             let visible = *self.visible.borrow_and_update();
-            match self.read(visible).await? {
-                // A full batch is returned without any wait, so that it is charged to the client
-                // before its other streams copy the same events.
-                Some(records) => {
-                    if self.fill_batch(records)? {
-                        break;
+            let progress = if lock(&self.cursor).only_awaits_records(visible) {
+                Progress::CaughtUp
+            } else {
+                let turn = in_stream_turn(advance(self.cursor.clone(), visible, convert.clone()));
+                self.shutdown.run_until_cancelled(turn).await.ok_or_else(stopping_error)??
+            };
+            match progress {
+                Progress::Batch(batch) => {
+                    let cursor = lock(&self.cursor);
+                    if cursor.buffer.size() > 0 || cursor.next <= *self.visible.borrow() {
+                        self.last_returned_at = Some(Instant::now());
                     }
+                    return Ok(StreamItem::Batch(batch));
                 }
-                None if self.buffer.size() > 0 => break,
-                None if self.run_is_over(visible).await? || !self.filter.follow => {
-                    self.has_ended = true;
-                }
+                Progress::Skipped => {}
+                Progress::CaughtUp if lock(&self.cursor).has_ended => {}
                 // This is checked here, because events that do not match the filter must not delay
                 // the idle signal.
-                None if Instant::now() >= idle_at => return Ok(StreamItem::Idle(self.seq)),
-                None => self.wait(idle_at).await?,
+                Progress::CaughtUp if Instant::now() >= idle_at => {
+                    return Ok(StreamItem::Idle(self.seq()));
+                }
+                Progress::CaughtUp => self.wait(idle_at).await?,
             }
         }
-        match self.take_batch() {
-            Some(batch) => Ok(StreamItem::Batch(batch)),
-            None => Ok(StreamItem::End),
-        }
+        Ok(StreamItem::End)
     }
 
     /// Waits for new records until the deadline `until`.
@@ -211,86 +252,108 @@ impl<B: EventBuffer> Subscription<B> {
         Ok(())
     }
 
-    /// Returns the next batch of buffered events, or `None` if there are none. Large batches are
-    /// split.
-    fn take_batch(&mut self) -> Option<B::Batch> {
-        let piece = self.buffer.take(self.seq)?;
-        if self.buffer.size() > 0 || self.next <= *self.visible.borrow() {
-            self.last_returned_at = Some(Instant::now());
-        }
-        Some(piece)
+    fn too_slow(&self) -> Fault {
+        let message = format!(
+            "the client has not read the waiting events for {} s",
+            self.timeouts.stall_timeout.as_secs()
+        );
+        Fault::new(codes::OVERLOADED_SLOW_SUBSCRIBER, message)
+            .hint("no events are lost; continue after the last seq that you have received")
+    }
+}
+
+/// Reads the next records up to the index `visible`, and formats one batch of them. Also returns the
+/// approximate size of the batch in bytes.
+async fn advance<B: EventBuffer, T: Send + 'static>(
+    cursor: Arc<Mutex<Cursor<B>>>,
+    visible: u64,
+    convert: impl FnOnce(B::Batch) -> T + Send + 'static,
+) -> Result<(Progress<T>, usize)> {
+    let reader = cursor.clone();
+    let Some(records) = blocking(move || lock(&reader).read(visible)).await? else {
+        return Ok((Progress::CaughtUp, 0));
+    };
+    format_piece(move || {
+        let mut cursor = lock(&cursor);
+        cursor.fill_batch(records)?;
+        let (bytes, seq) = (cursor.buffer.size(), cursor.seq);
+        let batch = cursor.buffer.take(seq).map(convert);
+        Ok((batch.map_or(Progress::Skipped, Progress::Batch), bytes))
+    })
+    .await
+}
+
+fn lock<B>(cursor: &Mutex<Cursor<B>>) -> MutexGuard<'_, Cursor<B>> {
+    cursor.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<B: EventBuffer> Cursor<B> {
+    fn is_finished(&self) -> bool {
+        self.has_ended && self.buffer.size() == 0
     }
 
-    /// Reads the next records that may match the filter. Returns `None` if no records are left up
-    /// to the index `visible`.
-    async fn read(&mut self, visible: u64) -> Result<Option<Vec<(u64, Arc<[u8]>)>>> {
-        if self.next > visible {
-            return Ok(None);
+    /// Returns whether the stream can neither continue nor end before a record follows the index
+    /// `visible`.
+    fn only_awaits_records(&self, visible: u64) -> bool {
+        self.next > visible
+            && self.buffer.size() == 0
+            && self.filter.follow
+            && self.filter.run.is_none()
+    }
+
+    /// Reads the records for the next batch, which are none if the buffer still has events. Returns
+    /// `None` if nothing is left up to the index `visible`, and then checks whether the stream has
+    /// ended.
+    fn read(&mut self, visible: u64) -> Result<Option<Records>> {
+        if self.buffer.size() > 0 {
+            return Ok(Some(Vec::new()));
         }
-        // A reader whose filter matches few events must not block other tasks.
-        tokio::task::yield_now().await;
-        self.shutdown.run_until_cancelled(wait_for_reader()).await.ok_or_else(stopping_error)?;
-        let Some(run) = self.filter.run else {
-            return self.read_ranges(vec![(self.next, visible)]).await.map(Some);
+        let ranges = self.next_ranges(visible)?;
+        let Some((first, _)) = ranges.first() else {
+            self.next = self.next.max(visible + 1);
+            self.has_ended = self.run_is_over(visible)? || !self.filter.follow;
+            return Ok(None);
         };
+        let records = read_records(&self.source, &ranges)?;
+        match records.first() {
+            Some((index, _)) if index == first => Ok(Some(records)),
+            _ => Err(events_deleted_error(self.filter.since.max(self.seq))),
+        }
+    }
+
+    /// Returns the next index ranges up to `visible` whose records may match the filter.
+    fn next_ranges(&mut self, visible: u64) -> Result<Vec<(u64, u64)>> {
+        if self.next > visible {
+            return Ok(Vec::new());
+        }
+        let Some(run) = self.filter.run else { return Ok(vec![(self.next, visible)]) };
         while self.ranges.front().is_some_and(|(_, last)| *last < self.next) {
             self.ranges.pop_front();
         }
         if self.ranges.is_empty() {
-            let (source, filter, next) = (self.source.clone(), self.filter.clone(), self.next);
-            let mut selector = self.selector;
-            let found = blocking(move || {
-                let ranges = selector.ranges(&source, run, &filter, next)?;
-                Ok((ranges, selector))
-            });
-            let (ranges, selector) = found.await?;
-            (self.ranges, self.selector) = (ranges.into(), selector);
+            self.ranges = self.selector.ranges(&self.source, run, &self.filter, self.next)?.into();
         }
         let ranges = self.ranges.iter().take(MAX_RANGES_PER_READ).map(|(first, last)| {
             let first = self.next.max(*first);
             (first, visible.min(*last))
         });
-        let ranges: Vec<(u64, u64)> = ranges.filter(|(first, last)| first <= last).collect();
-        if ranges.is_empty() {
-            self.next = visible + 1;
-            return Ok(None);
-        }
-        self.read_ranges(ranges).await.map(Some)
+        Ok(ranges.filter(|(first, last)| first <= last).collect())
     }
 
-    /// Reads the first records of the given index ranges, about [`BATCH_BYTES`] in total.
-    async fn read_ranges(&self, ranges: Vec<(u64, u64)>) -> Result<Vec<(u64, Arc<[u8]>)>> {
-        let Some((first, last)) = ranges.first().copied() else { return Ok(Vec::new()) };
-        let records = match self.source.read_memory(first, read_size(first, last)) {
-            Some(mut records) => {
-                records.retain(|(index, _)| *index <= last);
-                records
-            }
-            None => {
-                let source = self.source.clone();
-                blocking(move || read_records(&source, &ranges)).await?
-            }
-        };
-        match records.first() {
-            Some((index, _)) if *index == first => Ok(records),
-            _ => Err(self.events_deleted_error()),
-        }
-    }
-
-    /// Adds event log records to the buffer. Returns `true` if the batch must be sent now.
-    fn fill_batch(&mut self, records: Vec<(u64, Arc<[u8]>)>) -> Result<bool> {
+    /// Adds event log records to the buffer until it is full.
+    fn fill_batch(&mut self, records: Records) -> Result<()> {
         for (index, record) in records {
             // A large event gets its own batch, because only the message being sent is charged.
             if self.buffer.size() > 0 && record.len() > BATCH_BYTES {
-                return Ok(true);
+                break;
             }
             self.process_record(index, &record)?;
             // Compressed output can be many times larger after decompression.
             if self.has_ended || self.buffer.size() >= BATCH_BYTES {
-                return Ok(true);
+                break;
             }
         }
-        Ok(false)
+        Ok(())
     }
 
     fn process_record(&mut self, index: u64, record: &[u8]) -> Result<()> {
@@ -320,27 +383,10 @@ impl<B: EventBuffer> Subscription<B> {
 
     /// Returns whether the selected run has ended and all its events were examined. Fails if the
     /// run was deleted in the meantime.
-    async fn run_is_over(&self, visible: u64) -> Result<bool> {
+    fn run_is_over(&self, visible: u64) -> Result<bool> {
         let Some(run) = self.filter.run else { return Ok(false) };
-        let (node, source) = (self.node.clone(), self.source.clone());
-        blocking(move || {
-            let found = node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))?;
-            Ok(found.ended_at.is_some() && source.ranges_of(run, visible + 1)?.is_empty())
-        })
-        .await
-    }
-
-    fn events_deleted_error(&self) -> Fault {
-        events_deleted_error(self.filter.since.max(self.seq))
-    }
-
-    fn too_slow(&self) -> Fault {
-        let message = format!(
-            "the client has not read the waiting events for {} s",
-            self.timeouts.stall_timeout.as_secs()
-        );
-        Fault::new(codes::OVERLOADED_SLOW_SUBSCRIBER, message)
-            .hint("no events are lost; continue after the last seq that you have received")
+        let found = self.node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))?;
+        Ok(found.ended_at.is_some() && self.source.ranges_of(run, visible + 1)?.is_empty())
     }
 }
 

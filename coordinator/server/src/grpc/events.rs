@@ -28,10 +28,8 @@ impl Events for Service {
         let subscription = self.with_metrics("subscribe", open).await?;
         let batches = stream::unfold(Some(subscription), |subscription| async {
             let mut subscription = subscription?;
-            match subscription.next().await {
-                Ok(StreamItem::Batch(batch)) => {
-                    Some((Ok(batch_message(&batch)), Some(subscription)))
-                }
+            match subscription.next_with(|batch| batch_message(&batch)).await {
+                Ok(StreamItem::Batch(message)) => Some((Ok(message), Some(subscription))),
                 Ok(StreamItem::Idle(last_seq)) => {
                     let alive = EventBatch { lines: Vec::new(), last_seq };
                     Some((Ok(alive), Some(subscription)))

@@ -11,7 +11,7 @@ use tenon_proto::control::v1::SubscribeRequest;
 
 use super::{ApiCall, content};
 use crate::access::StreamErrorFormat;
-use crate::events::batch::parse_seq;
+use crate::events::batch::{LineBatch, parse_seq};
 use crate::events::subscription::{StreamItem, Subscription};
 
 /// The format in which a client gets an event stream.
@@ -19,6 +19,15 @@ use crate::events::subscription::{StreamItem, Subscription};
 enum Format {
     Ndjson,
     Sse,
+}
+
+impl Format {
+    fn encode(self, batch: LineBatch) -> Bytes {
+        match self {
+            Format::Ndjson => batch.text,
+            Format::Sse => to_server_sent_events(&batch.text),
+        }
+    }
 }
 
 pub async fn all_events(mut call: ApiCall) -> Result<Response> {
@@ -51,7 +60,7 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
     let mut subscription: Subscription = call.api.subscribe(request, &call.context).await?;
     let mut first = None;
     if last_id.is_some() && format == Format::Sse && may_be_over {
-        first = Some(subscription.next_available().await?);
+        first = Some(subscription.next_available(move |batch| format.encode(batch)).await?);
         if first == Some(StreamItem::End) {
             // Status 204 is the only response that stops a browser from reconnecting.
             return Ok(StatusCode::NO_CONTENT.into_response());
@@ -101,7 +110,7 @@ fn last_event_id(call: &ApiCall) -> Result<Option<u64>> {
 
 fn encode_stream(
     subscription: Subscription,
-    first: Option<StreamItem>,
+    first: Option<StreamItem<Bytes>>,
     format: Format,
     sends_heartbeats: bool,
 ) -> impl futures_util::Stream<Item = Result<Bytes, axum::Error>> + Send + 'static {
@@ -111,13 +120,10 @@ fn encode_stream(
         loop {
             let next = match first.take() {
                 Some(next) => Ok(next),
-                None => subscription.next().await,
+                None => subscription.next_with(move |batch| format.encode(batch)).await,
             };
             let piece = match next {
-                Ok(StreamItem::Batch(batch)) => match format {
-                    Format::Ndjson => batch.text,
-                    Format::Sse => to_server_sent_events(&batch.text),
-                },
+                Ok(StreamItem::Batch(text)) => text,
                 Ok(StreamItem::Idle(seq)) => match format {
                     Format::Ndjson if sends_heartbeats => {
                         format!("{{\"kind\":\"stream-heartbeat\",\"seq\":{seq}}}\n").into()

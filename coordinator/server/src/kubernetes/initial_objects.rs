@@ -36,10 +36,15 @@ impl InitialObjects {
     /// Returns the memory, in bytes, of the objects that only this queue keeps alive.
     pub fn own_bytes(&self) -> usize {
         let size = |unsent: &UnsentObject| match unsent {
-            UnsentObject::Own(object) => object.size,
+            UnsentObject::Own(object) => object.kept_bytes(),
             UnsentObject::Cached(_) => 0,
         };
         self.0.iter().map(size).sum()
+    }
+
+    /// Returns the memory of the queue itself in bytes.
+    pub fn queue_bytes(&self) -> usize {
+        self.0.capacity() * size_of::<UnsentObject>()
     }
 
     /// Removes and returns the next object, or `None` if the queue is empty.
@@ -62,13 +67,13 @@ mod tests {
     fn a_watch_only_keeps_the_objects_alive_for_which_its_client_is_charged() {
         let object = |name: &str| CachedObject::new(name.into(), ResourceVersion::complete(1));
         let [current, replaced, own] = ["current", "replaced", "own"].map(object);
-        let own_bytes = own.size;
+        let own_bytes = own.kept_bytes();
         let mut queue = InitialObjects::new(vec![current.clone(), own, replaced.clone()]);
         assert_eq!(queue.own_bytes(), own_bytes);
 
         drop(replaced);
-        assert_eq!(queue.pop().unwrap().unwrap().value, current.value);
-        assert_eq!(queue.pop().unwrap().unwrap().value, "own");
+        assert_eq!(queue.pop().unwrap().unwrap().value(), current.value());
+        assert_eq!(*queue.pop().unwrap().unwrap().value(), "own");
         assert!(queue.pop().is_err());
         assert!(queue.pop().unwrap().is_none());
     }

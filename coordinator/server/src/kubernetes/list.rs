@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use tenon_fault::Fault;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::{Status, table};
-use tenon_node::blocking;
+use tenon_node::{blocking, is_definition};
 
 use super::errors::Result;
-use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
+use super::read::{ListPage, ObjectSelection, read_definitions_page, read_page, to_api_version};
 use super::responses::{self, current_time};
 use super::{KubernetesCall, KubernetesState};
 
@@ -66,6 +66,9 @@ pub async fn handle_list(
 impl ListWriter {
     fn read_part(&self) -> Result<ListPage> {
         let limit = self.limit.map(|limit| limit - self.count);
+        if is_definition(self.wanted.kind.kind) {
+            return read_definitions_page(&self.state.cache, &self.wanted, limit, &self.next);
+        }
         read_page(&self.state.api.node, &self.state.cache, &self.wanted, limit, &self.next)
     }
 
@@ -102,7 +105,7 @@ impl ListWriter {
                 text.push(b',');
             }
             self.count += 1;
-            self.write_item(&mut text, &object.value);
+            self.write_item(&mut text, &object.value());
         }
         self.next.clone_from(&page.next);
         if !self.next.is_empty() && self.limit.is_none_or(|limit| self.count < limit) {

@@ -2,6 +2,7 @@
 //! run.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -29,6 +30,7 @@ use crate::events::subscription::{StreamItem, Subscription};
 const MAX_TAIL_BYTES: usize = 10 << 20;
 
 /// The step or sidecar whose output a client has requested with `kubectl logs`.
+#[derive(Clone)]
 struct StepContainer {
     run: String,
     task_run: String,
@@ -62,15 +64,15 @@ pub async fn handle_request(call: KubernetesCall, at: &ObjectPath) -> Result<Res
     let seconds = options.since_seconds.and_then(|it| i64::try_from(it).ok());
     let since = seconds.map(|it| now().saturating_sub(it.saturating_mul(1000)));
     let since = since.or(options.since.map(|it| it.as_millisecond()));
-    let mut output = ContainerLog {
-        subscription,
+    let formatter = LogFormatter {
         container,
         since: Time(since.unwrap_or(i64::MIN)),
-        remaining_bytes: options.limit_bytes.unwrap_or(u64::MAX),
         has_timestamps: options.timestamps,
         continues_line: false,
         is_over: false,
     };
+    let remaining_bytes = options.limit_bytes.unwrap_or(u64::MAX);
+    let mut output = ContainerLog { subscription, formatter, remaining_bytes };
     let last = match options.tail_lines {
         Some(lines) => Some(output.read_tail(usize::try_from(lines).unwrap_or(usize::MAX)).await?),
         None => None,
@@ -128,11 +130,17 @@ async fn find_container(
 /// Reads the output of a step or sidecar from the events of its run.
 struct ContainerLog {
     subscription: Subscription<DecodedEvents>,
+    formatter: LogFormatter,
+    /// The number of bytes left before the request's size limit is reached.
+    remaining_bytes: u64,
+}
+
+/// Converts the events of a task to the output of one of its containers.
+#[derive(Clone)]
+struct LogFormatter {
     container: StepContainer,
     /// The start time that the client has requested. Earlier lines are omitted.
     since: Time,
-    /// The number of bytes left before the request's size limit is reached.
-    remaining_bytes: u64,
     has_timestamps: bool,
     /// True if the previous event ended in the middle of a line, which the next event continues.
     continues_line: bool,
@@ -142,17 +150,18 @@ struct ContainerLog {
 impl ContainerLog {
     /// Returns the next part of the output, or `None` if the output has ended.
     async fn next(&mut self) -> Option<Bytes> {
-        while !self.is_over && self.remaining_bytes > 0 {
-            let mut text = Vec::new();
-            match self.subscription.next().await {
-                Ok(StreamItem::Batch(batch)) => {
-                    self.read(&batch, &mut |line| text.extend(line));
+        while !self.formatter.is_over && self.remaining_bytes > 0 {
+            let formatter = self.formatter.clone();
+            match self.subscription.next_with(move |events| formatter.format_events(&events)).await
+            {
+                Ok(StreamItem::Batch((text, formatter))) => {
+                    self.formatter = formatter;
+                    if !text.is_empty() {
+                        return Some(text.into());
+                    }
                 }
                 Ok(StreamItem::Idle(_)) => {}
-                Ok(StreamItem::End) | Err(_) => self.is_over = true,
-            }
-            if !text.is_empty() {
-                return Some(text.into());
+                Ok(StreamItem::End) | Err(_) => self.formatter.is_over = true,
             }
         }
         None
@@ -160,19 +169,38 @@ impl ContainerLog {
 
     /// Returns the last `count` lines of the output so far.
     async fn read_tail(&mut self, count: usize) -> Result<Bytes> {
-        let mut tail = Tail { max_lines: count, ..Tail::default() };
-        while !self.is_over {
-            match self.subscription.next_available().await? {
-                StreamItem::Batch(batch) => self.read(&batch, &mut |part| tail.push(&part)),
+        let tail = Arc::new(Mutex::new(Tail { max_lines: count, ..Tail::default() }));
+        while !self.formatter.is_over {
+            let (formatter, tail) = (self.formatter.clone(), tail.clone());
+            let append = move |events: Vec<DecodedEvent>| {
+                let (text, formatter) = formatter.format_events(&events);
+                tail.lock().unwrap_or_else(PoisonError::into_inner).push(&text);
+                formatter
+            };
+            match self.subscription.next_available(append).await? {
+                StreamItem::Batch(formatter) => self.formatter = formatter,
                 StreamItem::Idle(_) => break,
-                StreamItem::End => self.is_over = true,
+                StreamItem::End => self.formatter.is_over = true,
             }
         }
-        Ok(Vec::from(tail.text).into())
+        let text = std::mem::take(&mut tail.lock().unwrap_or_else(PoisonError::into_inner).text);
+        Ok(Vec::from(text).into())
     }
 
-    /// Calls `take` with each line that the container has printed in the given events.
-    fn read(&mut self, events: &[DecodedEvent], take: &mut dyn FnMut(Vec<u8>)) {
+    /// Truncates a piece of output to the request's remaining size limit.
+    fn limit_size(&mut self, piece: &[u8]) -> Bytes {
+        let length = piece.len().min(usize::try_from(self.remaining_bytes).unwrap_or(usize::MAX));
+        self.remaining_bytes -= length as u64;
+        // Only the length is charged to the client, so the larger buffer must not be kept.
+        Bytes::copy_from_slice(&piece[..length])
+    }
+}
+
+impl LogFormatter {
+    /// Returns the text that the container has printed in the given events, and the formatter for
+    /// the following events.
+    fn format_events(mut self, events: &[DecodedEvent]) -> (Vec<u8>, LogFormatter) {
+        let mut text = Vec::new();
         for decoded in events {
             let event = &decoded.event;
             // Events of sidecars do not contain the number of the attempt.
@@ -186,17 +214,17 @@ impl ContainerLog {
                 _ => {
                     let since = self.since.0;
                     let lines = decoded.lines().filter(|line| line.time_ms >= since);
-                    lines.for_each(|line| take(self.format(line)));
+                    lines.for_each(|line| self.write_line(line, &mut text));
                 }
             }
             if self.is_over {
-                return;
+                break;
             }
         }
+        (text, self)
     }
 
-    fn format(&mut self, line: Line<'_>) -> Vec<u8> {
-        let mut text = Vec::with_capacity(line.text.len() + 32);
+    fn write_line(&mut self, line: Line<'_>, text: &mut Vec<u8>) {
         if self.has_timestamps && !self.continues_line {
             // Timestamps of events have milliseconds, but Kubernetes writes nanoseconds.
             let time = Time(line.time_ms).to_string();
@@ -207,15 +235,6 @@ impl ContainerLog {
         if !line.partial {
             text.push(b'\n');
         }
-        text
-    }
-
-    /// Truncates a piece of output to the request's remaining size limit.
-    fn limit_size(&mut self, piece: &[u8]) -> Bytes {
-        let length = piece.len().min(usize::try_from(self.remaining_bytes).unwrap_or(usize::MAX));
-        self.remaining_bytes -= length as u64;
-        // Only the length is charged to the client, so the larger buffer must not be kept.
-        Bytes::copy_from_slice(&piece[..length])
     }
 }
 
@@ -228,7 +247,7 @@ struct Tail {
 }
 
 impl Tail {
-    /// Appends a line or a part of a line.
+    /// Appends output, which may end in the middle of a line.
     fn push(&mut self, part: &[u8]) {
         self.text.extend(part);
         self.line_breaks += part.iter().fold(0, |count, byte| count + usize::from(*byte == b'\n'));

@@ -229,8 +229,11 @@ impl KubernetesCall {
                     accept::objects(self.header(header::ACCEPT), IncludedObject::default())?;
                 self.refresh().await?;
                 let (node, found) = (self.state.api.node.clone(), self.get(&at).await?);
-                let found = blocking(move || quotas::with_usage(&node, found)).await?;
-                Ok(responses::object_response(StatusCode::OK, at.kind, &found.value, format))
+                let respond = move || {
+                    let found = quotas::with_usage(&node, found)?;
+                    Ok(responses::object_response(StatusCode::OK, at.kind, &found.value(), format))
+                };
+                Ok(blocking(respond).await?)
             }
             "list" | "watch" => {
                 let options = ListOptions::read(&self.parameters)?;

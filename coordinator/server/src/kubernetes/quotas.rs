@@ -39,12 +39,12 @@ pub fn activate(
 ///
 /// The watch cache does not contain the usage, because it changes whenever a task starts or ends.
 pub fn with_usage(node: &Handle, cached: Arc<CachedObject>) -> Result<Arc<CachedObject>> {
-    if cached.value["kind"] != object::KIND {
+    if cached.outline()["kind"] != object::KIND {
         return Ok(cached);
     }
-    let namespace = key_of(&cached.value).namespace;
+    let namespace = key_of(cached.outline()).namespace;
     let usage = node.quota_usage(Some(&namespace))?.remove(&namespace).unwrap_or_default();
-    let mut value = cached.value.clone();
+    let mut value = cached.value().into_owned();
     object::set_used(&mut value, &usage.used);
     Ok(cached.with_value(value))
 }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use serde_json::Value;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Value, json};
 use tenon_engine::{RunId, Time};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::ListOptions;
@@ -15,6 +17,7 @@ use tenon_node::Handle;
 use tenon_query::page_token::PageToken;
 use tenon_replica::replica::ObjectKey;
 
+use super::cache::object::key_of;
 use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;
 use super::{namespaces, quotas, settings};
@@ -146,8 +149,8 @@ pub fn read_page(
     })?;
     if !wanted.is_of_runs() {
         let implicit_object = |object| implicit_object(node, object);
-        items.retain(|shown| wanted.matches(&shown.value));
-        let has_default = items.iter().any(|it| it.value["metadata"]["name"] == "default");
+        items.retain(|shown| wanted.matches(shown.outline()));
+        let has_default = items.iter().any(|it| it.outline()["metadata"]["name"] == "default");
         if kind == "ServiceAccount" && !wanted.namespace.is_empty() && !has_default {
             let account = namespaces::default_account(&wanted.namespace);
             items.extend(Some(account).filter(|it| wanted.matches(it)).map(implicit_object));
@@ -155,14 +158,16 @@ pub fn read_page(
         if kind == "ConfigMap" {
             let mut own = settings::default_config_maps(&wanted.namespace);
             own.retain(|it| {
-                items.iter().all(|known| known.value["metadata"]["name"] != it["metadata"]["name"])
+                items
+                    .iter()
+                    .all(|known| known.outline()["metadata"]["name"] != it["metadata"]["name"])
             });
             items.extend(own.into_iter().filter(|it| wanted.matches(it)).map(implicit_object));
         }
         if kind == namespaces::KIND {
             // A user with a token for certain namespaces sees them even if they are empty.
             let mut own = wanted.caller.namespaces();
-            own.retain(|name| items.iter().all(|it| it.value["metadata"]["name"] != **name));
+            own.retain(|name| items.iter().all(|it| it.outline()["metadata"]["name"] != **name));
             let own = own.iter().map(|name| namespaces::implicit_namespace(name));
             items.extend(own.filter(|it| wanted.matches(it)).map(implicit_object));
         }
@@ -217,6 +222,46 @@ pub fn read_page(
     }
 }
 
+/// Like [`read_page`], but for definitions such as Pipelines, which are too many for one page. The
+/// token contains the version of the first page, and the namespace and name of the last object.
+pub fn read_definitions_page(
+    cache: &WatchCache,
+    wanted: &ObjectSelection,
+    limit: Option<usize>,
+    after: &str,
+) -> Result<ListPage> {
+    let kind = wanted.kind.kind;
+    let (mut index, end, all) = cache.read(|state| {
+        let all = state.list(kind, &wanted.namespace).map(|(object, _)| object.clone());
+        (state.index(), state.end(), all.collect::<Vec<_>>())
+    })?;
+    let mut start = 0;
+    if !after.is_empty() {
+        let json = URL_SAFE_NO_PAD.decode(after).unwrap_or_default();
+        let (first, namespace, name): (u64, String, String) = serde_json::from_slice(&json)
+            .map_err(|_| Status::bad_request("continue key is not valid"))?;
+        let last = ObjectKey::new(kind, &namespace, &name);
+        start = all.partition_point(|object| key_of(object.outline()) <= last);
+        index = index.min(first);
+    }
+    let mut matching =
+        all.into_iter().skip(start).filter(|object| wanted.matches(object.outline()));
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    while bytes < PAGE_BYTES
+        && limit.is_none_or(|limit| items.len() < limit)
+        && let Some(object) = matching.next()
+    {
+        bytes += object.kept_bytes();
+        items.push(object);
+    }
+    let next = items.last().filter(|_| matching.next().is_some()).map(|last| {
+        let ObjectKey { namespace, name, .. } = key_of(last.outline());
+        URL_SAFE_NO_PAD.encode(json!([index, namespace, name]).to_string())
+    });
+    let version = ResourceVersion::complete(index);
+    Ok(ListPage { items, version, next: next.unwrap_or_default(), end })
+}
+
 /// Adds the standard metadata to a built-in object, which exists in every cluster without being
 /// created. Its `resourceVersion` never changes.
 fn implicit_object(node: &Handle, mut object: Value) -> Arc<CachedObject> {
@@ -253,7 +298,7 @@ impl RunObjectList<'_> {
 
     /// Adds the matching objects of a run to `items`.
     fn add_run_objects(&self, run: RunId, items: &mut Vec<Arc<CachedObject>>) -> Result<()> {
-        let admits = |shown: &&Arc<CachedObject>| self.wanted.matches(&shown.value);
+        let admits = |shown: &&Arc<CachedObject>| self.wanted.matches(shown.outline());
         if self.cached.contains(&run) {
             items.extend(self.by_run.get(&run).into_iter().flatten().filter(admits).cloned());
             return Ok(());

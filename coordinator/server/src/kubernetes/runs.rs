@@ -50,7 +50,7 @@ pub async fn create(
     let said = started.warnings.into_iter().filter(|it| it.code != codes::REFERENCE_MISSING);
     warnings.extend(said.map(|it| it.message));
     call.state.cache.catch_up().await?;
-    Ok(call.get(at).await?.value.clone())
+    Ok(call.get(at).await?.value().into_owned())
 }
 
 /// Returns a warning for each ServiceAccount that a run needs but that does not exist. On a
@@ -153,7 +153,7 @@ pub async fn update(
         Some(_) => None,
     };
     if dry_run {
-        let mut value = call.get(at).await?.value.clone();
+        let mut value = call.get(at).await?.value().into_owned();
         let version = value["metadata"]["resourceVersion"].take();
         value["metadata"] = change.new["metadata"].clone();
         value["metadata"]["resourceVersion"] = version;
@@ -196,7 +196,7 @@ pub async fn update(
         };
     }
     call.state.cache.catch_up().await?;
-    Ok(call.get(at).await?.value.clone())
+    Ok(call.get(at).await?.value().into_owned())
 }
 
 /// Fails unless the run is a manual run or the caller is an operator. Retention rules and sinks

@@ -12,8 +12,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::{WatchEventType, WatchEventWriter};
-use tenon_kubernetes::{ResourceVersion, Status};
-use tenon_node::{Handle, ResponseCharge, blocking};
+use tenon_kubernetes::{ResourceKind, ResourceVersion, Status};
+use tenon_node::{Handle, ResponseCharge, blocking, format_piece, in_stream_turn};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use super::KubernetesCall;
-use super::cache::{CacheChange, CachedObject, WatchCache, WatchGuard};
+use super::cache::{CachedObject, WatchCache, WatchGuard};
 use super::errors::{KubernetesError, Result};
 use super::initial_objects::{InitialObjects, ObjectFreed};
 use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
@@ -34,6 +34,8 @@ use crate::events::stream_limits::CountedStream;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum size, in bytes, of a WebSocket message from a client. Its content is ignored.
 const MAX_CLIENT_MESSAGE_BYTES: usize = 4 << 10;
+/// Maximum number of changes that a watch examines in one turn.
+const MAX_CHANGES_PER_TURN: usize = 256;
 
 /// A watch event as a line of JSON. It counts as an unsent response until its charge is dropped.
 type ChargedLine = (Bytes, Option<ResponseCharge>);
@@ -45,12 +47,8 @@ pub struct Watcher {
     /// have no budget.
     account: Option<Account>,
     cache: Arc<WatchCache>,
-    wanted: ObjectSelection,
-    format: ResponseFormat,
-    watch: WatchEventWriter,
-    /// True until the first event is sent. In table format, the first event must include the column
-    /// definitions.
-    is_first: bool,
+    wanted: Arc<ObjectSelection>,
+    encoder: EventEncoder,
     /// The unsent objects that already existed when the watch started. If the client asked for it,
     /// they are followed by a bookmark event with the version `ends_initial`.
     initial: InitialObjects,
@@ -84,11 +82,15 @@ impl Watcher {
         let given = options.resource_version.filter(|_| !options.send_initial_events);
         let seconds = options.timeout_seconds.map(|it| Duration::from_secs(it.into()));
         let mut watcher = Watcher {
-            watch: WatchEventWriter::new(wanted.kind, format),
+            encoder: EventEncoder {
+                kind: wanted.kind,
+                format,
+                writer: WatchEventWriter::new(wanted.kind, format),
+                is_first: true,
+            },
             node: call.state.api.node.clone(),
             account: call.parts.extensions.get().cloned(),
             next_page: String::new(),
-            is_first: true,
             initial: InitialObjects::default(),
             ends_initial: None,
             position: 0,
@@ -101,8 +103,7 @@ impl Watcher {
             _watching: watching,
             _counted: counted,
             cache,
-            wanted,
-            format,
+            wanted: Arc::new(wanted),
         };
         match given {
             Some(version) => watcher.resume_after(call, version).await?,
@@ -133,7 +134,7 @@ impl Watcher {
     fn set_initial(&mut self, objects: Vec<Arc<CachedObject>>) -> Result<()> {
         let initial = InitialObjects::new(objects);
         if let Some(account) = &self.account {
-            account.reserve(initial.own_bytes())?;
+            account.reserve(initial.own_bytes() + initial.queue_bytes())?;
         }
         self.initial = initial;
         Ok(())
@@ -191,7 +192,8 @@ impl Watcher {
             self.set_initial(items.into_iter().take(1).collect())?;
         } else if is_one && !items.is_empty() {
             let is_news = |shown: &Arc<CachedObject>| {
-                let own = shown.value["metadata"]["resourceVersion"].as_str().unwrap_or_default();
+                let own =
+                    shown.outline()["metadata"]["resourceVersion"].as_str().unwrap_or_default();
                 ResourceVersion::parse(own).ok().flatten() > Some(version)
             };
             self.set_initial(items.into_iter().filter(is_news).collect())?;
@@ -201,9 +203,11 @@ impl Watcher {
         Ok(())
     }
 
-    /// Returns the next watch event, or `None` if the watch has ended.
+    /// Returns the next watch event, or `None` if the watch has ended. If the future is dropped, an
+    /// event can be lost.
     async fn next(&mut self) -> Option<ChargedLine> {
-        let line = self.next_line().await?;
+        let shutdown = self.shutdown.clone();
+        let line = shutdown.run_until_cancelled(self.next_line()).await??;
         let charge = self.account.as_ref().map(|it| it.budget().charge_response(line.len()));
         Some((line, charge))
     }
@@ -212,27 +216,25 @@ impl Watcher {
         loop {
             // Each event can be a copy of a large object, so wait while too much is unread.
             if let Some(account) = &self.account {
-                self.shutdown.run_until_cancelled(account.budget().wait_for_reader()).await?;
+                account.budget().wait_for_reader().await;
             }
-            if self.is_over || self.shutdown.is_cancelled() {
+            if self.is_over {
                 return None;
             }
             match self.next_initial().await {
-                Ok(Some(object)) => return Some(self.line(WatchEventType::Added, &object)),
+                Ok(Some(object)) => {
+                    let encoded = self.encode_initial(object).await;
+                    return Some(encoded.unwrap_or_else(|status| self.fail(&status)));
+                }
                 Ok(None) => {}
                 Err(status) => return Some(self.fail(&status)),
             }
             if let Some(version) = self.ends_initial.take() {
-                return Some(line(&self.watch.bookmark(version, true)));
+                return Some(line(&self.encoder.writer.bookmark(version, true)));
             }
-            let known = *self.end.borrow_and_update();
-            if known > self.position {
-                match self.read_change(known) {
-                    Ok(None) => {
-                        // Many watches that skip changes must not keep other requests waiting.
-                        tokio::task::yield_now().await;
-                        continue;
-                    }
+            if *self.end.borrow_and_update() > self.position {
+                match self.read_change().await {
+                    Ok(None) => continue,
                     Ok(line) => return line,
                     Err(status) => return Some(self.fail(&status)),
                 }
@@ -243,13 +245,12 @@ impl Watcher {
                     self.cache.read(|state| (state.end() == self.position).then(|| state.index()));
                 if let Ok(Some(index)) = index {
                     return Some(line(
-                        &self.watch.bookmark(ResourceVersion::complete(index), false),
+                        &self.encoder.writer.bookmark(ResourceVersion::complete(index), false),
                     ));
                 }
             }
             let until = self.until.unwrap_or(self.bookmark_at + BOOKMARK_INTERVAL);
             tokio::select! {
-                () = self.shutdown.cancelled() => return None,
                 changed = self.end.changed() => changed.ok()?,
                 () = tokio::time::sleep_until(until.min(self.bookmark_at)) => {
                     if self.until.is_some_and(|until| Instant::now() >= until) {
@@ -278,51 +279,111 @@ impl Watcher {
         line(&WatchEventWriter::error(status))
     }
 
-    /// Returns the watch event for the next change in the cache, if it concerns the client. Reading
-    /// one change at a time lets the cache free the changes that a slow client has not reached.
-    fn read_change(&mut self, known: u64) -> Result<Option<Bytes>, Status> {
-        let (kind, namespace) = (self.wanted.kind.kind, &*self.wanted.namespace);
-        let found = self.cache.read(|state| -> Result<_, u64> {
-            let mut changes = state.changes(self.position, kind, namespace).ok_or(state.since())?;
-            Ok(match changes.next() {
-                Some((position, change)) => (Some(Arc::clone(change)), position + 1),
-                None => (None, state.end().max(known)),
-            })
+    /// Produces a part of the watch in a turn of its client.
+    async fn in_turn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = tenon_fault::Result<(T, usize)>> + Send + 'static,
+    ) -> Result<T, Status> {
+        let produced = match &self.account {
+            Some(account) => account.thread_limit().scope(in_stream_turn(work)).await,
+            None => in_stream_turn(work).await,
+        };
+        produced.map_err(Status::internal)
+    }
+
+    /// Returns the watch event for an object that existed when the watch started.
+    async fn encode_initial(&mut self, object: Arc<CachedObject>) -> Result<Bytes, Status> {
+        let mut encoder = self.encoder.clone();
+        let encode = format_piece(move || {
+            let line = encoder.encode(WatchEventType::Added, &object);
+            let bytes = line.len();
+            Ok(((line, encoder), bytes))
         });
-        match found {
-            Ok(Ok((change, next))) => {
-                self.position = next;
-                Ok(change.and_then(|change| self.encode_change(&change)))
-            }
-            Ok(Err(since)) => Err(slow_client_status(since)),
-            Err(fault) => Err(Status::internal(fault)),
-        }
+        let (line, encoder) = self.in_turn(encode).await?;
+        self.encoder = encoder;
+        Ok(line)
     }
 
-    /// Converts a change in the watch cache to a watch event. Returns `None` if the client already
-    /// knows the change, or does not watch the object.
-    fn encode_change(&mut self, entry: &CacheChange) -> Option<Bytes> {
-        if entry.newest_index <= self.after {
-            return None;
-        }
-        let admits = |shown: &&Arc<CachedObject>| self.wanted.matches(&shown.value);
-        match (entry.before.as_ref().filter(admits), entry.after.as_ref().filter(admits)) {
-            (None, Some(after)) => Some(self.line(WatchEventType::Added, after)),
-            (Some(_), Some(after)) => Some(self.line(WatchEventType::Modified, after)),
-            (Some(_), None) => Some(self.line(WatchEventType::Deleted, entry.deleted_object()?)),
-            (None, None) => None,
-        }
+    /// Examines the next changes in the cache, and returns the event for the first that concerns the
+    /// client. Taking one change at a time lets the cache free those that a slow client has not reached.
+    async fn read_change(&mut self) -> Result<Option<Bytes>, Status> {
+        let (cache, wanted) = (self.cache.clone(), self.wanted.clone());
+        let (mut position, after, mut encoder) = (self.position, self.after, self.encoder.clone());
+        let read = async move {
+            let find = move || Ok((find_change(&cache, &wanted, &mut position, after), position));
+            let (found, position) = blocking(find).await?;
+            let (line, encoder) = match found {
+                Ok(Some((event, object))) => {
+                    format_piece(move || Ok((Some(encoder.encode(event, &object)), encoder)))
+                        .await?
+                }
+                Ok(None) => (None, encoder),
+                Err(status) => return Ok((Err(status), 0)),
+            };
+            let bytes = line.as_ref().map_or(0, Bytes::len);
+            Ok((Ok((line, position, encoder)), bytes))
+        };
+        let (line, position, encoder) = self.in_turn(read).await??;
+        (self.position, self.encoder) = (position, encoder);
+        Ok(line)
     }
+}
 
-    fn line(&mut self, change: WatchEventType, shown: &Arc<CachedObject>) -> Bytes {
-        let (kind, watch) = (self.wanted.kind, &mut self.watch);
+/// Advances `position` past the next change that concerns a watch, and returns its event. Returns
+/// `None` if there is none among the next few. The client knows all changes up to the log index `after`.
+fn find_change(
+    cache: &WatchCache,
+    wanted: &ObjectSelection,
+    position: &mut u64,
+    after: u64,
+) -> Result<Option<(WatchEventType, Arc<CachedObject>)>, Status> {
+    for _ in 0..MAX_CHANGES_PER_TURN {
+        let found = cache.read(|state| -> Result<_, u64> {
+            let changes = state.changes(*position, wanted.kind.kind, &wanted.namespace);
+            let next = changes.ok_or(state.since())?.next();
+            *position = next.map_or(state.end(), |(at, _)| at + 1);
+            Ok(next.map(|(_, change)| Arc::clone(change)))
+        });
+        let Some(change) = found.map_err(Status::internal)?.map_err(slow_client_status)? else {
+            break;
+        };
+        let matches = |object: &Option<Arc<CachedObject>>| {
+            object.as_ref().is_some_and(|it| wanted.matches(it.outline()))
+        };
+        if change.newest_index <= after {
+            continue;
+        }
+        let (event, object) = match (matches(&change.before), matches(&change.after)) {
+            (false, true) => (WatchEventType::Added, change.after.as_ref()),
+            (true, true) => (WatchEventType::Modified, change.after.as_ref()),
+            (true, false) => (WatchEventType::Deleted, change.deleted_object()),
+            (false, false) => continue,
+        };
+        return Ok(object.map(|object| (event, object.clone())));
+    }
+    Ok(None)
+}
+
+/// Serialises the events of one watch.
+#[derive(Clone)]
+struct EventEncoder {
+    kind: &'static ResourceKind,
+    format: ResponseFormat,
+    writer: WatchEventWriter,
+    /// True until the first event is sent. In table format, the first event must include the column
+    /// definitions.
+    is_first: bool,
+}
+
+impl EventEncoder {
+    fn encode(&mut self, event: WatchEventType, object: &CachedObject) -> Bytes {
+        let (kind, writer) = (self.kind, &mut self.writer);
         let mut write =
-            || line(&watch.change(change, &to_api_version(kind, &shown.value), current_time()));
-        match std::mem::take(&mut self.is_first) && matches!(self.format, ResponseFormat::Table(_))
-        {
-            true => write(),
-            false => shown.event_text((change, kind.version, self.format), write),
+            || line(&writer.change(event, &to_api_version(kind, &object.value()), current_time()));
+        if std::mem::take(&mut self.is_first) && matches!(self.format, ResponseFormat::Table(_)) {
+            return write();
         }
+        object.event_text((event, kind.version, self.format), write)
     }
 }
 
@@ -451,11 +512,12 @@ async fn serve_web_socket(mut socket: WebSocket, watcher: Result<Watcher, Bytes>
                     return;
                 }
             }
-            said = socket.recv() => match said {
-                Some(Ok(Message::Close(_)) | Err(_)) | None => return,
-                Some(Ok(_)) => {}
-            }
+            () = wait_until_closed(&mut socket) => return,
         }
     }
     let _ = socket.send(Message::Close(None)).await;
+}
+
+async fn wait_until_closed(socket: &mut WebSocket) {
+    while !matches!(socket.recv().await, Some(Ok(Message::Close(_)) | Err(_)) | None) {}
 }

@@ -145,7 +145,7 @@ async fn create_object(
         let is_there = call
             .get(at)
             .await
-            .is_ok_and(|it| it.value["metadata"].get("creationTimestamp").is_some());
+            .is_ok_and(|it| it.value()["metadata"].get("creationTimestamp").is_some());
         if is_there {
             return Err(Status::already_exists(at.kind, &at.name).into());
         }
@@ -173,10 +173,10 @@ async fn create_claim(call: &KubernetesCall, at: &ObjectPath, mut new: Value) ->
     call.state.api.create_claim(request, call.context.clone()).await?;
     call.state.cache.refresh().await?;
     let created = call.get(at).await?;
-    new["metadata"]["uid"] = created.value["metadata"]["uid"].clone();
+    new["metadata"]["uid"] = created.outline()["metadata"]["uid"].clone();
     store(call, ObjectChange { key: key(at), content: Some(new), expected: None }).await?;
     call.state.cache.catch_up().await?;
-    Ok(call.get(at).await?.value.clone())
+    Ok(call.get(at).await?.value().into_owned())
 }
 
 /// Deletes a claim, along with the stored PersistentVolumeClaim object from which it was created.
@@ -207,10 +207,10 @@ async fn read_after_write(
     let SourceObjects { newest_index, objects, .. } = convert_stored(stored);
     let own = objects.into_iter().next().unwrap_or_default();
     Ok(match call.get(at).await {
-        Ok(shown) if at.kind.kind == claims::KIND => shown.value.clone(),
-        Ok(shown) if shown.equals(&own) => shown.value.clone(),
+        Ok(shown) if at.kind.kind == claims::KIND => shown.value().into_owned(),
+        Ok(shown) if shown.equals(&own) => shown.value().into_owned(),
         // Somebody else has already changed the object again.
-        _ => CachedObject::new(own, ResourceVersion::complete(newest_index)).value.clone(),
+        _ => CachedObject::new(own, ResourceVersion::complete(newest_index)).value().into_owned(),
     })
 }
 
@@ -257,8 +257,8 @@ async fn change(
         )
         .into());
     }
-    let mut before = stored.as_ref().map_or_else(|| known.value.clone(), to_complete_object);
-    before["metadata"]["resourceVersion"] = known.value["metadata"]["resourceVersion"].clone();
+    let mut before = stored.as_ref().map_or_else(|| known.value().into_owned(), to_complete_object);
+    before["metadata"]["resourceVersion"] = known.outline()["metadata"]["resourceVersion"].clone();
     let before = Arc::new(before);
     let AdmittedObject { json, size, mut warnings, changes_run_spec, .. } =
         admit(call, request, Some(Arc::clone(&before))).await?;
@@ -281,7 +281,7 @@ async fn change(
     };
     // The response to a dry run must not reveal whether a guessed value of a Secret is correct.
     if is_same && !(options.dry_run && at.kind.kind == "Secret") {
-        return answer(&known.value);
+        return answer(&known.value());
     }
     if options.dry_run {
         let mut new = new;
@@ -302,17 +302,19 @@ async fn delete(
     options: &DeleteOptions,
 ) -> Result<Response> {
     call.refresh().await?;
-    let known = call.get(at).await?;
-    write::check_delete(at.kind, &known.value, options)?;
-    let uid = known.value["metadata"]["uid"].as_str().unwrap_or_default();
+    let cached = call.get(at).await?;
+    // Only definitions have a shorter outline, and their deletion needs no other fields.
+    let known = cached.outline();
+    write::check_delete(at.kind, known, options)?;
+    let uid = known["metadata"]["uid"].as_str().unwrap_or_default();
     let deleted = Status::deleted(at.kind, &at.name, uid).to_json();
     let answer = match at.kind.kind {
-        namespaces::KIND | claims::KIND => &known.value,
+        namespaces::KIND | claims::KIND => known,
         _ => &deleted,
     };
     if !options.dry_run {
         match at.kind.kind {
-            _ if at.kind.home == ObjectOrigin::Run => runs::delete(call, at, &known.value).await?,
+            _ if at.kind.home == ObjectOrigin::Run => runs::delete(call, at, known).await?,
             claims::KIND => delete_claim(call, at).await?,
             kind => {
                 if kind == namespaces::KIND {

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
 use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_node::run_records::RunRecords;
-use tenon_node::{StreamMemory, blocking, with_permit};
+use tenon_node::{StreamMemory, blocking, in_stream_turn, with_permit};
 use tenon_proto::control::v1::SearchLogsResponse;
 use tenon_query::lines::{LineSearch, missing};
 use tenon_reporter::logs::{Index, RawOutput, StepOutputId, StepSelector};
@@ -67,7 +68,13 @@ impl LogSearch {
                 }
                 Ok((found, more.then_some((finding, records))))
             });
-            let (found, rest) = with_permit(&self.permits, slice).await?;
+            let permits = self.permits.clone();
+            let (found, rest) = in_stream_turn(async move {
+                let (found, rest) = with_permit(&permits, slice).await?;
+                let bytes = found.iter().map(SearchLogsResponse::encoded_len).sum();
+                Ok(((found, rest), bytes))
+            })
+            .await?;
             self.memory.grow_to(rest.as_ref().map_or(0, |(search, _)| search.kept_bytes()))?;
             self.state = rest;
             if !found.is_empty() {
@@ -119,17 +126,22 @@ impl LogFile {
                 let step = index.step(&which).map_err(missing)?;
                 Ok((step.reach(index.run(), 1), step.failed.is_some()))
             };
-            let (reach, ended) =
-                self.api.with_index_until(self.run, Instant::now() + INDEX_TIMEOUT, ask).await?;
-            let mut raw = self.raw.take().unwrap_or_else(|| RawOutput::new(&reach));
-            let mut records = self.api.records(self.run);
-            let (raw, out, over) = blocking(move || {
-                let mut out = Vec::new();
-                let all = raw.advance(&mut records, &reach, PIECE_BYTES, &mut out)?;
-                if all && ended {
-                    raw.close(&mut out);
-                }
-                Ok((raw, out, all && ended))
+            let (api, run, raw) = (self.api.clone(), self.run, self.raw.take());
+            let (raw, out, over) = in_stream_turn(async move {
+                let (reach, ended) =
+                    api.with_index_until(run, Instant::now() + INDEX_TIMEOUT, ask).await?;
+                let mut raw = raw.unwrap_or_else(|| RawOutput::new(&reach));
+                let mut records = api.records(run);
+                blocking(move || {
+                    let mut out = Vec::new();
+                    let all = raw.advance(&mut records, &reach, PIECE_BYTES, &mut out)?;
+                    if all && ended {
+                        raw.close(&mut out);
+                    }
+                    let bytes = out.len();
+                    Ok(((raw, out, all && ended), bytes))
+                })
+                .await
             })
             .await?;
             self.memory.grow_to(raw.kept_bytes())?;

@@ -22,7 +22,7 @@ use crate::events::subscription::{StreamItem, Subscription};
 const MAX_PIECE_BYTES: usize = 32 << 10;
 
 /// Formats the output of a run as text. Each line begins with the names of its task and step.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct OutputFormatter {
     /// True if the output comes from a single TaskRun, in which case lines are not prefixed with
     /// the task name.
@@ -124,20 +124,20 @@ impl RunOutput {
     /// Returns the next piece of the run's output as text, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         while self.text.is_empty() {
-            match self.subscription.next().await? {
-                StreamItem::Batch(batch) => self.text = self.format(&batch).into(),
+            let mut writer = self.writer.clone();
+            let format = move |events: Vec<DecodedEvent>| {
+                let mut text = Vec::new();
+                for output in &events {
+                    output.lines().for_each(|line| writer.line(&output.event, line, &mut text));
+                }
+                (Bytes::from(text), writer)
+            };
+            match self.subscription.next_with(format).await? {
+                StreamItem::Batch(formatted) => (self.text, self.writer) = formatted,
                 StreamItem::Idle(_) => {}
                 StreamItem::End => return Ok(None),
             }
         }
         Ok(Some(self.text.split_to(MAX_PIECE_BYTES.min(self.text.len()))))
-    }
-
-    fn format(&mut self, events: &[DecodedEvent]) -> Vec<u8> {
-        let mut text = Vec::new();
-        for output in events {
-            output.lines().for_each(|line| self.writer.line(&output.event, line, &mut text));
-        }
-        text
     }
 }

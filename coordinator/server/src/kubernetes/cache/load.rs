@@ -10,10 +10,10 @@ use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_kubernetes::kinds::{self, ObjectOrigin};
 use tenon_kubernetes::{events, pods};
-use tenon_node::Handle;
+use tenon_node::{Handle, is_definition};
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 
-use super::object::{key_of, set_kind};
+use super::object::{PackedObject, key_of, set_kind};
 use super::state::{MAX_CHANGES_BYTES, ObjectSource, SourceObjects};
 use crate::kubernetes::{claims, namespaces};
 
@@ -39,7 +39,7 @@ pub fn load_all(node: &Handle) -> Result<LoadedObjects> {
     for kind in stored.collect::<BTreeSet<_>>() {
         node.visit_stored_objects(kind, None, &mut |object| {
             names.insert(object.key.namespace.clone());
-            found.push(convert_stored(object));
+            found.push(load_stored(object));
             ControlFlow::Continue(())
         })?;
     }
@@ -88,6 +88,7 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
                 source: ObjectSource::Run(run),
                 newest_index: at,
                 objects: Vec::new(),
+                packed: None,
                 is_over: false,
             }),
             // All claims are read below.
@@ -95,13 +96,14 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
             ChangedSubject::Object(key) => match node.stored_object(&key)? {
                 Some(object) => {
                     names.insert(key.namespace.clone());
-                    found.push(convert_stored(object));
+                    found.push(load_stored(object));
                 }
                 None => {
                     let gone = |source| SourceObjects {
                         source,
                         newest_index: at,
                         objects: Vec::new(),
+                        packed: None,
                         is_over: false,
                     };
                     if key.kind == namespaces::KIND {
@@ -154,6 +156,7 @@ pub fn load_run(node: &Handle, run: RunId, only: Option<&str>) -> Result<SourceO
         source: ObjectSource::Run(run),
         newest_index: 0,
         objects: Vec::new(),
+        packed: None,
         is_over: false,
     };
     let Some(record) = node.get_run(run)? else { return Ok(nothing) };
@@ -204,6 +207,14 @@ fn convert_run_object(mut object: Value, only: Option<&str>) -> Option<Vec<Value
     Some(made)
 }
 
+/// Converts a stored object to the form in which the watch cache keeps it.
+pub(super) fn load_stored(object: StoredObject) -> SourceObjects {
+    let is_packed = is_definition(&object.key.kind);
+    let mut found = convert_stored(object);
+    found.packed = found.objects.first_mut().filter(|_| is_packed).map(PackedObject::take_from);
+    found
+}
+
 /// Converts a stored object to the form that clients see. The values of Secrets are removed.
 pub fn convert_stored(object: StoredObject) -> SourceObjects {
     let mut value = to_complete_object(&object);
@@ -213,6 +224,7 @@ pub fn convert_stored(object: StoredObject) -> SourceObjects {
         source: ObjectSource::Stored(key),
         newest_index,
         objects: vec![value],
+        packed: None,
         is_over: false,
     }
 }
@@ -252,12 +264,24 @@ fn namespace_objects(node: &Handle, name: String, newest_index: u64) -> SourceOb
     let mut namespace = namespaces::implicit_namespace(&name);
     namespaces::add_creation_time(node, &mut namespace);
     let objects = vec![namespace];
-    SourceObjects { source: ObjectSource::Namespace(name), newest_index, objects, is_over: false }
+    SourceObjects {
+        source: ObjectSource::Namespace(name),
+        newest_index,
+        objects,
+        packed: None,
+        is_over: false,
+    }
 }
 
 fn load_claims(node: &Handle, newest_index: u64) -> Result<SourceObjects> {
     let objects = claims::read_all(node)?;
-    Ok(SourceObjects { source: ObjectSource::Claims, newest_index, objects, is_over: false })
+    Ok(SourceObjects {
+        source: ObjectSource::Claims,
+        newest_index,
+        objects,
+        packed: None,
+        is_over: false,
+    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The watch cache. It contains the current Kubernetes objects and their recent changes, so that
-//! each object is read and serialised only once for all clients.
+//! each object is read and serialised only once for all clients. Definitions, such as Pipelines,
+//! are kept as text instead, because a namespace can have thousands of them.
 //!
 //! The cache is filled by the first request. Each later request first updates it. While clients are
 //! watching, a background task also updates it whenever the coordinator reports a change.
@@ -20,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use load::{convert_stored, load_run, to_complete_object};
 pub use object::CachedObject;
-pub use state::{CacheChange, CacheState, ObjectSource, SourceObjects};
+pub use state::{CacheState, ObjectSource, SourceObjects};
 
 /// Minimum pause between two updates of the watch cache in the background.
 const MIN_PAUSE: Duration = Duration::from_millis(20);

@@ -17,7 +17,7 @@ use tenon_kubernetes::ResourceVersion;
 use tenon_node::json_size::estimate_size;
 use tenon_replica::replica::ObjectKey;
 
-use super::object::{CachedObject, SMALL_METADATA_BYTES, key_of, uid_of};
+use super::object::{CachedObject, PackedObject, SMALL_METADATA_BYTES, key_of, uid_of};
 
 /// Maximum number of recent changes kept in the watch cache. An interrupted watch can only be
 /// resumed while all the changes that it missed are still cached.
@@ -52,6 +52,8 @@ pub struct SourceObjects {
     /// The objects, without `resourceVersion`. The first object of a run is its PipelineRun or
     /// TaskRun. The list is empty if the source was deleted.
     pub objects: Vec<Value>,
+    /// The content of a stored definition. `objects` then only contains its outline.
+    pub packed: Option<PackedObject>,
     /// Whether the source is a run that has ended.
     pub is_over: bool,
 }
@@ -96,7 +98,7 @@ impl CacheChange {
     /// `resourceVersion` of the change. Returns `None` if the object did not exist before.
     pub fn deleted_object(&self) -> Option<&Arc<CachedObject>> {
         let before = self.before.as_ref()?;
-        Some(self.deleted.get_or_init(|| CachedObject::new(before.value.clone(), self.version)))
+        Some(self.deleted.get_or_init(|| before.with_version(self.version)))
     }
 }
 
@@ -132,11 +134,11 @@ struct CurrentObject {
 impl CurrentObject {
     /// Returns whether the cached object is identical to its latest content `value`.
     ///
-    /// For stored objects, the log index must match too. Secret values are hidden, so only the log
-    /// index reveals that one has changed.
+    /// For stored objects, the log index must match too. Only the log index reveals a change of a
+    /// hidden Secret value or of packed content.
     fn is_same(&self, value: &Value, source: &ObjectSource, newest_index: u64) -> bool {
         let is_stored = matches!(source, ObjectSource::Stored(_));
-        self.shown.equals(value) && (!is_stored || self.newest_index == newest_index)
+        self.shown.has_outline(value) && (!is_stored || self.newest_index == newest_index)
     }
 }
 
@@ -159,7 +161,8 @@ impl CacheState {
             let version = ResourceVersion::complete(found.newest_index.min(index));
             let mut keys = Vec::new();
             for value in found.objects {
-                let (key, shown) = (key_of(&value), CachedObject::new(value, version));
+                let key = key_of(&value);
+                let shown = CachedObject::from_parts(value, found.packed.clone(), version);
                 if found.newest_index > index {
                     let (before, after) = (Some(shown.clone()), Some(shown.clone()));
                     let (key, newest_index) = (key.clone(), found.newest_index);
@@ -201,7 +204,8 @@ impl CacheState {
                 }
             };
             self.assigned_versions += 1;
-            let after = after.map(|value| CachedObject::new(value, version));
+            let after =
+                after.map(|(value, packed)| CachedObject::from_parts(value, packed, version));
             let before = match &after {
                 Some(after) => {
                     let object = CurrentObject { shown: after.clone(), source, newest_index };
@@ -219,7 +223,7 @@ impl CacheState {
 
     fn detect_changes(&mut self, found: SourceObjects, changes: &mut Vec<DetectedChange>) {
         let ended_run_bytes = found.ended_run_bytes();
-        let SourceObjects { source, newest_index, objects, .. } = found;
+        let SourceObjects { source, newest_index, objects, packed, .. } = found;
         if matches!(source, ObjectSource::Namespace(_))
             && objects.iter().any(|it| self.objects.contains_key(&key_of(it)))
         {
@@ -246,14 +250,14 @@ impl CacheState {
             match self.objects.get(&key) {
                 Some(object) if object.is_same(&value, &source, newest_index) => continue,
                 Some(CurrentObject { shown, .. })
-                    if uid_of(&shown.value) != uid_of(&value)
+                    if uid_of(shown.outline()) != uid_of(&value)
                         && !changes.iter().any(|(gone, ..)| *gone == key) =>
                 {
                     changes.push((key.clone(), newest_index, None, source.clone()));
                 }
                 _ => {}
             }
-            changes.push((key, newest_index, Some(value), source.clone()));
+            changes.push((key, newest_index, Some((value, packed.clone())), source.clone()));
         }
         if let (ObjectSource::Run(run), Some(bytes)) = (source, ended_run_bytes) {
             match self.ended_runs.iter_mut().find(|(known, _)| *known == run) {
@@ -284,13 +288,13 @@ impl CacheState {
     fn add_entry(&mut self, entry: CacheChange) {
         // Only `after` counts for the memory usage, because `before` shares its memory with an
         // earlier entry.
-        self.size += entry.after.as_ref().map_or(0, |it| it.size);
+        self.size += entry.after.as_ref().map_or(0, |it| it.kept_bytes());
         self.entries.push_back(Arc::new(entry));
         while self.entries.len() > MAX_CHANGES
             || self.size > MAX_CHANGES_BYTES && self.entries.len() > 1
         {
             let Some(oldest) = self.entries.pop_front() else { break };
-            self.size -= oldest.after.as_ref().map_or(0, |it| it.size);
+            self.size -= oldest.after.as_ref().map_or(0, |it| it.kept_bytes());
             self.since = self.since.max(oldest.newest_index);
             self.first += 1;
         }
@@ -340,7 +344,7 @@ impl CacheState {
         };
         self.list(kind, namespace)
             .filter(|(object, source)| object.size > SMALL_METADATA_BYTES && !has_ended(source))
-            .map(|(object, _)| estimate_size(&object.value["metadata"]))
+            .map(|(object, _)| estimate_size(&object.outline()["metadata"]))
             .filter(|bytes| *bytes > SMALL_METADATA_BYTES)
             .sum()
     }
@@ -387,4 +391,4 @@ impl CacheState {
 ///
 /// The log index is an upper bound on the changes reflected in the new content. The content is
 /// `None` if the object was deleted.
-type DetectedChange = (ObjectKey, u64, Option<Value>, ObjectSource);
+type DetectedChange = (ObjectKey, u64, Option<(Value, Option<PackedObject>)>, ObjectSource);

@@ -1,13 +1,14 @@
 //! Tests which changes a watching client receives, and with which versions.
 
 use serde_json::{Value, json};
-use tenon_engine::RunId;
+use tenon_engine::{RunId, Time};
 use tenon_kubernetes::ResourceVersion;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::WatchEventType;
-use tenon_replica::replica::ObjectKey;
+use tenon_replica::replica::{ObjectKey, StoredObject};
 
 use super::CachedObject;
+use super::load::{convert_stored, load_stored};
 use super::state::{CacheChange, CacheState, ObjectSource, SourceObjects};
 
 fn run(number: u128) -> ObjectSource {
@@ -20,7 +21,7 @@ fn object(kind: &str, name: &str, uid: &str, content: &str) -> Value {
 }
 
 fn found(source: ObjectSource, newest_index: u64, objects: Vec<Value>) -> SourceObjects {
-    SourceObjects { source, newest_index, objects, is_over: false }
+    SourceObjects { source, newest_index, objects, packed: None, is_over: false }
 }
 
 /// Returns the changes that a client receives if it knows everything up to the log index `after`:
@@ -37,7 +38,7 @@ fn changes_after(state: &CacheState, after: u64) -> Vec<(char, String, String)> 
                     (Some(_), Some(now)) => ('=', now),
                     (before, _) => ('-', before.as_ref().unwrap()),
                 };
-                let content = shown.value["status"].as_str().unwrap().to_owned();
+                let content = shown.value()["status"].as_str().unwrap().to_owned();
                 told.push((sign, key.name.clone(), content));
             }
         }
@@ -93,7 +94,7 @@ fn versions_increase_and_the_last_change_completes_an_update() {
     let key = ObjectKey::new("TaskRun", "default", "t");
     let shown = state.get(&key).unwrap();
     assert_eq!(
-        shown.value["metadata"]["resourceVersion"],
+        shown.value()["metadata"]["resourceVersion"],
         ResourceVersion::complete(9).to_string()
     );
 }
@@ -160,9 +161,36 @@ fn an_event_text_that_is_much_larger_than_its_object_is_not_cached() {
         for _ in 0..2 {
             cached.event_text((WatchEventType::Added, "v1", ResponseFormat::Json), || {
                 writes += 1;
-                cached.value.to_string().into()
+                cached.value().to_string().into()
             });
         }
         assert_eq!(writes, expected_writes, "{content:?}");
     }
+}
+
+#[test]
+fn a_definition_is_kept_as_text_and_keeps_its_content_and_versions() {
+    let key = ObjectKey::new("Pipeline", "default", "p");
+    let stored = |version: u64| {
+        let params = vec![json!({"name": "PARAMETER", "value": version}); 100];
+        let metadata = json!({"labels": {"a": "b"}, "annotations": {"c": "d"}});
+        let content = json!({"metadata": metadata, "spec": {"params": params}}).into();
+        StoredObject { key: key.clone(), uid: "1".to_owned(), created: Time(0), version, content }
+    };
+    let whole = |version| convert_stored(stored(version)).objects.remove(0);
+    let with_version = |value, index| CachedObject::new(value, ResourceVersion::complete(index));
+    let mut state = CacheState::new(1, 0, vec![load_stored(stored(1))]);
+    let first = state.get(&key).unwrap().clone();
+    assert_eq!(first.value(), with_version(whole(1), 1).value());
+    assert_eq!(first.outline()["metadata"]["labels"]["a"], "b");
+    assert!(first.kept_bytes() * 10 < first.size, "{} {}", first.kept_bytes(), first.size);
+    assert!(first.equals(&whole(1)) && !first.equals(&whole(2)));
+
+    state.apply(2, vec![load_stored(stored(2))]);
+    state.apply(3, vec![load_stored(stored(2))]);
+    state.apply(4, vec![found(ObjectSource::Stored(key.clone()), 4, Vec::new())]);
+    let changes: Vec<_> = state.changes(0, "Pipeline", "").unwrap().collect();
+    let [(_, modified), (_, deleted)] = changes[..] else { panic!("{changes:?}") };
+    assert_eq!(modified.after.as_ref().unwrap().value(), with_version(whole(2), 2).value());
+    assert_eq!(deleted.deleted_object().unwrap().value(), with_version(whole(2), 4).value());
 }
