@@ -262,7 +262,7 @@ fn workspaces_move_through_a_store_that_all_coordinators_share() {
     let store = tempfile::TempDir::new().unwrap();
     let url = format!("file://{}/workspaces", store.path().display());
     move_through(Tenon::host(), &url);
-    assert!(store.path().join("workspaces/chunks").is_dir());
+    assert!(store.path().join("workspaces/packs").is_dir());
 }
 
 #[test]
@@ -276,9 +276,9 @@ fn workspaces_move_through_a_bucket() {
         .with_env("AWS_ACCESS_KEY_ID", "somebody")
         .with_env("AWS_SECRET_ACCESS_KEY", "secret");
     move_through(tenon, &format!("s3://{bucket}/workspaces"));
-    let list = format!("/{bucket}?list-type=2&prefix=workspaces/chunks/");
+    let list = format!("/{bucket}?list-type=2&prefix=workspaces/packs/");
     let there = tenon_tests::http_get(&server, &list).unwrap();
-    assert!(there.contains("<Key>workspaces/chunks/"), "{there}");
+    assert!(there.contains("<Key>workspaces/packs/"), "{there}");
 }
 
 /// Moves a workspace between two agents while the leader is killed. The coordinators store chunks

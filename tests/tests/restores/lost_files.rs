@@ -136,7 +136,7 @@ fn a_run_survives_that_the_object_store_has_lost_its_claim() {
     let store = tenon.dir().join("store");
     let url = format!("file://{}", store.display());
     let mut fleet = start_with_claim(tenon, &["--blobs", &url], "task-end");
-    fs::remove_dir_all(store.join("chunks")).unwrap();
+    fs::remove_dir_all(store.join("packs")).unwrap();
 
     assert_ne!(fleet.ask(&["artifacts", "download", "one"]).code, 0);
     wait_until("the mark", || fleet.json(&["artifacts", "list"])[0]["lost"] == true);
