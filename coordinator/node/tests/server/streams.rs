@@ -390,16 +390,19 @@ async fn a_slow_reader_loses_its_connection_but_no_events() {
     let request = SubscribeRequest { follow: true, ..SubscribeRequest::default() };
     let mut stream = subscribe(&server, request).await.unwrap();
     let (mut last, mut code) = (0, String::new());
+    let mut pause = Duration::ZERO;
     while code.is_empty() {
         match next(&mut stream).await.unwrap() {
             Ok(batch) => {
+                assert!(!batch.lines.is_empty(), "the client has kept up with the server");
                 for line in &batch.lines {
                     let seq = seq_of(line);
                     assert_eq!(seq, last + 1);
                     last = seq;
                 }
-                // This client reads more slowly than the limit allows.
-                tokio::time::sleep(Duration::from_millis(3)).await;
+                // This client slows down until it falls behind, whatever the speed of the server.
+                pause += Duration::from_millis(5);
+                tokio::time::sleep(pause).await;
             }
             Err(reason) => code = reason,
         }
