@@ -1,7 +1,7 @@
 //! An HTTP relay in front of an S3 server. It records requests, and lets a test refuse or hold them.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -85,7 +85,7 @@ impl Gateway {
     }
 }
 
-/// Relays one request. With HTTP/1.0, the response is not chunked, and ends with the connection.
+/// Relays one request. With HTTP/1.0, the response is not chunked, and the connection is not reused.
 fn relay(mut client: TcpStream, server: &str, state: &Mutex<State>) -> io::Result<()> {
     let (head, body) = read_request(&client)?;
     let mut request = head.lines().next().unwrap_or_default().to_owned();
@@ -109,8 +109,7 @@ fn relay(mut client: TcpStream, server: &str, state: &Mutex<State>) -> io::Resul
     let mut upstream = TcpStream::connect(server)?;
     upstream.write_all(head.replacen(" HTTP/1.1\r\n", " HTTP/1.0\r\n", 1).as_bytes())?;
     upstream.write_all(&body)?;
-    let mut response = Vec::new();
-    upstream.read_to_end(&mut response)?;
+    let mut response = read_response(upstream, request.starts_with("HEAD "))?;
     if request.contains("list-type=2") {
         let listing = String::from_utf8_lossy(&response);
         response = backdate_listing(&listing, &state.lock().unwrap().old_keys).into_bytes();
@@ -121,6 +120,25 @@ fn relay(mut client: TcpStream, server: &str, state: &Mutex<State>) -> io::Resul
 /// Returns the head and the body of a request.
 fn read_request(client: &TcpStream) -> io::Result<(String, Vec<u8>)> {
     let mut reader = BufReader::new(client);
+    let (head, length) = read_head(&mut reader)?;
+    let mut body = vec![0; length.unwrap_or(0)];
+    reader.read_exact(&mut body)?;
+    Ok((head, body))
+}
+
+/// Stops after the announced length, because SeaweedFS sometimes keeps the connection open.
+fn read_response(server: TcpStream, is_head_only: bool) -> io::Result<Vec<u8>> {
+    let mut reader = BufReader::new(server);
+    let (head, length) = read_head(&mut reader)?;
+    let is_empty = is_head_only || head.split(' ').nth(1) == Some("204");
+    let length = if is_empty { 0 } else { length.map_or(u64::MAX, |length| length as u64) };
+    let mut response = head.into_bytes();
+    reader.take(length).read_to_end(&mut response)?;
+    Ok(response)
+}
+
+/// Returns the head of a message, and its `Content-Length`.
+fn read_head(reader: &mut impl BufRead) -> io::Result<(String, Option<usize>)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head)? == 0 {
@@ -129,9 +147,7 @@ fn read_request(client: &TcpStream) -> io::Result<(String, Vec<u8>)> {
     }
     let lowercase = head.to_lowercase();
     let length = lowercase.lines().find_map(|line| line.strip_prefix("content-length: "));
-    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-    reader.read_exact(&mut body)?;
-    Ok((head, body))
+    Ok((head, length.map(|length| length.parse().unwrap())))
 }
 
 /// Replaces the year of the old objects in a listing. The length does not change.

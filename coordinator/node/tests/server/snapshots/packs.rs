@@ -136,7 +136,6 @@ async fn an_agent_can_neither_read_nor_replace_nor_commit_foreign_packs() {
         assert_eq!(stranger.write(ticket, b"damage").await, refused("conflict/packs"));
     }
     assert_eq!(stranger.write(&read_own, b"damage").await, refused("conflict/packs"));
-    assert!(owner.blobs().get(ids(&private.chunk)).await.is_ok());
     assert!(stranger.blobs().get(ids(&private.chunk)).await.is_err());
 
     // This list names the foreign pack with its correct size, so only the ticket is missing.
@@ -162,6 +161,7 @@ async fn an_agent_can_neither_read_nor_replace_nor_commit_foreign_packs() {
     assert_eq!(stranger.open(&private).await, Ok(private.list.encode()));
     let ticket = stranger.grant(&private, &private).await.unwrap();
     assert_eq!(stranger.read(&ticket, &private).await.as_ref(), Ok(&private.content));
+    stranger.blobs().get(ids(&private.chunk)).await.unwrap();
     drop(session);
     secured.server.stop().await;
 }
