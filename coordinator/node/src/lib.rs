@@ -67,6 +67,7 @@ mod session;
 pub mod settings;
 mod shells;
 mod sinks;
+mod start_pauses;
 pub mod stored;
 mod stored_object_reader;
 mod stream_turns;

@@ -102,6 +102,8 @@ pub(crate) struct Shared {
     pub(crate) empty_trust: TrustView,
     pub(crate) chunk_peers: blobs::PeerConnections,
     pub(crate) copy_progress: blobs::CopyProgress,
+    /// The pauses of the namespaces that have started costly runs.
+    pub(crate) start_pauses: crate::start_pauses::StartPauses,
     /// Locked while the node copies missing chunks.
     pub(crate) copying_chunks: tokio::sync::Mutex<()>,
     pub(crate) first_check: blobs::FirstCheck,
@@ -192,6 +194,7 @@ impl Node {
             empty_trust: TrustView::default(),
             chunk_peers: blobs::PeerConnections::default(),
             copy_progress: blobs::CopyProgress::default(),
+            start_pauses: crate::start_pauses::StartPauses::default(),
             copying_chunks: tokio::sync::Mutex::default(),
             first_check: blobs::FirstCheck::default(),
             storage_cache: quotas::StorageCache::default(),

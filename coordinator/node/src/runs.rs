@@ -132,7 +132,8 @@ impl Handle {
             prepared.submission.context = Some(context);
         }
         origin.correct_labels(&mut prepared.submission.run.metadata_mut().labels);
-        let is_pull_request = origin.is_proposal();
+        let (is_pull_request, pool) = (origin.is_proposal(), origin.pool());
+        self.shared.start_pauses.wait(&pool, deadline).await;
         self.attach_origin(&member, &mut prepared, origin).await?;
         let namespace = history::namespace_of(&prepared.submission);
         self.check_storage_quota(namespace, is_pull_request, key.as_ref()).await?;
@@ -146,10 +147,12 @@ impl Handle {
         } else {
             Command::from(submit)
         };
+        let began = Instant::now();
         let reply = self.request(command.into(), to_wall_clock(deadline)).await?;
         let Reply::Submitted { run, existing } = reply.into_result()? else {
             return Err(Fault::internal("unexpected response to the submission"));
         };
+        self.pause_after_costly_start(run, pool, began.elapsed()).await;
         let record = member.index.get(run)?.ok_or_else(|| {
             Fault::new(
                 codes::GONE_RUN,

@@ -55,7 +55,7 @@ pub struct StateView {
     pub active_runs: u64,
     /// The number of commands that this coordinator has proposed and not applied yet.
     pub under_way: u64,
-    /// The number of runs that are waiting because their concurrency group has reached its limit.
+    /// The number of runs that are waiting for their concurrency group or for memory.
     pub queued_runs: u64,
     /// The number of cached directories, and their total size in bytes.
     pub cached_directories: (u64, u64),
@@ -170,7 +170,9 @@ impl StateView {
             next_node: replica.meta().next_node,
             active_runs: count(replica.engine().runs().count()),
             under_way: count(coordinator.under_way()),
-            queued_runs: count(replica.engine().waiting_in_groups()),
+            queued_runs: count(
+                replica.engine().waiting_in_groups() + replica.engine().waiting_for_memory(),
+            ),
             cached_directories: replica.directory_caches().totals(),
             waiting: count(coordinator.waiting()),
             full_disks: replica.meta().full_disks.clone(),
