@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::FutureExt as _;
 use serde_json::Value;
 use tenon_client::connect::said_at_ms;
+use tenon_limits::PerKey;
 use tenon_proto::executor::v1::{
     self, CoordinatorMessage, ExecutorMessage, Hello, Kind,
     coordinator_message::Message as Received, executor_message::Message as Sent,
@@ -19,7 +20,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::answer::Trouble;
-use crate::attempt_locks::AttemptLocks;
 use crate::executor::{DynExecutor, Executor};
 use crate::task::{CurrentOutbox, Task};
 
@@ -29,7 +29,8 @@ pub struct Executors {
     software: String,
     parallel: u32,
     by_kind: BTreeMap<(String, String), Arc<dyn DynExecutor>>,
-    attempt_locks: AttemptLocks,
+    /// A call holds the lock of its attempt, so a repeated call waits for the first one.
+    attempt_locks: PerKey<String, tokio::sync::Mutex<()>>,
     current_outbox: CurrentOutbox,
 }
 
@@ -42,7 +43,7 @@ impl Executors {
             software: concat!("tenon-executor ", env!("CARGO_PKG_VERSION")).to_owned(),
             parallel: 0,
             by_kind: BTreeMap::new(),
-            attempt_locks: AttemptLocks::default(),
+            attempt_locks: PerKey::default(),
             current_outbox: CurrentOutbox::default(),
         }
     }
@@ -127,7 +128,7 @@ impl Executors {
     async fn answer(&self, call: v1::Call) -> Option<v1::Answer> {
         let (id, within) = (call.id, Duration::from_millis(call.answer_within_ms));
         let attempt = call.attempt.clone().unwrap_or_default();
-        let lock = self.attempt_locks.get(&attempt.key);
+        let lock = self.attempt_locks.get_or_create(attempt.key.clone(), Arc::default);
         let answer = async {
             let _guard = lock.lock().await;
             let execution = AssertUnwindSafe(self.execute(&call, &attempt, within)).catch_unwind();

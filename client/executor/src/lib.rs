@@ -12,7 +12,6 @@
 #![forbid(unsafe_code)]
 
 mod answer;
-mod attempt_locks;
 mod cluster;
 mod executor;
 mod executors;

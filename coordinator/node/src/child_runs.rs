@@ -13,6 +13,7 @@ use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_executor::{Task, Trouble};
 use tenon_fault::{Fault, codes};
 use tenon_intake::PreparedRun;
+use tenon_limits::{Limit, Pool};
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
@@ -24,9 +25,13 @@ use tokio::time::{Instant, timeout_at};
 use super::Handle;
 use super::origins::trusted_origin;
 use crate::blocking;
-use crate::namespace_slots::NamespaceSlots;
+use crate::namespace_slots::run_in_slot;
 use crate::oversized_children::OversizedChildren;
 use crate::parser::{NoQuestion, PrepareNestedRun};
+
+const MAX_STARTS: Limit = Limit::count("a coordinator", 4, "starts of nested runs");
+const MAX_STARTS_PER_POOL: Limit =
+    Limit::count("a namespace and origin class", 1, "starts of nested runs");
 
 /// The conflicts that another attempt to start a nested run would not resolve.
 const PERMANENT_CONFLICTS: [&str; 3] = [
@@ -47,8 +52,8 @@ const IDEMPOTENCY_REQUEST: &str = "started by a task";
 /// therefore start only one nested run at a time, and read only one.
 struct NodeRuns {
     handle: Handle,
-    start_slots: NamespaceSlots<RunPool>,
-    read_slots: NamespaceSlots<RunPool>,
+    start_slots: Pool<RunPool>,
+    read_slots: Pool<RunPool>,
     oversized: Arc<OversizedChildren>,
 }
 
@@ -112,7 +117,8 @@ impl Handle {
         let (link, end) = ExecutorLink::pair();
         self.executor(link);
         let surroundings = ExecutorPermissions { hosts, is_own_machine: false };
-        let (start_slots, read_slots) = (NamespaceSlots::new(1), NamespaceSlots::new(1));
+        let [start_slots, read_slots] =
+            [(); 2].map(|()| Pool::new(MAX_STARTS, MAX_STARTS_PER_POOL));
         let runs =
             NodeRuns { handle: self.clone(), start_slots, read_slots, oversized: Arc::default() };
         self.shared.runtime.spawn(converse(executors(runs, surroundings), end));
@@ -133,9 +139,9 @@ impl NodeRuns {
         read: impl FnOnce(&Handle) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Trouble> {
         let pool = self.pool_of(parent).await?;
-        let slot = self.read_slots.acquire(&pool).await.map_err(to_trouble)?;
+        let slot = self.read_slots.acquire(&pool).await;
         let handle = self.handle.clone();
-        slot.run(blocking(move || read(&handle))).await.map_err(to_trouble)
+        run_in_slot(&slot, blocking(move || read(&handle))).await.map_err(to_trouble)
     }
 }
 
@@ -204,13 +210,13 @@ impl ChildRunControl for NodeRuns {
         let pool = self.pool_of(parent).await?;
         let slot = timeout_at(deadline, self.start_slots.acquire(&pool)).await;
         let slot = slot.map_err(|_| Trouble::new("other nested runs are being started"))?;
-        let slot = slot.map_err(to_trouble)?;
-        let (prepared, origin) = match slot.run(blocking(prepare)).await.map_err(to_trouble)? {
-            Ok(prepared) => prepared,
-            Err(why) => return Ok(Err(why)),
-        };
+        let (prepared, origin) =
+            match run_in_slot(&slot, blocking(prepare)).await.map_err(to_trouble)? {
+                Ok(prepared) => prepared,
+                Err(why) => return Ok(Err(why)),
+            };
         let submit = self.handle.submit_run(Box::new(prepared), origin, Some(key), false, deadline);
-        let submitted = slot.run(submit).await;
+        let submitted = run_in_slot(&slot, submit).await;
         let is_oversized = match &submitted {
             Ok(started) => started.run.reason == LIMIT_EXCEEDED,
             Err(fault) => fault.code().starts_with("too-large/"),

@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError, RwLock};
 use tenon_consensus::{ConfState, Core, LogOptions, LogWriter};
 use tenon_fault::Fault;
 use tenon_journal::disk::Disk;
+use tenon_limits::Pool;
 use tenon_proto::raft::v1::Header;
 use tenon_replica::coordinator::{Coordinator, Input, KEEP_CLAIMS_MS, Options};
 use tenon_replica::event_log::{EventLog, EventLogReader};
@@ -44,7 +45,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 
 use crate::audit::Audit;
-use crate::namespace_slots::NamespaceSlots;
+use crate::namespace_slots::new_slots;
 use crate::parser::ParserPool;
 use crate::{
     NodeOptions, blobs, command_support, disk, full_disks, pools, quotas, references, retention,
@@ -110,11 +111,11 @@ pub(crate) struct Shared {
     pub(crate) parsers: ParserPool,
     pub(crate) forge_tokens: crate::repositories::tokens::TokenCache,
     /// Limits the commits that are read for requests and schedules at the same time.
-    pub(crate) fetch_slots: NamespaceSlots,
+    pub(crate) fetch_slots: Pool<String>,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
-    pub(crate) delivery_slots: NamespaceSlots,
+    pub(crate) delivery_slots: Pool<String>,
     /// Limits the runs whose remote references are fetched at the same time.
-    pub(crate) reference_slots: NamespaceSlots,
+    pub(crate) reference_slots: Pool<String>,
     /// The runs that occupy one of `reference_slots`, or wait for one.
     pub(crate) resolving: Mutex<BTreeSet<tenon_engine::RunId>>,
     /// The HTTP client for external servers.
@@ -196,9 +197,9 @@ impl Node {
             object_room: Default::default(),
             parsers: ParserPool::new(options.parser_program.clone()),
             forge_tokens: Default::default(),
-            fetch_slots: NamespaceSlots::default(),
-            delivery_slots: NamespaceSlots::default(),
-            reference_slots: NamespaceSlots::default(),
+            fetch_slots: new_slots(),
+            delivery_slots: new_slots(),
+            reference_slots: new_slots(),
             resolving: Mutex::default(),
             web_client: OnceLock::new(),
             reference_settings: OnceLock::new(),

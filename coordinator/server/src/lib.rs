@@ -45,6 +45,7 @@ use std::time::Duration;
 use axum::Router;
 use futures_util::{FutureExt, TryFutureExt, TryStreamExt};
 use tenon_fault::{Fault, Result, codes};
+use tenon_limits::{EvictingPool, EvictionOrder, Limit};
 use tenon_node::Handle;
 use tenon_node::audit::Audit;
 use tenon_signin::SignIn;
@@ -56,11 +57,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::{Connected, TcpIncoming};
 
 use access::{
-    AnonymousRequests, Authorization, Clients, ClosingBudget, ConnectionBudgets, FailedLogins,
-    ReverseProxies, http1, listen,
+    AnonymousRequests, Authorization, Clients, ConnectionBudgets, FailedLogins, ReverseProxies,
+    http1, listen,
 };
 use api::Api;
 use background_tasks::BackgroundTasks;
+use events::stream_limits::new_stream_shares;
 
 pub use http::{generate_openapi_document, routes};
 
@@ -177,8 +179,7 @@ const RESPONSE_GRACE_PERIOD: Duration = Duration::from_secs(2);
 const STREAM_WINDOW: u32 = 4 << 20;
 /// HTTP/2 flow control window of each connection, in bytes.
 const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Maximum memory, in bytes, of the unread responses that no client pays for.
-const MAX_UNREAD_BYTES: usize = 64 << 20;
+const MAX_UNREAD_BYTES: Limit = Limit::bytes("unread responses that no client pays for", 64 << 20);
 /// The idle time after which the server pings a connection. It exceeds the agents' heartbeat
 /// interval, so agent connections never need pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -225,7 +226,7 @@ pub async fn serve(
         names: options.names.into(),
         anonymous: Arc::new(AnonymousRequests::new(&options.limits)),
         clients: Arc::new(Clients::new(options.limits)),
-        unread: ClosingBudget::new(MAX_UNREAD_BYTES),
+        unread: EvictingPool::new(EvictionOrder::Oldest, MAX_UNREAD_BYTES.as_usize(), usize::MAX),
         connections: connections.clone(),
         failed_logins: Arc::new(FailedLogins::new(options.limits.failed_login_interval)),
         proxies: Arc::new(ReverseProxies {
@@ -250,7 +251,7 @@ pub async fn serve(
         log_indexes: Arc::default(),
         artifact_manifests: Arc::default(),
         download_slots: Arc::default(),
-        stream_shares: Arc::default(),
+        stream_shares: Arc::new(new_stream_shares(options.limits.max_event_streams)),
         search_index: Arc::default(),
         recent_runs: Arc::default(),
         session_lock: Arc::default(),

@@ -23,6 +23,7 @@ use super::origins::trusted_origin;
 use super::repositories::secrets::{
     check_no_placeholders, is_of_repository, restore_secret_access,
 };
+use crate::namespace_slots::run_in_slot;
 use crate::{StoredObjectReader, blocking, cpu_budget};
 
 /// The timeout for fetching all remote references of a run.
@@ -80,7 +81,7 @@ impl Handle {
         let handle = self.clone();
         let read_namespace = move || Ok(handle.get_run(run)?.map(|run| run.namespace));
         let Some(namespace) = blocking(read_namespace).await? else { return Ok(None) };
-        let slot = self.shared.reference_slots.acquire(&namespace).await?;
+        let slot = self.shared.reference_slots.acquire(&namespace).await;
         if !self.is_resolving(run).await {
             return Ok(None);
         }
@@ -102,7 +103,7 @@ impl Handle {
         let outcome = match draft {
             Some(draft) => tokio::select! {
                 () = cancellation => return Ok(None),
-                outcome = slot.run(self.complete_run(*draft, run, &namespace)) => outcome,
+                outcome = run_in_slot(&slot, self.complete_run(*draft, run, &namespace)) => outcome,
             },
             None => Err(Fault::internal("the stored documents of the run are missing")),
         };

@@ -231,7 +231,7 @@ impl RepositoryWorker {
         &self,
         repository: &Repository,
     ) -> Result<BTreeMap<String, String>> {
-        let _slot = self.slots.comparisons.acquire(&repository.namespace).await?;
+        let _slot = self.slots.comparisons.acquire(&repository.namespace).await;
         self.read_refs(repository, &[]).await
     }
 

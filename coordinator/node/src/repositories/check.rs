@@ -146,7 +146,7 @@ impl Handle {
         repository: &Repository,
         options: InspectionOptions,
     ) -> Result<Inspection> {
-        let slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
+        let slot = self.shared.fetch_slots.acquire(&repository.namespace).await;
         let (handle, name) = (self.clone(), repository.name.clone());
         let rejection = crate::blocking(move || handle.read_status_rejection(&name)).await?;
         let rejection =
@@ -272,7 +272,7 @@ impl Handle {
     /// Returns the reason why the cluster cannot access a repository with its URL and credentials, or
     /// `None` if it can. The repository does not need to be stored.
     pub async fn find_access_problem(&self, repository: &Repository) -> Result<Option<String>> {
-        let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
+        let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await;
         let forge = self.detect_forge(repository).await?;
         let repository = Repository { forge, ..repository.clone() };
         let client = self.create_forge_client(&repository)?;

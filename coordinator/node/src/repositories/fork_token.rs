@@ -29,7 +29,7 @@ impl Handle {
         if repository.fork_token.is_none() {
             return Ok(());
         }
-        let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
+        let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await;
         let forge = self.detect_forge(repository).await?;
         let repository = &Repository { forge, ..repository.clone() };
         let (message, hint) = match can_push(&self.create_forge_client(repository)?, repository)

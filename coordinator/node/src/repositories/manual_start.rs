@@ -11,6 +11,7 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Repository, compare_refs};
 use tenon_intake::as_code::{MANUAL_EVENT, SCHEDULE_EVENT};
 use tenon_intake::{SecretLimits, did_you_mean};
+use tenon_limits::Permit;
 use tenon_proto::control::v1::RepositoryPipeline;
 use tenon_replica::command::IdempotencyKey;
 use tenon_tekton::load::Source;
@@ -27,7 +28,6 @@ use super::pipeline_params::{ListPipelines, create_sample_params, suggest_pipeli
 use super::run_metadata::commit_details;
 use super::selection::{RunFilter, SelectRuns, SelectedRun};
 use super::submit::{RunFiles, RunTrigger};
-use crate::namespace_slots::NamespaceSlot;
 use crate::parser::NoQuestion;
 use crate::{Handle, StartedRun, cpu_budget};
 
@@ -81,7 +81,7 @@ pub struct RepositoryRevision {
     /// Whether only operators may set params.
     is_protected: bool,
     /// The slot is kept while the files are parsed, which limits the memory for them.
-    _slot: NamespaceSlot,
+    _slot: Permit,
 }
 
 impl RepositoryRevision {
@@ -235,7 +235,7 @@ impl Handle {
     ) -> Result<RepositoryRevision> {
         let mut names = to_full_names(name)?;
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
-        let slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
+        let slot = self.shared.fetch_slots.acquire(&repository.namespace).await;
         let client = self.create_forge_client(repository)?;
         let repository = with_token(&client, repository).await.map_err(&unreadable)?;
         let revision = Revision::named(if name.is_empty() { "HEAD" } else { name });

@@ -150,7 +150,7 @@ impl RepositoryWorker {
         if self.with_queue(&repository.name, |queue| queue.is_paused()) {
             return Ok(None);
         }
-        let _slot = self.slots.comparisons.acquire(&repository.namespace).await?;
+        let _slot = self.slots.comparisons.acquire(&repository.namespace).await;
         let repository = self.handle.with_valid_token(repository).await?;
         let Some(api) = repository.forge_api(None).filter(|api| api.has_token()) else {
             return Ok(None);

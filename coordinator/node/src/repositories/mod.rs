@@ -91,6 +91,7 @@ pub use tenon_builtin::approval_log::parse_decision;
 use tenon_consensus::Role;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::Repository;
+use tenon_limits::{Limit, Pool};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 use tenon_webclient::{Client, Options};
@@ -108,7 +109,7 @@ use self::status_queue::StatusQueue;
 pub(crate) use self::verified_origin::repository_path;
 pub use self::webhook_body::ParsedWebhook;
 use super::Handle;
-use crate::namespace_slots::NamespaceSlots;
+use crate::namespace_slots::new_slots;
 use crate::stored;
 
 /// The interval at which a node checks whether it is the leader and whether any work is due.
@@ -177,19 +178,21 @@ struct RepositoryWorker {
 
 /// Limits the repositories for which each kind of work is done at the same time.
 struct WorkerSlots {
-    comparisons: NamespaceSlots,
-    deliveries: NamespaceSlots,
-    statuses: NamespaceSlots,
+    comparisons: Pool<String>,
+    deliveries: Pool<String>,
+    statuses: Pool<String>,
 }
+
+const MAX_WORKERS: Limit = Limit::count("a coordinator", 64, "repositories");
+/// More than the default, so that a few slow servers do not delay runs and their statuses.
+const MAX_WORKERS_PER_NAMESPACE: Limit = Limit::count("a namespace", 16, "repositories");
 
 impl Default for WorkerSlots {
     fn default() -> WorkerSlots {
-        /// More than the default, so that a few slow servers do not delay runs and their statuses.
-        const PER_NAMESPACE: usize = 16;
         WorkerSlots {
-            comparisons: NamespaceSlots::default(),
-            deliveries: NamespaceSlots::new(PER_NAMESPACE),
-            statuses: NamespaceSlots::new(PER_NAMESPACE),
+            comparisons: new_slots(),
+            deliveries: Pool::new(MAX_WORKERS, MAX_WORKERS_PER_NAMESPACE),
+            statuses: Pool::new(MAX_WORKERS, MAX_WORKERS_PER_NAMESPACE),
         }
     }
 }
@@ -361,7 +364,7 @@ impl RepositoryWorker {
         repository: &Repository,
         ids: Vec<String>,
     ) -> Result<(), StepError> {
-        let _slot = self.slots.deliveries.acquire(&repository.namespace).await?;
+        let _slot = self.slots.deliveries.acquire(&repository.namespace).await;
         self.import_statuses(repository).await?;
         for id in ids {
             // If the repository has moved, the next round processes the remaining deliveries with

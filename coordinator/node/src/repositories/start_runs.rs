@@ -161,7 +161,7 @@ impl RepositoryWorker {
         let (slots, mut slot) = (&self.handle.shared.delivery_slots, None);
         if may_be_large(&sources) {
             sources.clear();
-            slot = Some(slots.acquire(&repository.namespace).await?);
+            slot = Some(slots.acquire(&repository.namespace).await);
             sources = checkout.read_pipeline_files().await?;
         }
         let named = event.named_run();
@@ -221,7 +221,7 @@ impl RepositoryWorker {
         }
         let _slot = match slot {
             None if runs.iter().any(|run| run.adds_files) => {
-                Some(slots.acquire(&repository.namespace).await?)
+                Some(slots.acquire(&repository.namespace).await)
             }
             slot => slot,
         };

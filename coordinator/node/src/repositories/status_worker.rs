@@ -27,7 +27,7 @@ const EVENTS_PER_CLEANUP: usize = 300;
 impl RepositoryWorker {
     /// Updates the statuses of all commits that are due.
     pub(super) async fn send_statuses(&self, repository: &Repository) -> Result<(), StepError> {
-        let _slot = self.slots.statuses.acquire(&repository.namespace).await?;
+        let _slot = self.slots.statuses.acquire(&repository.namespace).await;
         let store = self.checks_of(repository);
         if !store.with_queue(|queue| std::mem::replace(&mut queue.is_loaded, true)) {
             let loaded = store.load_unsettled().await;

@@ -5,8 +5,7 @@
 //! the server aborts the requests that have held the most memory for the longest time. Slow senders
 //! therefore cannot keep out a webhook that arrives at a normal speed.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -17,6 +16,7 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
 use tenon_fault::{Fault, Result, codes};
+use tenon_limits::{Charge, EvictingPool, EvictionOrder, Limit};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -25,60 +25,43 @@ use super::request_size::head_bytes;
 use crate::http::{MAX_WEBHOOK_BYTES, body};
 use crate::{Limits, deadline};
 
-/// Maximum size, in bytes, of the body of an anonymous request that is not a webhook.
-const MAX_BODY_BYTES: usize = 64 << 10;
+/// Does not apply to webhooks.
+const MAX_BODY_BYTES: Limit = Limit::bytes("the body of an anonymous request", 64 << 10);
 
 /// The anonymous requests in progress.
 pub struct AnonymousRequests {
     body_timeout: Duration,
-    budget: Mutex<Budget>,
-}
-
-/// The memory that each request occupies.
-#[derive(Default)]
-struct Budget {
-    capacity: usize,
-    used: usize,
-    next_id: u64,
-    charges: HashMap<u64, Charge>,
-}
-
-struct Charge {
-    bytes: usize,
-    since: Instant,
-    aborted: CancellationToken,
-    /// Closes the connection of a streamed HTTP/2 response. If its client does not read, nothing
-    /// else frees its memory.
-    closing: Option<CancellationToken>,
+    budget: Arc<EvictingPool>,
 }
 
 /// A request's share of the budget. Dropping it frees the share.
 struct Share {
-    requests: Arc<AnonymousRequests>,
-    id: u64,
+    charge: Charge,
     aborted: CancellationToken,
 }
 
 impl AnonymousRequests {
     /// Creates the budget with the size and the timeout from `limits`.
     pub fn new(limits: &Limits) -> AnonymousRequests {
-        let budget = Budget { capacity: limits.anonymous_bytes, ..Budget::default() };
-        AnonymousRequests { body_timeout: limits.anonymous_body_timeout, budget: budget.into() }
+        let budget =
+            EvictingPool::new(EvictionOrder::SizeTimesAge, limits.anonymous_bytes, usize::MAX);
+        AnonymousRequests { body_timeout: limits.anonymous_body_timeout, budget }
     }
 
     /// Executes a request for the API method `method` within the budget.
     pub(super) async fn serve(
-        self: &Arc<Self>,
+        &self,
         method: &str,
         request: Request,
         next: Next,
     ) -> Result<Response> {
-        let limit = if method == "http/hooks" { MAX_WEBHOOK_BYTES } else { MAX_BODY_BYTES };
+        let limit =
+            if method == "http/hooks" { MAX_WEBHOOK_BYTES } else { MAX_BODY_BYTES.as_usize() };
         let (parts, body) = request.into_parts();
         let deadline =
             deadline::from_headers(&parts.headers)?.min(Instant::now() + self.body_timeout);
-        let (id, aborted) = self.budget().add(Instant::now());
-        let share = Share { requests: self.clone(), id, aborted };
+        let aborted = CancellationToken::new();
+        let share = Share { charge: self.budget.charge(0, &aborted), aborted };
         share.grow(head_bytes(&parts))?;
         let connection = parts.extensions.get::<ConnectionInfo>();
         let closing =
@@ -93,46 +76,12 @@ impl AnonymousRequests {
             .ok_or_else(overloaded_error)??
             .map(|body| share.keep_while_streaming(body, closing)))
     }
-
-    fn budget(&self) -> MutexGuard<'_, Budget> {
-        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Budget {
-    /// Adds a request. Returns its ID, and the token that is cancelled if it must be aborted.
-    fn add(&mut self, now: Instant) -> (u64, CancellationToken) {
-        self.next_id += 1;
-        let aborted = CancellationToken::new();
-        let charge = Charge { bytes: 0, since: now, aborted: aborted.clone(), closing: None };
-        self.charges.insert(self.next_id, charge);
-        (self.next_id, aborted)
-    }
-
-    /// Charges a request for more memory, and aborts requests until the rest fits into the budget.
-    fn grow(&mut self, id: u64, bytes: usize, now: Instant) {
-        let Some(charge) = self.charges.get_mut(&id) else { return };
-        charge.bytes += bytes;
-        self.used += bytes;
-        while self.used > self.capacity {
-            let cost = |charge: &Charge| charge.bytes as u128 * (now - charge.since).as_micros();
-            let costliest = self.charges.iter().max_by_key(|(_, charge)| cost(charge));
-            let Some((&id, charge)) = costliest else { return };
-            charge.aborted.cancel();
-            charge.closing.iter().for_each(CancellationToken::cancel);
-            self.remove(id);
-        }
-    }
-
-    fn remove(&mut self, id: u64) {
-        self.used -= self.charges.remove(&id).map_or(0, |charge| charge.bytes);
-    }
 }
 
 impl Share {
     /// Charges the request for more memory. Fails if the request was aborted.
     fn grow(&self, bytes: usize) -> Result<()> {
-        self.requests.budget().grow(self.id, bytes, Instant::now());
+        self.charge.grow(bytes);
         if self.aborted.is_cancelled() { Err(overloaded_error()) } else { Ok(()) }
     }
 
@@ -164,8 +113,9 @@ impl Share {
         if body.size_hint().exact().is_some() || body.is_end_stream() {
             return body;
         }
-        if let Some(charge) = self.requests.budget().charges.get_mut(&self.id) {
-            charge.closing = closing;
+        // If an HTTP/2 client does not read, only closing its connection frees the memory.
+        if let Some(closing) = closing {
+            self.charge.cancel_on_eviction(closing);
         }
         let aborted = async move {
             self.aborted.cancelled().await;
@@ -175,38 +125,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
-    fn drop(&mut self) {
-        self.requests.budget().remove(self.id);
-    }
-}
-
 fn overloaded_error() -> Fault {
     let message = "the request was aborted, because requests without authentication have used up their memory budget on this coordinator";
     Fault::new(codes::OVERLOADED_ANONYMOUS, message).hint("send the request again")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_request_displaces_those_that_have_held_the_most_memory_for_the_longest_time() {
-        let mut budget = Budget { capacity: 100, ..Budget::default() };
-        let start = Instant::now();
-        let mut request = |second, bytes| {
-            let now = start + Duration::from_secs(second);
-            let (id, aborted) = budget.add(now);
-            budget.grow(id, bytes, now);
-            assert!(budget.used <= 100);
-            aborted
-        };
-        let small = request(0, 1);
-        let slow: Vec<_> = (1..10).map(|second| request(second, 11)).collect();
-        // The webhook is larger than each of the slow requests.
-        let webhook = request(10, 20);
-        assert!(!small.is_cancelled() && !webhook.is_cancelled());
-        let aborted: Vec<_> = slow.iter().map(CancellationToken::is_cancelled).collect();
-        assert_eq!(aborted, [true, true, false, false, false, false, false, false, false]);
-    }
 }

@@ -4,13 +4,13 @@
 //! This applies to all methods and routes. Handlers need no limits of their own for concurrent
 //! requests, as long as they do their expensive work in [`tenon_node::blocking`].
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use tenon_fault::Result;
+use tenon_limits::PerKey;
 use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit};
 
 use super::request_body::BodyCharge;
@@ -19,7 +19,7 @@ use super::response_body::{Payer, charge_body};
 use crate::Limits;
 
 /// The owner of a budget.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Client {
     /// All tokens and browser sessions of the person with this name. For tokens without an owner, it
     /// is the name of the token. Without authentication, all users have the same name.
@@ -31,7 +31,7 @@ pub enum Client {
 /// The budgets of the clients that have requests in progress.
 pub struct Clients {
     limits: Limits,
-    budgets: Mutex<HashMap<Client, Arc<ClientBudget>>>,
+    budgets: PerKey<Client, ClientBudget>,
 }
 
 /// The memory that one request has been charged. The charge ends when all clones are dropped.
@@ -55,7 +55,7 @@ impl Account {
 
     /// Raises the charge for the data of this request to `bytes`, unless it is already higher.
     pub fn reserve(&self, bytes: usize) -> Result<()> {
-        lock(&self.charge).grow_to(self.head_bytes + bytes)
+        self.charge.lock().unwrap_or_else(PoisonError::into_inner).grow_to(self.head_bytes + bytes)
     }
 
     /// Raises the charge for a request that copies stored data, to at most two thirds of the budget.
@@ -89,17 +89,13 @@ impl Payer for Account {
 
 impl Clients {
     pub fn new(limits: Limits) -> Clients {
-        Clients { limits, budgets: Mutex::default() }
+        Clients { limits, budgets: PerKey::new(ClientBudget::is_unused) }
     }
 
     /// Returns the budget of a client, and creates it if necessary.
     pub(super) fn budget(&self, client: Client) -> Arc<ClientBudget> {
-        let mut budgets = lock(&self.budgets);
-        if !budgets.contains_key(&client) {
-            budgets.retain(|_, budget| !budget.is_unused());
-        }
         let create = || ClientBudget::new(self.limits.client_threads, self.limits.client_bytes);
-        budgets.entry(client).or_insert_with(create).clone()
+        self.budgets.get_or_create(client, create)
     }
 
     /// Executes a request of a user within the user's budget. `grpc_method` is `None` for HTTP.
@@ -138,8 +134,4 @@ impl Clients {
         let response = ThreadLimit::for_handler(budget).scope(handled).await?;
         Ok(charge_body(response, account))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

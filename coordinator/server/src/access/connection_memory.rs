@@ -6,29 +6,29 @@
 //!
 //! An HTTP/1.1 connection only has a buffer, which grows with the data that it receives.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::closing_budget::{Charge, ClosingBudget, ConnectionShare};
+use tenon_limits::EvictionOrder::Oldest;
+use tenon_limits::{Charge, EvictingPool, Limit, PerKey};
+use tokio_util::sync::CancellationToken;
+
 use super::frame_meter::FrameMeter;
 use super::http1::MAX_BUFFER_BYTES;
-use super::response_body::Payer;
 use super::{Caller, CallerIdentity, ConnectionInfo};
 use crate::Limits;
 
 /// The size in bytes at which the library's own limits end the growth of one connection.
 const MAX_BYTES: usize = 8 << 20;
-/// Maximum memory, in bytes, of the connections that have only sent anonymous requests.
-const MAX_ANONYMOUS_BYTES: usize = 128 << 20;
-/// Maximum memory, in bytes, of the connections of one user.
-const MAX_USER_BYTES: usize = 256 << 20;
+const MAX_ANONYMOUS_BYTES: Limit =
+    Limit::bytes("the connections that have only sent anonymous requests", 128 << 20);
+const MAX_USER_BYTES: Limit = Limit::bytes("the connections of one user", 256 << 20);
 
 /// The budgets for the memory of connections.
 pub struct ConnectionBudgets {
-    anonymous: Arc<ClosingBudget>,
+    anonymous: Arc<EvictingPool>,
     /// The budgets by the names of the users. A budget ends with the user's last connection.
-    users: Mutex<HashMap<String, Weak<ClosingBudget>>>,
+    users: PerKey<String, EvictingPool>,
     connections_per_user: usize,
 }
 
@@ -42,8 +42,8 @@ struct State {
     /// The estimated size of the buffer of an HTTP/1.1 connection. `None` for HTTP/2.
     buffer_bytes: Option<usize>,
     is_authenticated: bool,
-    /// `None` for a connection without a limit.
-    share: Option<ConnectionShare>,
+    /// The budget, and the token that closes the connection. `None` if it has no limit.
+    share: Option<(Arc<EvictingPool>, CancellationToken)>,
     charge: Option<Charge>,
 }
 
@@ -51,11 +51,12 @@ impl ConnectionBudgets {
     /// Creates budgets that give anonymous clients a quarter of the connections, and each user half.
     pub fn new(limits: &Limits) -> ConnectionBudgets {
         ConnectionBudgets {
-            anonymous: ClosingBudget::with_max_charges(
-                MAX_ANONYMOUS_BYTES,
+            anonymous: EvictingPool::new(
+                Oldest,
+                MAX_ANONYMOUS_BYTES.as_usize(),
                 limits.share_of_connections(4),
             ),
-            users: Mutex::default(),
+            users: PerKey::default(),
             connections_per_user: limits.share_of_connections(2),
         }
     }
@@ -64,7 +65,7 @@ impl ConnectionBudgets {
     /// that it refuses itself.
     pub fn admit(&self, connection: &ConnectionInfo) {
         let mut state = lock(&connection.memory.0);
-        state.share = Some(self.anonymous.share(&connection.closing));
+        state.share = Some((self.anonymous.clone(), connection.closing.clone()));
         state.renew_charge();
     }
 
@@ -85,18 +86,14 @@ impl ConnectionBudgets {
             CallerIdentity::Machine(_) | CallerIdentity::AuthDisabled => None,
         };
         state.is_authenticated = !matches!(sender.identity, CallerIdentity::Unauthenticated(_));
-        state.share = budget.map(|budget| budget.share(&connection.closing));
+        state.share = budget.map(|budget| (budget, connection.closing.clone()));
         state.renew_charge();
     }
 
-    fn budget_of(&self, user: &str) -> Arc<ClosingBudget> {
-        let mut users = lock(&self.users);
-        users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let budget = ClosingBudget::with_max_charges(MAX_USER_BYTES, self.connections_per_user);
-            users.retain(|_, budget| budget.strong_count() > 0);
-            users.insert(user.to_owned(), Arc::downgrade(&budget));
-            budget
-        })
+    fn budget_of(&self, user: &str) -> Arc<EvictingPool> {
+        let create =
+            || EvictingPool::new(Oldest, MAX_USER_BYTES.as_usize(), self.connections_per_user);
+        self.users.get_or_create(user.to_owned(), create)
     }
 }
 
@@ -118,7 +115,7 @@ impl State {
         self.charge = None;
         let bytes =
             self.buffer_bytes.unwrap_or_else(|| self.meter.estimated_bytes().min(MAX_BYTES));
-        self.charge = self.share.as_ref().map(|share| share.charge(bytes));
+        self.charge = self.share.as_ref().map(|(budget, closing)| budget.charge(bytes, closing));
     }
 }
 
@@ -184,7 +181,8 @@ mod tests {
             connection.memory.add_received(&vec![b'a'; 2 * MAX_BUFFER_BYTES]);
             connection
         };
-        let all: Vec<_> = (0..MAX_ANONYMOUS_BYTES / MAX_BUFFER_BYTES + 2).map(send).collect();
+        let all: Vec<_> =
+            (0..MAX_ANONYMOUS_BYTES.as_usize() / MAX_BUFFER_BYTES + 2).map(send).collect();
         assert_eq!(closed(&all), [0, 1]);
     }
 

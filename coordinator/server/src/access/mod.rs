@@ -11,7 +11,6 @@
 mod anonymous;
 mod caller;
 mod clients;
-mod closing_budget;
 mod connection_memory;
 mod failed_logins;
 mod frame_meter;
@@ -39,6 +38,7 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenon_fault::{Fault, codes};
+use tenon_limits::EvictingPool;
 use tenon_node::audit::Audit;
 use tenon_node::{Handle, ThreadLimit};
 use tenon_trust::{Millis, Token, TokenKind, Trust};
@@ -46,7 +46,6 @@ use tenon_trust::{Millis, Token, TokenKind, Trust};
 pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
 pub use clients::{Account, Clients};
-pub use closing_budget::ClosingBudget;
 pub use connection_memory::ConnectionBudgets;
 pub use failed_logins::{FailedLogins, network_of};
 pub use listen::ConnectionInfo;
@@ -104,7 +103,7 @@ pub struct Authorization {
     /// The budgets of threads and memory of all clients.
     pub clients: Arc<Clients>,
     /// The memory budget of the responses that no client pays for.
-    pub unread: Arc<ClosingBudget>,
+    pub unread: Arc<EvictingPool>,
     /// The memory budgets of HTTP/2 connections.
     pub connections: Arc<ConnectionBudgets>,
     /// The recent failed logins of each address.
@@ -126,9 +125,7 @@ pub async fn authorize(
 ) -> Response {
     let connection = request.extensions().get::<ConnectionInfo>().cloned();
     let track = |response: Response| match &connection {
-        Some(connection) => {
-            charge_response(response, authorization.unread.share(&connection.closing))
-        }
+        Some(connection) => charge_response(response, &authorization.unread, &connection.closing),
         None => response,
     };
     if let Some(refusal) = reverse_proxy::refuse_downgraded_grpc(&request) {

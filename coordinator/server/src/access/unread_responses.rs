@@ -3,16 +3,38 @@
 //!
 //! A refusal cannot protect this memory, because it would be another unread response.
 
+use std::sync::Arc;
+
 use axum::http::HeaderValue;
 use axum::http::header::X_CONTENT_TYPE_OPTIONS;
 use axum::response::Response;
 use bytes::Bytes;
+use tenon_limits::{Charge, EvictingPool};
+use tokio_util::sync::CancellationToken;
 
-use super::closing_budget::ConnectionShare;
 use super::response_body::{Payer, RESPONSE_OVERHEAD_BYTES, attach_charge, charge_body};
 
+/// Charges a pool, which cancels `closing` to evict the connection.
+struct ConnectionShare {
+    pool: Arc<EvictingPool>,
+    closing: CancellationToken,
+}
+
+impl Payer for ConnectionShare {
+    type Charge = Charge;
+
+    fn charge(&self, bytes: usize) -> Charge {
+        self.pool.charge(bytes, &self.closing)
+    }
+}
+
 /// Charges a response to its connection until it is written.
-pub(super) fn charge_response(mut response: Response, share: ConnectionShare) -> Response {
+pub(super) fn charge_response(
+    mut response: Response,
+    pool: &Arc<EvictingPool>,
+    closing: &CancellationToken,
+) -> Response {
+    let share = ConnectionShare { pool: pool.clone(), closing: closing.clone() };
     let headers = response.headers().iter().map(|(name, it)| name.as_str().len() + it.len());
     let charge = share.charge(RESPONSE_OVERHEAD_BYTES + headers.sum::<usize>());
     // Many responses have no body, so a header that suits all of them carries this charge.
@@ -28,16 +50,15 @@ pub(super) fn charge_response(mut response: Response, share: ConnectionShare) ->
 #[cfg(test)]
 mod tests {
     use axum::response::IntoResponse;
-    use tokio_util::sync::CancellationToken;
+    use tenon_limits::EvictionOrder;
 
     use super::*;
-    use crate::access::ClosingBudget;
 
     #[test]
     fn the_connection_that_has_waited_longest_is_closed() {
-        let budget = ClosingBudget::new(100_000);
+        let budget = EvictingPool::new(EvictionOrder::Oldest, 100_000, usize::MAX);
         let [stalled, slow, fast] = [(); 3].map(|()| CancellationToken::new());
-        let send = |bytes, to| charge_response("x".repeat(bytes).into_response(), budget.share(to));
+        let send = |bytes, to| charge_response("x".repeat(bytes).into_response(), &budget, to);
         let (headers, _) = send(0, &stalled).into_parts();
         let body = send(50_000, &slow).into_body();
         (0..100).for_each(|_| drop(send(30_000, &fast)));

@@ -1,9 +1,9 @@
 //! Limits the event streams, watches and log downloads that a coordinator serves at once.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::collections::BTreeSet;
 
 use tenon_fault::{Fault, Result, codes};
+use tenon_limits::{Limit, Permit, Pool};
 use tenon_replica::metrics::OpenStreamGuard;
 
 use crate::access::Caller;
@@ -11,55 +11,40 @@ use crate::api::Api;
 
 /// A team can open at most `1 / SHARES` of a coordinator's streams, so that it cannot block other
 /// teams. A team consists of all callers whose access is restricted to the same namespaces.
-const SHARES: usize = 4;
+const SHARES: u64 = 4;
 
-/// Counts the open streams of each team, by its namespaces. Each stream holds a clone of the team's
-/// `Arc`, so the reference count is the number of streams.
-#[derive(Default)]
-pub struct StreamShares(Mutex<BTreeMap<BTreeSet<String>, Weak<()>>>);
+/// The open streams, by the namespaces of each team.
+pub type StreamShares = Pool<BTreeSet<String>>;
 
 /// A guard that makes a stream count towards the limits until the guard is dropped.
 pub struct CountedStream {
-    _in_total: OpenStreamGuard,
-    _in_share: Option<Arc<()>>,
+    _permit: Permit,
+    _in_metric: OpenStreamGuard,
 }
 
-impl StreamShares {
-    /// Counts another stream for these namespaces. Fails if they already have `limit` streams.
-    fn count(&self, namespaces: BTreeSet<String>, limit: usize) -> Result<Arc<()>> {
-        let mut shares = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        shares.retain(|_, streams| streams.strong_count() > 0);
-        let streams = shares.entry(namespaces).or_default();
-        if streams.strong_count() >= limit {
-            return Err(limit_error(format!("{limit} event streams for your namespaces")));
-        }
-        let stream = streams.upgrade().unwrap_or_default();
-        *streams = Arc::downgrade(&stream);
-        Ok(stream)
-    }
+/// Creates the pool for at most `max_streams` streams.
+pub fn new_stream_shares(max_streams: i64) -> StreamShares {
+    let streams = |name, value| Limit::count(name, value, "event streams");
+    let total = u64::try_from(max_streams).unwrap_or(0);
+    Pool::new(
+        streams("this coordinator", total),
+        streams("your namespaces", total.div_ceil(SHARES)),
+    )
 }
 
 impl Api {
     /// Counts a new stream. Fails if this coordinator already serves the maximum number of streams,
     /// in total or for the caller's namespaces.
     pub(crate) fn count_event_stream(&self, caller: &Caller) -> Result<CountedStream> {
-        let (open, limit) = (self.metrics.subscribers(), self.limits.max_event_streams);
-        if open >= limit {
-            return Err(limit_error(format!("{open} event streams")));
-        }
         let namespaces = caller.namespaces();
         // Strangers who read a public repository must not use up the streams of the team that owns
         // it. They have a separate limit.
         let has_share = !namespaces.is_empty() && caller.public_repository.is_none();
-        let share = usize::try_from(limit).unwrap_or_default().div_ceil(SHARES);
-        let in_share =
-            has_share.then(|| self.stream_shares.count(namespaces, share)).transpose()?;
-        let in_total = OpenStreamGuard::new(self.metrics.clone());
-        Ok(CountedStream { _in_total: in_total, _in_share: in_share })
+        let permit = self.stream_shares.try_acquire(has_share.then_some(namespaces), 1);
+        let _permit = permit.map_err(|exceeded| {
+            Fault::new(codes::OVERLOADED_SUBSCRIBERS, exceeded.to_string())
+                .hint("connect to another coordinator")
+        })?;
+        Ok(CountedStream { _permit, _in_metric: OpenStreamGuard::new(self.metrics.clone()) })
     }
-}
-
-fn limit_error(streams: impl std::fmt::Display) -> Fault {
-    let message = format!("this coordinator already serves {streams}, which is the limit");
-    Fault::new(codes::OVERLOADED_SUBSCRIBERS, message).hint("connect to another coordinator")
 }

@@ -1,6 +1,7 @@
 //! Streams files from the chunk store to a client, for artifacts and workspaces.
 
 use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -8,11 +9,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use tenon_blobs::{ContentReader, SnapshotFile};
 use tenon_fault::{Fault, Result};
+use tenon_limits::Permit;
 use tenon_node::{ClusterChunks, chunks};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::download_slots::DownloadSlot;
+use super::download_slots::DownloadSlots;
 use crate::api::{Api, RequestContext};
 
 /// The size, in bytes, of the pieces in which a download is sent to the client.
@@ -22,7 +24,9 @@ const BUFFERED_PIECES: usize = 4;
 
 /// A download that has got its slot.
 pub struct Download {
-    slot: DownloadSlot,
+    slot: Permit,
+    slots: Arc<DownloadSlots>,
+    namespace: String,
     store: ClusterChunks,
     stall_timeout: Duration,
 }
@@ -36,9 +40,11 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Download> {
         tenon_node::end_turn().await;
-        let slot = async { Ok(self.download_slots.acquire(namespace).await) };
+        let slot = async { Ok(self.download_slots.downloads.acquire(namespace).await) };
         Ok(Download {
             slot: self.before_deadline(context, slot).await?,
+            slots: self.download_slots.clone(),
+            namespace: namespace.to_owned(),
             store: ClusterChunks::new(&self.node),
             stall_timeout: self.limits.stall_timeout,
         })
@@ -59,11 +65,11 @@ impl Download {
     /// error after the first piece aborts the stream, so that the client cannot mistake a partial
     /// download for a complete one.
     pub async fn stream(
-        mut self,
+        self,
         memory: usize,
         write: impl FnOnce(&mut ContentReader<'_>, &mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> Result<Body> {
-        self.slot.reserve_memory(memory)?;
+        let list_memory = self.slots.reserve_memory(&self.namespace, memory)?;
         let (sender, mut receiver) = mpsc::channel(BUFFERED_PIECES + 1);
         // One place in the channel is reserved for the error, which must arrive even if the client
         // has stalled.
@@ -72,7 +78,7 @@ impl Download {
         let output =
             ChannelWriter { sender, runtime, timeout: self.stall_timeout, is_closed: false };
         tokio::task::spawn_blocking(move || {
-            let _slot = self.slot;
+            let _permits = (self.slot, list_memory);
             let mut output = BufWriter::with_capacity(PIECE_BYTES, output);
             let written = write(&mut ContentReader::new(&self.store), &mut output);
             if let (Err(error), Ok(place)) = (written.and_then(|()| output.flush()), error_place) {
