@@ -350,10 +350,10 @@ mod tests {
     #[test]
     fn the_searches_of_an_attempt_share_one_limit() {
         let mut cost = SearchCost::default();
-        cost.add(SearchCost::MAX - 10_000);
+        cost.add(tenon_blobs::MAX_SEARCH_COST.value - 10_000);
         assert_eq!(select_with_cost("dist/*.js", &mut cost).unwrap(), "a.js");
         let error = (0..100).find_map(|_| select_with_cost("dist/*.js", &mut cost).err());
-        assert!(error.unwrap().contains("one billion comparisons"));
+        assert!(error.unwrap().contains("1,000,000,000 comparisons"));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tenon_limits::{Limit, LimitExceeded};
+
 use crate::{ChunkId, codes};
 
 /// An error from storing chunks, or from saving or restoring a directory.
@@ -78,10 +80,10 @@ pub enum Error {
         path: PathBuf,
     },
     /// A directory or a stored snapshot exceeds a limit for snapshots.
-    #[error("the snapshot exceeds the limit of {limit}; reduce the files in its directory")]
+    #[error("the snapshot exceeds the limit of {limit} for {}; reduce the files in its directory", .limit.name)]
     TooLarge {
-        /// The value and the subject of the limit.
-        limit: &'static str,
+        /// The exceeded limit.
+        limit: Limit,
     },
     /// The snapshot does not contain the path that should be restored.
     #[error("the snapshot does not contain {}", .path.display())]
@@ -108,6 +110,12 @@ pub enum Error {
     /// The caller cancelled the operation.
     #[error("cancelled")]
     Cancelled,
+}
+
+impl From<LimitExceeded> for Error {
+    fn from(exceeded: LimitExceeded) -> Error {
+        Error::TooLarge { limit: exceeded.limit }
+    }
 }
 
 impl Error {

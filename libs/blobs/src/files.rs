@@ -6,15 +6,16 @@ use std::io::{self, Cursor, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use crate::manifest::{ManifestReader, Meta, Record, Segment, check_limit};
+use tenon_limits::{Limit, Meter};
+
+use crate::manifest::{ManifestReader, Meta, Record, Segment};
 use crate::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId};
 
 /// The maximum number of zeros that a reader produces at once for a hole in a sparse file.
 const MAX_HOLE_PIECE: u64 = 1 << 20;
 /// The maximum number of chunks of a file that a reader requests from the store at once.
 const BATCH_SIZE: usize = 8;
-/// The maximum memory for the descriptions of a snapshot's files, in bytes.
-const MAX_MEMORY_BYTES: usize = 128 << 20;
+const MAX_MEMORY_BYTES: Limit = Limit::bytes("the list of files in a download", 128 << 20);
 /// The approximate memory for a file without its path, and for each of its segments, in bytes.
 const FILE_BYTES: usize = 384;
 const SEGMENT_BYTES: usize = 160;
@@ -26,7 +27,7 @@ pub struct SnapshotFiles {
     files: Vec<SnapshotFile>,
     /// All chunks of the snapshot, including those of its manifest.
     chunks: HashSet<ChunkId>,
-    memory: MemoryUse,
+    memory_bytes: usize,
 }
 
 /// A regular file in a snapshot.
@@ -42,17 +43,6 @@ pub struct SnapshotFile {
     pub modified: i64,
     snapshot: SnapshotId,
     segments: Vec<Segment>,
-}
-
-/// The approximate memory for descriptions of files, in bytes.
-#[derive(Debug, Default)]
-struct MemoryUse(usize);
-
-impl MemoryUse {
-    fn charge(&mut self, bytes: usize) -> Result<()> {
-        self.0 += bytes;
-        check_limit(self.0, MAX_MEMORY_BYTES, "128 MiB for the list of files in a download")
-    }
 }
 
 impl SnapshotFile {
@@ -93,7 +83,7 @@ impl SnapshotFile {
         }
         let Record::File { meta, size, .. } = record else { return Ok(None) };
         let mut file = SnapshotFile::new(id, path.to_owned(), &meta, size);
-        let mut memory = MemoryUse::default();
+        let memory = Meter::new(MAX_MEMORY_BYTES);
         while let Some(Record::Segment(segment)) = manifest.next()? {
             memory.charge(SEGMENT_BYTES)?;
             file.segments.push(segment);
@@ -147,7 +137,8 @@ impl SnapshotFiles {
     /// the list of files needs too much memory.
     pub fn open(id: SnapshotId, store: &dyn ChunkStore) -> Result<SnapshotFiles> {
         let mut manifest = ManifestReader::new(id, store)?;
-        let SnapshotFiles { mut files, mut chunks, mut memory } = SnapshotFiles::default();
+        let SnapshotFiles { mut files, mut chunks, .. } = SnapshotFiles::default();
+        let memory = Meter::new(MAX_MEMORY_BYTES);
         let mut directory = PathBuf::new();
         // The positions in `files` of the files that have further hard links.
         let mut linked_files = Vec::new();
@@ -181,12 +172,12 @@ impl SnapshotFiles {
         }
         chunks.extend(manifest.chunks.drain(..));
         // The order of a manifest is already the order of the paths.
-        Ok(SnapshotFiles { files, chunks, memory })
+        Ok(SnapshotFiles { files, chunks, memory_bytes: memory.used() })
     }
 
     /// Returns the approximate memory that this list occupies, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.memory.0
+        self.memory_bytes
     }
 
     /// Returns all files, sorted by path.

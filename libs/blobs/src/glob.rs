@@ -9,6 +9,8 @@
 
 use std::collections::HashMap;
 
+use tenon_limits::{Bytes, Count, Limit, LimitExceeded};
+
 /// The limit for the total size of a set of patterns.
 const MAX_SIZE: usize = 1 << 20;
 /// The minimum size of a literal pattern, which otherwise counts with its length in bytes.
@@ -26,34 +28,29 @@ const PATTERN_BYTE_MEMORY: usize = 48;
 /// The error for patterns that would need too much time or memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "too many or too long patterns: the limit is 1 MiB, or 1,024 patterns and 32 KiB with wildcards"
+    "too many or too long patterns: the limit is {}, or {} patterns and {} with wildcards",
+    Bytes(MAX_SIZE as u64),
+    Count((MAX_SIZE / MIN_WILDCARD_SIZE) as u64),
+    Bytes((MAX_SIZE / WILDCARD_BYTE_SIZE) as u64)
 )]
 pub struct TooManyPatterns;
 
-/// The error for a search whose [`SearchCost`] exceeds the limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the search exceeds the limit of one billion comparisons; use fewer or simpler patterns, or \
-     fewer files"
-)]
-pub struct SearchTooExpensive;
+pub const MAX_SEARCH_COST: Limit = Limit::count("a search", 1_000_000_000, "comparisons")
+    .with_advice("use fewer or simpler patterns, or fewer files");
 
 /// Counts the work of a search with patterns. One unit is the comparison of one byte.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SearchCost(u64);
 
 impl SearchCost {
-    /// The highest cost that [`SearchCost::check`] accepts.
-    pub const MAX: u64 = 1_000_000_000;
-
     /// Adds other work of the search.
     pub fn add(&mut self, units: u64) {
         self.0 += units;
     }
 
     /// Fails if the search must end.
-    pub fn check(self) -> Result<(), SearchTooExpensive> {
-        if self.0 > SearchCost::MAX { Err(SearchTooExpensive) } else { Ok(()) }
+    pub fn check(self) -> Result<(), LimitExceeded> {
+        MAX_SEARCH_COST.check(self.0)
     }
 }
 

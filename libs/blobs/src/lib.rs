@@ -41,7 +41,7 @@ pub use copy::copy_snapshot;
 pub use error::Error;
 pub use files::{ContentReader, SnapshotFile, SnapshotFiles};
 pub use filter::{Filter, FoundEntry};
-pub use glob::{Globs, SearchCost, SearchTooExpensive, TooManyPatterns};
+pub use glob::{Globs, MAX_SEARCH_COST, SearchCost, TooManyPatterns};
 pub use ignore::Ignore;
 pub use index::SnapshotIndex;
 pub use inventory::{EntryKind, Fingerprint, Inventory};

@@ -2,14 +2,15 @@
 //! share their data on the disk, so the size of a directory does not limit it.
 
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::io::Errno;
+use tenon_limits::{Limit, Meter};
 
 use crate::manifest::Xattrs;
 use crate::{Error, Result};
 
-const MAX_BYTES: usize = 1 << 30;
+const MAX_BYTES: Limit =
+    Limit::bytes("the memory of entries, link targets and extended attributes", 1 << 30);
 /// The memory in bytes of an entry, without its name.
 const ENTRY_BYTES: usize = 300;
 /// The memory in bytes of an extended attribute, without its name and value.
@@ -18,8 +19,13 @@ const ATTRIBUTE_BYTES: usize = 128;
 const COPIES: usize = 4;
 
 /// The estimated memory, in bytes, that one save or restore uses. Its threads share this counter.
-#[derive(Default)]
-pub(crate) struct MemoryBudget(AtomicUsize);
+pub(crate) struct MemoryBudget(Meter);
+
+impl Default for MemoryBudget {
+    fn default() -> MemoryBudget {
+        MemoryBudget(Meter::new(MAX_BYTES))
+    }
+}
 
 impl MemoryBudget {
     /// Returns the names of all entries in a directory, sorted bytewise, and charges the entries.
@@ -30,7 +36,7 @@ impl MemoryBudget {
             let entry = entry.map_err(&failed)?;
             let name = entry.file_name().to_bytes();
             if name != b"." && name != b".." {
-                self.charge(ENTRY_BYTES + COPIES * name.len())?;
+                self.0.charge(ENTRY_BYTES + COPIES * name.len())?;
                 names.push(name.to_vec());
             }
         }
@@ -39,24 +45,16 @@ impl MemoryBudget {
     }
 
     pub fn charge_link_target(&self, target: &[u8]) -> Result<()> {
-        self.charge(COPIES * target.len())
+        Ok(self.0.charge(COPIES * target.len())?)
     }
 
     pub fn charge_attributes(&self, attributes: &Xattrs) -> Result<()> {
         let sizes = attributes.iter().map(|(name, value)| name.len() + value.len());
-        self.charge(sizes.map(|size| ATTRIBUTE_BYTES + COPIES * size).sum())
-    }
-
-    fn charge(&self, bytes: usize) -> Result<()> {
-        if self.0.fetch_add(bytes, Ordering::Relaxed) + bytes > MAX_BYTES {
-            let limit = "1 GiB of memory for entries, link targets and extended attributes";
-            return Err(Error::TooLarge { limit });
-        }
-        Ok(())
+        Ok(self.0.charge(sizes.map(|size| ATTRIBUTE_BYTES + COPIES * size).sum())?)
     }
 
     #[cfg(test)]
-    pub fn with_room(bytes: usize) -> MemoryBudget {
-        MemoryBudget(AtomicUsize::new(MAX_BYTES - bytes))
+    pub fn with_room(value: u64) -> MemoryBudget {
+        MemoryBudget(Meter::new(Limit { value, ..MAX_BYTES }))
     }
 }

@@ -9,8 +9,8 @@ use cel::common::value::{CowVal, Val};
 use cel::{Context, ExecutionError, FunctionContext};
 
 use crate::instrument::{CALL, LENGTH, LOOP, MATCHES, VALUE};
-use crate::meter::{Limit, Meter};
 use crate::pattern::Pattern;
+use crate::{LimitExceeded, Meter};
 
 /// The size in bytes that each value adds to its content.
 const ELEMENT_SIZE: usize = 64;
@@ -28,7 +28,7 @@ type RawFunction = Box<
 
 /// Charges a value. The second argument is the other argument of the inserted function, or the
 /// value again.
-type Charge = fn(&Meter, &dyn Val, &dyn Val) -> Result<(), Limit>;
+type Charge = fn(&Meter, &dyn Val, &dyn Val) -> Result<(), LimitExceeded>;
 
 /// Defines the inserted functions.
 pub(crate) fn add_functions(context: &mut Context<'_, '_>, meter: &Meter) {
@@ -85,7 +85,7 @@ fn matches(meter: Meter) -> RawFunction {
 }
 
 /// Charges the result or the duration of a method. The first of the `arguments` is its target.
-fn charge_call(meter: &Meter, arguments: &dyn Val, name: &dyn Val) -> Result<(), Limit> {
+fn charge_call(meter: &Meter, arguments: &dyn Val, name: &dyn Val) -> Result<(), LimitExceeded> {
     let arguments = arguments.downcast_ref::<CelList<'_>>().map_or(&[][..], CelList::inner);
     let [target, others @ ..] = arguments else { return Ok(()) };
     let target = target.as_ref();

@@ -9,8 +9,8 @@ use cel::extractors::This;
 use cel::{Context, Env, ExecutionError, Program, Value, extensions};
 
 use crate::instrument::instrument;
-use crate::meter::{Limit, Meter};
 use crate::{ExpressionError, charges, with_limits};
+use crate::{LimitExceeded, Meter};
 
 /// The cost of starting the thread and creating the functions for an expression.
 const SETUP_COST: usize = 100_000;
@@ -34,11 +34,11 @@ pub enum EvaluationError {
     /// The evaluation has failed, for example because of an unknown variable.
     Failed(ExecutionError),
     /// The evaluation has exceeded a limit.
-    Limit(Limit),
+    Limit(LimitExceeded),
 }
 
-impl From<Limit> for EvaluationError {
-    fn from(limit: Limit) -> EvaluationError {
+impl From<LimitExceeded> for EvaluationError {
+    fn from(limit: LimitExceeded) -> EvaluationError {
         EvaluationError::Limit(limit)
     }
 }
@@ -121,7 +121,7 @@ impl Expression {
         &mut self,
         name: &str,
         value: impl FnOnce() -> V,
-    ) -> Result<(), Limit> {
+    ) -> Result<(), LimitExceeded> {
         if self.uses_variable(name)
             && let Some(value) = Variable::new(value())
         {

@@ -18,8 +18,9 @@ use std::thread;
 use cel::ParseErrors;
 
 pub use evaluate::{EvaluationError, Expression, Library, Predicate, Variable, with_expression};
-pub use meter::{CostBudget, Limit, MAX_COST, MAX_TOTAL_COST, MAX_VALUE_SIZE, Meter};
+pub use meter::{CostBudget, MAX_COST, MAX_TOTAL_COST, MAX_VALUE_SIZE, Meter};
 pub use pattern::{Pattern, PatternError};
+pub use tenon_limits::LimitExceeded;
 pub use tenon_regex_cost::MAX_PATTERN_BYTES;
 
 /// Maximum length of an expression, in bytes.

@@ -11,7 +11,7 @@ use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
 use tenon_regex_cost::{expansion_operations, steps_per_byte};
 
-use crate::meter::{Limit, Meter};
+use crate::{LimitExceeded, Meter};
 
 /// Maximum size of a compiled regular expression and of its DFA, in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
@@ -28,7 +28,7 @@ pub enum PatternError {
     /// The pattern is invalid or too large. Contains a description.
     Invalid(String),
     /// The compilation exceeds a cost limit.
-    Limit(Limit),
+    Limit(LimitExceeded),
 }
 
 impl fmt::Display for PatternError {
@@ -42,8 +42,8 @@ impl fmt::Display for PatternError {
 
 impl std::error::Error for PatternError {}
 
-impl From<Limit> for PatternError {
-    fn from(limit: Limit) -> PatternError {
+impl From<LimitExceeded> for PatternError {
+    fn from(limit: LimitExceeded) -> PatternError {
         PatternError::Limit(limit)
     }
 }
@@ -89,7 +89,7 @@ impl Pattern {
     }
 
     /// Returns whether the pattern matches a part of the text.
-    pub fn is_match(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
+    pub fn is_match(&mut self, text: &str, meter: &Meter) -> Result<bool, LimitExceeded> {
         meter.charge(2 * text.len())?;
         self.search(text, meter)
     }
@@ -97,7 +97,7 @@ impl Pattern {
     /// Returns whether the pattern matches a part of the text. Only building the DFA and falling back
     /// to the NFA are charged to `meter`. The DFA's pass over the text is free, so a caller that
     /// searches many texts needs its own limit, such as a deadline.
-    pub fn search(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
+    pub fn search(&mut self, text: &str, meter: &Meter) -> Result<bool, LimitExceeded> {
         meter.check()?;
         let before = self.cache.memory_usage();
         let found = self.search_with_dfa(text, meter)?;
@@ -111,7 +111,11 @@ impl Pattern {
 
     /// Charges each transition that the DFA has to build, which can visit all states of the NFA.
     /// Returns `None` if the search needs the NFA.
-    fn search_with_dfa(&mut self, text: &str, meter: &Meter) -> Result<Option<bool>, Limit> {
+    fn search_with_dfa(
+        &mut self,
+        text: &str,
+        meter: &Meter,
+    ) -> Result<Option<bool>, LimitExceeded> {
         let transition_cost = self.worst_cost("");
         let Pattern { dfa, cache, .. } = self;
         let Ok(mut state) = dfa.start_state_forward(cache, &Input::new(text)) else {
@@ -178,13 +182,13 @@ mod tests {
         let mut pattern = Pattern::new(&source, &CostBudget::default().meter()).unwrap();
         let meter_with_room = |units| {
             let meter = CostBudget::default().meter();
-            meter.charge(crate::meter::MAX_COST - units).unwrap();
+            meter.charge(crate::MAX_COST.as_usize() - units).unwrap();
             meter
         };
         assert_eq!(pattern.search(&"a".repeat(20), &meter_with_room(50_000_000)), Ok(false));
         assert_eq!(pattern.search(&"a".repeat(10_000), &meter_with_room(0)), Ok(false));
         let found = pattern.search(&letters.repeat(7), &meter_with_room(1_000_000));
-        assert_eq!(found, Err(Limit::Cost));
+        assert_eq!(found, Err(crate::MAX_COST.exceeded()));
     }
 
     #[test]

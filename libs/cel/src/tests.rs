@@ -50,24 +50,21 @@ fn the_meter_does_not_change_values() {
 fn expensive_expressions_exceed_a_limit() {
     let long = long_text(16);
     for (text, limit) in [
-        (long_text(40), Limit::ValueSize),
-        (format!("size({}) == 0 || true", long_text(40)), Limit::ValueSize),
-        (format!("{long}{}", ".map(x, [x, x])".repeat(40)), Limit::ValueSize),
-        (format!("{long}{}", ".map(x, {1: x, 2: optional.of(x)})".repeat(40)), Limit::ValueSize),
-        (format!("{long}.map(x, x.replace('a', x))"), Limit::ValueSize),
-        (format!("{long}.map(x, lists.range(1000).map(y, '').join(x))"), Limit::ValueSize),
-        (format!("{}[0].split('')", long_text(20)), Limit::ValueSize),
-        ("lists.range(1000000)".to_owned(), Limit::ValueSize),
-        (format!("{long}.map(x, (x + x).indexOf(x + 'b'))"), Limit::Cost),
-        ("lists.range(20000).distinct()".to_owned(), Limit::Cost),
-        (
-            "lists.range(9000).all(x, lists.range(9000).all(y, false) || true)".to_owned(),
-            Limit::Cost,
-        ),
-        (format!(r"{long}.map(x, ('é' + x).matches('\\b(a?){{2000}}b'))"), Limit::Cost),
-        (format!("'a'.matches('(?i){}')", "[!-\u{10fffd}]".repeat(20)), Limit::Cost),
+        (long_text(40), MAX_VALUE_SIZE),
+        (format!("size({}) == 0 || true", long_text(40)), MAX_VALUE_SIZE),
+        (format!("{long}{}", ".map(x, [x, x])".repeat(40)), MAX_VALUE_SIZE),
+        (format!("{long}{}", ".map(x, {1: x, 2: optional.of(x)})".repeat(40)), MAX_VALUE_SIZE),
+        (format!("{long}.map(x, x.replace('a', x))"), MAX_VALUE_SIZE),
+        (format!("{long}.map(x, lists.range(1000).map(y, '').join(x))"), MAX_VALUE_SIZE),
+        (format!("{}[0].split('')", long_text(20)), MAX_VALUE_SIZE),
+        ("lists.range(1000000)".to_owned(), MAX_VALUE_SIZE),
+        (format!("{long}.map(x, (x + x).indexOf(x + 'b'))"), MAX_COST),
+        ("lists.range(20000).distinct()".to_owned(), MAX_COST),
+        ("lists.range(9000).all(x, lists.range(9000).all(y, false) || true)".to_owned(), MAX_COST),
+        (format!(r"{long}.map(x, ('é' + x).matches('\\b(a?){{2000}}b'))"), MAX_COST),
+        (format!("'a'.matches('(?i){}')", "[!-\u{10fffd}]".repeat(20)), MAX_COST),
     ] {
-        assert_eq!(evaluate(&text, &CostBudget::default()), Err(limit.into()), "{text}");
+        assert_eq!(evaluate(&text, &CostBudget::default()), Err(limit.exceeded().into()), "{text}");
     }
 }
 
@@ -76,7 +73,7 @@ fn the_expressions_of_an_event_share_a_budget() {
     let budget = CostBudget::default();
     let text = format!("size({})", long_text(22));
     let error = (0..100).find_map(|_| evaluate(&text, &budget).err());
-    assert_eq!(error, Some(Limit::TotalCost.into()));
+    assert_eq!(error, Some(MAX_TOTAL_COST.exceeded().into()));
 }
 
 #[test]

@@ -6,16 +6,16 @@ use std::path::Path;
 
 use tenon_blobs::{Ignore, SearchCost};
 use tenon_confined::ConfinedDir;
+use tenon_limits::{Limit, Meter};
 
 /// The limit for the files that are read, the paths of all indexes, and all compiled patterns.
-const MAX_BYTES: u64 = 256 << 20;
+const MAX_BYTES: Limit = Limit::bytes("the Git indexes and ignore files of a project", 256 << 20);
 /// The charge for patterns that exceed their own limit, because they were partly compiled.
 const REFUSED_PATTERN_BYTES: usize = 32 << 20;
 
 /// The resources that have been used, including the first charge that did not fit.
-#[derive(Default)]
 pub struct Budget {
-    bytes: u64,
+    bytes: Meter,
     /// Counts the comparisons between paths and ignore patterns, which have their own limit.
     pub search: SearchCost,
     /// The reason why some rules or tracked files are unknown, if any are.
@@ -24,15 +24,21 @@ pub struct Budget {
     pub has_unread_excludes: bool,
 }
 
+impl Default for Budget {
+    fn default() -> Budget {
+        let bytes = Meter::new(MAX_BYTES);
+        Budget { bytes, search: SearchCost::default(), problem: None, has_unread_excludes: false }
+    }
+}
+
 impl Budget {
     pub fn is_exceeded(&self) -> bool {
-        self.bytes > MAX_BYTES || self.search.check().is_err()
+        self.bytes.check_room(0).is_err() || self.search.check().is_err()
     }
 
     /// Charges a number of bytes. Returns `None` if this exceeds the budget.
     pub fn charge(&mut self, bytes: usize) -> Option<()> {
-        self.bytes = self.bytes.saturating_add(bytes as u64);
-        (!self.is_exceeded()).then_some(())
+        self.bytes.charge(bytes).and(self.search.check()).ok()
     }
 
     /// Reads a regular file, whose absolute path must not contain links.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
 use regex::{Regex, RegexBuilder};
-use tenon_cel::{CostBudget, Limit, MAX_COST, PatternError};
+use tenon_cel::{CostBudget, LimitExceeded, MAX_COST, PatternError};
 use tenon_excerpt::remove_escape_sequences;
 use tenon_journal::output::{ChunkSummary, unpack};
 
@@ -71,10 +71,10 @@ impl Pattern {
 
     /// Returns the position and the length of the first match in a line, in characters. Escape
     /// sequences are not counted. Both numbers are 0 if computing them could exceed the cost limit.
-    fn find(&mut self, line: &str) -> Result<Option<(u64, u64)>, Limit> {
+    fn find(&mut self, line: &str) -> Result<Option<(u64, u64)>, LimitExceeded> {
         let line = remove_escape_sequences(line);
         if let Some(metered) = &mut self.metered
-            && metered.worst_cost(&line) > MAX_COST
+            && metered.worst_cost(&line) > MAX_COST.as_usize()
         {
             return Ok(metered.is_match(&line, &CostBudget::default().meter())?.then_some((0, 0)));
         }
@@ -261,7 +261,7 @@ impl Search {
             for part in chunk.lines() {
                 let Some(line) = lines.take(part) else { continue };
                 cost = cost.saturating_add(self.pattern.worst_cost(&line.text));
-                if cost > MAX_COST {
+                if cost > MAX_COST.as_usize() {
                     self.postponed.push_back((place.clone(), line.cut(MAX_LINE_SIZE)));
                     continue;
                 }

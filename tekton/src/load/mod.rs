@@ -175,7 +175,7 @@ pub fn load_filled(
     }
     let mut diagnostics = loader.problems.found;
     diagnostics.extend(loader.ignored.into_warning());
-    let yaml_size = MAX_YAML_SIZE - loader.yaml_budget.bytes_left();
+    let yaml_size = loader.yaml_budget.size();
     let objects_size = loader.budget.check().map_or(budget::MAX_SIZE, |()| loader.budget.size());
     LoadResult { bundle: loader.bundle, diagnostics, yaml_size, objects_size }
 }

@@ -3,21 +3,22 @@
 //! The limits of the parser apply to each text. They are not enough if one request has thousands of
 //! files or annotations, each with a few aliases that expand to the maximum.
 
+use tenon_limits::{Limit, Meter};
+
 use super::yaml::MAX_NODES;
 use crate::budget::ELEMENT_SIZE;
 
-/// The size in bytes of the values and copies in all files that are loaded together.
-pub const MAX_YAML_SIZE: usize = 32 << 20;
+pub const MAX_YAML_SIZE: Limit = Limit::bytes("the values and copies in all files", 32 << 20);
 /// The size in bytes that anchors and aliases can copy in any embedded text.
 const MIN_EMBEDDED_BYTES: usize = 4 << 10;
 /// The additional size in bytes that they can copy for each byte of an embedded text.
 const EMBEDDED_FACTOR: usize = 16;
 
-/// The size that further YAML values can have. Each one counts as [`ELEMENT_SIZE`], and a copy also
+/// The size of the parsed YAML values. Each one counts as [`ELEMENT_SIZE`], and a copy also
 /// counts with its text.
 #[derive(Debug)]
 pub struct YamlBudget {
-    bytes_left: usize,
+    size: Meter,
     is_embedded: bool,
     /// The maximum number of values in each text.
     pub max_values: usize,
@@ -29,7 +30,7 @@ impl YamlBudget {
     /// Creates the budget for a set of files.
     pub fn for_files() -> YamlBudget {
         YamlBudget {
-            bytes_left: MAX_YAML_SIZE,
+            size: Meter::new(MAX_YAML_SIZE),
             is_embedded: false,
             max_values: MAX_NODES,
             skips_aliases: false,
@@ -38,27 +39,28 @@ impl YamlBudget {
 
     /// Creates the budget for YAML in an annotation or a param, in proportion to its length.
     pub fn for_embedded(text: &str) -> YamlBudget {
-        let bytes_left = MIN_EMBEDDED_BYTES + text.len() * EMBEDDED_FACTOR;
-        YamlBudget { bytes_left, is_embedded: true, ..YamlBudget::for_files() }
+        let value = (MIN_EMBEDDED_BYTES + text.len() * EMBEDDED_FACTOR) as u64;
+        let size = Meter::new(Limit { value, ..MAX_YAML_SIZE });
+        YamlBudget { size, is_embedded: true, ..YamlBudget::for_files() }
     }
 
-    pub fn bytes_left(&self) -> usize {
-        self.bytes_left
+    /// Returns the charged bytes, up to [`MAX_YAML_SIZE`].
+    pub fn size(&self) -> usize {
+        self.size.used().min(MAX_YAML_SIZE.as_usize())
     }
 
     /// Charges a number of values, and the bytes of their text. Fails with a message about the limit
     /// if nothing is left.
     pub fn charge(&mut self, values: usize, bytes: usize) -> Result<(), String> {
-        self.bytes_left = self.bytes_left.saturating_sub(values * ELEMENT_SIZE + bytes);
-        match (self.bytes_left, self.is_embedded) {
-            (1.., _) => Ok(()),
-            (0, true) => Err(format!(
+        let charged = self.size.charge(values * ELEMENT_SIZE + bytes);
+        match (charged.and_then(|()| self.size.check_room(1)), self.is_embedded) {
+            (Ok(()), _) => Ok(()),
+            (Err(_), true) => Err(format!(
                 "anchors and aliases can expand this text to at most {EMBEDDED_FACTOR} times its size"
             )),
-            (0, false) => Err(format!(
+            (Err(_), false) => Err(format!(
                 "the values of all files, with the copies of anchors and aliases, exceed the limit \
-                 of {} MiB",
-                MAX_YAML_SIZE >> 20
+                 of {MAX_YAML_SIZE}"
             )),
         }
     }

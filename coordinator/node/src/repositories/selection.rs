@@ -229,11 +229,10 @@ pub fn select_runs(
     filter: &RunFilter,
 ) -> Result<(Selection, PipelineFiles), String> {
     let loaded = load(sources, &FeatureFlags::default());
-    if loaded.yaml_size >= MAX_YAML_SIZE {
+    if loaded.yaml_size >= MAX_YAML_SIZE.as_usize() {
         return Err(format!(
             "the values in .tekton, with the copies of YAML anchors and aliases, exceed the limit \
-             of {} MiB",
-            MAX_YAML_SIZE >> 20
+             of {MAX_YAML_SIZE}"
         ));
     }
     let count = loaded.bundle.documents.iter().filter(|document| is_run(document)).count();

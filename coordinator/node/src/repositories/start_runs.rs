@@ -171,7 +171,9 @@ impl RepositoryWorker {
         let opened = CommitParser::open(&self.handle, load);
         if slot.is_some() {
             // Aliases can make the values much larger than their files.
-            let size = opened.as_ref().map_or(MAX_YAML_SIZE, |(_, selection)| selection.yaml_size);
+            let size = opened
+                .as_ref()
+                .map_or(MAX_YAML_SIZE.as_usize(), |(_, selection)| selection.yaml_size);
             outcome.count_file_bytes(size)?;
         }
         let (parser, mut selection) = opened?;

@@ -201,7 +201,7 @@ async fn an_expensive_condition_prevents_only_its_own_run() {
 
     let delivery = outcome(&nodes[0], "app", "one").await;
     assert_eq!(started(&delivery).into_keys().collect::<Vec<_>>(), ["check"]);
-    assert!(delivery.to_string().contains("size limit of 16 MiB"), "{delivery}");
+    assert!(delivery.to_string().contains("limit of 16 MiB for a value"), "{delivery}");
     stop(&mut nodes).await;
 }
 

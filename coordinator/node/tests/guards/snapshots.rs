@@ -257,7 +257,7 @@ async fn a_run_with_an_oversized_manifest_is_refused_with_the_limit() {
     tiny_chunks.resize(8_000, &[]);
     for (snapshot, limit) in [
         (store_deep_tree(&node, 30_000).await, "64 MiB for all paths"),
-        (store_manifest(&node, &tiny_chunks).await, "1 GiB of names and metadata"),
+        (store_manifest(&node, &tiny_chunks).await, "1 GiB for names and metadata"),
     ] {
         let request = json!({"manifest": manifest(&spec(Some(snapshot), &[]))});
         let refused = node.post("/v1/runs", request).await;

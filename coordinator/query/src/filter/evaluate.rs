@@ -44,7 +44,7 @@ fn evaluate_part<'a, F>(
             let mut arguments = arguments.iter().map(|it| evaluate_part(it, from, cost));
             let (first, second) = (arguments.next().unwrap_or(Value::Null), arguments.next());
             if is_expensive(function, &first, second.as_ref()) {
-                if *cost > MAX_COST {
+                if *cost > MAX_COST.as_usize() {
                     return Value::Unknown;
                 }
                 add_cost(&first, cost);
@@ -73,7 +73,7 @@ fn is_expensive(function: &FilterFunction, first: &Value<'_>, second: Option<&Va
 fn add_cost(value: &Value<'_>, cost: &mut usize) {
     *cost += COST_PER_VALUE;
     match value {
-        _ if *cost > MAX_COST => {}
+        _ if *cost > MAX_COST.as_usize() => {}
         Value::Text(text) => *cost += COST_PER_BYTE * text.len(),
         Value::List(items) => items.iter().for_each(|item| add_cost(item, cost)),
         Value::Json(Json::Array(items)) => {

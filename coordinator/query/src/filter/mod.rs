@@ -8,7 +8,7 @@ mod parse;
 mod value;
 
 use serde_json::Value as Json;
-use tenon_cel::{CostBudget, ExpressionError, Limit, Meter};
+use tenon_cel::{CostBudget, ExpressionError, LimitExceeded, Meter};
 use tenon_engine::Time;
 
 pub(crate) use evaluate::{FieldLookup, evaluate};
@@ -91,7 +91,7 @@ impl Filter {
     }
 
     /// Fails if the filter has exceeded a cost limit. It may then have given wrong results.
-    pub fn check_cost(&self) -> Result<(), Limit> {
+    pub fn check_cost(&self) -> Result<(), LimitExceeded> {
         self.search_meter.check()
     }
 

@@ -123,7 +123,7 @@ fn expensive_filters_are_refused() {
     for (filter, limit) in [
         (vec!["string(data)"; 100].join(", "), "limit of 32 calls"),
         (r"name.matches('(\\w{100}){100}')".to_owned(), "limit of 1048576 bytes"),
-        (vec![r"name.matches('\\w{30}')"; 30].join(", "), "cost limit"),
+        (vec![r"name.matches('\\w{30}')"; 30].join(", "), "limit of 100,000,000 operations"),
     ] {
         let error = Filter::new(&format!("name in [{filter}]")).unwrap_err();
         assert!(error.message.contains(limit), "{error}");
@@ -138,14 +138,14 @@ fn slow_searches_in_all_records_share_one_limit() {
     let record = plain_record(&name, &Json::Null);
     assert!(!filter.admits(&record) && filter.check_cost().is_ok());
     assert!((0..20).all(|_| !filter.admits(&record)));
-    assert_eq!(filter.check_cost(), Err(Limit::Cost));
+    assert_eq!(filter.check_cost(), Err(tenon_cel::MAX_COST.exceeded()));
 }
 
 #[test]
 fn a_filter_cannot_copy_or_compare_a_large_record_many_times() {
     let data = json!({"items": vec!["x".repeat(1_000_000); 5]});
     for part in ["string(data)", "data.contains('y')", "data.items[0] + ''", "data == data"] {
-        for (count, expected) in [(1, Ok(())), (32, Err(Limit::Cost))] {
+        for (count, expected) in [(1, Ok(())), (32, Err(tenon_cel::MAX_COST.exceeded()))] {
             let filter =
                 Filter::new(&format!("name in [{}]", vec![part; count].join(","))).unwrap();
             assert!(!filter.admits(&plain_record("build", &data)));

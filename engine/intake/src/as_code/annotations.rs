@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_cel::{CostBudget, Limit, Meter};
+use tenon_cel::{CostBudget, LimitExceeded, Meter};
 use tenon_tekton::load::{Diagnostic, Document, PIPELINES_AS_CODE_PREFIX, Severity, nearest};
 
 use super::{decide, expression, named, pattern::AnnotationPattern};
@@ -83,7 +83,7 @@ impl AnnotationError {
     }
 
     /// Creates the error for an annotation whose evaluation exceeds a limit.
-    pub(super) fn limit(key: &str, limit: Limit) -> AnnotationError {
+    pub(super) fn limit(key: &str, limit: LimitExceeded) -> AnnotationError {
         AnnotationError::new(key, limit.to_string(), "use fewer or simpler conditions")
     }
 

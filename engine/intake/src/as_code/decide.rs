@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_cel::{CostBudget, Limit, Meter, Pattern};
+use tenon_cel::{CostBudget, LimitExceeded, Meter, Pattern};
 
 use super::annotations::{AnnotationError, full_branch_name, get, parse_list, parse_patterns};
 use super::event::{TriggerEvent, TriggerKind};
@@ -121,7 +121,7 @@ fn matches_any<'a>(
     patterns: &[AnnotationPattern],
     texts: &(impl Iterator<Item = &'a str> + Clone),
     meter: &Meter,
-) -> Result<bool, Limit> {
+) -> Result<bool, LimitExceeded> {
     for pattern in patterns {
         if pattern.matches_any(texts.clone(), meter)? {
             return Ok(true);

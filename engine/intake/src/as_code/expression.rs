@@ -4,7 +4,9 @@
 use std::collections::HashMap;
 
 use cel::{ExecutionError, Value};
-use tenon_cel::{EvaluationError, Expression, Library, Limit, Meter, Predicate, with_expression};
+use tenon_cel::{
+    EvaluationError, Expression, Library, LimitExceeded, Meter, Predicate, with_expression,
+};
 
 use super::annotations::AnnotationError;
 use super::event::{ChangedFiles, TriggerEvent, TriggerKind};
@@ -110,7 +112,7 @@ fn define_variables(
     expression: &mut Expression,
     text: &str,
     event: &TriggerEvent,
-) -> Result<(), Limit> {
+) -> Result<(), LimitExceeded> {
     // If the expression contains full names of branches, the variables contain full names too.
     let uses_full_names = event.kind == TriggerKind::Push && text.contains("refs/heads/");
     let branch = |name: &str| match uses_full_names {

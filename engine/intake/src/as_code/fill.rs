@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::json;
-use tenon_cel::Limit;
+use tenon_cel::LimitExceeded;
 use tenon_tekton::budget::ELEMENT_SIZE;
 use tenon_tekton::load::{Diagnostic, Placeholder, Severity, Source, fill_placeholders};
 use tenon_tekton::substitute::mark_as_literal;
@@ -131,7 +131,7 @@ impl PlaceholderFiller {
     }
 
     /// Evaluates the expression of a placeholder, unless it was evaluated before.
-    fn compute_once(&self, name: &str) -> Result<Option<String>, Limit> {
+    fn compute_once(&self, name: &str) -> Result<Option<String>, LimitExceeded> {
         let mut computed = self.computed.borrow_mut();
         if !computed.contains_key(name)
             && let Some(value) = compute(name, &self.event, &self.values)?
@@ -145,7 +145,7 @@ impl PlaceholderFiller {
     ///
     /// User-supplied values also apply to names that a server would normally define in its
     /// settings. They do not apply to text that is probably not meant as a placeholder.
-    fn value(&self, placeholder: &Placeholder<'_>) -> Result<Option<String>, Limit> {
+    fn value(&self, placeholder: &Placeholder<'_>) -> Result<Option<String>, LimitExceeded> {
         let name = placeholder.name;
         let is_placeholder = placeholder.is_known() || placeholder.is_bare || placeholder.is_all;
         let given = self.given.iter().rfind(|(given, _)| given == name && is_placeholder);

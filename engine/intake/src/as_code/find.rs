@@ -246,10 +246,10 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         source: &Source,
         yaml_size: &mut usize,
     ) -> Result<FoundObject, (String, Option<String>)> {
-        if *yaml_size >= MAX_YAML_SIZE {
-            let limit = MAX_YAML_SIZE >> 20;
-            let why =
-                format!("the values of the files in annotations exceed the limit of {limit} MiB");
+        if *yaml_size >= MAX_YAML_SIZE.as_usize() {
+            let why = format!(
+                "the values of the files in annotations exceed the limit of {MAX_YAML_SIZE}"
+            );
             return Err((why, None));
         }
         let source = (self.fill)(source);

@@ -7,7 +7,7 @@ use std::iter::Peekable;
 use std::ops::RangeInclusive;
 use std::str::Chars;
 
-use tenon_cel::{Limit, Meter};
+use tenon_cel::{LimitExceeded, Meter};
 
 /// The cost of parsing one byte of a pattern.
 const PARSE_COST: usize = 256;
@@ -22,7 +22,7 @@ pub enum InvalidPattern {
     #[error("{0:?} is not a valid pattern")]
     EmptyClass(String),
     #[error(transparent)]
-    Limit(#[from] Limit),
+    Limit(#[from] LimitExceeded),
 }
 
 /// A pattern for branches or paths. It must match the whole text, not only a part.
@@ -101,7 +101,7 @@ impl AnnotationPattern {
         &self,
         texts: impl Iterator<Item = &'t str>,
         meter: &Meter,
-    ) -> Result<bool, Limit> {
+    ) -> Result<bool, LimitExceeded> {
         meter.charge(STEP_COST * self.elements.len())?;
         let mut search = Search {
             elements: &self.elements,
@@ -150,7 +150,7 @@ struct Search<'p> {
 }
 
 impl Search<'_> {
-    fn matches(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
+    fn matches(&mut self, text: &str, meter: &Meter) -> Result<bool, LimitExceeded> {
         self.pending.push(0);
         meter.charge(STEP_COST * self.follow_branches())?;
         for c in text.chars() {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use cel::{Value, to_value};
 use serde_json::Value as Json;
-use tenon_cel::{EvaluationError, Expression, Library, Limit, Variable, with_expression};
+use tenon_cel::{EvaluationError, Expression, Library, LimitExceeded, Variable, with_expression};
 
 use super::event::TriggerEvent;
 use super::expression::files_by_change;
@@ -63,7 +63,7 @@ impl WebhookPayload {
         &self,
         expression: &mut Expression,
         header_name: fn(&str) -> String,
-    ) -> Result<(), Limit> {
+    ) -> Result<(), LimitExceeded> {
         let convert = || Variable::new(to_value(&self.body).ok()?);
         if expression.uses_variable("body")
             && let Some(body) = self.converted.get_or_init(convert)
@@ -82,7 +82,7 @@ pub fn compute(
     name: &str,
     event: &TriggerEvent,
     values: &PlaceholderValues,
-) -> Result<Option<String>, Limit> {
+) -> Result<Option<String>, LimitExceeded> {
     let (text, is_cel) = match name.strip_prefix("cel:") {
         Some(text) => (text.trim(), true),
         None if is_path(name) => (name, false),

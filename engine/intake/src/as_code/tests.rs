@@ -405,9 +405,9 @@ fn expensive_conditions_name_their_limit() {
     let event = request(&paths.iter().map(String::as_str).collect::<Vec<_>>());
     let comment = TriggerEvent { comment: Some("é".repeat(30_000)), ..request(&[]) };
     for (name, value, event, limit) in [
-        ("on-cel-expression", doubled.as_str(), &event, "size limit of 16 MiB"),
-        ("on-path-change", &wildcards, &event, "cost limit of 100000000 units"),
-        ("on-comment", r"\b(é?){2000}x", &comment, "cost limit of 100000000 units"),
+        ("on-cel-expression", doubled.as_str(), &event, "limit of 16 MiB for a value"),
+        ("on-path-change", &wildcards, &event, "limit of 100,000,000 operations"),
+        ("on-comment", r"\b(é?){2000}x", &comment, "limit of 100,000,000 operations"),
         ("on-comment", r"(\w{100}){100}", &comment, "limit of 1048576 bytes"),
     ] {
         let error = answer(&annotations(&[(name, value)]), event).unwrap_err();
@@ -433,7 +433,10 @@ fn placeholders_cannot_make_a_file_huge() {
     let values = PlaceholderValues::from([("trigger_comment".to_owned(), "x".repeat(60_000))]);
     for (text, limit) in [
         ("{{ trigger_comment }}".repeat(20_000), "size limit of 4 MiB"),
-        (format!("{{{{ cel: ['a']{}[0] }}}}", ".map(x, x + x)".repeat(32)), "size limit of 16 MiB"),
+        (
+            format!("{{{{ cel: ['a']{}[0] }}}}", ".map(x, x + x)".repeat(32)),
+            "limit of 16 MiB for a value",
+        ),
     ] {
         let filler = PlaceholderFiller::new(values.clone(), push("main"), Vec::new());
         let text = format!("description: |\n  {text}\n").into();
@@ -517,9 +520,9 @@ fn a_reference_has_a_limited_length() {
 
 #[test]
 fn a_variable_that_exceeds_the_cost_limit_counts_towards_the_total() {
-    let event = request(&[&*"x".repeat(tenon_cel::MAX_COST / 2)]);
+    let event = request(&[&*"x".repeat(tenon_cel::MAX_COST.as_usize() / 2)]);
     answer(&annotations(&[("on-cel-expression", "size(files.all) > 0")]), &event).unwrap_err();
-    assert!(event.budget.spent() > tenon_cel::MAX_COST);
+    assert!(event.budget.spent() > tenon_cel::MAX_COST.as_usize());
 }
 
 #[test]

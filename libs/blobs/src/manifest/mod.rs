@@ -18,7 +18,7 @@ mod read;
 mod tests;
 mod write;
 
-pub(crate) use budget::{SnapshotBudget, check_limit};
+pub(crate) use budget::SnapshotBudget;
 pub(crate) use codec::{Decoder, Encode};
 pub(crate) use read::ManifestReader;
 pub(crate) use write::ManifestWriter;

@@ -200,7 +200,7 @@ fn manifest_with_repeated_chunks_is_rejected() {
         list.extend_from_slice(&rest[..32 * 1000]);
         let id = snapshot_of(&store, MAX_HEIGHT, &list);
         let error = chunks_of(id, &store, &mut |_| {}).unwrap_err();
-        assert!(error.to_string().contains("limit of 1 GiB of names and metadata"), "{error}");
+        assert!(error.to_string().contains("limit of 1 GiB for names and metadata"), "{error}");
     }
 }
 

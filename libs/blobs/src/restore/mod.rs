@@ -129,7 +129,7 @@ pub fn restore_into(
         let mut writer = EntryWriter::new(&shared, jobs)?;
         let walked = writer.all(&mut manifest, &mut selection);
         shared.note(walked);
-        Ok((writer.skipped, (writer.files, writer.directories)))
+        Ok::<_, Error>((writer.skipped, (writer.files, writer.directories)))
     })?;
     shared.first_error()?;
     if options.sync {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustix::fs::{FileType, Stat, readlinkat};
 use rustix::io::Errno;
 
-use crate::glob::SearchCost;
+use crate::glob::{MAX_SEARCH_COST, SearchCost};
 use crate::index::FileState;
 use crate::manifest::{Meta, Segment, SnapshotBudget};
 use crate::memory_budget::MemoryBudget;
@@ -190,7 +190,7 @@ impl<'a> DirectoryWalk<'a> {
         let is_left_out =
             self.options.ignore.leaves_out(path, &name, is_directory, &mut self.search)
                 || !self.is_included(path, &name, &stat, is_directory);
-        let limit = "one billion comparisons with the patterns in .tenonignore";
+        let limit = tenon_limits::Limit { name: "the patterns in .tenonignore", ..MAX_SEARCH_COST };
         self.search.check().map_err(|_| Error::TooLarge { limit })?;
         if is_left_out {
             self.ignored += 1;
@@ -321,12 +321,12 @@ mod tests {
         let memory = MemoryBudget::default();
         let mut walk = DirectoryWalk::of(dir.path(), &top, &options, &memory).unwrap();
         walk.search = SearchCost::default();
-        walk.search.add(SearchCost::MAX);
+        walk.search.add(MAX_SEARCH_COST.value);
         let (path, names) = (Arc::default(), Vec::new().into_iter());
         let visited =
             walk.visit(&OpenDirectory { dir: top, path, depth: 0, names }, b"a.txt".into());
         assert!(
-            matches!(visited, Err(Error::TooLarge { limit }) if limit.contains(".tenonignore"))
+            matches!(visited, Err(Error::TooLarge { limit }) if limit.name.contains(".tenonignore"))
         );
     }
 }

@@ -29,7 +29,9 @@ fn deep_tree(depth: usize, files: usize) -> Vec<Record> {
 #[track_caller]
 fn assert_exceeds<T>(result: Result<T>, expected: &str) {
     match result.map(drop) {
-        Err(Error::TooLarge { limit }) => assert!(limit.starts_with(expected), "{limit}"),
+        Err(Error::TooLarge { limit }) => {
+            assert!(format!("{limit} for {}", limit.name).starts_with(expected), "{limit:?}");
+        }
         other => panic!("expected the limit of {expected}, but got {other:?}"),
     }
 }
