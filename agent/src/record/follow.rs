@@ -272,7 +272,7 @@ impl FollowerThread {
         self.masker = self.secrets.current();
         if self.secrets.has_overflowed() {
             for tail in &mut self.tails {
-                tail.pack.replacement.get_or_insert(OVERFLOW_WARNING);
+                tail.pack.replacement.get_or_insert(OVERFLOW_WARNING.as_str());
             }
         }
     }
@@ -540,8 +540,8 @@ mod tests {
         assert!(log_of(&path, &["::add-mask::ab\n"]).contains("too short"));
         let many: String = (0..1_000).map(|number| format!("::add-mask::{number}\n")).collect();
         let log = log_of(&path, &[&many, "::add-mask::s3cr3t\ns3cr3t\n"]);
-        assert!(log.starts_with(OVERFLOW_WARNING) && !log.contains("s3cr3t"));
-        assert_eq!(log_of(&path, &["a\ns3cr3t\n"]), format!("{OVERFLOW_WARNING}|***"));
+        assert!(log.starts_with(OVERFLOW_WARNING.as_str()) && !log.contains("s3cr3t"));
+        assert_eq!(log_of(&path, &["a\ns3cr3t\n"]), format!("{}|***", *OVERFLOW_WARNING));
     }
 
     fn piece() -> impl Strategy<Value = String> {

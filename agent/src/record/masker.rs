@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use tenon_confined::ConfinedDir;
+use tenon_limits::{Bytes, Count};
 use tenon_proto::agent::v1::StepEnded;
 
 use crate::mask::Masker;
@@ -26,9 +27,16 @@ pub(super) const MAX_REQUESTED_BYTES: usize = 256 << 10;
 /// Maximum length of one of these values, in bytes. A command must fit into one part of a line.
 pub(super) const MAX_REQUESTED_VALUE_BYTES: usize = 32 << 10;
 /// The line that explains why the output of a task is hidden.
-pub(super) const OVERFLOW_WARNING: &str = "warning: the remaining output is hidden, because the \
-    task masks too much; the limits are 1,000 values of 32 KiB and 256 KiB in total for add-mask, \
-    and 1 MiB for $TENON_MASK_FILE";
+pub(super) static OVERFLOW_WARNING: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "warning: the remaining output is hidden, because the task masks too much; the limits are \
+         {} values of {} and {} in total for add-mask, and {} for $TENON_MASK_FILE",
+        Count(MAX_REQUESTED_VALUES as u64),
+        Bytes(MAX_REQUESTED_VALUE_BYTES as u64),
+        Bytes(MAX_REQUESTED_BYTES as u64),
+        Bytes(MAX_MASK_FILE_BYTES)
+    )
+});
 
 /// The secret values of an attempt. All clones share the same values.
 #[derive(Clone, Default)]

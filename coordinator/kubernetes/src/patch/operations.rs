@@ -1,6 +1,8 @@
 //! JSON Patch (RFC 6902) with one difference: `replace` also sets a field that does not exist yet.
 //! Tekton's tools rely on this.
 
+use std::sync::LazyLock;
+
 use serde_json::Value;
 use tenon_tekton::budget::Budget;
 
@@ -81,6 +83,8 @@ pub fn apply(
 type OperationResult<T = ()> = Result<T, &'static str>;
 
 const PATH_NOT_FOUND: &str = "the path does not exist";
+static LIST_TOO_LONG: LazyLock<String> =
+    LazyLock::new(|| format!("the list exceeds the limit of {MAX_LIST_ITEMS} items"));
 
 /// Returns the list or object that contains the value at `path`, and the key of the value.
 fn parent<'a>(object: &'a mut Value, path: &str) -> OperationResult<(&'a mut Value, String)> {
@@ -88,7 +92,7 @@ fn parent<'a>(object: &'a mut Value, path: &str) -> OperationResult<(&'a mut Val
     let key = key.replace("~1", "/").replace("~0", "~");
     let parent = object.pointer_mut(parent).ok_or(PATH_NOT_FOUND)?;
     if parent.as_array().is_some_and(|items| items.len() > MAX_LIST_ITEMS) {
-        return Err("the list exceeds the limit of 10000 items");
+        return Err(LIST_TOO_LONG.as_str());
     }
     Ok((parent, key))
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use tenon_blobs::{ChunkStore, Entry, Error, Options, SnapshotFile, SnapshotId, list_first};
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
+use tenon_limits::Limit;
 use tenon_node::chunks;
 use tenon_query::fields;
 
@@ -17,9 +18,9 @@ use crate::api::{Api, RequestContext};
 const MAX_LISTED_FILES: usize = 10_000;
 /// Maximum total size, in bytes, of the paths and link targets in a list of files.
 pub(crate) const MAX_LISTED_BYTES: usize = 8 << 20;
-/// Maximum size, in bytes, of a file that can be downloaded through the HTTP API.
+/// Maximum size of a file that can be downloaded through the HTTP API.
 /// `tenon runs files` has no such limit.
-const MAX_DOWNLOAD_BYTES: u64 = 1 << 30;
+const MAX_DOWNLOAD: Limit = Limit::bytes("this download", 1 << 30);
 
 /// The files of a workspace, after the last task that could change them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
@@ -117,9 +118,9 @@ fn find_file(snapshot: SnapshotId, store: &dyn ChunkStore, path: &Path) -> Resul
         let message = format!("{} is not a regular file", path.display());
         return Err(Fault::new(codes::INVALID_PATH, message).field("path"));
     };
-    if file.size > MAX_DOWNLOAD_BYTES {
+    if let Err(exceeded) = MAX_DOWNLOAD.check(file.size) {
         let (path, size) = (path.display(), file.size);
-        let message = format!("{path} has {size} bytes, but the limit for this download is 1 GiB");
+        let message = format!("{path} has {size} bytes, so {exceeded}");
         return Err(Fault::new(codes::TOO_LARGE_FILE, message)
             .hint("download the file with `tenon runs files --to`"));
     }

@@ -65,7 +65,7 @@ pub fn routes() -> &'static [Route] {
             path: "/v1/runs/{id}/files/{workspace}/content",
             id: "readFile",
             permission: "tenon.control.v1.Files/GetChunks",
-            description: "Downloads a file from a workspace; at most 1 GiB",
+            description: "Downloads a file from a workspace",
             parameters: WORKSPACE_FILE,
             response: ResponseContent::Other(&["application/octet-stream"]),
             handler: handler!(pages::file),
