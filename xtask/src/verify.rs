@@ -2,6 +2,7 @@
 //! code.
 
 use std::path::Path;
+use std::process::Command;
 
 use crate::changes::Changes;
 use crate::command::{Result, cargo, repository, run};
@@ -37,6 +38,7 @@ pub fn verify(args: &[String], ask: bool) -> Result {
         results.run_check("formatting", || check_formatting(&scope.changed));
         results.run_check("repository rules", || rules::check(&workspace, &scope.changed));
     }
+    results.run_check("page of limits", || run(test_limits_page()));
     if scope.has_new_dependencies {
         results.run_check("dependencies", dependencies::check);
         results.run_check("features", features::check);
@@ -102,6 +104,9 @@ pub fn fix() -> Result {
     run(cargo(&["fmt", "--all"]))?;
     let clippy = ["clippy", "--workspace", "--all-targets", "--fix"];
     run(cargo(&[&clippy[..], &["--allow-dirty", "--allow-staged"]].concat()))?;
+    let mut limits_page = test_limits_page();
+    limits_page.env("TENON_REWRITE", "1");
+    run(limits_page)?;
     let rewrite = |package, program, filter| {
         let mut tests = features::cargo_for(&["test", "--test", program, filter], &[package]);
         tests.env("TENON_REWRITE", "1");
@@ -112,6 +117,11 @@ pub fn fix() -> Result {
     // The tests that generate docs/reference run the program, which contains docs/openapi.json.
     features::build(&["tenon"])?;
     rewrite("tenon-tests", "stories", "reference::")
+}
+
+/// Creates the command that compares `docs/reference/limits.md` with the constants in the code.
+fn test_limits_page() -> Command {
+    cargo(&["test", "--locked", "--quiet", "--package", "tenon-limits-page"])
 }
 
 /// Returns an error if a file of these crates is not formatted correctly.

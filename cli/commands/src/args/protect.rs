@@ -171,4 +171,12 @@ mod tests {
         assert_eq!("5GB".parse(), Ok(ProtectArgs::default().protect_total));
         assert_eq!("1GB".parse(), Ok(ProtectArgs::default().protect_free));
     }
+
+    /// `docs/reference/limits.md` shows the value of `default_total`.
+    #[test]
+    fn the_option_has_the_default_total() {
+        let command = ProtectArgs::augment_args(clap::Command::new("run"));
+        let matches = command.try_get_matches_from(["run"]).unwrap();
+        assert_eq!(matches.get_one::<Size>("protect_total"), Some(&default_total()));
+    }
 }

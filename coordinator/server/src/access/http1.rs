@@ -2,6 +2,7 @@
 //! connection to a WebSocket.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use axum::Router;
 use hyper::server::conn::http1;
@@ -19,6 +20,8 @@ use super::listen::AcceptedConnection;
 /// Size limit of a connection's buffer in bytes. The headers of a request must fit into it. They
 /// arrive before the client is authenticated.
 pub(super) const MAX_BUFFER_BYTES: usize = 64 << 10;
+/// Timeout for receiving the headers of a request.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the HTTP/1.1 connections that arrive through a channel. After `closing` is cancelled,
 /// finishes the responses in progress and returns.
@@ -30,7 +33,8 @@ pub async fn serve(
 ) {
     let mut builder = http1::Builder::new();
     // Without a timer, hyper does not limit the time for reading the headers of a request.
-    builder.timer(TokioTimer::new()).max_buf_size(MAX_BUFFER_BYTES);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    builder.max_buf_size(MAX_BUFFER_BYTES);
     let mut serving = JoinSet::new();
     loop {
         let io = tokio::select! {
