@@ -161,7 +161,7 @@ impl RepositoryWorker {
         let (slots, mut slot) = (&self.handle.shared.delivery_slots, None);
         if may_be_large(&sources) {
             sources.clear();
-            slot = Some(slots.acquire(&repository.namespace).await?);
+            slot = Some(slots.acquire(&repository.namespace).await);
             sources = checkout.read_pipeline_files().await?;
         }
         let named = event.named_run();
@@ -171,7 +171,9 @@ impl RepositoryWorker {
         let opened = CommitParser::open(&self.handle, load);
         if slot.is_some() {
             // Aliases can make the values much larger than their files.
-            let size = opened.as_ref().map_or(MAX_YAML_SIZE, |(_, selection)| selection.yaml_size);
+            let size = opened
+                .as_ref()
+                .map_or(MAX_YAML_SIZE.as_usize(), |(_, selection)| selection.yaml_size);
             outcome.count_file_bytes(size)?;
         }
         let (parser, mut selection) = opened?;
@@ -221,7 +223,7 @@ impl RepositoryWorker {
         }
         let _slot = match slot {
             None if runs.iter().any(|run| run.adds_files) => {
-                Some(slots.acquire(&repository.namespace).await?)
+                Some(slots.acquire(&repository.namespace).await)
             }
             slot => slot,
         };
