@@ -12,6 +12,9 @@ use super::lock;
 
 /// The timeout for transferring one pack.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for which a request is repeated after an error that object stores have now and then.
+const RETRY_DURATION: Duration = Duration::from_secs(3);
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 /// The pauses during which the agent does not try the store.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(900));
 
@@ -81,10 +84,21 @@ impl ObjectStoreClient {
     async fn send(&self, request: Request) -> Result<HttpResponse, String> {
         let client = self.client.as_ref().map_err(ToString::to_string)?;
         let server = tenon_webclient::server_of(&request.url);
-        let response = client.send_patiently(Request { within: REQUEST_TIMEOUT, ..request }).await;
-        match response.map_err(|error| error.to_string())? {
-            response if response.is_success() => Ok(response),
-            response => Err(format!("{server} responds with status {}", response.status)),
+        let request = Request { within: REQUEST_TIMEOUT, ..request };
+        let (began, mut delays) = (Instant::now(), RETRY_BACKOFF.delays());
+        loop {
+            let (problem, may_pass) = match client.send(request.clone()).await {
+                Ok(response) if response.is_success() => return Ok(response),
+                Ok(response) => {
+                    let problem = format!("{server} responds with status {}", response.status);
+                    (problem, response.status == 500 || response.is_busy())
+                }
+                Err(error) => (error.to_string(), lock(&self.outage).is_none()),
+            };
+            if !may_pass || began.elapsed() > RETRY_DURATION {
+                return Err(problem);
+            }
+            tokio::time::sleep(delays.next_delay()).await;
         }
     }
 }
