@@ -376,22 +376,26 @@ impl Api {
     }
 
     /// Executes a request, and updates the request metrics and the number of requests in progress.
-    pub async fn with_metrics<T>(
+    pub fn with_metrics<T>(
         &self,
         protocol: &'static str,
         operation: &'static str,
         answer: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        let begun = Instant::now();
-        let active_request = ActiveRequest::new(&self.active_requests);
-        let result = answer.await;
-        drop(active_request);
-        let code = match &result {
-            Ok(_) => Cow::Borrowed("ok"),
-            Err(fault) => Cow::Owned(fault.code().to_owned()),
-        };
-        self.metrics.request(protocol, operation, code, begun.elapsed());
-        result
+    ) -> impl Future<Output = Result<T>> {
+        // Without optimisation, each caller would have several copies of a large future on its stack.
+        let answer = Box::pin(answer);
+        async move {
+            let begun = Instant::now();
+            let active_request = ActiveRequest::new(&self.active_requests);
+            let result = answer.await;
+            drop(active_request);
+            let code = match &result {
+                Ok(_) => Cow::Borrowed("ok"),
+                Err(fault) => Cow::Owned(fault.code().to_owned()),
+            };
+            self.metrics.request(protocol, operation, code, begun.elapsed());
+            result
+        }
     }
 
     /// Fails if the client has no access to the run. Also adds the run to the audit log entry of

@@ -69,12 +69,13 @@ struct Service {
 
 impl Service {
     /// Executes a gRPC request, and records its duration and result in the metrics.
-    async fn with_metrics<T>(
+    fn with_metrics<T>(
         &self,
         operation: &'static str,
         answer: impl Future<Output = Result<T>>,
-    ) -> Result<T, Status> {
-        self.api.with_metrics("grpc", operation, answer).await.map_err(to_status)
+    ) -> impl Future<Output = Result<T, Status>> {
+        let answer = self.api.with_metrics("grpc", operation, answer);
+        async move { answer.await.map_err(to_status) }
     }
 }
 
