@@ -14,6 +14,8 @@ use super::lock;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for which a request is repeated after an error that object stores have now and then.
 const RETRY_DURATION: Duration = Duration::from_secs(3);
+/// The same after the status 500. It comes from the store itself, so a coordinator would get it too.
+const SERVER_ERROR_RETRY_DURATION: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 /// The pauses during which the agent does not try the store.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(900));
@@ -87,15 +89,20 @@ impl ObjectStoreClient {
         let request = Request { within: REQUEST_TIMEOUT, ..request };
         let (began, mut delays) = (Instant::now(), RETRY_BACKOFF.delays());
         loop {
-            let (problem, may_pass) = match client.send(request.clone()).await {
+            let (problem, duration) = match client.send(request.clone()).await {
                 Ok(response) if response.is_success() => return Ok(response),
                 Ok(response) => {
-                    let problem = format!("{server} responds with status {}", response.status);
-                    (problem, response.status == 500 || response.is_busy())
+                    let duration = match response.status {
+                        500 => SERVER_ERROR_RETRY_DURATION,
+                        _ if response.is_busy() => RETRY_DURATION,
+                        _ => Duration::ZERO,
+                    };
+                    (format!("{server} responds with status {}", response.status), duration)
                 }
-                Err(error) => (error.to_string(), lock(&self.outage).is_none()),
+                Err(error) if lock(&self.outage).is_none() => (error.to_string(), RETRY_DURATION),
+                Err(error) => (error.to_string(), Duration::ZERO),
             };
-            if !may_pass || began.elapsed() > RETRY_DURATION {
+            if began.elapsed() >= duration {
                 return Err(problem);
             }
             tokio::time::sleep(delays.next_delay()).await;

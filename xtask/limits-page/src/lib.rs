@@ -1,4 +1,4 @@
-//! Generates `docs/reference/limits.md` from `template.md` and the constants that enforce the
+//! Generates `docs/reference/limits.md` from `template.txt` and the constants that enforce the
 //! limits. It reads the source files, so it needs no build of Tenon.
 //!
 //! Each figure of the template is a placeholder `{{FORMAT EXPRESSION in FILES}}`:
