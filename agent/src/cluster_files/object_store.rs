@@ -87,8 +87,9 @@ impl ObjectStoreClient {
         let client = self.client.as_ref().map_err(ToString::to_string)?;
         let server = tenon_webclient::server_of(&request.url);
         let request = Request { within: REQUEST_TIMEOUT, ..request };
-        let (began, mut delays) = (Instant::now(), RETRY_BACKOFF.delays());
+        let (mut first_failure, mut delays) = (None, RETRY_BACKOFF.delays());
         loop {
+            let began = Instant::now();
             let (problem, duration) = match client.send(request.clone()).await {
                 Ok(response) if response.is_success() => return Ok(response),
                 Ok(response) => {
@@ -99,10 +100,13 @@ impl ObjectStoreClient {
                     };
                     (format!("{server} responds with status {}", response.status), duration)
                 }
-                Err(error) if lock(&self.outage).is_none() => (error.to_string(), RETRY_DURATION),
+                // A quick error can come from a connection that the store has just closed.
+                Err(error) if began.elapsed() < RETRY_DURATION => {
+                    (error.to_string(), RETRY_DURATION)
+                }
                 Err(error) => (error.to_string(), Duration::ZERO),
             };
-            if began.elapsed() >= duration {
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= duration {
                 return Err(problem);
             }
             tokio::time::sleep(delays.next_delay()).await;
