@@ -37,14 +37,14 @@ type Queue = (Pool, bool);
 /// The total size of runs in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Size {
-    /// All runs except those that wait for memory.
+    /// The size of all runs except those that wait for memory.
     whole: usize,
     /// The parts of `whole` that exceed [`FREE_SIZE`].
     excess: usize,
     started: usize,
     /// The parts of the started runs that exceed [`FREE_SIZE`], without the Pods on agents.
     backlog: usize,
-    /// The runs that wait for memory.
+    /// The size of the runs that wait for memory.
     queued: usize,
 }
 

@@ -14,7 +14,8 @@ use super::lock;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for which a request is repeated after an error that object stores have now and then.
 const RETRY_DURATION: Duration = Duration::from_secs(3);
-/// The same after the status 500. It comes from the store itself, so a coordinator would get it too.
+/// The time for which a request is repeated after the status 500. This status comes from the store
+/// itself, so sending the request through a coordinator would not help.
 const SERVER_ERROR_RETRY_DURATION: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 /// The pauses during which the agent does not try the store.

@@ -188,7 +188,7 @@ pub(super) struct PackUpload {
     writer: PackWriter,
     base: Option<OpenSnapshot>,
     unused: Mutex<Vec<Grant>>,
-    /// The tickets of the stored packs.
+    /// The tickets that prove to a coordinator that this agent was allowed to write the stored packs.
     tickets: Mutex<Vec<PackTicket>>,
     /// Set after an error. Packs are then sent one at a time, because on a slow network, concurrent
     /// ones would all time out.

@@ -16,7 +16,8 @@ use crate::taskrun::AttemptPhase;
 const MAX_WAITING_SIZE: usize = 8 << 20;
 /// If the shared limits leave less than this number of bytes, a run expands one attempt at a time.
 const RESERVED_SIZE: usize = 64 << 20;
-/// The total size in bytes of the expansions that a run can release again. This limits its work.
+/// The maximum number of bytes that are refunded to a run's budget for its Pods. Without this limit,
+/// a run could keep the coordinators busy by creating large Pods one after another.
 const MAX_RELEASED_SIZE: usize = 1 << 30;
 
 /// The sizes of a run's Pods, in bytes.
@@ -26,7 +27,7 @@ pub(crate) struct PodSizes {
     current: BTreeMap<usize, PodSize>,
     waiting: usize,
     placed: usize,
-    /// The size that was taken off the run's budget again.
+    /// The total size that was refunded to the run's budget.
     released: usize,
 }
 

@@ -27,13 +27,13 @@ pub trait ChunkStore: Send + Sync {
     /// IDs, because each chunk can be up to [`MAX_PACKED`](crate::MAX_PACKED) bytes long.
     fn get(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>>;
 
-    /// Says that the following calls of `get` request chunks of this snapshot. A store that keeps
+    /// Selects the snapshot whose chunks the following calls of `get` request. A store that keeps
     /// chunks in packs can only find them through their snapshot.
     fn select_snapshot(&self, _id: SnapshotId) -> Result<()> {
         Ok(())
     }
 
-    /// Says that the following calls of `missing` and `put` belong to one new snapshot. `previous`
+    /// Begins a new snapshot, to which the following calls of `missing` and `put` belong. `previous`
     /// is the last snapshot of the same directory. Until `finish_save`, `put` may buffer chunks.
     fn begin_save(&self, _previous: Option<SnapshotId>) -> Result<()> {
         Ok(())

@@ -62,7 +62,7 @@ impl Gateway {
         gateway
     }
 
-    /// Returns the requests since the previous call.
+    /// Returns the requests that the relay has received since the previous call of this method.
     pub fn take_requests(&self) -> Vec<String> {
         std::mem::take(&mut self.state.lock().unwrap().requests)
     }

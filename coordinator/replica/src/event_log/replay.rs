@@ -24,8 +24,8 @@ impl EventLog {
 
 /// Returns true if two event log records are equal except for the wording of messages.
 ///
-/// The existing record can also be a tombstone from an interrupted transfer of a Raft snapshot. A
-/// later command then removes its run.
+/// The existing record can also be a tombstone from an interrupted transfer of a Raft snapshot. Such
+/// a tombstone belongs to a run that a later command in the log removes.
 pub(super) fn is_same_record(existing: &[u8], new: &[u8]) -> bool {
     let without_messages = |record| {
         split_record(record).map(|(mut content, rest)| {

@@ -10,7 +10,8 @@ use crate::{ChunkId, Result};
 
 const MAX_RECORDS: Limit =
     Limit::count("entries, parts of files and attributes", 10_000_000, "records");
-/// Consecutive references to the same chunk count once.
+/// Limits the references to chunks with file content. Consecutive references to the same chunk count
+/// once.
 const MAX_CHUNK_REFERENCES: Limit =
     Limit::count("file content (about 500 GB)", 4_000_000, "chunks");
 /// Applies to the whole encoded record, but only extended attributes can make it this large.
