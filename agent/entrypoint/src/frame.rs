@@ -86,6 +86,9 @@ pub struct Ended {
     /// The content of the file that describes the TaskRun's artifacts. Empty if the file does not
     /// exist.
     pub task_artifacts: String,
+    /// Whether the kernel has killed a process of the step because it ran out of memory. Also
+    /// false if the container cannot read its cgroup.
+    pub oom_killed: bool,
 }
 
 /// The resources that a container has used. Values are `None` if they could not be determined.
@@ -165,6 +168,7 @@ impl Frame<'_> {
                 }
                 e.str(&ended.step_artifacts);
                 e.str(&ended.task_artifacts);
+                e.bool(ended.oom_killed);
                 append_frame(buffer, ENDED, *time_ms, &e.bytes);
             }
         }
@@ -294,6 +298,7 @@ fn decode_ended(payload: &[u8]) -> Result<Ended, DecodeError> {
         ended.step_artifacts = d.str()?;
         ended.task_artifacts = d.str()?;
     }
+    ended.oom_killed = !d.is_at_end() && d.bool()?;
     d.end()?;
     Ok(ended)
 }
@@ -321,6 +326,7 @@ mod tests {
                     usage: Usage::from_values([Some(1), None, Some(u64::MAX), Some(0)]),
                     step_artifacts: "{}".into(),
                     task_artifacts: String::new(),
+                    oom_killed: ending == Ending::Error,
                 },
             });
         }
@@ -352,8 +358,8 @@ mod tests {
         let ended = Ended { message: "m".into(), ..Ended::default() };
         let mut bytes = Vec::new();
         Frame::Ended { time_ms: 1, ended: ended.clone() }.encode(&mut bytes);
-        // Remove the four flags for unknown values, and the two empty texts.
-        bytes.truncate(bytes.len() - 4 - 2 * 4);
+        // Remove the four flags for unknown values, the two empty texts, and the last flag.
+        bytes.truncate(bytes.len() - 4 - 2 * 4 - 1);
         let length = u32::try_from(bytes.len() - HEADER_SIZE).unwrap();
         bytes[..4].copy_from_slice(&length.to_le_bytes());
         let read = Reader::new(&bytes).next().unwrap();

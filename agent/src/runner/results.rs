@@ -95,8 +95,10 @@ impl<C: Containers> ContainerLoop<'_, C> {
     ) -> Result<(), Failure> {
         let by_signal = !(0..128).contains(&ended.exit_code) && ended.ending == Ending::Error;
         let backend_index = self.containers[index].backend_index;
+        let may_be_oom = by_signal && !self.killing;
         let mut details =
-            self.backend.exit_details(backend_index, by_signal && !self.killing).await;
+            self.backend.exit_details(backend_index, may_be_oom && !ended.oom_killed).await;
+        details.oom_killed |= may_be_oom && ended.oom_killed;
         if self.members(backend_index).last() == Some(&index) {
             self.backend.mark_as_ended(backend_index);
         }

@@ -43,6 +43,8 @@ struct Context {
     outputs: Option<[supervise::Output; 2]>,
     /// The resources that the earlier steps of this container have used.
     reported_usage: Usage,
+    /// The number of processes that ran out of memory in the earlier steps of this container.
+    reported_oom_kills: u64,
     /// Whether another step will run in this container.
     has_later_steps: bool,
     /// Whether the current step runs although an earlier step has failed.
@@ -75,6 +77,7 @@ fn run_container(spec_file: &Path) -> Result<i32, String> {
         record: open_record(&spec)?,
         outputs: None,
         reported_usage: Usage::default(),
+        reported_oom_kills: 0,
         has_later_steps: true,
         follows_failure: false,
         is_stopped: false,

@@ -353,6 +353,7 @@ fn finish(
         task_artifacts: results.task_artifacts,
         message: std::mem::take(message),
         usage: usage::step_usage(spec.own_cgroup, context),
+        oom_killed: usage::has_new_oom_kill(spec.own_cgroup, context),
     };
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });
     if let Err(why) = write_post_file(spec, runs_next_steps, context) {

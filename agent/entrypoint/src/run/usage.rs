@@ -41,6 +41,19 @@ pub fn step_usage(own_group: bool, context: &mut Context) -> Usage {
     }
 }
 
+/// Returns whether the kernel has killed a process for lack of memory since the container's
+/// previous step. Docker misses such a kill if the container ends soon afterwards.
+pub fn has_new_oom_kill(own_group: bool, context: &mut Context) -> bool {
+    let count = |path| parse_field(&read_cgroup_file(path)?, "\noom_kill ");
+    let total = ["memory.events", "memory/memory.oom_control"].into_iter().find_map(count);
+    let total = total.filter(|_| own_group).unwrap_or(0);
+    total > std::mem::replace(&mut context.reported_oom_kills, total)
+}
+
+fn read_cgroup_file(path: &str) -> Option<String> {
+    fs::read_to_string(format!("{CGROUP_DIRECTORY}/{path}")).ok()
+}
+
 fn read_usage(own_group: bool, counts_children: bool) -> Usage {
     let mut usage = Usage::default();
     if counts_children {
@@ -50,9 +63,8 @@ fn read_usage(own_group: bool, counts_children: bool) -> Usage {
         }
     }
     if own_group {
-        let read = |path: &str| fs::read_to_string(format!("{CGROUP_DIRECTORY}/{path}")).ok();
-        let number = |path: &str| read(path)?.trim().parse().ok();
-        let cpu = read("cpu.stat")
+        let number = |path: &str| read_cgroup_file(path)?.trim().parse().ok();
+        let cpu = read_cgroup_file("cpu.stat")
             .and_then(|text| parse_field(&text, "usage_usec "))
             .or_else(|| Some(number("cpuacct/cpuacct.usage")? / 1000));
         usage.cpu_micros = usage.cpu_micros.max(cpu);
