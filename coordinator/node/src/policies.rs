@@ -14,7 +14,7 @@ use tenon_tekton::settings::Defaults;
 use tenon_tekton::trusted;
 
 use crate::Handle;
-use crate::parser::{Job, Worker};
+use crate::parser::{Job, JobLimits, SMALL_JOB, Worker};
 use crate::settings::{self, NO_MATCH_SETTING, POLICIES_SETTING};
 
 /// The kind under which the cluster stores policies that decide which signed Tasks and Pipelines
@@ -105,9 +105,7 @@ pub(crate) struct ReadPolicies {
 impl Job for ReadPolicies {
     const NAME: &str = "read-policies";
     const INPUT: &str = "the VerificationPolicies";
-    const CPU_SECONDS: u64 = 2;
-    const MEMORY_MIB: u64 = 192;
-    const OUTPUT_MIB: u64 = 4;
+    const LIMITS: JobLimits = SMALL_JOB;
     /// The name of a Secret.
     type Question = String;
     type Output = Defaults;

@@ -8,7 +8,7 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunMaterials;
 use tenon_tekton::mask::Masker;
 
-use crate::parser::{Job, NoQuestion, Worker};
+use crate::parser::{Job, JobLimits, NoQuestion, SMALL_JOB, Worker};
 use crate::{Handle, blocking};
 
 /// Maximum number of lines and entries in all Secrets of a run. Each is masked in many encodings.
@@ -22,8 +22,7 @@ pub(crate) struct MeasureSecrets(RunMaterials);
 impl Job for MeasureSecrets {
     const NAME: &str = "measure-secrets";
     const INPUT: &str = "the Secrets of the run";
-    const CPU_SECONDS: u64 = 2;
-    const MEMORY_MIB: u64 = 192;
+    const LIMITS: JobLimits = SMALL_JOB;
     type Question = NoQuestion;
     type Output = usize;
 

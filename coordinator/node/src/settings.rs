@@ -11,7 +11,7 @@ use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
 
 use crate::Handle;
-use crate::parser::{Job, NoQuestion, Worker};
+use crate::parser::{Job, JobLimits, NoQuestion, SMALL_JOB, Worker};
 
 /// The namespace in which Tekton is normally installed, and which contains its settings.
 pub const TEKTON_NAMESPACE: &str = "tekton-pipelines";
@@ -62,9 +62,7 @@ pub(crate) struct ParseFlags(BTreeMap<String, String>);
 impl Job for ParseFlags {
     const NAME: &str = "parse-flags";
     const INPUT: &str = "the feature flags";
-    const CPU_SECONDS: u64 = 2;
-    const MEMORY_MIB: u64 = 192;
-    const OUTPUT_MIB: u64 = 4;
+    const LIMITS: JobLimits = SMALL_JOB;
     type Question = NoQuestion;
     type Output = Result<FeatureFlags, Box<Error>>;
 

@@ -23,18 +23,27 @@ pub use self::worker::run_parser;
 /// The hidden command of the program that must call [`run_parser`].
 pub const PARSER_COMMAND: &str = "parser";
 
+/// The resources that a job can use.
+pub(crate) struct JobLimits {
+    cpu_seconds: u64,
+    memory_mib: u64,
+    /// The size of the output, which the coordinator must decode.
+    output_mib: u64,
+}
+
+/// The limits for pipeline files. The stack for CEL expressions reserves 256 MiB of the memory.
+const LARGE_JOB: JobLimits = JobLimits { cpu_seconds: 20, memory_mib: 640, output_mib: 64 };
+/// The limits for all other input.
+pub(crate) const SMALL_JOB: JobLimits =
+    JobLimits { cpu_seconds: 2, memory_mib: 192, output_mib: 4 };
+
 /// Work that a parser does for the coordinator. Each job must be listed in `worker::serve`.
 pub(crate) trait Job: Serialize + DeserializeOwned {
     /// The unique name of this kind of job.
     const NAME: &str;
     /// What the job parses, for error messages.
     const INPUT: &str = "the files";
-    /// The maximum CPU time.
-    const CPU_SECONDS: u64 = 20;
-    /// The maximum memory. The stack for CEL expressions reserves 256 MiB of it.
-    const MEMORY_MIB: u64 = 640;
-    /// The maximum size of the output, which the coordinator must decode.
-    const OUTPUT_MIB: u64 = 64;
+    const LIMITS: JobLimits = LARGE_JOB;
 
     /// The requests that the job sends with [`Worker::ask`].
     type Question: Serialize + DeserializeOwned;

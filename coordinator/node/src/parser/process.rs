@@ -99,7 +99,7 @@ impl Parser {
             let status = self.stop();
             tracing::warn!(job = J::NAME, ?status, %error, "a parser process has failed");
             // The exact CPU time is unknown.
-            cpu_budget::charge(start.elapsed().min(Duration::from_secs(J::CPU_SECONDS)));
+            cpu_budget::charge(start.elapsed().min(Duration::from_secs(J::LIMITS.cpu_seconds)));
             explain_failure::<J>(&error, status)
         })
     }
@@ -109,7 +109,7 @@ impl Parser {
         job: &J,
         answer: &mut dyn FnMut(J::Question) -> Value,
     ) -> io::Result<J::Output> {
-        self.channel.max_bytes = J::OUTPUT_MIB << 20;
+        self.channel.max_bytes = J::LIMITS.output_mib << 20;
         self.channel.send(&J::NAME)?;
         self.channel.send(job)?;
         loop {
@@ -163,11 +163,13 @@ fn explain_failure<J: Job>(error: &io::Error, status: Option<ExitStatus>) -> Fau
     };
     let signal = status.and_then(|status| Signal::from_named_raw(status.signal()?));
     match (error.kind(), signal) {
-        (ErrorKind::FileTooLarge, _) => exceeds(format!("{} MiB for the result", J::OUTPUT_MIB)),
+        (ErrorKind::FileTooLarge, _) => {
+            exceeds(format!("{} MiB for the result", J::LIMITS.output_mib))
+        }
         (ErrorKind::WouldBlock, _) => exceeds(format!("{} seconds", SILENCE_TIMEOUT.as_secs())),
-        (_, Some(Signal::XCPU)) => exceeds(format!("{} CPU seconds", J::CPU_SECONDS)),
+        (_, Some(Signal::XCPU)) => exceeds(format!("{} CPU seconds", J::LIMITS.cpu_seconds)),
         (_, Some(Signal::ABORT | Signal::SEGV)) => {
-            exceeds(format!("{} MiB of memory", J::MEMORY_MIB))
+            exceeds(format!("{} MiB of memory", J::LIMITS.memory_mib))
         }
         (ErrorKind::InvalidData, _) | (_, None) => {
             Fault::internal(format!("the parser cannot process {input}"))

@@ -96,8 +96,8 @@ impl Worker {
         if self.is_process {
             // The kernel counts whole seconds since the start of the process.
             let used = (start + Duration::from_millis(500)).as_secs();
-            set_limit(Resource::Cpu, used + J::CPU_SECONDS)?;
-            set_limit(Resource::Data, J::MEMORY_MIB << 20)?;
+            set_limit(Resource::Cpu, used + J::LIMITS.cpu_seconds)?;
+            set_limit(Resource::Data, J::LIMITS.memory_mib << 20)?;
         }
         let job: J = self.channel.get_mut().receive()?;
         let output = job.execute(self);

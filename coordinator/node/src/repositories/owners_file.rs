@@ -8,7 +8,7 @@ use tokio::task::block_in_place;
 use super::StepError;
 use super::checkout::Checkout;
 use crate::Handle;
-use crate::parser::{Job, NoQuestion, Worker};
+use crate::parser::{Job, JobLimits, NoQuestion, SMALL_JOB, Worker};
 
 /// The job that checks whether the files list a user. Any stranger's pull request can start it.
 #[derive(Serialize, Deserialize)]
@@ -20,8 +20,7 @@ pub struct IsOwner {
 
 impl Job for IsOwner {
     const NAME: &str = "owners";
-    const CPU_SECONDS: u64 = 2;
-    const MEMORY_MIB: u64 = 192;
+    const LIMITS: JobLimits = SMALL_JOB;
     type Question = NoQuestion;
     type Output = bool;
 

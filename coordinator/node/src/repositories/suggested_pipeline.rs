@@ -14,7 +14,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 
 use super::checkout::{Checkout, MAX_FILE_BYTES};
 use crate::Handle;
-use crate::parser::{Job, Worker};
+use crate::parser::{Job, JobLimits, SMALL_JOB, Worker};
 
 /// How many levels of subdirectories are searched for project files.
 const MAX_DEPTH: usize = 4;
@@ -34,8 +34,7 @@ pub struct SuggestPipeline(Vec<String>);
 
 impl Job for SuggestPipeline {
     const NAME: &str = "suggest";
-    const CPU_SECONDS: u64 = 2;
-    const MEMORY_MIB: u64 = 192;
+    const LIMITS: JobLimits = SMALL_JOB;
     /// The path of a file. The answer is its text, or `null` if it does not exist.
     type Question = String;
     type Output = Option<String>;
