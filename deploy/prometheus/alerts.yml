@@ -161,6 +161,12 @@ groups:
         annotations:
           summary: "The archive accepts no events, so they stay on the disks of the coordinators"
           description: "The log of {{ $labels.instance }} contains the error of the object store."
+      - alert: TenonArtifactsFill
+        expr: max(tenon_artifacts_limit_used_percent) >= 45
+        labels: {severity: warning}
+        annotations:
+          summary: "Artifacts use {{ $value }} % of their limit"
+          description: "Tasks with artifacts fail at 50 % for forks, at 75 % for other pull requests, and at 100 % for all runs. `tenon artifacts usage` shows the namespaces, and `tenon artifacts limits` raises the limits."
       - alert: TenonBackupOld
         expr: time() - max(tenon_backup_last_timestamp_seconds) > 2 * 24 * 3600
         for: 1h

@@ -281,6 +281,14 @@ tests:
       - {expr: 'count(ALERTS{alertname="TenonArchiveFails",alertstate="firing"})', eval_time: 20m}
       - {expr: 'count(ALERTS{alertname="TenonArchiveFails",alertstate="firing"})', eval_time: 40m, exp_samples: *fires}
 
+  - name: artifacts approach their limit
+    interval: 1m
+    input_series:
+      - {series: 'tenon_artifacts_limit_used_percent{instance="c1"}', values: 0+1x60}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="TenonArtifactsFill",alertstate="firing"})', eval_time: 40m}
+      - {expr: 'count(ALERTS{alertname="TenonArtifactsFill",alertstate="firing"})', eval_time: 50m, exp_samples: *fires}
+
   - name: the last backup becomes two days old
     interval: 1m
     input_series:

@@ -7,7 +7,7 @@
 use crate::command::{CancelMode, Submission};
 use crate::event_buffer::EventBuffer;
 use crate::groups::{Group, GroupId};
-use crate::growth::MemoryWait;
+use crate::growth::TextWait;
 use crate::policy::{GroupFullPolicy, GroupSettings};
 use crate::run::Run;
 use crate::{Engine, RunId, Time, VerifiedOrigin};
@@ -21,8 +21,9 @@ pub(crate) enum Admission {
     Begins,
     /// The run waits because its concurrency group is full. Contains the message for users.
     Waits(String),
-    /// The run has a place in its concurrency group, but waits until other runs have freed memory.
-    WaitsForMemory(MemoryWait),
+    /// The run waits as text: for its concurrency group if there is a message for users, and otherwise
+    /// until other runs have freed memory.
+    WaitsAsText(TextWait, Option<String>),
     /// The run is rejected because its concurrency group is full. Contains the message for users.
     Refused(String),
 }
@@ -71,14 +72,14 @@ impl Engine {
         }
     }
 
-    /// Lets a run wait that could otherwise begin, if the memory is used.
+    /// Lets a run wait as text if its group or the memory is full.
     fn check_memory(&self, submission: &Submission, admission: Admission) -> Admission {
-        match admission {
-            Admission::Begins => {
-                self.sizes.find_wait(submission).map_or(admission, Admission::WaitsForMemory)
-            }
-            other => other,
-        }
+        let (wait, group_full) = match &admission {
+            Admission::Begins => (self.sizes.find_wait(submission), None),
+            Admission::Waits(message) => (self.sizes.plan_wait(submission), Some(message.clone())),
+            Admission::WaitsAsText(..) | Admission::Refused(_) => (None, None),
+        };
+        wait.map_or(admission, |wait| Admission::WaitsAsText(wait, group_full))
     }
 
     fn admit(&mut self, now: Time, log: &mut EventBuffer, applicant: &Applicant) -> Admission {
@@ -176,7 +177,8 @@ impl Engine {
         origin.may_replace(rival) && !(has_waited && is_later)
     }
 
-    fn origin_of(&self, run: RunId) -> Option<&VerifiedOrigin> {
+    /// Returns the origin of a run, or `None` if it has none or the engine does not have this run.
+    pub fn origin_of(&self, run: RunId) -> Option<&VerifiedOrigin> {
         self.runs.get(&run)?.materials.origin.as_deref()
     }
 
@@ -221,13 +223,11 @@ impl Engine {
                     self.change(next, now, |run, _| run.is_delayed = true);
                     break;
                 }
-                let held = self.runs.get(&next).and_then(Run::held_submission);
-                match held.and_then(|held| self.sizes.find_wait(held)) {
-                    Some(wait) => {
-                        self.change(next, now, |run, now| run.wait_for_memory(now, log, wait));
-                    }
-                    None => self.change(next, now, |run, now| run.start_waiting_run(now, log)),
-                }
+                let must_wait = self.runs.get(&next).is_some_and(|run| self.sizes.must_wait(run));
+                self.change(next, now, |run, now| match must_wait {
+                    true => run.take_place_in_group(now, log),
+                    false => run.start_waiting_run(now, log),
+                });
             }
         }
         for next in self.sizes.find_next_runs() {

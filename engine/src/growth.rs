@@ -2,13 +2,14 @@
 //!
 //! One user or push can start hundreds of runs, each with its own budget, and all coordinators keep
 //! them in memory. When a namespace has used its share, further runs wait as text. Large runs wait
-//! first, so that a backlog of them leaves room for small ones. Only runs that grow beyond higher
-//! limits fail. The sizes are derived from the runs and are not stored.
+//! first, so that a backlog of them leaves room for small ones. A started run reserves memory for
+//! its later TaskRuns, and only fails if runs grow beyond higher limits in other ways. The sizes are
+//! derived from the runs and are not stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::budget::{
-    Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE, Weight,
+    Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE, MAX_SIZE, Weight,
 };
 
 use crate::origin::OriginClass;
@@ -20,40 +21,46 @@ const FREE_SIZE: usize = 512 << 10;
 /// A run is large if its submission has more than this size in bytes.
 const LARGE_SUBMISSION_SIZE: usize = 128 << 10;
 /// The size in bytes of a namespace's started runs at which further runs wait.
-const NAMESPACE_SHARE: usize = MAX_NAMESPACE_SIZE / 2;
+pub(crate) const NAMESPACE_SHARE: usize = MAX_NAMESPACE_SIZE / 2;
 /// The backlog of a namespace in bytes at which further large runs wait.
 const BACKLOG_SHARE: usize = 192 << 20;
 /// The size in bytes of the cluster's started runs at which namespaces only get [`MINIMUM_SHARE`].
 const CLUSTER_SHARE: usize = MAX_CLUSTER_SIZE / 2;
 const MINIMUM_SHARE: usize = 16 << 20;
+/// The size in bytes that is reserved for a TaskRun until it is created.
+const TASK_RUN_SIZE: usize = 8 << 10;
 /// The number of operations that a byte of growth adds to the work of a command.
 const OPERATIONS_PER_BYTE: usize = 8;
 
 /// The runs of one class in a namespace, or in the cluster for `None`.
-type Pool = (Option<String>, OriginClass);
+type Pool = (Option<String>, Class);
+/// The origin class of runs, and whether they come from forks. Forks can only delay each other.
+type Class = (OriginClass, bool);
 /// The runs of a namespace's pool that wait for memory: the large ones for `true`, or the others.
 type Queue = (Pool, bool);
 
 /// The total size of runs in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Size {
-    /// The size of all runs except those that wait for memory.
+    /// The size of all runs except those that wait as text.
     whole: usize,
     /// The parts of `whole` that exceed [`FREE_SIZE`].
     excess: usize,
     started: usize,
     /// The parts of the started runs that exceed [`FREE_SIZE`], without the Pods on agents.
     backlog: usize,
-    /// The size of the runs that wait for memory.
+    /// The size of the runs that wait as text.
     queued: usize,
 }
 
 impl Size {
     fn of(run: &Run) -> Size {
         let own = run.materials.budget.size();
-        if run.memory_queue_position().is_some() {
+        if run.waits_as_text() {
             return Size { queued: own, ..Size::default() };
         }
+        let later = run.planned_task_runs.saturating_sub(run.task_runs.len());
+        let own = own + later.saturating_mul(TASK_RUN_SIZE).min(MAX_SIZE.saturating_sub(own));
         let whole = own + run.pods.total();
         let size = Size { whole, excess: whole.saturating_sub(FREE_SIZE), ..Size::default() };
         let backlog = (own + run.pods.waiting()).saturating_sub(FREE_SIZE);
@@ -75,9 +82,9 @@ impl Size {
     }
 }
 
-/// How a run must wait for memory.
+/// How a run waits as text.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MemoryWait {
+pub(crate) struct TextWait {
     pub(crate) is_large: bool,
     /// The size in bytes that the other waiting runs leave for this one.
     pub(crate) room: usize,
@@ -106,8 +113,9 @@ impl RunSizes {
     /// that new runs fail before the active ones. `None` if it has no origin.
     pub(crate) fn ceiling_of_new(&self, submission: &Submission) -> Option<usize> {
         let quarters = submission.has_generation_15_limits().then_some(3);
-        let pools = pools_of(submission.origin.as_deref()?);
-        Some(self.room(&pools, Size::default(), quarters, !can_wait(submission)))
+        let is_current = submission.generation() >= Some(16);
+        let pools = pools_of(submission.origin.as_deref()?, is_current);
+        Some(self.room(&pools, Size::default(), quarters, !is_current))
     }
 
     /// Returns the size in bytes up to which a run's budget may grow now. `None` if it has no origin.
@@ -117,7 +125,7 @@ impl RunSizes {
         let room = match self.runs.get(&run.id()) {
             Some(own) => self.room(&own.pools, own.size, quarters, limits_excess),
             None => {
-                let pools = pools_of(run.materials.origin.as_deref()?);
+                let pools = pools_of(run.materials.origin.as_deref()?, !limits_excess);
                 self.room(&pools, Size::default(), quarters, limits_excess)
             }
         };
@@ -142,20 +150,33 @@ impl RunSizes {
     }
 
     /// Returns how a run must wait for memory, or `None` if it can start.
-    pub(crate) fn find_wait(&self, submission: &Submission) -> Option<MemoryWait> {
-        let [own, cluster] =
-            pools_of(submission.origin.as_deref().filter(|_| can_wait(submission))?);
-        let must_wait = |is_large: bool| {
-            !self.has_room(&own, is_large) || self.queues.contains_key(&(own.clone(), is_large))
-        };
+    pub(crate) fn find_wait(&self, submission: &Submission) -> Option<TextWait> {
+        let [own, _] = pools_while_waiting(submission)?;
         // Most runs start without being measured.
-        if !must_wait(true) && !must_wait(false) {
+        if !self.is_full(&own, true) && !self.is_full(&own, false) {
             return None;
         }
+        self.plan_wait(submission).filter(|wait| self.is_full(&own, wait.is_large))
+    }
+
+    /// Returns how a run would wait as text, or `None` if it cannot.
+    pub(crate) fn plan_wait(&self, submission: &Submission) -> Option<TextWait> {
+        let [own, cluster] = pools_while_waiting(submission)?;
         let is_large = Weight::of(submission).size > LARGE_SUBMISSION_SIZE;
         let left = |pool: &Pool, limit: usize| limit.saturating_sub(self.size_of(pool).queued);
         let room = left(&own, NAMESPACE_SHARE).min(left(&cluster, CLUSTER_SHARE));
-        must_wait(is_large).then_some(MemoryWait { is_large, room })
+        Some(TextWait { is_large, room })
+    }
+
+    /// Returns whether a run that has waited for its concurrency group must now wait for memory.
+    pub(crate) fn must_wait(&self, run: &Run) -> bool {
+        let known = self.runs.get(&run.id()).zip(run.is_large_text());
+        known.is_some_and(|(member, is_large)| self.is_full(&member.pools[0], is_large))
+    }
+
+    /// Returns whether a pool has no room, or earlier runs are waiting for it.
+    fn is_full(&self, pool: &Pool, is_large: bool) -> bool {
+        !self.has_room(pool, is_large) || self.queues.contains_key(&(pool.clone(), is_large))
     }
 
     /// Returns the first run of each queue that has room.
@@ -196,7 +217,8 @@ impl RunSizes {
             self.change_pools(&before, usize::saturating_sub);
             self.change_queue(&before, |runs, turn| runs.remove(&(turn, id)));
         }
-        if let Some(pools) = origin.map(pools_of) {
+        if let Some(pools) = origin.map(|it| pools_of(it, run.header.has_rules_of_generation_16()))
+        {
             let member = Member { pools, size, position };
             self.change_pools(&member, usize::saturating_add);
             self.change_queue(&member, |runs, turn| runs.insert((turn, id)));
@@ -228,15 +250,16 @@ impl RunSizes {
     }
 }
 
-/// Returns whether a run waits for memory instead of failing. A nested run cannot, because the memory
-/// may belong to its parent, which waits for it.
-fn can_wait(submission: &Submission) -> bool {
-    let is_nested = submission.origin.as_ref().is_some_and(|origin| origin.parent().is_some());
-    submission.generation() >= Some(16) && !is_nested
+/// Returns the pools of a run that can wait for memory. A nested run cannot, because the memory may
+/// belong to its parent, which waits for it.
+fn pools_while_waiting(submission: &Submission) -> Option<[Pool; 2]> {
+    let origin = submission.origin.as_deref().filter(|origin| origin.parent().is_none())?;
+    (submission.generation() >= Some(16)).then(|| pools_of(origin, true))
 }
 
-fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
-    let class = origin.class();
+/// Runs of older releases must replay with one pool for all pull requests.
+fn pools_of(origin: &VerifiedOrigin, separates_forks: bool) -> [Pool; 2] {
+    let class = (origin.class(), separates_forks && origin.from_fork);
     [(Some(origin.namespace.clone()), class), (None, class)]
 }
 

@@ -81,6 +81,54 @@ fn a_run_that_waits_for_memory_can_be_cancelled_and_keeps_its_place_in_its_group
 }
 
 #[test]
+fn forks_do_not_delay_other_pull_requests() {
+    let of = |from_fork| VerifiedOrigin { pull_request: Some(1), from_fork, ..origins::manual() };
+    let mut sim = Sim::with_export(heavy(of(true)));
+    for number in 1..8 {
+        submit(&mut sim, number, heavy(of(true)));
+    }
+    assert_eq!(sim.engine.waiting_for_memory(), 2);
+    submit(&mut sim, 8, heavy(of(false)));
+    assert_eq!(started_runs(&sim).last(), Some(&"run8"));
+}
+
+#[test]
+fn runs_that_wait_for_their_group_leave_the_memory_to_others() {
+    let deploy = || {
+        let tasks: Value =
+            (0..200).map(|number| task(&format!("t{number}"), &[], json!({}))).collect();
+        let mut run = current(origins::manual(), pipeline(json!({"tasks": tasks})));
+        let annotations = &mut run.run.metadata_mut().annotations;
+        annotations.insert("tenon.dev/concurrency-key".into(), "deploy".into());
+        Submission { materials_size: Some(40 << 20), ..run }
+    };
+    let mut sim = Sim::with_export(deploy());
+    for number in 1..7 {
+        submit(&mut sim, number, deploy());
+    }
+    assert_eq!(sim.condition().1, "ConcurrencyLimit");
+    assert_eq!(sim.pipeline_run().spec.pipeline_spec.unwrap().tasks.len(), 200);
+    for number in 7..11 {
+        submit(&mut sim, number, heavy(origins::manual()));
+        assert_eq!(sim.condition().1, "Running");
+    }
+}
+
+#[test]
+fn a_run_reserves_memory_for_the_tasks_that_start_later() {
+    let values: Vec<String> = (0..250).map(|number| number.to_string()).collect();
+    let matrix = json!({"matrix": {"params": [{"name": "n", "value": values}]}});
+    let wide = (0..20).map(|number| task(&format!("test{number}"), &["clone"], matrix.clone()));
+    let tasks: Value = wide.chain([task("clone", &[], json!({}))]).collect();
+    let run = || current(origins::manual(), pipeline(json!({"tasks": tasks})));
+    let mut sim = Sim::with_export(run());
+    for number in 1..10 {
+        submit(&mut sim, number, run());
+    }
+    assert!(sim.engine.waiting_for_memory() >= 3, "each run needs 40 MB after its first task");
+}
+
+#[test]
 fn a_nested_run_does_not_wait_for_the_memory_of_its_parent() {
     let mut sim = crowded();
     let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));

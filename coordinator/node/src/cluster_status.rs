@@ -149,6 +149,7 @@ impl Handle {
             queued_runs: state.queued_runs,
             artifacts,
             artifact_bytes,
+            artifact_limit_percent: member.artifacts.used_percent(state.artifact_capacity),
             cached_directories: state.cached_directories.0,
             cached_directory_bytes: state.cached_directories.1,
             blob_chunks,

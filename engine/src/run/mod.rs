@@ -46,7 +46,7 @@ use crate::taskrun::{
 use crate::work::{StopReason, Usage};
 use crate::{AttemptId, Report, Rerun, RunId, Time, codes};
 use pods::PodSizes;
-use waiting::HeldForMemory;
+use waiting::HeldAsText;
 
 /// The parts of a submission that the engine still needs after the run has started.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -164,9 +164,13 @@ pub(crate) struct Run {
     /// if the run does not wait for this reason.
     #[serde(default)]
     held_by_group: Option<String>,
-    /// Set while the run waits until other runs have freed memory.
+    /// Set while a run of generation 16 or later waits for its concurrency group or for memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    held_for_memory: Option<HeldForMemory>,
+    held_as_text: Option<HeldAsText>,
+    /// The number of TaskRuns that the run's Pipeline was known to need at its start. 0 before
+    /// generation 16.
+    #[serde(default, skip_serializing_if = "crate::taskrun::is_zero")]
+    pub(crate) planned_task_runs: usize,
     #[serde(default, skip_serializing_if = "PodSizes::is_unused")]
     pub(crate) pods: PodSizes,
     /// Whether a command had done too much work to start or continue the run. The run is then due

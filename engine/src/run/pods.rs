@@ -10,10 +10,13 @@ use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::MAX_SIZE;
 
 use super::Run;
+use crate::growth::NAMESPACE_SHARE;
 use crate::taskrun::AttemptPhase;
 
 /// The size in bytes of a run's Pods without an agent at which no further attempt is expanded.
 const MAX_WAITING_SIZE: usize = 8 << 20;
+/// The same limit while the runs of the namespace exceed their share of the memory.
+const REDUCED_WAITING_SIZE: usize = 1 << 20;
 /// If the shared limits leave less than this number of bytes, a run expands one attempt at a time.
 const RESERVED_SIZE: usize = 64 << 20;
 /// The maximum number of bytes that are refunded to a run's budget for its Pods. Without this limit,
@@ -82,8 +85,13 @@ impl Run {
             return true;
         }
         let budget = &self.materials.budget;
-        let is_crowded = budget.ceiling().is_some_and(|it| it < budget.size() + RESERVED_SIZE);
-        self.pods.waiting < MAX_WAITING_SIZE && !is_crowded
+        let room = budget.ceiling().unwrap_or(usize::MAX).saturating_sub(budget.size());
+        let limit = match room {
+            ..RESERVED_SIZE => 0,
+            RESERVED_SIZE..NAMESPACE_SHARE => REDUCED_WAITING_SIZE,
+            _ => MAX_WAITING_SIZE,
+        };
+        self.pods.waiting < limit
     }
 
     /// Moves the charge for the Pod that an attempt has just got from the run's budget to its Pods,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tenon_tekton::budget::Budget;
 use tenon_tekton::graph::Graph;
 use tenon_tekton::k8s::ObjectMeta;
+use tenon_tekton::matrix;
 use tenon_tekton::pipelinerun::ResolvedTask;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::v1::{Pipeline, PipelineRun, Task, TaskRef, TaskRun, WorkspaceBinding};
@@ -49,9 +50,9 @@ impl Run {
             _ if is_held => None,
             Admission::Waits(message) => Some(message),
             Admission::Begins => return Run::begin(now, log, header, submission, None, ceiling),
-            Admission::WaitsForMemory(queue) => {
+            Admission::WaitsAsText(wait, group_full) => {
                 let mut run = Run::new_held(now, submission, Budget::with_ceiling(ceiling));
-                run.wait_for_memory(now, log, queue);
+                run.wait_as_text(now, log, wait, group_full);
                 return run;
             }
             Admission::Refused(message) => {
@@ -196,7 +197,8 @@ impl Run {
             memo_acts: Vec::new(),
             held: None,
             held_by_group: None,
-            held_for_memory: None,
+            held_as_text: None,
+            planned_task_runs: 0,
             pods: super::PodSizes::default(),
             is_delayed: false,
             unresolved: None,
@@ -383,6 +385,10 @@ fn submit_pipeline_run(
     }
     run.header.pipeline_run = Some(run.name.clone());
     run.task_runs.reserve(state.tasks.len());
+    if run.header.has_rules_of_generation_16() {
+        let counts = state.tasks.iter().map(|it| it.task.matrix.as_ref().map_or(1, matrix::count));
+        run.planned_task_runs = counts.fold(0, usize::saturating_add);
+    }
     run.pipeline = Some(state);
     let mut event = run.run_event(Kind::RunStart, now);
     event.description = description;

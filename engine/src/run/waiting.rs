@@ -20,7 +20,7 @@ use crate::command::{CancelMode, RunObject, Submission};
 use crate::event::Kind;
 use crate::event_buffer::{EventBuffer, EventHeader};
 use crate::groups::{GroupId, GroupState};
-use crate::growth::MemoryWait;
+use crate::growth::TextWait;
 use crate::plan::turn;
 use crate::policy::{GroupSettings, RunPolicy};
 use crate::taskrun::condition;
@@ -33,12 +33,13 @@ const TASK_RUN: &str = "TaskRunPending";
 pub(super) const GROUP_FULL: &str = "ConcurrencyLimit";
 /// The reason and the message that are shown for a run that waits for memory.
 const MEMORY_FULL: &str = "CoordinatorMemoryLimit";
-const MEMORY_FULL_MESSAGE: &str = "earlier runs use this namespace's share of the coordinators' \
-    memory; the run starts when some of them have ended";
+const MEMORY_FULL_MESSAGE: &str = "earlier runs use the share of the coordinators' memory that \
+    this namespace can have; the run starts when some of them have ended";
 
-/// The state of a run that waits for memory. Its `held` submission lacks the Tasks and Pipelines.
+/// The state of a run that waits for its concurrency group or for memory. Its `held` submission lacks
+/// the Tasks and Pipelines.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct HeldForMemory {
+pub(super) struct HeldAsText {
     /// The complete submission as JSON, which needs a tenth of the memory.
     submission: String,
     is_large: bool,
@@ -152,8 +153,15 @@ impl Run {
         run
     }
 
-    /// Lets a held run wait for memory. It keeps its place in its concurrency group.
-    pub(crate) fn wait_for_memory(&mut self, now: Time, log: &mut EventBuffer, wait: MemoryWait) {
+    /// Converts a held run to text. It waits for its concurrency group if `group_full` has a message.
+    /// Otherwise it has a place there, and waits for memory.
+    pub(super) fn wait_as_text(
+        &mut self,
+        now: Time,
+        log: &mut EventBuffer,
+        wait: TextWait,
+        group_full: Option<String>,
+    ) {
         let Some(mut held) = self.held.take() else { return };
         let (Ok(policy), Ok(submission)) = (RunPolicy::of(&held), serde_json::to_string(&held))
         else {
@@ -169,15 +177,31 @@ impl Run {
         self.header.describe(&held, now);
         remove_definitions(&mut held);
         (self.materials.policy, self.materials.budget) = (policy, budget);
-        (self.held, self.held_by_group, self.is_delayed) = (Some(held), None, false);
-        self.held_for_memory = Some(HeldForMemory { submission, is_large: wait.is_large });
+        (self.held, self.held_by_group, self.is_delayed) = (Some(held), group_full, false);
+        self.held_as_text = Some(HeldAsText { submission, is_large: wait.is_large });
         self.push_queued_event(now, log);
+    }
+
+    /// Lets a run wait for memory after it has waited for its concurrency group.
+    pub(crate) fn take_place_in_group(&mut self, now: Time, log: &mut EventBuffer) {
+        (self.held_by_group, self.is_delayed) = (None, false);
+        self.push_queued_event(now, log);
+    }
+
+    pub(crate) fn waits_as_text(&self) -> bool {
+        self.held_as_text.is_some()
+    }
+
+    /// Returns whether a run that waits as text is large. `None` for other runs.
+    pub(crate) fn is_large_text(&self) -> Option<bool> {
+        self.held_as_text.as_ref().map(|held| held.is_large)
     }
 
     /// Returns whether a run that waits for memory is large, and its sort key in the queue.
     pub(crate) fn memory_queue_position(&self) -> Option<(bool, i64)> {
-        let held = self.held_for_memory.as_ref().filter(|_| !self.is_over())?;
-        Some((held.is_large, turn(self.materials.policy.priority, self.start)))
+        let waits = !self.is_over() && self.held_by_group.is_none();
+        let is_large = self.is_large_text().filter(|_| waits)?;
+        Some((is_large, turn(self.materials.policy.priority, self.start)))
     }
 
     /// Returns the submission of a run that has not started.
@@ -189,7 +213,7 @@ impl Run {
     /// error, with which the run must end.
     fn take_held(&mut self) -> Option<(Box<Submission>, Option<Rejection>)> {
         let held = self.held.take()?;
-        let Some(complete) = self.held_for_memory.take() else { return Some((held, None)) };
+        let Some(complete) = self.held_as_text.take() else { return Some((held, None)) };
         Some(match serde_json::from_str(&complete.submission) {
             Ok(complete) => (complete, None),
             Err(error) => {
@@ -214,7 +238,7 @@ impl Run {
         if let Some(full) = &self.held_by_group {
             return Some((GROUP_FULL, full.clone()));
         }
-        if self.held_for_memory.is_some() {
+        if self.held_as_text.is_some() {
             return Some((MEMORY_FULL, MEMORY_FULL_MESSAGE.to_owned()));
         }
         if self.is_resolving() {
@@ -296,11 +320,11 @@ impl Run {
         let refusal = match admission {
             Admission::Begins if !held.to_resolve => None,
             Admission::Refused(message) => Some(Rejection::new(GROUP_FULL, message)),
-            Admission::WaitsForMemory(wait) if !held.to_resolve => {
+            Admission::WaitsAsText(wait, group_full) if !held.to_resolve => {
                 (self.held, self.start) = (Some(held), now);
-                return self.wait_for_memory(now, log, wait);
+                return self.wait_as_text(now, log, wait, group_full);
             }
-            Admission::Begins | Admission::Waits(_) | Admission::WaitsForMemory(_) => {
+            Admission::Begins | Admission::Waits(_) | Admission::WaitsAsText(..) => {
                 self.materials.budget =
                     match budget_while_waiting(&held, self.materials.budget.ceiling()) {
                         Ok(budget) => budget,
@@ -369,6 +393,9 @@ impl Run {
     /// Returns how many runs of the concurrency group can run at the same time, according to the
     /// settings of this run.
     pub(crate) fn group_limit(&self) -> u32 {
+        if self.waits_as_text() {
+            return self.materials.policy.group.as_ref().map_or(1, |group| group.limit);
+        }
         let held = self.held.as_deref().and_then(Run::future_group_settings);
         held.map_or(1, |(_, membership)| membership.limit)
     }
@@ -379,14 +406,18 @@ impl Run {
         if self.is_over() {
             return None;
         }
-        if let Some(held) = self.held.as_ref().filter(|_| self.held_for_memory.is_none()) {
+        if let Some(held) = self.held.as_ref().filter(|_| self.held_as_text.is_none()) {
             self.held_by_group.as_ref()?;
             let (group, _) = Run::future_group_settings(held)?;
             let priority = RunPolicy::of(held).unwrap_or_default().priority;
             return Some((group, GroupState::Waits(turn(priority, self.start))));
         }
-        let group = self.materials.policy.group.as_ref()?;
-        Some(((self.header.namespace.clone(), group.key.clone()), GroupState::Runs))
+        let RunPolicy { group, priority, .. } = &self.materials.policy;
+        let state = match self.held_by_group {
+            Some(_) => GroupState::Waits(turn(*priority, self.start)),
+            None => GroupState::Runs,
+        };
+        Some(((self.header.namespace.clone(), group.as_ref()?.key.clone()), state))
     }
 
     /// Cancels a run that has not started.
@@ -402,7 +433,7 @@ impl Run {
         message: &str,
     ) {
         let runs_finally =
-            self.held_by_group.is_none() && self.held_for_memory.is_none() && !self.is_resolving();
+            self.held_by_group.is_none() && self.held_as_text.is_none() && !self.is_resolving();
         let mode = if runs_finally { mode } else { CancelMode::Cancelled };
         if let Some((mut held, _)) = self.take_held() {
             match &mut held.run {
@@ -419,7 +450,7 @@ impl Run {
     /// Returns the PipelineRun or TaskRun of a run that has never started. The run can already have
     /// ended.
     pub(super) fn waiting_object(&self) -> Option<Object> {
-        let complete = self.held_for_memory.as_ref().map(|it| serde_json::from_str(&it.submission));
+        let complete = self.held_as_text.as_ref().map(|it| serde_json::from_str(&it.submission));
         let complete: Option<Submission> = complete.and_then(Result::ok);
         let held = complete.as_ref().or(self.held.as_deref())?;
         let (reason, message) = self.waiting_reason()?;

@@ -402,8 +402,8 @@ impl TaskRunState {
 
 /// Returns whether the value is 0, so that it can be omitted from the JSON.
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(level: &usize) -> bool {
-    *level == 0
+pub(crate) fn is_zero(number: &usize) -> bool {
+    *number == 0
 }
 
 /// Adds the labels and annotations of the Task to the TaskRun. Existing ones are not replaced.

@@ -123,6 +123,13 @@ impl ArtifactIndex {
         (in_namespace, tables.by_namespace.values().map(|entry| entry.summed_bytes).sum())
     }
 
+    /// Returns the number of other namespaces that have artifacts, and their total size in bytes.
+    pub(crate) fn other_namespaces(&self, namespace: &str) -> (u64, u64) {
+        let tables = self.tables();
+        let others = tables.by_namespace.iter().filter(|(name, _)| *name != namespace);
+        others.fold((0, 0), |(count, bytes), (_, entry)| (count + 1, bytes + entry.bytes))
+    }
+
     /// Returns whether an artifact in a namespace has the same files as `saved`.
     pub(crate) fn has_files_of(&self, namespace: &str, saved: &SavedArtifact) -> bool {
         let tables = self.tables();
@@ -139,6 +146,16 @@ impl ArtifactIndex {
     pub fn totals(&self) -> (u64, u64) {
         let tables = self.tables();
         (tables.records.len() as u64, tables.by_namespace.values().map(|it| it.bytes).sum())
+    }
+
+    /// Returns the used part of the limit of the fullest namespace or of the cluster, whichever is
+    /// higher. The limits are in bytes.
+    pub fn used_percent(&self, (namespace_limit, cluster_limit): (u64, u64)) -> u64 {
+        let tables = self.tables();
+        let sizes = || tables.by_namespace.values().map(|entry| entry.bytes);
+        let percent = |bytes: u64, limit| bytes.saturating_mul(100).checked_div(limit).unwrap_or(0);
+        percent(sizes().max().unwrap_or(0), namespace_limit)
+            .max(percent(sizes().sum(), cluster_limit))
     }
 
     /// Returns the number and size of the artifacts in each namespace, sorted by namespace.

@@ -5,9 +5,33 @@ use tenon_journal::output::format_size;
 
 const GIGABYTE: u64 = 1_000_000_000;
 
-/// Returns the part of a limit that pull requests can fill: three quarters, rounded down.
-pub(crate) fn unreserved_share(limit: u64) -> u64 {
-    limit - limit.div_ceil(4)
+/// The part of the shared limits up to which a run can add artifacts. The rest is reserved for more
+/// trusted runs, which would otherwise fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Share {
+    Whole,
+    PullRequest,
+    Fork,
+}
+
+impl Share {
+    /// Returns this part of a limit, rounded down.
+    pub(crate) fn of(self, limit: u64) -> u64 {
+        match self {
+            Share::Whole => limit,
+            Share::PullRequest => limit - limit.div_ceil(4),
+            Share::Fork => limit / 2,
+        }
+    }
+
+    /// Returns the end of a message about a limit.
+    pub(crate) fn note(self) -> &'static str {
+        match self {
+            Share::Whole => "",
+            Share::PullRequest => " (pull requests leave a quarter of the configured space free)",
+            Share::Fork => " (pull requests from forks leave half of the configured space free)",
+        }
+    }
 }
 
 /// The limits for the size and the retention of artifacts. Sizes are in bytes, before compression.
@@ -61,14 +85,21 @@ impl ArtifactLimits {
         }
     }
 
-    /// Returns the limits for a pull request, which leave a quarter of the space to other runs.
-    pub(crate) fn for_pull_request(&self) -> ArtifactLimits {
+    /// Returns the limits for a run with this share.
+    pub(crate) fn for_share(&self, share: Share) -> ArtifactLimits {
+        let days = if share == Share::Whole { u32::MAX } else { self.default_retention_days };
         ArtifactLimits {
-            max_namespace_bytes: unreserved_share(self.max_namespace_bytes),
-            max_cluster_bytes: unreserved_share(self.max_cluster_bytes),
-            max_retention_days: self.max_retention_days.min(self.default_retention_days),
+            max_namespace_bytes: share.of(self.max_namespace_bytes),
+            max_cluster_bytes: share.of(self.max_cluster_bytes),
+            max_retention_days: self.max_retention_days.min(days),
             ..*self
         }
+    }
+
+    /// Returns the most bytes that other namespaces can take from the cluster's limit. Each of the
+    /// `namespaces` can always use an equal part, so that it does not fail because of the others.
+    pub(crate) fn max_bytes_of_others(&self, namespaces: u64) -> u64 {
+        self.max_cluster_bytes - self.max_cluster_bytes / namespaces.max(1)
     }
 
     /// Returns how many days an artifact is kept. `requested` is 0 if its task specifies no
@@ -125,7 +156,7 @@ mod tests {
 
     #[test]
     fn pull_requests_leave_a_quarter_of_the_space_and_keep_it_no_longer_than_by_default() {
-        let limits = ArtifactLimits::default().for_pull_request();
+        let limits = ArtifactLimits::default().for_share(Share::PullRequest);
         assert_eq!(limits.available(37 * GIGABYTE, 37 * GIGABYTE).0, GIGABYTE / 2);
         assert_eq!(limits.available(0, 150 * GIGABYTE).0, 0);
         assert_eq!([7, 400].map(|days| limits.retention_days(days)), [7, 30]);

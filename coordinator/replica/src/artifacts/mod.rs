@@ -16,7 +16,7 @@ use tenon_history::Store;
 use tenon_proto::control::v1::{Artifact, LineCoverage};
 
 pub use index::{ArtifactFilter, ArtifactIndex};
-pub(crate) use limits::unreserved_share;
+pub(crate) use limits::Share;
 pub use limits::{ArtifactLimits, LimitChanges};
 
 /// The cluster-wide limits for artifacts, and the counter for artifact IDs.

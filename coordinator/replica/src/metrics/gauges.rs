@@ -60,6 +60,8 @@ pub struct Gauges {
     pub artifacts: u64,
     /// The total size in bytes of the files in all artifacts, before compression.
     pub artifact_bytes: u64,
+    /// The used part of the limit for artifacts, in the cluster or in its fullest namespace.
+    pub artifact_limit_percent: u64,
     /// The number of cached directories.
     pub cached_directories: u64,
     /// The total size in bytes of the files in all cached directories, before compression.
@@ -70,7 +72,7 @@ pub struct Gauges {
     pub blob_bytes: u64,
 }
 
-pub(super) const GAUGES: [GaugeDefinition; 30] = [
+pub(super) const GAUGES: [GaugeDefinition; 31] = [
     ("tenon_raft_term", "Current Raft term", |it| it.term),
     ("tenon_raft_is_leader", "1 if this coordinator is the leader", |it| it.is_leader.into()),
     ("tenon_raft_has_leader", "1 if this coordinator knows a leader", |it| it.has_leader.into()),
@@ -116,6 +118,11 @@ pub(super) const GAUGES: [GaugeDefinition; 30] = [
     }),
     ("tenon_artifacts", "Stored artifacts", |it| it.artifacts),
     ("tenon_artifacts_bytes", "Size of all artifacts before compression", |it| it.artifact_bytes),
+    (
+        "tenon_artifacts_limit_used_percent",
+        "Used part of the limit for artifacts, in the cluster or in its fullest namespace",
+        |it| it.artifact_limit_percent,
+    ),
     ("tenon_cached_directories", "Cached directories", |it| it.cached_directories),
     ("tenon_cached_directories_bytes", "Size of all cached directories before compression", |it| {
         it.cached_directory_bytes

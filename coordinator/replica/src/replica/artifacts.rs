@@ -10,9 +10,7 @@ use tenon_journal::output::format_size;
 use tenon_store::prefix;
 
 use super::Replica;
-use crate::artifacts::{
-    ArtifactFilter, ArtifactIndex, ArtifactLimits, ArtifactRecord, unreserved_share,
-};
+use crate::artifacts::{ArtifactFilter, ArtifactIndex, ArtifactLimits, ArtifactRecord, Share};
 use crate::error::{Error, Result};
 
 /// Prefix of the store keys for artifacts. Each value is an [`ArtifactRecord`] as JSON.
@@ -21,9 +19,6 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 /// Maximum number of artifacts in a namespace, because all their records are kept in memory.
 /// Changing this value needs a new generation of commands.
 const MAX_NAMESPACE_ARTIFACTS: usize = 100_000;
-
-/// The end of a message about the limits of a pull request.
-const RESERVE_NOTE: &str = " (pull requests leave a quarter of the configured space free)";
 
 fn store_key(id: u64) -> Vec<u8> {
     format!("{KEY_PREFIX}{id:016x}").into_bytes()
@@ -45,25 +40,37 @@ impl Replica {
         if self.local_store().is_some() {
             return (u64::MAX, String::new());
         }
+        let limits = self.artifact_limits(run);
         let (in_namespace, in_cluster) = if self.engine.has_rules_of_generation_16(run) {
-            (self.artifacts.namespace_bytes(namespace), self.artifacts.totals().1)
+            let own = self.artifacts.namespace_bytes(namespace);
+            let (others, bytes) = self.artifacts.other_namespaces(namespace);
+            (own, own + bytes.min(limits.max_bytes_of_others(others + 1)))
         } else {
             self.artifacts.summed_bytes(namespace)
         };
-        let (bytes, message) = self.artifact_limits(run).available(in_namespace, in_cluster);
-        let note = if self.leaves_reserve(run) { RESERVE_NOTE } else { "" };
-        (bytes, message + note)
+        let (bytes, message) = limits.available(in_namespace, in_cluster);
+        (bytes, message + self.artifact_share(run).note())
     }
 
-    /// Returns whether a run belongs to a pull request, and must leave room for other artifacts.
-    fn leaves_reserve(&self, run: RunId) -> bool {
-        self.engine.has_generation_15_limits(run)
-            && self.engine.pool_of(run).is_some_and(|pool| pool.class.is_pull_request)
+    fn artifact_share(&self, run: RunId) -> Share {
+        let engine = &self.engine;
+        match engine.origin_of(run).filter(|_| engine.has_generation_15_limits(run)) {
+            Some(origin) if origin.from_fork && engine.has_rules_of_generation_16(run) => {
+                Share::Fork
+            }
+            Some(origin) if origin.is_proposal() => Share::PullRequest,
+            _ => Share::Whole,
+        }
     }
 
     fn artifact_limits(&self, run: RunId) -> ArtifactLimits {
+        self.meta.artifacts.limits.for_share(self.artifact_share(run))
+    }
+
+    /// Returns the configured limits in bytes for the artifacts of a namespace and of the cluster.
+    pub(crate) fn artifact_capacity(&self) -> (u64, u64) {
         let limits = &self.meta.artifacts.limits;
-        if self.leaves_reserve(run) { limits.for_pull_request() } else { limits.clone() }
+        (limits.max_namespace_bytes, limits.max_cluster_bytes)
     }
 
     /// Fails with a message if a run cannot save artifacts because its namespace has too many.
@@ -72,8 +79,7 @@ impl Replica {
         run: RunId,
         namespace: &str,
     ) -> std::result::Result<(), String> {
-        let all = MAX_NAMESPACE_ARTIFACTS as u64;
-        let limit = if self.leaves_reserve(run) { unreserved_share(all) } else { all };
+        let limit = self.artifact_share(run).of(MAX_NAMESPACE_ARTIFACTS as u64);
         let is_full = self.artifacts.namespace_count(namespace) as u64 >= limit;
         if !is_full || !self.engine.has_generation_15_limits(run) {
             return Ok(());
@@ -215,9 +221,55 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
+    use tenon_engine::VerifiedOrigin;
+
     use super::*;
     use crate::command::Command;
     use crate::replica::forget_tests::{TestMember, id, submit};
+
+    const GIGABYTE: u64 = 1_000_000_000;
+
+    /// Submits a run of the current generation.
+    fn start(member: &mut TestMember, number: u64, origin: VerifiedOrigin) -> RunId {
+        let Command::Submit(mut command) = submit(id(number), 10, None) else { panic!() };
+        let context = command.submission.context.get_or_insert_default();
+        (context.has_warm_caches, context.generation) = (true, Some(16));
+        command.submission.origin = Some(Box::new(origin));
+        member.apply(&Command::Submit(command));
+        id(number)
+    }
+
+    fn fill(member: &TestMember, id: u64, namespace: &str, gigabytes: u64) {
+        let (snapshot, bytes) = (Some(id.to_string()), gigabytes * GIGABYTE);
+        let saved = SavedArtifact { snapshot, bytes, ..SavedArtifact::default() };
+        let record =
+            ArtifactRecord { id, namespace: namespace.into(), saved, ..Default::default() };
+        member.replica.artifacts.insert(record);
+    }
+
+    #[test]
+    fn a_namespace_keeps_its_part_of_the_space_if_others_have_filled_the_cluster() {
+        let mut member = TestMember::new();
+        let run = start(&mut member, 1, VerifiedOrigin::default());
+        (1..).zip(["a", "b", "c", "d"]).for_each(|(id, name)| fill(&member, id, name, 50));
+        let available = || member.replica.available_artifact_bytes(run, "default");
+        assert_eq!(available().0, 5 * GIGABYTE);
+        fill(&member, 5, "default", 38);
+        assert_eq!(available().0, 2 * GIGABYTE, "a fifth of 200 GB");
+        assert!(available().1.starts_with("the cluster has only 2"), "{}", available().1);
+        assert_eq!(member.replica.artifacts.used_percent(member.replica.artifact_capacity()), 119);
+    }
+
+    #[test]
+    fn forks_leave_space_for_other_pull_requests() {
+        let mut member = TestMember::new();
+        let of =
+            |from_fork| VerifiedOrigin { pull_request: Some(1), from_fork, ..Default::default() };
+        let runs = [start(&mut member, 1, of(true)), start(&mut member, 2, of(false))];
+        fill(&member, 1, "default", 25);
+        let available = runs.map(|run| member.replica.available_artifact_bytes(run, "default").0);
+        assert_eq!(available, [0, 5 * GIGABYTE]);
+    }
 
     #[test]
     fn the_number_of_artifacts_in_a_namespace_is_limited_for_new_runs() {

@@ -59,6 +59,8 @@ pub struct StateView {
     pub queued_runs: u64,
     /// The number of cached directories, and their total size in bytes.
     pub cached_directories: (u64, u64),
+    /// The limits in bytes for the artifacts of a namespace and of the cluster.
+    pub artifact_capacity: (u64, u64),
     /// The number of attempts that wait for an agent. Only the leader knows it.
     pub waiting: u64,
     /// The Raft IDs of the coordinators that have reported a nearly full disk.
@@ -174,6 +176,7 @@ impl StateView {
                 replica.engine().waiting_in_groups() + replica.engine().waiting_for_memory(),
             ),
             cached_directories: replica.directory_caches().totals(),
+            artifact_capacity: replica.artifact_capacity(),
             waiting: count(coordinator.waiting()),
             full_disks: replica.meta().full_disks.clone(),
             configuration: replica.meta().configuration.clone(),
