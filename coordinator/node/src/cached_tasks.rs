@@ -13,10 +13,8 @@ impl Handle {
     /// briefly.
     pub fn cached_tasks(&self) -> Result<Vec<CachedTask>> {
         self.require_member()?;
-        let all = |it: &Coordinator| {
-            let results = it.replica().engine().cached_results();
-            results.filter(|result| result.lost.is_empty()).map(cached_task).collect()
-        };
-        self.query_blocking(all).ok_or_else(stopping_error)
+        let all = |it: &Coordinator| it.replica().engine().share_cached_results();
+        let results = self.query_blocking(all).ok_or_else(stopping_error)?;
+        Ok(results.iter().filter(|it| it.lost.is_empty()).map(|it| cached_task(it)).collect())
     }
 }

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::CachedResult;
 use super::inputs::MAX_CANDIDATES;
@@ -19,9 +20,9 @@ pub(super) const MAX_TOTAL_SNAPSHOT_BYTES: u64 = 20 << 30;
 
 /// Returns the keys of the expired results, and of the least recently used ones that exceed the
 /// limits. Only other results of main branches can displace those of a main branch.
-pub(super) fn find_evicted(all: &BTreeMap<String, CachedResult>, now: Time) -> Vec<String> {
+pub(super) fn find_evicted(all: &BTreeMap<String, Arc<CachedResult>>, now: Time) -> Vec<String> {
     let unexpired = all.iter().filter(|(_, result)| !result.is_expired(now));
-    let mut kept = unexpired.map(|(key, result)| (key.as_str(), result)).collect();
+    let mut kept = unexpired.map(|(key, result)| (key.as_str(), &**result)).collect();
     evict_surplus_inputs(&mut kept);
     evict_oldest(&mut kept, true);
     evict_oldest(&mut kept, false);

@@ -388,6 +388,11 @@ impl Engine {
         self.memo.known.values()
     }
 
+    /// Like [`Engine::cached_results`], so that another thread can read them without delaying commands.
+    pub fn share_cached_results(&self) -> Vec<std::sync::Arc<CachedResult>> {
+        self.memo.known.share_values()
+    }
+
     /// Removes all cached results for which `which` returns true. Returns the number of removed
     /// results.
     pub fn remove_cached_results(&mut self, which: impl Fn(&CachedResult) -> bool) -> usize {

@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::inputs::MAX_CANDIDATES;
 use super::limits::{Amounts, find_exceeded};
@@ -22,7 +23,7 @@ type Groups = BTreeSet<(String, String)>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct ResultTable {
     pub limits: TaskLimits,
-    results: BTreeMap<String, CachedResult>,
+    results: BTreeMap<String, Arc<CachedResult>>,
     by_use: UseOrder,
     by_base_key: Groups,
     /// The results by [`super::TaskTraits::task`].
@@ -69,12 +70,16 @@ impl ResultTable {
     }
 
     pub fn get(&self, key: &str) -> Option<&CachedResult> {
-        self.results.get(key)
+        self.results.get(key).map(Arc::as_ref)
     }
 
     /// Returns all results, sorted by key.
     pub fn values(&self) -> impl Iterator<Item = &CachedResult> {
-        self.results.values()
+        self.results.values().map(Arc::as_ref)
+    }
+
+    pub fn share_values(&self) -> Vec<Arc<CachedResult>> {
+        self.results.values().cloned().collect()
     }
 
     /// Returns the results of the tasks with declared inputs that have this base key, sorted by key.
@@ -94,7 +99,7 @@ impl ResultTable {
     ) -> impl Iterator<Item = &'a CachedResult> {
         let members = groups.range((name.to_owned(), String::new())..);
         let members = members.take_while(move |(group, _)| group == name);
-        members.filter_map(|(_, key)| self.results.get(key))
+        members.filter_map(|(_, key)| self.get(key))
     }
 
     /// Changes a result, if it exists. Its key must stay the same.
@@ -192,13 +197,13 @@ impl ResultTable {
     fn insert(&mut self, result: CachedResult) {
         self.remove(&result.key);
         self.update_indexes(&result, true);
-        self.results.insert(result.key.clone(), result);
+        self.results.insert(result.key.clone(), Arc::new(result));
     }
 
     pub fn remove(&mut self, key: &str) -> Option<CachedResult> {
         let result = self.results.remove(key)?;
         self.update_indexes(&result, false);
-        Some(result)
+        Some(Arc::unwrap_or_clone(result))
     }
 
     /// Adds a result to all indexes, or removes it from them.
@@ -281,7 +286,7 @@ pub fn merge(
             table.add_within_limits(result);
         }
     }
-    table.results.into_values().collect()
+    table.results.into_values().map(Arc::unwrap_or_clone).collect()
 }
 
 #[cfg(test)]

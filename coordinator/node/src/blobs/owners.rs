@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 
 use tenon_blobs::SnapshotId;
 use tenon_engine::claims::Files;
+use tenon_engine::task_cache::CachedResult;
 use tenon_engine::{RunId, Time, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_replica::Coordinator;
@@ -42,11 +43,16 @@ impl Handle {
         let member = self.require_member()?;
         // The engine is read before the records. If a run ends in between, its record contains its
         // snapshots.
-        let look =
-            |coordinator: &Coordinator| (engine_snapshots(coordinator), coordinator.age_clock());
-        let (in_engine, clock) = self.query_blocking(look).ok_or_else(stopping_error)?;
+        let look = |coordinator: &Coordinator| {
+            let cached = coordinator.replica().engine().share_cached_results();
+            (engine_snapshots(coordinator), cached, coordinator.age_clock())
+        };
+        let (in_engine, cached, clock) = self.query_blocking(look).ok_or_else(stopping_error)?;
         let clock = clock?;
-        let mut flow = in_engine.iter().try_for_each(|(namespace, id)| visit(namespace, *id));
+        let in_engine = in_engine.iter().map(|(namespace, id)| (namespace.as_str(), *id));
+        let cached = cached.iter().flat_map(|result| snapshots_of_result(result));
+        let cached = cached.filter_map(|(namespace, id)| Some((namespace, parse_snapshot_id(id)?)));
+        let mut flow = in_engine.chain(cached).try_for_each(|(namespace, id)| visit(namespace, id));
         if flow.is_continue() {
             member.index.visit(None, &mut |record| {
                 let now = record.summary.ended.map_or_else(now, |ended| clock.now_since(ended));
@@ -217,7 +223,8 @@ impl Handle {
     }
 }
 
-/// Returns the snapshots of active runs, persistent claims and caches, with their namespaces.
+/// Returns the snapshots of active runs, persistent claims and cached directories, with their
+/// namespaces.
 fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)> {
     let engine = coordinator.replica().engine();
     let of_runs = engine.runs().flat_map(|run| engine.claims(run));
@@ -229,12 +236,15 @@ fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)>
     });
     // A result can be evicted while an agent is reusing it.
     let offered = engine.placed().flat_map(|(attempt, _)| engine.input_candidates(&attempt));
-    let cached = engine.cached_results().chain(offered).flat_map(|result| {
-        result.workspaces.values().map(|snapshot| (result.namespace.as_str(), snapshot.id.as_str()))
-    });
+    let cached = offered.flat_map(snapshots_of_result);
     let directories = coordinator.replica().directory_caches().snapshots();
     let all = claims.chain(cached).chain(directories.map(|(_, id)| (NO_NAMESPACE, id)));
     all.filter_map(|(namespace, id)| Some((namespace.to_owned(), parse_snapshot_id(id)?))).collect()
+}
+
+/// Returns the namespace and the ID of each snapshot of a cached task.
+fn snapshots_of_result(result: &CachedResult) -> impl Iterator<Item = (&str, &str)> {
+    result.workspaces.values().map(|snapshot| (result.namespace.as_str(), snapshot.id.as_str()))
 }
 
 /// Returns the run's workspace snapshots that are still available for reruns or downloads.
