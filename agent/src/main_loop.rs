@@ -86,6 +86,8 @@ pub(crate) struct MainLoop {
     heartbeats: Option<Arc<SentHeartbeats>>,
     /// The number of the latest report that an attempt has sent.
     last_report: u64,
+    /// The time after a message for which the leader wants small amounts of output to be collected.
+    output_delay: Duration,
     /// The pending flush requests. Each holds a report number, and a channel to notify once that
     /// report is durably stored.
     waiting_flushes: VecDeque<(u64, oneshot::Sender<()>)>,
@@ -178,6 +180,7 @@ impl MainLoop {
             lease_manager,
             heartbeats: None,
             last_report: 0,
+            output_delay: Duration::ZERO,
             waiting_flushes: VecDeque::new(),
             leaving: Leaving::default(),
             stopping: false,
@@ -200,6 +203,7 @@ impl MainLoop {
         let (mut inbox, mut outbox) = (None, None);
         let mut more_sessions = true;
         let mut farewell = None;
+        let mut last_send = tokio::time::Instant::now();
         let mut looks = self.options.house_every.map(tokio::time::interval);
         loop {
             self.update_leaving();
@@ -232,6 +236,11 @@ impl MainLoop {
             let has_room = alone || self.outgoing.spool.has_room();
             let lease_ends = self.next_lease_check();
             let is_waiting = self.outgoing.is_waiting();
+            let output_due = last_send + self.output_delay;
+            let collects_until = (is_waiting && !self.outgoing.is_urgent())
+                .then_some(output_due)
+                .filter(|due| *due > tokio::time::Instant::now());
+            let must_send = is_waiting && collects_until.is_none();
             tokio::select! {
                 biased;
                 () = shutdown.cancelled(), if !self.stopping => {
@@ -267,10 +276,14 @@ impl MainLoop {
                         self.kill_all();
                     }
                 },
-                open = send_next(outbox.as_ref(), &mut self.outgoing), if is_waiting => if !open? {
-                    // All messages that the coordinator had sent were already processed.
-                    (inbox, outbox) = (None, None);
-                },
+                open = send_next(outbox.as_ref(), &mut self.outgoing), if must_send => {
+                    last_send = tokio::time::Instant::now();
+                    if !open? {
+                        // All messages that the coordinator had sent were already processed.
+                        (inbox, outbox) = (None, None);
+                    }
+                }
+                () = until(collects_until) => {}
                 state = wait_for_progress(safe.as_mut()) => {
                     self.notify_stored();
                     if let Some(failed) = state.failed {
@@ -365,6 +378,7 @@ impl MainLoop {
                 self.runs.insert(spec.run_id.clone(), spec);
             }
             Some(Message::Heartbeat(beat)) => {
+                self.output_delay = Duration::from_millis(beat.output_delay_ms.into());
                 let heartbeats = self.heartbeats.as_ref();
                 if let Some(sent) =
                     heartbeats.and_then(|heartbeats| heartbeats.sent_at(beat.number))

@@ -24,6 +24,8 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 /// The batch size for reports whose output was dropped. It is larger than the normal batch size,
 /// because these reports are small.
 const MAX_DROPPED_BATCH_REPORTS: usize = 1024;
+/// The size in bytes from which a chunk of output is sent without waiting for further output.
+const URGENT_OUTPUT_BYTES: usize = 4 << 10;
 /// The maximum number of notes for the user that are kept while the agent is not connected. After
 /// that, each new note replaces the oldest one.
 const MAX_NOTES: usize = 256;
@@ -55,6 +57,12 @@ pub(crate) struct Outgoing {
     pub(crate) spool: Spool,
     notes: VecDeque<Progress>,
     goodbye: GoodbyeState,
+    /// The number of the latest report that is not a small amount of output.
+    last_urgent: u64,
+    /// The number of the latest report that was sent.
+    last_sent: u64,
+    /// Whether reports were left over after the latest message.
+    has_backlog: bool,
     pub(crate) output_orders: OutputOrders,
 }
 
@@ -137,7 +145,13 @@ impl Outgoing {
             return self.spool.drop_output(&attempt, output, reason, marked);
         }
         self.spool.note_dropped(&attempt, time_ms, &what);
-        self.spool.push(attempt, time_ms, what, marked)
+        let can_wait =
+            matches!(&what, report::What::Output(it) if it.chunk.len() < URGENT_OUTPUT_BYTES);
+        let number = self.spool.push(attempt, time_ms, what, marked);
+        if !can_wait {
+            self.last_urgent = number;
+        }
+        number
     }
 
     /// Stores a note for the user until it can be sent. If there are too many notes, the oldest one
@@ -157,6 +171,7 @@ impl Outgoing {
         self.accepts_batches = false;
         self.goodbye = GoodbyeState::No;
         self.output_orders = OutputOrders::default();
+        self.has_backlog = true;
         self.spool.rewind();
     }
 
@@ -192,6 +207,8 @@ impl Outgoing {
                 is_dropped = self.output_orders.drop_ordered(&mut more);
                 batch.append(&mut more);
             }
+            self.last_sent = batch.last().map_or(self.last_sent, |report| report.number);
+            self.has_backlog = self.spool.is_waiting();
             match batch.len() {
                 0 if self.goodbye == GoodbyeState::Due => {
                     self.goodbye = GoodbyeState::Sent;
@@ -212,10 +229,18 @@ impl Outgoing {
         self.hello.is_some() || self.is_accepted && more()
     }
 
-    /// Returns whether a progress update can be sent to the coordinator now, because no other
+    /// Returns whether the waiting messages contain more than small amounts of output, which the agent
+    /// can collect for a while.
+    pub(crate) fn is_urgent(&self) -> bool {
+        let has_reports = self.has_backlog || self.last_sent < self.last_urgent;
+        let has_others = !self.notes.is_empty() || self.goodbye == GoodbyeState::Due;
+        self.is_waiting() && (has_reports || has_others)
+    }
+
+    /// Returns whether a progress update can be sent to the coordinator now, because no urgent
     /// message is waiting.
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_accepted && !self.is_waiting()
+        self.is_accepted && !self.is_urgent()
     }
 }
 
@@ -283,6 +308,23 @@ mod tests {
         };
         assert_eq!(first.reports.len(), MAX_BATCH_REPORTS);
         assert_eq!(sent_numbers(&mut queue), (129..=300).collect::<Vec<u64>>());
+    }
+
+    #[test]
+    fn only_small_amounts_of_output_can_wait() {
+        let print = |queue: &mut Outgoing, bytes| {
+            let output = Output { chunk: vec![0; bytes], ..Output::default() };
+            queue.report(AttemptId::default(), 0, report::What::Output(output), None);
+            queue.is_urgent()
+        };
+        let mut queue = queue(1);
+        assert!(print(&mut queue, 100), "the start of the attempt is ahead of the output");
+        sent_numbers(&mut queue);
+        assert!(!print(&mut queue, 100) && queue.is_waiting() && queue.is_idle());
+        assert!(print(&mut queue, URGENT_OUTPUT_BYTES));
+        sent_numbers(&mut queue);
+        reconnect(&mut queue);
+        assert!(queue.is_urgent(), "a new session repeats the reports at once");
     }
 
     #[test]

@@ -377,6 +377,7 @@ fn heartbeat(
     health: &Health,
 ) -> AgentMessage {
     let heartbeat = Heartbeat {
+        output_delay_ms: 0,
         disk_free_bytes: floor.free(),
         not_ready_because: health.trouble(),
         number: sent_heartbeats.next(),

@@ -163,7 +163,8 @@ impl Coordinator {
         for (session, number) in agents.heartbeats {
             let Some(hello) = self.duties.agent(session) else { continue };
             if !self.leases.is_marked_lost(&hello.name) {
-                let heartbeat = Heartbeat { number, ..Heartbeat::default() };
+                let output_delay_ms = self.leases.output_delay_ms();
+                let heartbeat = Heartbeat { number, output_delay_ms, ..Heartbeat::default() };
                 self.send_to_agent(session, coordinator_message::Message::Heartbeat(heartbeat));
             }
         }

@@ -25,6 +25,8 @@ const MAX_HEARTBEATS_PER_SECOND: u64 = 1000;
 /// The agent count assumed when computing heartbeat intervals, as a percentage of the actual count.
 /// The headroom keeps the interval valid as more agents join.
 const PLANNED_AGENTS_PERCENT: u64 = 125;
+/// The longest time for which agents collect small amounts of output, in milliseconds.
+const MAX_OUTPUT_DELAY_MS: u32 = 1000;
 /// Minimum number of heartbeats that an agent sends during one lease.
 const MIN_HEARTBEATS_PER_LEASE: u64 = 3;
 
@@ -87,6 +89,12 @@ impl Leases {
     /// Returns the number of agents that have a lease and may therefore be executing steps.
     pub(crate) fn count(&self) -> usize {
         self.leases.len()
+    }
+
+    /// Returns for how long each agent should collect small amounts of output, in milliseconds. Up to
+    /// 1,000 agents then send at most 1,000 such messages per second together.
+    pub(crate) fn output_delay_ms(&self) -> u32 {
+        u32::try_from(self.count()).unwrap_or(u32::MAX).min(MAX_OUTPUT_DELAY_MS)
     }
 
     /// Replaces all leases after the leader has changed. The leases of the given agents start at
