@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tenon_backoff::Backoff;
@@ -10,25 +10,29 @@ use tenon_blobs::{ChunkStore, Error, LocalStore, Options};
 use tenon_proto::agent::v1::ArtifactRequest;
 use tokio_util::sync::CancellationToken;
 
+use crate::backend::Sink;
 use crate::lease::LeaseView;
 
 /// The maximum time for which a save or a restore is retried without any progress.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time without progress after which users are warned. A change of the leader takes less.
+const WARNING_DELAY: Duration = Duration::from_secs(10);
 /// The delays between attempts to save or restore a snapshot.
 const BACKOFF: Backoff = Backoff::from_millis(250, 5_000);
 /// The disk space in bytes that the artifacts of a local run leave free for its events.
 pub const MIN_FREE_BYTES: u64 = 100_000_000;
 
-/// Retries an operation after transient errors until it succeeds, `stop` fires, or it has transferred
-/// nothing for [`RETRY_TIMEOUT`]. The timeout is not enforced while the agent is disconnected from
-/// the cluster.
+/// Retries an operation after transient errors until it succeeds, `stop` fires, or it has made no
+/// progress for [`RETRY_TIMEOUT`]. The timeout is not enforced while the agent is disconnected from
+/// the cluster. If the errors last, `sink` gets a warning.
 pub(crate) async fn retry<T: Send + 'static>(
     stop: &CancellationToken,
     lease: &LeaseView,
+    mut sink: Option<&dyn Sink>,
     work: impl Fn(&Options) -> tenon_blobs::Result<T> + Send + Sync + 'static,
 ) -> tenon_blobs::Result<T> {
     let (mut last_progress, work) = (Instant::now(), Arc::new(work));
-    let mut delays = BACKOFF.delays();
+    let (mut delays, most_restored) = (BACKOFF.delays(), AtomicU64::new(0));
     loop {
         let (options, work) = (Options::default(), work.clone());
         let (cancel, progress) = (options.cancel.clone(), options.progress.clone());
@@ -44,9 +48,7 @@ pub(crate) async fn retry<T: Send + 'static>(
             let action = "work on a workspace".to_owned();
             Err(Error::Remote { action, reason: error.to_string() })
         });
-        // On a full disk, each try transfers some of the same files again.
-        let is_full = matches!(done, Err(Error::NoSpace { .. }));
-        if progress.transferred.load(Ordering::Relaxed) > 0 && !is_full {
+        if progress.has_advanced(&most_restored) {
             last_progress = Instant::now();
             delays.reset();
         }
@@ -56,6 +58,13 @@ pub(crate) async fn retry<T: Send + 'static>(
                     && (last_progress.elapsed() < RETRY_TIMEOUT || !lease.holds()) =>
             {
                 tracing::debug!(%error, "a workspace operation has failed; retrying");
+                // Other errors can contain the names of files, which may contain Secrets.
+                let is_lasting = matches!(error, Error::Remote { .. })
+                    && last_progress.elapsed() > WARNING_DELAY;
+                if let Some(sink) = sink.take_if(|_| is_lasting) {
+                    tracing::warn!(%error, "cannot transfer files; retrying");
+                    sink.note(&format!("warning: cannot transfer files, retrying: {error}")).await;
+                }
                 tokio::select! {
                     () = tokio::time::sleep(delays.next_delay()) => {}
                     () = stop.cancelled() => return Err(Error::Cancelled),

@@ -325,8 +325,12 @@ impl Run {
                 (TaskState::Placed, message, attempt.start)
             }
             AttemptPhase::Running => {
+                let have_steps_ended = attempt.steps.last().is_some_and(|step| step.end.is_some());
                 let message = match &step {
                     Some(step) => format!("runs step {step} on agent {agent}"),
+                    None if have_steps_ended => {
+                        format!("agent {agent} is saving its files and removing its containers")
+                    }
                     None => format!("agent {agent} is preparing its containers"),
                 };
                 (TaskState::Running, message, attempt.agent_start())

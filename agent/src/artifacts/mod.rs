@@ -21,7 +21,7 @@ use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, rep
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::mask::Masker;
-use crate::pod::PodPlan;
+use crate::pod::{PodPlan, VisibleFiles};
 use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
 use crate::transfers::{open_store, retry};
@@ -30,6 +30,9 @@ use crate::transfers::{open_store, retry};
 pub const ANNOTATION: &str = "tenon.dev/artifacts";
 /// The reason in the status of a TaskRun that has failed because a required artifact is missing.
 const MISSING_ARTIFACT: &str = "ArtifactNotSaved";
+/// The end of the message about an artifact whose files the agent cannot see.
+const REMOTE_DAEMON: &str =
+    " on this machine, and files cannot be saved from a Docker daemon on another machine";
 
 /// The work that the artifacts of an attempt have taken so far. They share its limits.
 #[derive(Clone, Copy, Default)]
@@ -44,6 +47,7 @@ struct Work {
 pub async fn save_artifacts(
     attempt: &Attempt<'_>,
     plan: &PodPlan,
+    visible_files: VisibleFiles,
 ) -> Result<Vec<SavedArtifact>, Failure> {
     let has_failed = attempt.failed.get().is_some() || attempt.cancel.stop.is_cancelled();
     // A restarted agent does not know whether a step has failed before the restart.
@@ -51,17 +55,29 @@ pub async fn save_artifacts(
     let is_due = |it: &&ArtifactRequest| {
         (it.on_success && !has_failed) || (it.on_failure && may_have_failed)
     };
+    let is_remote = visible_files == VisibleFiles::Copies;
     let (mut artifacts, mut result) = (Vec::new(), Ok(()));
     let (start_ms, mut work) = (now_ms(), Work::default());
     for request in plan.artifacts.iter().filter(is_due) {
         attempt.sink.progress(&format!("saving artifact {}", request.name), 0, 0);
         let mut artifact = match save_artifact(attempt, plan, request, &mut work).await {
             Ok(Some(artifact)) => artifact,
-            Ok(None) if request.ignore_missing => continue,
+            Ok(None) if request.ignore_missing && !is_remote => continue,
             Ok(None) => {
                 // The coordinators fail the task for any problem that begins differently.
-                let problem = format!("no file matches {}", mask(plan, &request.paths.join(", ")));
+                let paths = mask(plan, &request.paths.join(", "));
+                let reason = if is_remote { REMOTE_DAEMON } else { "" };
+                let problem = format!("no file matches {paths}{reason}");
                 SavedArtifact { problem, ..SavedArtifact::default() }
+            }
+            // If all steps have succeeded, this artifact was not due, and must not fail the task.
+            Err(problem) if !request.on_success && !has_failed => {
+                let (name, problem) = (&request.name, mask(plan, &problem));
+                attempt
+                    .sink
+                    .note(&format!("warning: artifact {name} was not saved: {problem}"))
+                    .await;
+                continue;
             }
             Err(problem) => unsaved(plan, &problem),
         };
@@ -135,7 +151,8 @@ async fn save_artifact(
     }
     let store = open_store(attempt.sink.chunk_store(), request)?;
     let upload = move |options: &Options| upload(&selected, &*store, options);
-    let saved = retry(&attempt.cancel.unwanted, &attempt.cancel.lease, upload).await;
+    let saved =
+        retry(&attempt.cancel.unwanted, &attempt.cancel.lease, Some(attempt.sink), upload).await;
     let saved = saved.map_err(|error| format!("{error} [{}]", error.code()))?;
     let (covered_lines, coverable_lines) = coverage.unwrap_or_default();
     // A task that shares the workspace may have enlarged the files in the meantime.

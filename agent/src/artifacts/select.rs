@@ -5,7 +5,7 @@
 //! it. Symbolic links are only listed, so that the user can be told that they are missing.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -32,6 +32,13 @@ const ENTRY_COST: u64 = 100;
 const PARSING_COST: u64 = 10;
 /// The [`SearchCost`] of copying a file, for each component of its path.
 const COPY_COST: u64 = 4 * ENTRY_COST;
+/// The errors which mean that a mount has no directory at a path. `InvalidInput` is a refused link.
+const ABSENCE_ERRORS: [ErrorKind; 4] = [
+    ErrorKind::NotFound,
+    ErrorKind::NotADirectory,
+    ErrorKind::InvalidFilename,
+    ErrorKind::InvalidInput,
+];
 
 /// The files that belong to an artifact.
 pub struct SelectedFiles {
@@ -98,15 +105,20 @@ fn search(
     omissions: &mut Omissions,
     cost: &mut SearchCost,
 ) -> Result<Option<SelectedFiles>, String> {
-    let Ok(mount) = mount.open_directory() else { return Ok(None) };
     let mut container_root: PathBuf = patterns.root.iter().collect();
-    let mut root = mount.subdirectory(below);
-    if root.is_err() && !below.is_empty() {
+    let if_present = |opened: io::Result<ConfinedDir>| match opened {
+        Err(error) if ABSENCE_ERRORS.contains(&error.kind()) => Ok(None),
+        Err(error) => Err(format!("cannot open /{}: {error}", patterns.root.join("/"))),
+        Ok(directory) => Ok(Some(directory)),
+    };
+    let Some(mount) = if_present(mount.open_directory())? else { return Ok(None) };
+    let mut root = if_present(mount.subdirectory(below))?;
+    if root.is_none() && !below.is_empty() {
         let parent = below.rsplit_once('/').map_or("", |(parent, _)| parent);
-        root = mount.subdirectory(parent);
+        root = if_present(mount.subdirectory(parent))?;
         container_root.pop();
     }
-    let Ok(root) = root else { return Ok(None) };
+    let Some(root) = root else { return Ok(None) };
     let merged = MergedDir::new(&root, &container_root, mounts);
     let is_included = patterns.included.decide(&container_root, true, cost) == Some(true);
     let mut search = FileSearch {
@@ -415,6 +427,22 @@ mod tests {
             select_in_sample(paths, &mut omissions, &mut SearchCost::default()).unwrap();
             assert_eq!(omissions.warnings().concat().split(';').next(), Some(expected), "{paths}");
         }
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_opened_does_not_count_as_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let endless = dir.path().join("endless");
+        std::os::unix::fs::symlink("endless", &endless).unwrap();
+        let mounts = WritableMounts {
+            binds: vec![Bind::new(endless, "/w", false)],
+            bases: vec!["/w".to_owned()],
+            ..WritableMounts::default()
+        };
+        let request = ArtifactRequest { paths: vec!["dist".to_owned()], ..Default::default() };
+        let (omissions, cost) = (&mut Omissions::default(), &mut SearchCost::default());
+        let error = select_files(&request, &mounts, omissions, cost).err().unwrap();
+        assert!(error.starts_with("cannot open /w/dist: "), "{error}");
     }
 
     #[test]

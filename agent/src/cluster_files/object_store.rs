@@ -14,9 +14,9 @@ use super::lock;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for which a request is repeated after an error that object stores have now and then.
 const RETRY_DURATION: Duration = Duration::from_secs(3);
-/// The time for which a request is repeated after the status 500. This status comes from the store
-/// itself, so sending the request through a coordinator would not help.
-const SERVER_ERROR_RETRY_DURATION: Duration = Duration::from_secs(30);
+/// The time for which a request is repeated while the store has an internal error or throttles its
+/// clients. Sending the request through a coordinator would not help.
+const BUSY_STORE_RETRY_DURATION: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 /// The pauses during which the agent does not try the store.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(900));
@@ -90,22 +90,18 @@ impl ObjectStoreClient {
         let request = Request { within: REQUEST_TIMEOUT, ..request };
         let (mut first_failure, mut delays) = (None, RETRY_BACKOFF.delays());
         loop {
-            let began = Instant::now();
             let (problem, duration) = match client.send(request.clone()).await {
                 Ok(response) if response.is_success() => return Ok(response),
                 Ok(response) => {
                     let duration = match response.status {
-                        500 => SERVER_ERROR_RETRY_DURATION,
+                        429 | 500 | 503 => BUSY_STORE_RETRY_DURATION,
                         _ if response.is_busy() => RETRY_DURATION,
                         _ => Duration::ZERO,
                     };
                     (format!("{server} responds with status {}", response.status), duration)
                 }
-                // A quick error can come from a connection that the store has just closed.
-                Err(error) if began.elapsed() < RETRY_DURATION => {
-                    (error.to_string(), RETRY_DURATION)
-                }
-                Err(error) => (error.to_string(), Duration::ZERO),
+                // The store can close a connection at any time.
+                Err(error) => (error.to_string(), RETRY_DURATION),
             };
             if first_failure.get_or_insert_with(Instant::now).elapsed() >= duration {
                 return Err(problem);

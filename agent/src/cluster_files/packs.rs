@@ -23,6 +23,9 @@ use crate::codes;
 const READ_GRANTS_PER_REQUEST: usize = 64;
 /// The number of grants for new packs that one request asks for.
 const WRITE_GRANTS_PER_REQUEST: u32 = 4;
+/// The age at which a grant is renewed at the latest. A URL expires with the credentials that have
+/// signed it, and temporary ones may have only five minutes left.
+const MAX_GRANT_AGE: Duration = Duration::from_secs(240);
 
 /// The two ways to the object store.
 pub(super) struct PackTransport {
@@ -42,7 +45,8 @@ struct Grant {
 impl Grant {
     fn parse_all(grants: PackGrants) -> Vec<Grant> {
         // A transfer that starts with a grant must also end before it expires.
-        let renew_at = Instant::now() + Duration::from_millis(grants.lifetime_ms) / 4;
+        let usable = Duration::from_millis(grants.lifetime_ms) / 4;
+        let renew_at = Instant::now() + usable.min(MAX_GRANT_AGE);
         let parse = |PackGrant { ticket, url }: PackGrant| {
             let ticket = ticket?;
             Some(Grant { name: PackName::from_bytes(&ticket.name)?, ticket, url, renew_at })

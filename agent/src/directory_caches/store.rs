@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenon_blobs::{ChunkStore, Error, LocalStore, Options};
@@ -36,10 +36,10 @@ impl Store {
         if self.cluster.is_none() && self.local_directory.is_empty() {
             return Err("this agent has no storage for caches".to_owned());
         }
-        let retries = AtomicU32::new(0);
-        let done = crate::transfers::retry(stop, lease, move |options| {
+        let (retries, most_restored) = (AtomicU32::new(0), AtomicU64::new(0));
+        let done = crate::transfers::retry(stop, lease, None, move |options| {
             let done = self.open().and_then(|store| work(&*store, options));
-            if options.progress.transferred.load(Ordering::Relaxed) > 0 {
+            if options.progress.has_advanced(&most_restored) {
                 retries.store(0, Ordering::Relaxed);
             }
             match done {

@@ -247,7 +247,7 @@ async fn end<C: Containers>(
         test_reports::report_tests(containers.attempt(), plan, containers.visible_files()).await;
     let mut reports = inputs::Reports { tested, artifacts: Vec::new() };
     if matches!(ran, Ok(()) | Err(Failure::Stopped)) {
-        let saved = save_artifacts(containers.attempt(), plan).await;
+        let saved = save_artifacts(containers.attempt(), plan, containers.visible_files()).await;
         ran = ran.and(saved.map(|artifacts| reports.artifacts = artifacts));
     }
     let kept = containers.end(&backend_plan(plan), &ran).await;

@@ -180,7 +180,7 @@ impl Workspaces {
             if ran && claim.claim_use.save {
                 used.saving.push(store.uses_of(&claim.dir).saved.lock_owned().await);
                 sink.progress(&format!("saving workspace {}", it.claim), 0, 0);
-                match store.save(&claim.dir, cancel).await {
+                match store.save(&claim.dir, Some(sink), cancel).await {
                     Ok(saved) => it.saved = Some(saved),
                     Err(error) => {
                         it.message = format!("{error} [{}]", error.code());
@@ -223,7 +223,7 @@ impl Workspaces {
                     claims::place(&store.runs, &owner, name).map_err(|_| ClaimError::BadName)?;
                 let id: SnapshotId = snapshot.parse().map_err(|_| ClaimError::BadName)?;
                 Marker::remove(&dir)?;
-                store.restore(id, &dir, cancel).await
+                store.restore(id, &dir, sink, cancel).await
             };
             if let Err(Outcome::Infra(why)) = copied.await.map_err(|why| why.into_outcome(name)) {
                 sink.note(&why.message).await;
@@ -336,7 +336,7 @@ impl ClaimStore {
             Some(From::Snapshot(snapshot)) => {
                 let id: SnapshotId = snapshot.parse().map_err(|_| ClaimError::BadName)?;
                 sink.progress(&format!("restoring workspace {}", claim_use.name), 0, 0);
-                Some(self.restore(id, &dir, cancel).await?)
+                Some(self.restore(id, &dir, sink, cancel).await?)
             }
             Some(From::OnlyHere(_)) | None => return Err(ClaimError::Lost),
         };
@@ -369,6 +369,7 @@ impl ClaimStore {
         &self,
         id: SnapshotId,
         dir: &Path,
+        sink: &dyn Sink,
         cancel: &Cancel,
     ) -> Result<Transfer, ClaimError> {
         let began = Instant::now();
@@ -378,7 +379,7 @@ impl ClaimStore {
         }
         make_dir(dir, 0o777)?;
         let (chunks, to) = ((self.chunks)(), dir.to_owned());
-        let restored = retry(&cancel.stop, &cancel.lease, move |options| {
+        let restored = retry(&cancel.stop, &cancel.lease, Some(sink), move |options| {
             let file = marker::index(&to);
             let index = SnapshotIndex::load(&file);
             let restored = tenon_blobs::restore(id, &to, &*chunks, index.as_ref(), options)?;
@@ -397,10 +398,15 @@ impl ClaimStore {
         })
     }
 
-    async fn save(&self, dir: &Path, cancel: &Cancel) -> Result<Transfer, Error> {
+    async fn save(
+        &self,
+        dir: &Path,
+        sink: Option<&dyn Sink>,
+        cancel: &Cancel,
+    ) -> Result<Transfer, Error> {
         let began = Instant::now();
         let (chunks, from) = ((self.chunks)(), dir.to_owned());
-        let saved = retry(&cancel.unwanted, &cancel.lease, move |options| {
+        let saved = retry(&cancel.unwanted, &cancel.lease, sink, move |options| {
             let file = marker::index(&from);
             let index = SnapshotIndex::load(&file);
             let saved = tenon_blobs::save(&from, &*chunks, index.as_ref(), options)?;

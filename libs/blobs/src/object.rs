@@ -47,6 +47,13 @@ const REFRESH_AGE: Duration = Duration::from_hours(7 * 24);
 /// Maximum number of concurrent requests for a single call.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
 
+/// The time for which a failed request counts as the state of the store, unless another one follows.
+const FAILURE_MEMORY: Duration = Duration::from_mins(5);
+
+/// Parts of the URLs at which a client without credentials asks its cloud provider for some.
+const METADATA_PATHS: [&str; 4] =
+    ["/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/metadata/identity/"];
+
 /// The name prefixes of the environment variables that configure an object store.
 const OPTION_PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 
@@ -57,6 +64,8 @@ pub struct ObjectStore {
     signer: Option<Arc<dyn Signer>>,
     /// The time at which `signer` has last failed.
     signing_failed: Mutex<Option<Instant>>,
+    /// The time and the error of the latest request, if it has failed.
+    last_failure: Mutex<Option<(Instant, String)>>,
     /// The path part of the store's URL.
     root: Path,
     /// The store's URL with passwords and options removed, for use in messages.
@@ -103,6 +112,7 @@ impl ObjectStore {
             objects,
             signer,
             signing_failed: Mutex::default(),
+            last_failure: Mutex::default(),
             root,
             url: without_secrets(url),
             runtime: Some(runtime),
@@ -138,11 +148,20 @@ impl ObjectStore {
         let Some(runtime) = &self.runtime else { return Err(failed("the store is closed".into())) };
         let (send, receive) = mpsc::sync_channel(1);
         runtime.handle().spawn(async move { send.send(work.await) });
-        match receive.recv() {
+        let result = match receive.recv() {
             Ok(Ok(done)) => Ok(done),
-            Ok(Err(error)) => Err(failed(one_line(&error))),
+            Ok(Err(error)) => Err(failed(describe_failure(&error))),
             Err(_) => Err(failed("the request was aborted".into())),
-        }
+        };
+        *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) =
+            result.as_ref().err().map(|error| (Instant::now(), error.to_string()));
+        result
+    }
+
+    /// Returns the error of the latest request, if it has failed in the last few minutes.
+    pub fn recent_failure(&self) -> Option<String> {
+        let failure = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        failure.filter(|(time, _)| time.elapsed() < FAILURE_MEMORY).map(|(_, error)| error)
     }
 }
 
@@ -264,6 +283,22 @@ fn without_secrets(url: &str) -> String {
     }
 }
 
+/// Returns the message of a failed request with its cause, which the `object_store` crate omits.
+fn describe_failure(error: &object_store::Error) -> String {
+    let line = one_line(error);
+    if METADATA_PATHS.iter().any(|path| line.contains(path)) {
+        return format!(
+            "no credentials were found: set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and \
+             AWS_ENDPOINT_URL, or the GOOGLE_ or AZURE_ variables of your store ({line})"
+        );
+    }
+    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    match causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>()).last() {
+        Some(cause) if !line.contains(&cause.to_string()) => format!("{line}: {cause}"),
+        _ => line,
+    }
+}
+
 /// Returns the error message on one line with at most 500 characters. HTTP stores can return long
 /// messages.
 fn one_line(error: &object_store::Error) -> String {
@@ -279,6 +314,29 @@ fn one_line(error: &object_store::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_credentials_are_named_and_the_failure_is_remembered() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            use std::io::{Read as _, Write as _};
+            let (mut stream, _) = listener.accept().unwrap();
+            let _ = stream.read(&mut [0; 4096]);
+            stream.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").unwrap();
+        });
+        let options = [
+            ("aws_metadata_endpoint", &*address),
+            ("aws_endpoint", &*address),
+            ("aws_allow_http", "true"),
+        ];
+        let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let store = ObjectStore::new("s3://bucket/files", options).unwrap();
+        assert_eq!(store.recent_failure(), None);
+        let error = store.check_available().unwrap_err().to_string();
+        assert!(error.contains("no credentials were found: set AWS_ACCESS_KEY_ID"), "{error}");
+        assert_eq!(store.recent_failure(), Some(error));
+    }
 
     #[test]
     fn messages_contain_no_secrets_of_addresses() {

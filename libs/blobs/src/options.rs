@@ -73,6 +73,18 @@ pub struct Progress {
     pub read: AtomicU64,
     /// The number of bytes that were sent to the store, or received from it by a restore.
     pub transferred: AtomicU64,
+    /// The number of bytes that a restore has written, or has found in place.
+    pub restored: AtomicU64,
+}
+
+impl Progress {
+    /// Returns whether a failed try has come closer to the end than the earlier ones. A restore can
+    /// fetch the same files in each try, so it must exceed `most_restored`, which is then updated.
+    pub fn has_advanced(&self, most_restored: &AtomicU64) -> bool {
+        let restored = self.restored.load(Ordering::Relaxed);
+        let is_record = restored > most_restored.fetch_max(restored, Ordering::Relaxed);
+        self.transferred.load(Ordering::Relaxed) > 0 && (restored == 0 || is_record)
+    }
 }
 
 impl Default for Options {
@@ -101,5 +113,23 @@ impl Default for Options {
 impl Options {
     pub(crate) fn check(&self) -> Result<()> {
         if self.cancel.load(Ordering::Relaxed) { Err(Error::Cancelled) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_that_fetches_the_same_files_again_makes_no_progress() {
+        let most_restored = AtomicU64::new(0);
+        let advances = [(9, 0), (9, 0), (0, 0), (9, 50), (9, 50), (9, 40), (9, 60), (0, 70)].map(
+            |(transferred, restored): (u64, u64)| {
+                let (transferred, restored) = (transferred.into(), restored.into());
+                Progress { transferred, restored, ..Progress::default() }
+                    .has_advanced(&most_restored)
+            },
+        );
+        assert_eq!(advances, [true, true, false, true, false, false, true, false]);
     }
 }

@@ -56,6 +56,17 @@ impl Handle {
         join_all(queries).await;
     }
 
+    /// Returns the state of this node's files. A status also shows an object store that fails now.
+    pub(super) fn report_own_files(&self, check: u64) -> MemberFiles {
+        let member = self.member().filter(|_| check == ANY_CHECK);
+        match member.and_then(|member| member.blobs.shared()?.recent_failure()) {
+            Some(problem) => {
+                MemberFiles { state: FAILED.to_owned(), problem, ..Default::default() }
+            }
+            None => self.shared.copy_progress.report(check),
+        }
+    }
+
     /// Waits until a majority of the other `voters` has all files, so that the member `leaving`
     /// can be removed. Fails with the progress after half of the time until `deadline`, in which
     /// case `pending` lets the next call continue.
@@ -126,7 +137,7 @@ impl Handle {
     /// Returns the state of a member's files, or `None` if its release does not report it.
     async fn query_files(&self, node: u64, check: u64) -> Result<Option<MemberFiles>> {
         if node == self.require_member()?.identity.node {
-            return Ok(Some(self.shared.copy_progress.report(check)));
+            return Ok(Some(self.report_own_files(check)));
         }
         let request = ChunksRequest {
             // Older releases reject a request without an operation.

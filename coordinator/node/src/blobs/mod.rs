@@ -272,7 +272,7 @@ impl Handle {
     pub async fn answer_chunk_request(&self, request: ChunksRequest) -> Result<ChunksReply> {
         self.check_header(&request.header.unwrap_or_default())?;
         if let Some(query) = request.files {
-            let files = self.shared.copy_progress.report(query.check);
+            let files = self.report_own_files(query.check);
             return Ok(ChunksReply { files: Some(files), ..ChunksReply::default() });
         }
         let (mut reply, snapshot) = (ChunksReply::default(), request.snapshot.parse().ok());

@@ -276,7 +276,7 @@ impl<'a> EntryWriter<'a> {
             let end = passed + segments.len();
             if known.content.get(passed..end) == Some(&segments[..]) {
                 current.passed = Some(end);
-                self.shared.kept_bytes.fetch_add(bytes, Ordering::Relaxed);
+                self.shared.count_kept(bytes);
                 return Ok(());
             }
             current.passed = None;

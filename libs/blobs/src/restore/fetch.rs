@@ -66,7 +66,7 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
                 Segment::Part(part) => (part.id, part.offset, part.length, part.of, &part.hash),
             };
             if target.present.is_some() && has_content(&file, offset, length, hash, buffer) {
-                shared.kept_bytes.fetch_add(u64::from(length), Ordering::Relaxed);
+                shared.count_kept(length.into());
             } else {
                 let wants = wanted.entry(id).or_default();
                 if wants.is_empty() {
@@ -94,6 +94,7 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
                 want.file
                     .write_all_at(part, want.offset)
                     .map_err(|error| want.target.failed("write", error))?;
+                shared.options.progress.restored.fetch_add(want.length.into(), Ordering::Relaxed);
             }
             shared.options.progress.transferred.fetch_add(bytes, Ordering::Relaxed);
         }

@@ -46,6 +46,12 @@ impl<'a> RestoreContext<'a> {
         }
     }
 
+    /// Counts bytes that already have the right content on the disk.
+    pub fn count_kept(&self, bytes: u64) {
+        self.kept_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.options.progress.restored.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     /// Records an error, so that all threads stop. Does nothing for `Ok`.
     pub fn note(&self, result: Result<()>) {
         if let Err(error) = result {
