@@ -1,6 +1,6 @@
 //! Simulated agents. Each has a real gRPC session and many slots, and by default ends every
 //! attempt immediately. Like a real agent, it numbers its reports, keeps them until they are
-//! acknowledged, and repeats them in the next session.
+//! acknowledged, repeats them in the next session, and collects lines for as long as the leader asks.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -120,6 +120,7 @@ impl Fleet {
                 created: Instant::now(),
                 lease: Duration::ZERO,
                 lease_end: None,
+                output_delay: Duration::ZERO,
             };
             tasks.spawn(agent.serve(Route::new(urls.to_vec(), number as u64 + 1)));
         }
@@ -161,6 +162,7 @@ struct Agent {
     created: Instant,
     lease: Duration,
     lease_end: Option<Instant>,
+    output_delay: Duration,
 }
 
 struct RunningAttempt {
@@ -200,8 +202,13 @@ impl Agent {
         self.sent = 0;
         let mut beat = None;
         let mut every = Duration::ZERO;
+        let mut output_due = Instant::now();
         loop {
-            while self.welcomed && self.sent < self.kept.len() {
+            let is_output = |report: &Report| matches!(report.what, Some(What::Output(_)));
+            let is_due =
+                output_due <= Instant::now() || !self.kept.range(self.sent..).all(is_output);
+            while self.welcomed && is_due && self.sent < self.kept.len() {
+                output_due = Instant::now() + self.output_delay;
                 let reports: Vec<Report> =
                     self.kept.range(self.sent..).take(BATCH).cloned().collect();
                 self.sent += reports.len();
@@ -211,8 +218,10 @@ impl Agent {
                 }
             }
             let next_line = self.running.front().map(|attempt| attempt.next_line);
+            let is_collecting = self.welcomed && self.sent < self.kept.len();
             let mut told = tokio::select! {
                 told = stream.message() => told.map_err(refused)?,
+                () = sleep_until_some(is_collecting.then_some(output_due)) => continue,
                 () = sleep_until_some(next_line) => {
                     self.print_next_line();
                     continue;
@@ -285,7 +294,10 @@ impl Agent {
                     self.pretend(attempt);
                 }
             }
-            Told::Heartbeat(heartbeat) => self.renew_lease(heartbeat.number),
+            Told::Heartbeat(heartbeat) => {
+                self.output_delay = Duration::from_millis(heartbeat.output_delay_ms.into());
+                self.renew_lease(heartbeat.number);
+            }
             // No attempt needs to be stopped, because each one soon ends by itself.
             Told::Stop(_) | Told::Goodbye(_) | Told::Shell(_) | Told::RunWish(_) => {}
         }

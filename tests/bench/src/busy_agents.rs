@@ -37,38 +37,43 @@ struct ObservedRun {
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     allow_many_files()?;
-    let (agents, task_seconds) = (setting.scale(1_000), setting.count(30, 5) as u32);
+    let (agents, task_seconds) = (setting.scale(1_000), setting.count(60, 5) as u32);
     let mut cluster = Cluster::start(setting, "agents", 3).await?;
     let work = Work { steps: &[STEP], seconds: task_seconds };
     let fleet =
         Fleet::with_work(&cluster.urls(), vec![Access::default(); agents], BUSY_SLOTS + 1, work);
     wait_for_agents(&cluster, cluster.leader().await?, agents).await?;
 
-    // The slots fill during the first period. The two after the kill last longer than a lease.
+    // The slots fill during the first period. The period after the kill is longer than a lease.
     let period = Duration::from_secs(task_seconds.into());
     let runs_per_period = agents as u32 * BUSY_SLOTS;
-    let count = 4 * runs_per_period as usize;
+    let count = 5 * runs_per_period as usize / 2;
     let (submitter, subscriber) = (cluster.client()?, cluster.client()?);
     let replace_leader = async {
-        sleep(2 * period).await;
+        sleep(period).await;
         let leader = cluster.leader().await?;
+        let follower = (leader + 1) % cluster.size();
+        let before = [cluster.processor_time(leader)?, cluster.processor_time(follower)?];
+        sleep(period / 2).await;
+        let after = [cluster.processor_time(leader)?, cluster.processor_time(follower)?];
+        let cores = [0, 1].map(|index| (after[index] - before[index]) / (period / 2).as_secs_f64());
         let killed = Instant::now();
         cluster.kill(leader);
         cluster.leader().await?;
-        Ok(killed..Instant::now())
+        Ok((killed..Instant::now(), cores))
     };
-    let (submitted, observed, election) = tokio::try_join!(
+    let (submitted, observed, (election, [leader_cores, follower_cores])) = tokio::try_join!(
         submit_steadily(submitter, count, period / runs_per_period),
         observe(subscriber, count),
         replace_leader,
     )?;
 
-    let (mut lost_events, mut lost_leases, mut failed) = (0, fleet.board().expired_leases(), 0);
+    let (mut lost_events, mut moves, mut failed) = (0, 0, 0);
     let unseen = ObservedRun::default();
     for run in submitted.keys().map(|id| observed.get(id).unwrap_or(&unseen)) {
         let lines = run.lines.abs_diff(task_seconds.into());
         lost_events += lines.max(run.events.abs_diff(run.last_run_seq));
-        lost_leases += run.moves;
+        moves += run.moves;
         failed += u64::from(!run.has_succeeded);
     }
     let delay = |share| quantile(find_delays(&submitted, &observed, &election), share);
@@ -77,7 +82,10 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     };
     let none = Goal::AtMost(0.0);
     Ok(vec![
-        figure("expired leases and moved tasks", lost_leases as f64, "", none),
+        figure("leader's processor time per second", leader_cores, "s", Goal::None)
+            .beside("a follower's", follower_cores),
+        figure("expired leases", fleet.board().expired_leases() as f64, "", none),
+        figure("moved tasks", moves as f64, "", none),
         figure("lost or repeated events", lost_events as f64, "", none),
         figure("runs without success", failed as f64, "", none),
         figure("election", (election.end - election.start).as_secs_f64(), "s", Goal::None),

@@ -39,11 +39,13 @@ struct Round {
     save_unchanged: Transfer,
     restore: Transfer,
     save_changed: Transfer,
-    restore_changed: Transfer,
+    restore_changed_seconds: f64,
     /// The upper bound for the percentage of bytes that have passed through coordinators.
     relayed: f64,
     baseline_save: Transfer,
     baseline_restore: Transfer,
+    /// The time to sync the files of the baseline. Tenon's restore includes this step.
+    baseline_sync_seconds: f64,
 }
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -63,8 +65,8 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
         Figure::new(format!("{subject}: {name}"), value, "requests", Goal::AtMost(limit))
             .beside("rclone", of(&|round| round.baseline_save.requests))
     };
-    let duration = |name: &str, transfers: fn(&Round) -> [Transfer; 2], factor: f64| {
-        let [own, baseline] = [0, 1].map(|index| of(&|round| transfers(round)[index].seconds));
+    let duration = |name: &str, seconds: fn(&Round) -> [f64; 2], factor: f64| {
+        let [own, baseline] = [0, 1].map(|index| of(&|round| seconds(round)[index]));
         Figure::new(format!("{subject}: {name}"), own, "s", Goal::AtMost(factor * baseline))
             .beside("tar, zstd and rclone", baseline)
     };
@@ -73,10 +75,24 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
         Figure::new("file bytes through coordinators, at most", relayed, "%", Goal::AtMost(1.0)),
         requests("save", |round| round.save, 400.0),
         requests("save unchanged", |round| round.save_unchanged, 10.0),
-        duration("save", |round| [round.save, round.baseline_save], 1.0),
-        duration("restore", |round| [round.restore, round.baseline_restore], 1.0),
-        duration("save, 1 % changed", |round| [round.save_changed, round.baseline_save], 0.2),
-        duration("restore, 1 % changed", |it| [it.restore_changed, it.baseline_restore], 0.2),
+        duration("save", |it| [it.save.seconds, it.baseline_save.seconds], 1.0),
+        duration("restore", |it| [it.restore.seconds, it.baseline_restore.seconds], 1.0),
+        Figure::new(
+            format!("{subject}: sync after tar"),
+            of(&|round| round.baseline_sync_seconds),
+            "s",
+            Goal::None,
+        ),
+        duration(
+            "save, 1 % changed",
+            |it| [it.save_changed.seconds, it.baseline_save.seconds],
+            0.2,
+        ),
+        duration(
+            "restore, 1 % changed",
+            |it| [it.restore_changed_seconds, it.baseline_restore.seconds],
+            0.2,
+        ),
     ])
 }
 
@@ -100,34 +116,44 @@ async fn measure_round(setting: &Setting, source: &Path) -> Result<Round> {
     let transfer = async |agent: &str, script: &str, direction: &str| {
         rustix::fs::sync();
         let before = store.traffic().requests;
-        let workspace = execute(&cluster, task_run(agent, source, script)).await?;
-        let millis = workspace[direction]["durationMs"].as_f64();
-        let millis = millis.ok_or_else(|| format!("the claim was not {direction}: {workspace}"))?;
-        Result::<_>::Ok(Transfer {
-            seconds: millis / 1e3,
-            requests: store.traffic().requests - before,
-        })
+        let claim = json!({"name": "w", "persistentVolumeClaim": {"claimName": "data"}});
+        let run = pipeline_run(claim, source, &[(agent, script)]);
+        let seconds = execute(&cluster, run, direction).await?;
+        Result::<_>::Ok(Transfer { seconds, requests: store.traffic().requests - before })
     };
     let save = transfer("files-a", "cp -r /source/all/. .; sync", "saved").await?;
     let save_unchanged = transfer("files-a", "true", "saved").await?;
     let restore = transfer("files-b", "diff -r /source/all .", "restored").await?;
     let save_changed = transfer("files-b", "cp -r /source/changed/. .; sync", "saved").await?;
-    let restore_changed = transfer("files-a", "cmp /source/changed/0/0 0/0", "restored").await?;
+    // An agent deletes its copy of a shared claim that has moved, but keeps that of a run's claim.
+    let there_and_back = [
+        ("files-a", "cp -r /source/all/. .; sync"),
+        ("files-b", "cp -r /source/changed/. .; sync"),
+        ("files-a", "cmp /source/changed/0/0 0/0"),
+    ];
+    let claim = json!({"name": "w", "volumeClaimTemplate": {"spec": {}}});
+    let run = pipeline_run(claim, source, &there_and_back);
+    let restore_changed_seconds = execute(&cluster, run, "restored").await?;
     let relayed_bytes = count_relaying_requests(&cluster).await? * MAX_RELAYED_BYTES;
     let relayed = (100.0 * relayed_bytes / store.traffic().bytes).min(100.0);
 
     let archive = format!("store:{BUCKET}/baseline.tar.zst");
     let upload = format!(r#"tar -c . | zstd -q -T0 | "$0" rcat {archive}"#);
     let download = format!(r#""$0" cat {archive} | zstd -q -d | tar -x"#);
+    let baseline_save = run_baseline(&store, &source.join("all"), &upload)?;
+    let baseline_restore = run_baseline(&store, &setting.dir("files-baseline")?, &download)?;
+    let began = Instant::now();
+    rustix::fs::sync();
     Ok(Round {
         save,
         save_unchanged,
         restore,
         save_changed,
-        restore_changed,
+        restore_changed_seconds,
         relayed,
-        baseline_save: run_baseline(&store, &source.join("all"), &upload)?,
-        baseline_restore: run_baseline(&store, &setting.dir("files-baseline")?, &download)?,
+        baseline_save,
+        baseline_restore,
+        baseline_sync_seconds: began.elapsed().as_secs_f64(),
     })
 }
 
@@ -150,49 +176,68 @@ fn write_files(dir: &Path, numbers: impl Iterator<Item = usize>, seed: u64) -> R
     Ok(())
 }
 
-/// Returns a run whose script executes in the claim `data`, and sees `source` as `/source`.
-fn task_run(agent: &str, source: &Path, script: &str) -> String {
-    let step = json!({
-        "image": "busybox",
-        "workingDir": "$(workspaces.w.path)",
-        "volumeMounts": [{"name": "source", "mountPath": "/source", "readOnly": true}],
-        "script": script,
-    });
-    let spec = json!({
-        "podTemplate": {"nodeSelector": {"kubernetes.io/hostname": agent}},
-        "workspaces": [{"name": "w", "persistentVolumeClaim": {"claimName": "data"}}],
-        "taskSpec": {
+/// Returns a run that executes each script on its agent, one after the other. The scripts execute in
+/// the claim, and see `source` as `/source`.
+fn pipeline_run(claim: Value, source: &Path, scripts: &[(&str, &str)]) -> String {
+    let (mut tasks, mut places) = (Vec::new(), Vec::new());
+    for (number, (agent, script)) in scripts.iter().enumerate() {
+        let step = json!({
+            "image": "busybox",
+            "workingDir": "$(workspaces.w.path)",
+            "volumeMounts": [{"name": "source", "mountPath": "/source", "readOnly": true}],
+            "script": script,
+        });
+        tasks.push(json!({
+            "name": format!("t{number}"),
+            "runAfter": (0..number).map(|earlier| format!("t{earlier}")).collect::<Value>(),
             "workspaces": [{"name": "w"}],
-            "volumes": [{"name": "source", "hostPath": {"path": source}}],
-            "steps": [step],
+            "taskSpec": {
+                "workspaces": [{"name": "w"}],
+                "volumes": [{"name": "source", "hostPath": {"path": source}}],
+                "steps": [step],
+            },
+        }));
+        places.push(json!({
+            "pipelineTaskName": format!("t{number}"),
+            "podTemplate": {"nodeSelector": {"kubernetes.io/hostname": agent}},
+        }));
+    }
+    json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "PipelineRun",
+        "metadata": {"generateName": "files-"},
+        "spec": {
+            "workspaces": [claim],
+            "taskRunSpecs": places,
+            "pipelineSpec": {"workspaces": [{"name": "w"}], "tasks": tasks},
         },
-    });
-    let metadata = json!({"generateName": "files-"});
-    json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": metadata, "spec": spec})
-        .to_string()
+    })
+    .to_string()
 }
 
-/// Executes a TaskRun, and returns what its last event says about its workspace.
-async fn execute(cluster: &Cluster, manifest: String) -> Result<Value> {
+/// Executes a run, and returns after how many seconds the claim of its last task was `saved` or
+/// `restored`.
+async fn execute(cluster: &Cluster, manifest: String, direction: &str) -> Result<f64> {
     let client = cluster.client()?;
     let ended = async {
         let run = client.submit(submit_request(manifest)).await?.run.unwrap_or_default().id;
         client.wait(&run).await?;
         let kinds = vec!["task-end".to_owned()];
         let mut events = client.events(SubscribeRequest { run, kinds, ..Default::default() });
+        let mut last = None;
         while let Some(batch) = events.next().await? {
-            if let Some(line) = batch.lines.first() {
-                return Ok(serde_json::from_slice::<Value>(line).ok());
-            }
+            last = batch.lines.into_iter().next_back().or(last);
         }
-        Ok::<_, tenon_client::Error>(None)
+        Ok::<_, tenon_client::Error>(last)
     };
-    let event = timeout(RUN_TIMEOUT, ended).await.map_err(|_| "a run does not end")?;
-    let event = event.map_err(|error| error.to_string())?.ok_or("a run has no task-end")?;
+    let line = timeout(RUN_TIMEOUT, ended).await.map_err(|_| "a run does not end")?;
+    let line = line.map_err(|error| error.to_string())?.ok_or("a run has no task-end")?;
+    let event: Value = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
     if event["status"] != "succeeded" {
         return Err(format!("a task has failed: {event}"));
     }
-    Ok(event["workspaces"][0].clone())
+    let millis = event["workspaces"][0][direction]["durationMs"].as_f64();
+    Ok(millis.ok_or_else(|| format!("the claim was not {direction}: {event}"))? / 1e3)
 }
 
 async fn count_relaying_requests(cluster: &Cluster) -> Result<f64> {
