@@ -58,12 +58,14 @@ impl Handle {
 
     /// Returns the state of this node's files. A status also shows an object store that fails now.
     pub(super) fn report_own_files(&self, check: u64) -> MemberFiles {
-        let member = self.member().filter(|_| check == ANY_CHECK);
+        let files = self.shared.copy_progress.report(check);
+        // The message of a failed check also says what to do.
+        let member = self.member().filter(|_| check == ANY_CHECK && files.state != FAILED);
         match member.and_then(|member| member.blobs.shared()?.recent_failure()) {
             Some(problem) => {
                 MemberFiles { state: FAILED.to_owned(), problem, ..Default::default() }
             }
-            None => self.shared.copy_progress.report(check),
+            None => files,
         }
     }
 
