@@ -23,7 +23,7 @@ const LARGE_SUBMISSION_SIZE: usize = 128 << 10;
 /// The size in bytes of a namespace's started runs at which further runs wait.
 pub(crate) const NAMESPACE_SHARE: usize = MAX_NAMESPACE_SIZE / 2;
 /// The backlog of a namespace in bytes at which further large runs wait.
-const BACKLOG_SHARE: usize = 192 << 20;
+const BACKLOG_SHARE: usize = 128 << 20;
 /// The size in bytes of the cluster's started runs at which namespaces only get [`MINIMUM_SHARE`].
 const CLUSTER_SHARE: usize = MAX_CLUSTER_SIZE / 2;
 const MINIMUM_SHARE: usize = 16 << 20;
