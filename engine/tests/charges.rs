@@ -10,7 +10,8 @@ use super::sim::*;
 
 /// The length in bytes that is added to a text.
 const PADDING: usize = 10_000;
-/// The ratio between the memory of a run and its charge that docs/reference/limits.md promises.
+/// The maximum ratio between the size of a run and its charge. It is below the ratio in
+/// docs/reference/limits.md, which also covers the overhead of allocations.
 const MAX_RATIO: usize = 3;
 /// The number of tasks that share a definition. It is larger than [`MAX_RATIO`], so the test fails
 /// if each task keeps an uncharged copy of a text.

@@ -121,7 +121,7 @@ fn a_run_reserves_memory_for_the_tasks_that_start_later() {
     let wide = (0..20).map(|number| task(&format!("test{number}"), &["clone"], matrix.clone()));
     let tasks: Value = wide.chain([task("clone", &[], json!({}))]).collect();
     let run = || current(origins::manual(), pipeline(json!({"tasks": tasks})));
-    let mut sim = Sim::with_export(run());
+    let mut sim = Sim::new(run());
     for number in 1..10 {
         submit(&mut sim, number, run());
     }

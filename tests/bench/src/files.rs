@@ -117,7 +117,7 @@ async fn measure_round(setting: &Setting, source: &Path) -> Result<Round> {
         rustix::fs::sync();
         let before = store.traffic().requests;
         let claim = json!({"name": "w", "persistentVolumeClaim": {"claimName": "data"}});
-        let run = pipeline_run(claim, source, &[(agent, script)]);
+        let run = pipeline_run(&claim, source, &[(agent, script)]);
         let seconds = execute(&cluster, run, direction).await?;
         Result::<_>::Ok(Transfer { seconds, requests: store.traffic().requests - before })
     };
@@ -132,7 +132,7 @@ async fn measure_round(setting: &Setting, source: &Path) -> Result<Round> {
         ("files-a", "cmp /source/changed/0/0 0/0"),
     ];
     let claim = json!({"name": "w", "volumeClaimTemplate": {"spec": {}}});
-    let run = pipeline_run(claim, source, &there_and_back);
+    let run = pipeline_run(&claim, source, &there_and_back);
     let restore_changed_seconds = execute(&cluster, run, "restored").await?;
     let relayed_bytes = count_relaying_requests(&cluster).await? * MAX_RELAYED_BYTES;
     let relayed = (100.0 * relayed_bytes / store.traffic().bytes).min(100.0);
@@ -178,7 +178,7 @@ fn write_files(dir: &Path, numbers: impl Iterator<Item = usize>, seed: u64) -> R
 
 /// Returns a run that executes each script on its agent, one after the other. The scripts execute in
 /// the claim, and see `source` as `/source`.
-fn pipeline_run(claim: Value, source: &Path, scripts: &[(&str, &str)]) -> String {
+fn pipeline_run(claim: &Value, source: &Path, scripts: &[(&str, &str)]) -> String {
     let (mut tasks, mut places) = (Vec::new(), Vec::new());
     for (number, (agent, script)) in scripts.iter().enumerate() {
         let step = json!({
