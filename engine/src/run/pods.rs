@@ -15,7 +15,7 @@ use crate::taskrun::AttemptPhase;
 
 /// The size in bytes of a run's Pods without an agent at which no further attempt is expanded.
 const MAX_WAITING_SIZE: usize = 8 << 20;
-/// The same limit while the runs of the namespace exceed their share of the memory.
+/// The size in bytes of a run's waiting Pods while its namespace exceeds its share of the memory.
 const REDUCED_WAITING_SIZE: usize = 1 << 20;
 /// If the shared limits leave less than this number of bytes, a run expands one attempt at a time.
 const RESERVED_SIZE: usize = 64 << 20;
