@@ -122,9 +122,12 @@ fn a_run_reserves_memory_for_the_tasks_that_start_later() {
     let tasks: Value = wide.chain([task("clone", &[], json!({}))]).collect();
     let run = || current(origins::manual(), pipeline(json!({"tasks": tasks})));
     let mut sim = Sim::new(run());
-    for number in 1..10 {
+    for number in 1..9 {
         submit(&mut sim, number, run());
     }
+    // Importing these runs is slow, so only the final state is exported and imported.
+    sim.moves = true;
+    submit(&mut sim, 9, run());
     assert!(sim.engine.waiting_for_memory() >= 3, "each run needs 40 MB after its first task");
 }
 

@@ -54,7 +54,7 @@ pub(super) struct Sim {
     /// The number of events for each combination of kind, status and reason.
     event_counts: BTreeMap<String, usize>,
     /// Whether all runs are exported and imported after every command.
-    moves: bool,
+    pub(super) moves: bool,
     name: String,
     does: BTreeMap<String, Vec<AgentBehavior>>,
     /// The value that successful tasks write to all of their results by default.
