@@ -6,11 +6,11 @@ use std::sync::{Mutex, PoisonError};
 
 use cel::common::types::{CelBool, CelBytes, CelInt, CelList, CelMap, CelOptional, CelString};
 use cel::common::value::{CowVal, Val};
-use cel::{Context, ExecutionError, FunctionContext};
+use cel::{Context, ExecutionError, FunctionContext, Value};
 
-use crate::instrument::{CALL, LENGTH, LOOP, MATCHES, VALUE};
+use crate::instrument::{CALL, LENGTH, LOOP, MATCHES, SORTED, VALUE};
 use crate::pattern::Pattern;
-use crate::{LimitExceeded, Meter};
+use crate::{Function, LimitExceeded, Meter};
 
 /// The size in bytes that each value adds to its content.
 const ELEMENT_SIZE: usize = 64;
@@ -18,7 +18,7 @@ const ELEMENT_SIZE: usize = 64;
 const MAX_NUMBER_LENGTH: usize = 512;
 
 /// A function that gets its arguments without a copy.
-type RawFunction = Box<
+pub(crate) type RawFunction = Box<
     dyn for<'context, 'call> Fn(
             &mut FunctionContext<'context, 'call>,
         ) -> Result<CowVal<'context, 'call>, ExecutionError>
@@ -41,7 +41,8 @@ pub(crate) fn add_functions(context: &mut Context<'_, '_>, meter: &Meter) {
         (CALL, charge_call),
     ];
     let charges = charges.map(|(name, charge)| (name, pass_through(meter.clone(), charge)));
-    for (name, function) in charges.into_iter().chain([(MATCHES, matches(meter.clone()))]) {
+    let others = [(MATCHES, matches(meter.clone())), (SORTED, sorted_keys())];
+    for (name, function) in charges.into_iter().chain(others) {
         // This only fails for the names of functions that are part of CEL.
         let _ = context.add_function(name, function);
     }
@@ -57,6 +58,29 @@ fn pass_through(meter: Meter, charge: Charge) -> RawFunction {
         let charged = meter.check().and_then(|()| charge(&meter, value.as_ref(), other.as_ref()));
         charged.map_err(|limit| call.error(limit))?;
         Ok(call.args.swap_remove(0))
+    })
+}
+
+/// Creates a function that returns the sorted keys of a map, and any other value unchanged.
+fn sorted_keys() -> RawFunction {
+    Box::new(|call| {
+        let range = call.args.pop().ok_or(ExecutionError::MissingArgumentOrTarget)?;
+        let Some(map) = range.downcast_ref::<CelMap<'_>>() else { return Ok(range) };
+        let mut keys: Vec<_> = map.inner().keys().collect();
+        keys.sort_unstable();
+        let keys: Vec<_> = keys.into_iter().map(|key| key.inner().clone_as_boxed()).collect();
+        Ok(CowVal::owned(CelList::from(keys)))
+    })
+}
+
+/// Adapts a function that the caller has defined.
+pub(crate) fn with_meter(function: Function, meter: Meter) -> RawFunction {
+    Box::new(move |call| {
+        let arguments = call.this.iter().chain(&call.args);
+        let arguments: Result<Vec<Value>, _> =
+            arguments.map(|value| Value::try_from(value.as_ref())).collect();
+        let result: Box<dyn Val> = function(&arguments?, &meter)?.try_into()?;
+        Ok(CowVal::Owned(result))
     })
 }
 

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use cel::common::value::{CowVal, Val};
 use cel::context::VariableResolver;
-use cel::extractors::This;
-use cel::{Context, Env, ExecutionError, Program, Value, extensions};
+use cel::{Context, Env, ExecutionError, IdedExpr, Value, extensions};
 
 use crate::instrument::instrument;
-use crate::{ExpressionError, charges, with_limits};
+use crate::{Call, ExpressionError, calls, charges, with_limits};
 use crate::{LimitExceeded, Meter};
 
 /// The cost of starting the thread and creating the functions for an expression.
@@ -24,6 +23,9 @@ pub enum Library {
     Standard,
     /// The standard functions, and the extensions for strings and lists.
     Extended,
+    /// The standard functions, and the extensions for strings, lists, math and Base64. The caller
+    /// can define functions whose names begin with `sets.`.
+    Full,
 }
 
 /// The reason why an expression has no value.
@@ -67,13 +69,17 @@ impl VariableResolver for Variables {
 /// A method of strings that the caller defines. It must charge the meter for its work.
 pub type Predicate = Box<dyn Fn(&str, &Meter) -> Result<bool, ExecutionError> + Send + Sync>;
 
+/// A function that the caller defines. The target of a method is its first argument. The sizes of
+/// the arguments and of the result are charged, so it must only charge the meter for further work.
+pub type Function = Box<dyn Fn(&[Value], &Meter) -> Result<Value, ExecutionError> + Send + Sync>;
+
 /// A parsed expression with its variables. [`with_expression`] creates it.
 pub struct Expression {
-    program: Program,
+    tree: IdedExpr,
     env: Arc<Env>,
     meter: Meter,
     variables: Variables,
-    predicates: Vec<(&'static str, Predicate)>,
+    functions: Vec<(&'static str, Function)>,
 }
 
 /// Parses an expression, and passes it to `work` on a thread with a large stack.
@@ -86,17 +92,26 @@ pub fn with_expression<T: Send>(
     meter.charge(SETUP_COST + PARSE_COST * text.len().min(crate::MAX_EXPRESSION_BYTES))?;
     let parse = || -> Result<Expression, ExpressionError> {
         let mut env = Env::stdlib();
-        if library == Library::Extended {
+        if library != Library::Standard {
             env.add_extension(extensions::strings)
                 .and_then(|()| env.add_extension(extensions::lists))
                 .map_err(|error| ExpressionError::at_start(error.to_string()))?;
         }
+        if library == Library::Full {
+            env.add_extension(extensions::math)
+                .and_then(|()| env.add_extension(extensions::encoders))
+                .map_err(|error| ExpressionError::at_start(error.to_string()))?;
+        }
+        let mut tree = env.compile(text)?.expression().clone();
+        if library == Library::Full {
+            calls::qualify(&mut tree);
+        }
         Ok(Expression {
-            program: env.compile(text)?,
+            tree,
             env: Arc::new(env),
             meter: meter.clone(),
             variables: Variables::default(),
-            predicates: Vec::new(),
+            functions: Vec::new(),
         })
     };
     with_limits(text, || work(parse().map_err(EvaluationError::Invalid)?))
@@ -106,13 +121,33 @@ pub fn with_expression<T: Send>(
 impl Expression {
     /// Returns whether the expression refers to a variable.
     pub fn uses_variable(&self, name: &str) -> bool {
-        let references = self.program.references();
+        let references = self.tree.references();
         references.has_variable(name) || references.has_variable(format!(".{name}"))
     }
 
     /// Returns whether the expression calls a function.
     pub fn uses_function(&self, name: &str) -> bool {
-        self.program.references().has_function(name)
+        self.tree.references().has_function(name)
+    }
+
+    /// Returns the calls of a function.
+    pub fn calls_of(&self, name: &str) -> Vec<Call> {
+        calls::find(&self.tree, name)
+    }
+
+    /// Returns the sorted names of the called functions that are not part of the library.
+    pub fn external_functions(&self) -> Vec<String> {
+        let mut context = Context::with_env(Arc::clone(&self.env));
+        let references = self.tree.references();
+        let mut names = references.functions();
+        names.sort_unstable();
+        names
+            .into_iter()
+            .filter(|name| name.starts_with(char::is_alphabetic))
+            // The context refuses the names that the library uses.
+            .filter(|name| context.add_function(name, || true).is_ok())
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Defines a variable, and charges its size. `value` is only called if the expression uses the
@@ -138,22 +173,28 @@ impl Expression {
 
     /// Defines a method of strings without arguments.
     pub fn define_predicate(&mut self, name: &'static str, predicate: Predicate) {
-        self.predicates.push((name, predicate));
+        let function = move |arguments: &[Value], meter: &Meter| match arguments {
+            [Value::String(text), ..] => predicate(text, meter).map(Value::Bool),
+            _ => Err(ExecutionError::function_error(name, "the target must be a string")),
+        };
+        self.define_function(name, Box::new(function));
+    }
+
+    /// Defines a function, which can also be called as a method of its first argument.
+    pub fn define_function(&mut self, name: &'static str, function: Function) {
+        self.functions.push((name, function));
     }
 
     /// Evaluates the expression.
     pub fn evaluate(self) -> Result<Value, EvaluationError> {
-        let Expression { program, env, meter, variables, predicates } = self;
-        let mut tree = program.expression().clone();
+        let Expression { mut tree, env, meter, variables, functions } = self;
         meter.charge(instrument(&mut tree))?;
         let mut context = Context::with_env(env);
         context.set_variable_resolver(&variables);
         charges::add_functions(&mut context, &meter);
-        for (name, predicate) in predicates {
-            let meter = meter.clone();
-            let function = move |This(text): This<Arc<String>>| predicate(&text, &meter);
+        for (name, function) in functions {
             // This only fails for the names of functions that are part of CEL.
-            let _ = context.add_function(name, function);
+            let _ = context.add_function(name, charges::with_meter(function, meter.clone()));
         }
         let result = context.resolve(&tree);
         // Operators such as `||` ignore the error of an operand, but not an exceeded limit.

@@ -19,6 +19,8 @@ use cel::common::ast::{
 pub(crate) const VALUE: &str = "@value";
 /// `@loop(range, cost)` charges `cost` for each item of `range`, and returns `range`.
 pub(crate) const LOOP: &str = "@loop";
+/// `@sorted(range)` replaces a map with its sorted keys, so that a macro is deterministic.
+pub(crate) const SORTED: &str = "@sorted";
 /// `@length(n)` charges a list with `n` items, and returns `n`.
 pub(crate) const LENGTH: &str = "@length";
 /// `@call(arguments, name)` charges the call of a function in [`MULTIPLYING`], and returns
@@ -120,7 +122,7 @@ fn instrument_macro(comprehension: &mut ComprehensionExpr) -> usize {
         comprehension;
     let iteration = instrument(loop_cond) + instrument(loop_step);
     let once = instrument(iter_range) + instrument(accu_init) + instrument(result);
-    *iter_range = call(LOOP, vec![take(iter_range), integer(iteration)]);
+    *iter_range = call(SORTED, vec![call(LOOP, vec![take(iter_range), integer(iteration)])]);
     once
 }
 
@@ -137,7 +139,7 @@ fn instrument_call(function: &mut CallExpr) -> usize {
         } else {
             instrument(argument)
         };
-        if is_qualified && name == "range" {
+        if is_qualified && name == "range" || name == "lists.range" {
             *argument = call(LENGTH, vec![take(argument)]);
         }
     }

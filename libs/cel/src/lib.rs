@@ -1,5 +1,5 @@
 //! Limits and errors for expressions in the Common Expression Language (CEL) that the crate `cel`
-//! parses: filters for past runs, and the expressions of Pipelines-as-Code.
+//! parses: filters for past runs, and the expressions of Pipelines-as-Code and Tekton Triggers.
 //!
 //! These expressions come from users, and the parser and the evaluator are recursive. All code that
 //! uses the crate `cel` must therefore run inside [`with_limits`]. Its evaluator has no cost limit,
@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod calls;
 mod charges;
 mod evaluate;
 mod instrument;
@@ -17,9 +18,12 @@ use std::thread;
 
 use cel::ParseErrors;
 
-pub use evaluate::{EvaluationError, Expression, Library, Predicate, Variable, with_expression};
+pub use calls::Call;
+pub use evaluate::{
+    EvaluationError, Expression, Function, Library, Predicate, Variable, with_expression,
+};
 pub use meter::{CostBudget, MAX_COST, MAX_TOTAL_COST, MAX_VALUE_SIZE, Meter};
-pub use pattern::{Pattern, PatternError};
+pub use pattern::{Pattern, PatternError, replace_matches};
 pub use tenon_limits::LimitExceeded;
 pub use tenon_regex_cost::MAX_PATTERN_BYTES;
 

@@ -18,11 +18,16 @@ pub struct CostBudget(Arc<tenon_limits::Meter>);
 
 impl Default for CostBudget {
     fn default() -> CostBudget {
-        CostBudget(Arc::new(tenon_limits::Meter::new(MAX_TOTAL_COST)))
+        CostBudget::new(MAX_TOTAL_COST)
     }
 }
 
 impl CostBudget {
+    /// Creates a budget with another limit than [`MAX_TOTAL_COST`].
+    pub fn new(limit: Limit) -> CostBudget {
+        CostBudget(Arc::new(tenon_limits::Meter::new(limit)))
+    }
+
     /// Creates the meter for one expression or annotation.
     pub fn meter(&self) -> Meter {
         let own =

@@ -61,11 +61,19 @@ pub struct Pattern {
 impl Pattern {
     /// Compiles a regular expression with the syntax of the crate `regex`.
     pub fn new(pattern: &str, meter: &Meter) -> Result<Pattern, PatternError> {
+        Pattern::compile(pattern, WhichCaptures::Implicit, meter)
+    }
+
+    fn compile(
+        pattern: &str,
+        captures: WhichCaptures,
+        meter: &Meter,
+    ) -> Result<Pattern, PatternError> {
         let expansion = expansion_operations(pattern).map_err(|error| invalid(&error))?;
         meter.charge(expansion.saturating_add(PARSE_COST * (pattern.len() + 1)))?;
         let config = thompson::Config::new()
             .nfa_size_limit(Some(MAX_COMPILED_BYTES))
-            .which_captures(WhichCaptures::Implicit);
+            .which_captures(captures);
         let nfa = match NFA::compiler().configure(config).build(pattern) {
             Ok(nfa) => nfa,
             Err(error) if error.size_limit().is_some() => {
@@ -143,10 +151,67 @@ impl Pattern {
         Ok(last.ok().filter(|last| !last.is_quit()).map(|last| last.is_match()))
     }
 
+    /// Returns the position up to which the NFA reads the text to find the next match.
+    fn end_of_search(&mut self, input: &Input<'_>, meter: &Meter) -> Result<usize, LimitExceeded> {
+        let Pattern { dfa, cache, byte_cost, .. } = self;
+        let Ok(mut state) = dfa.start_state_forward(cache, input) else { return Ok(input.end()) };
+        for position in input.start()..input.end() {
+            meter.charge(*byte_cost)?;
+            match dfa.next_state(cache, state, input.haystack()[position]) {
+                Ok(next) if next.is_dead() => return Ok(position),
+                Ok(next) if !next.is_quit() => state = next,
+                _ => break,
+            }
+        }
+        Ok(input.end())
+    }
+
     /// Returns the cost of searching the text with the NFA, in the worst case.
     pub fn worst_cost(&self, text: &str) -> usize {
         self.byte_cost.saturating_mul(text.len() + 1)
     }
+}
+
+/// Replaces all matches of a regular expression. In `replacement`, `$1` and `${name}` stand for
+/// groups.
+pub fn replace_matches(
+    text: &str,
+    pattern: &str,
+    replacement: &str,
+    meter: &Meter,
+) -> Result<String, PatternError> {
+    let mut pattern = Pattern::compile(pattern, WhichCaptures::All, meter)?;
+    let nfa = pattern.nfa.get_nfa();
+    let groups = nfa.group_info().all_group_len();
+    // The search stores the positions of all groups for each state.
+    meter
+        .charge(nfa.states().len().saturating_mul(groups).saturating_mul(4 * size_of::<usize>()))?;
+    let byte_cost = pattern.byte_cost.saturating_mul(groups);
+    let references = replacement.matches('$').count();
+    let mut cache = pattern.nfa.create_cache();
+    let mut captures = pattern.nfa.create_captures();
+    let mut result = String::new();
+    let mut previous_end = None;
+    let mut start = 0;
+    while start <= text.len() {
+        let input = Input::new(text).range(start..);
+        let searched = pattern.end_of_search(&input, meter)? - start + 1;
+        meter.charge(byte_cost.saturating_mul(searched))?;
+        pattern.nfa.search(&mut cache, &input, &mut captures);
+        let Some(found) = captures.get_match() else { break };
+        // An empty match directly after another match does not count.
+        if previous_end != Some(found.end()) {
+            meter
+                .charge(references.saturating_mul(found.len()).saturating_add(replacement.len()))?;
+            result.push_str(&text[previous_end.unwrap_or(0)..found.start()]);
+            captures.interpolate_string_into(text, replacement, &mut result);
+            previous_end = Some(found.end());
+        }
+        let next_length = text[found.end()..].chars().next().map_or(1, char::len_utf8);
+        start = found.end() + if found.is_empty() { next_length } else { 0 };
+    }
+    result.push_str(&text[previous_end.unwrap_or(0)..]);
+    Ok(result)
 }
 
 fn invalid(error: &dyn std::error::Error) -> PatternError {
@@ -172,6 +237,20 @@ mod tests {
                 assert_eq!(pattern.is_match(text, &meter), Ok(expected), "{source:?} {text:?}");
             }
         }
+    }
+
+    #[test]
+    fn all_matches_are_replaced() {
+        let replace = |text: &str, pattern, replacement| {
+            replace_matches(text, pattern, replacement, &CostBudget::default().meter())
+        };
+        assert_eq!(replace("Fix/Login_2", "[^a-z0-9]+", "-").unwrap(), "-ix-ogin-2");
+        assert_eq!(replace("v1.2", r"^v(\d)\.(?<minor>\d)", "${minor}+$1").unwrap(), "2+1");
+        assert_eq!(replace("éaab", "a*", "-").unwrap(), "-é-b-");
+        // Many matches are cheap, unless each search reads the rest of the text.
+        let long = "a ".repeat(5_000);
+        assert_eq!(replace(&long, " ", "").unwrap().len(), 5_000);
+        assert_eq!(replace(&long, "(?:.*b|a){1,9}", ""), Err(crate::MAX_COST.exceeded().into()));
     }
 
     #[test]

@@ -47,6 +47,15 @@ fn the_meter_does_not_change_values() {
 }
 
 #[test]
+fn a_macro_visits_the_keys_of_a_map_in_order() {
+    let keys = evaluate(
+        "{'d': 0, 'a': 0, 'c': 0, 'e': 0, 'b': 0}.map(k, k).join()",
+        &CostBudget::default(),
+    );
+    assert_eq!(keys, Ok("abcde".into()));
+}
+
+#[test]
 fn expensive_expressions_exceed_a_limit() {
     let long = long_text(16);
     for (text, limit) in [
@@ -66,6 +75,14 @@ fn expensive_expressions_exceed_a_limit() {
     ] {
         assert_eq!(evaluate(&text, &CostBudget::default()), Err(limit.exceeded().into()), "{text}");
     }
+}
+
+#[test]
+fn a_qualified_function_of_the_full_library_is_charged_before_its_call() {
+    let budget = CostBudget::default();
+    let text = "lists.range(1000000000)";
+    let result = with_expression(text, Library::Full, &budget.meter(), Expression::evaluate);
+    assert_eq!(result, Err(MAX_VALUE_SIZE.exceeded().into()));
 }
 
 #[test]
