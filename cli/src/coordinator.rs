@@ -184,6 +184,7 @@ async fn serve_until_stopped(
         tasks.spawn(handle.clone().process_admin_resets());
     }
     tasks.spawn(handle.clone().process_repository_events());
+    tasks.spawn(handle.clone().process_listener_deliveries());
     tasks.spawn(handle.clone().start_scheduled_runs());
     let backend = args.otlp_endpoint.as_deref();
     if let Some(exporter) = create_exporter(Signal::Traces, backend, SpanExporter::new)? {

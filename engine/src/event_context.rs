@@ -54,6 +54,10 @@ pub struct EventOrigin {
     /// The name of the schedule that started the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
+    /// The name of the EventListener that started the run. It has the form `NAMESPACE/NAME` if the
+    /// listener is in another namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listener: Option<String>,
     /// The run whose task started this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent_run: Option<RunId>,

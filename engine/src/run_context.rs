@@ -264,7 +264,7 @@ fn describe_origin(
     let (kind, name) = (origin.starter.kind, non_empty(&origin.starter.name));
     let (started_by, schedule) = match kind {
         StarterKind::Schedule => (None, name),
-        StarterKind::ParentRun => (None, None),
+        StarterKind::ParentRun | StarterKind::Listener => (None, None),
         _ => (name, None),
     };
     let branch = match origin.pull_request {
@@ -276,6 +276,7 @@ fn describe_origin(
         trigger: match kind {
             StarterKind::Anonymous if context.parent.is_some() => StarterKind::ParentRun,
             StarterKind::Anonymous if rerun_of.is_some() => StarterKind::Rerun,
+            StarterKind::Listener => StarterKind::Token,
             kind => kind,
         },
         started_by,
@@ -292,6 +293,7 @@ fn describe_origin(
         pull_request: origin.pull_request,
         fork: origin.from_fork,
         schedule,
+        listener: non_empty(&origin.listener),
         parent_run: context.parent.as_ref().map(|parent| parent.run),
         parent_task: context.parent.as_ref().and_then(|parent| non_empty(&parent.task)),
         rerun_of,

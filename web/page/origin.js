@@ -14,7 +14,7 @@ const SHORT_COMMIT_LENGTH = 7;
  * The labels of runs that no Git event has started, by the kind of their origin.
  * @type {Record<string, string | undefined>}
  */
-const STARTER_LABELS = { person: 'manual', token: 'manual', anonymous: 'manual', schedule: 'scheduled', rerun: 'rerun' };
+const STARTER_LABELS = { person: 'manual', token: 'manual', anonymous: 'manual', schedule: 'scheduled', listener: 'triggered', rerun: 'rerun' };
 
 /** @param {string} branch */
 export const formatBranch = (branch) => sanitize(branch.replace(/^refs\/(tags|heads)\//, (_, kind) => (kind === 'tags' ? 'tag ' : '')));
@@ -54,7 +54,7 @@ export function OriginFacts({ run, annotations }) {
   const commit = (run.commit ?? '').slice(0, SHORT_COMMIT_LENGTH);
   const author = run.author;
   /** @type {Record<string, string | undefined>} */
-  const prefixes = { person: '', token: '', schedule: 'the schedule ' };
+  const prefixes = { person: '', token: '', schedule: 'the schedule ', listener: 'the listener ' };
   const starter = run.origin?.name && prefixes[run.origin.kind]?.concat(run.origin.name);
   const targetBranch = run.pullRequest ? annotation('branch') : '';
   // For a pull request, the annotation `sha-url` contains the URL of the request instead of the commit.

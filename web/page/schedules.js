@@ -46,7 +46,7 @@ function ScheduleRow({ schedule, reload }) {
       navigate(buildPath('runs', (await response.json()).id));
     },
   });
-  const source = schedule.repository && ` · ${sanitize(schedule.pipeline)} of ${sanitize(schedule.repository)}, ${formatBranch(schedule.gitRef) || 'main branch'}`;
+  const source = schedule.listener ? ` · listener ${sanitize(schedule.listener)}` : schedule.repository && ` · ${sanitize(schedule.pipeline)} of ${sanitize(schedule.repository)}, ${formatBranch(schedule.gitRef) || 'main branch'}`;
   return html`<li><a href=${schedule.lastRun ? buildPath('runs', schedule.lastRun) : undefined}><${StatusIcon} status=${paused ? 'held' : schedule.message ? 'failed' : 'waiting'} />
       <span class="name"><span class="muted">${sanitize(namespace)} / </span>${sanitize(name)}</span>
       <span class="muted wide"><code>${sanitize(schedule.cron)}</code> ${sanitize(schedule.zone)}${source}${schedule.message && ` · ${sanitize(schedule.message)}`}</span>

@@ -320,7 +320,7 @@ fn format_repository(it: &Repository) -> String {
 }
 
 /// Formats a list of webhook deliveries, each followed by the results of the runs it triggered.
-fn format_deliveries(all: &[Delivery], columns: usize) -> String {
+pub fn format_deliveries(all: &[Delivery], columns: usize) -> String {
     if all.is_empty() {
         return "there are no deliveries yet: push a commit, or run `tenon repos test NAME`\n"
             .to_owned();
@@ -338,7 +338,9 @@ fn format_deliveries(all: &[Delivery], columns: usize) -> String {
             reviews::format_time_ago(&it.received_at)
         };
         let subject = format!("{}  {}  {}", it.repository, escape_controls(&it.what), it.state);
-        text.push_str(&wrap_after(&format!("{time}  {short}  "), &subject, 4, columns));
+        // The delivery of a listener has no repository.
+        let subject = subject.trim_start();
+        text.push_str(&wrap_after(&format!("{time}  {short}  "), subject, 4, columns));
         if it.missed {
             text.push_str(&format_detail(
                 "no webhook has reported this push: see the webhook's page on the forge for the reason",

@@ -66,7 +66,7 @@ async fn execute(client: &Client, command: &SchedulesCommand) -> Result<Exit, Fa
 
 async fn add_schedule(client: &Client, args: &SchedulesAddArgs) -> Result<(), Failure> {
     let (mut files, mut origin) = (Vec::new(), String::new());
-    if args.repository.is_none() {
+    if args.repository.is_none() && args.listener.is_none() {
         files = input::read_sources(&args.file)?;
         origin = pipelines_as_code::describe_origin(&files);
     }
@@ -95,6 +95,9 @@ async fn add_schedule(client: &Client, args: &SchedulesAddArgs) -> Result<(), Fa
         repository: args.repository.clone().unwrap_or_default(),
         git_ref: to_branch_ref(args.branch.as_deref()),
         pipeline: args.pipeline.clone().unwrap_or_default(),
+        listener: args.listener.clone().unwrap_or_default(),
+        body: args.body.clone().unwrap_or_default(),
+        headers: args.header.clone(),
     };
     let schedule = with_server_timeout(client).add_schedule(request).await?;
     print_output(args.output, &schedule, || format_schedule(&schedule))
@@ -133,6 +136,7 @@ fn format_schedule(it: &Schedule) -> String {
         ("repository", &it.repository),
         ("branch", &it.git_ref),
         ("pipeline", &it.pipeline),
+        ("listener", &it.listener),
         ("next", &format_next_start(it)),
         ("overlap", &it.overlap),
         ("missed", &it.missed),

@@ -32,6 +32,7 @@ mod merge_group;
 mod missed_pushes;
 mod payload;
 mod permissions;
+mod proposal;
 mod pull_requests;
 mod refs;
 mod registration;
@@ -65,6 +66,7 @@ pub use permissions::{
     build_team_members_call, build_teams_call, build_token_rights_call, find_missing_token_rights,
     find_open_pull_request, lacks_write_access, parse_permission, parse_writing_teams,
 };
+pub use proposal::Proposal;
 pub use pull_requests::{
     PullRequest, PullRequestList, build_open_pull_requests_call, build_pull_request_call,
 };

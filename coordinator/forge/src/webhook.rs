@@ -84,7 +84,7 @@ impl<'a> WebhookRequest<'a> {
     }
 
     /// Returns the delivery ID from the headers. `None` if the sender has no delivery IDs.
-    pub(crate) fn stated_id(&self) -> Option<String> {
+    pub fn stated_id(&self) -> Option<String> {
         let names = [
             "x-gitea-delivery",
             "x-github-delivery",

@@ -18,7 +18,7 @@ pub struct AttemptIdentity {
     pub attempt: u32,
     /// The name of the agent that executes the attempt.
     pub agent: String,
-    /// The Git event that started the run, or `None` if a user or a schedule started it.
+    /// The Git event or listener that started the run, or `None` if a user or a schedule started it.
     pub origin: Option<VerifiedOrigin>,
 }
 
@@ -29,6 +29,10 @@ impl AttemptIdentity {
     pub fn subject(&self) -> String {
         let namespace = escape(&self.namespace);
         let Some(origin) = &self.origin else { return format!("ns:{namespace}:manual") };
+        if origin.has_listener() {
+            let suffix = if origin.is_proposal() { ":pull_request" } else { "" };
+            return format!("ns:{namespace}:listener:{}{suffix}", escape(&origin.listener));
+        }
         // Without this replacement, a URL could imitate the ID of another repository.
         let mut repository = escape(&origin.path).replace('@', "%40");
         if !origin.repository_id.is_empty() {
@@ -43,6 +47,7 @@ impl AttemptIdentity {
     fn event(&self) -> &'static str {
         match &self.origin {
             None => "manual",
+            Some(origin) if origin.has_listener() => "listener",
             Some(origin) if origin.from_fork => "fork_pull_request",
             Some(origin) if origin.git_ref.is_empty() => "pull_request",
             Some(_) => "push",
@@ -52,7 +57,9 @@ impl AttemptIdentity {
     /// Returns the claims about the attempt, without empty ones. All values are strings, because
     /// some cloud providers can only compare strings.
     pub fn claims(&self) -> Map<String, Value> {
-        let origin = self.origin.clone().unwrap_or_default();
+        // The payload of a listener proves nothing.
+        let origin =
+            self.origin.clone().filter(|origin| !origin.has_listener()).unwrap_or_default();
         let claims = [
             ("sub", self.subject()),
             ("namespace", self.namespace.clone()),
@@ -101,6 +108,17 @@ mod tests {
         assert_eq!(subject(Some(push)), "ns:web:repo:github.com/acme/app@42:ref:refs/heads/main");
         assert_eq!(subject(Some(request)), "ns:web:repo:github.com/acme/app@42:pull_request");
         assert_eq!(subject(Some(fork)), "ns:web:repo:github.com/acme/app@42:fork_pull_request");
+    }
+
+    #[test]
+    fn the_payload_of_a_listener_cannot_claim_a_repository() {
+        let origin = VerifiedOrigin { listener: "ci".into(), ..VerifiedOrigin::default() };
+        assert_eq!(subject(Some(origin.clone())), "ns:web:listener:ci");
+        let path = "github.com/acme/app".to_owned();
+        let origin = Some(VerifiedOrigin { path, pull_request: Some(7), ..origin });
+        assert_eq!(subject(origin.clone()), "ns:web:listener:ci:pull_request");
+        let claims = AttemptIdentity { origin, ..Default::default() }.claims();
+        assert!(claims["event"] == "listener" && !claims.contains_key("repository"));
     }
 
     #[test]

@@ -154,6 +154,7 @@ impl Issuer {
     /// forks.
     pub fn check_origin(&self, identity: &AttemptIdentity) -> Result<(), Error> {
         match &identity.origin {
+            Some(origin) if origin.from_fork && origin.has_listener() => Err(Error::ForkOfListener),
             Some(origin) if origin.from_fork && !self.allow_forks.contains(&origin.repository) => {
                 Err(Error::Fork(origin.repository.clone()))
             }

@@ -46,6 +46,12 @@ pub enum Error {
          them with `tenon id-tokens set --allow-forks {0}`"
     )]
     Fork(String),
+    /// A listener has started the run for a pull request from a fork.
+    #[error(
+        "pull requests from forks get no ID tokens and no external secrets; an admin can allow \
+         them only for a repository, not for a listener"
+    )]
+    ForkOfListener,
     /// The cryptography library has failed, for example because it got no random numbers.
     #[error("cannot generate a key or a signature for ID tokens")]
     Cryptography,
@@ -58,7 +64,7 @@ impl Error {
             Error::InvalidUrl => codes::INVALID_ISSUER,
             Error::InvalidKey | Error::RsaKeyNeeded => codes::INVALID_KEY,
             Error::NoIssuer => codes::CONFLICT_NO_ISSUER,
-            Error::Fork(_) => codes::DENIED_FORK,
+            Error::Fork(_) | Error::ForkOfListener => codes::DENIED_FORK,
             Error::Cryptography => codes::INTERNAL_CRYPTOGRAPHY,
         }
     }

@@ -81,13 +81,16 @@ impl Handle {
         let origin = blocking(move || handle.run_origin(run)).await?;
         identity.namespace.clone_from(&origin.namespace);
         let is_of_branch = origin.has_repository() && !origin.has_params_of_submitter;
-        identity.origin = (is_of_branch || origin.from_fork).then_some(origin);
+        identity.origin =
+            (is_of_branch || origin.from_fork || origin.has_listener()).then_some(origin);
         Ok(())
     }
 
     /// Asks the forge for the repository ID of an attempt, unless the ID is already known.
     pub async fn add_repository_id(&self, identity: &mut AttemptIdentity) -> Result<()> {
-        if let Some(origin) = identity.origin.as_mut().filter(|it| it.repository_id.is_empty()) {
+        if let Some(origin) =
+            identity.origin.as_mut().filter(|it| it.repository_id.is_empty() && !it.has_listener())
+        {
             origin.repository_id = self.fetch_repository_id(origin).await?;
         }
         Ok(())

@@ -35,6 +35,7 @@ mod handle;
 mod id_tokens;
 pub mod identity;
 pub mod json_size;
+pub mod listeners;
 mod log_export;
 mod log_recovery;
 mod machine_metrics;

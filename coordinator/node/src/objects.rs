@@ -19,11 +19,12 @@ use super::Handle;
 use super::membership::to_wall_clock;
 use super::repositories::keys::REPOSITORY_SECRET;
 use crate::blocking;
+use crate::listeners::LISTENER_DELIVERY;
 use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
 use crate::repositories::StatusRejection;
 
 /// The kinds of objects that are encrypted before they are stored.
-pub(crate) const ENCRYPTED_KINDS: [&str; 11] = [
+pub(crate) const ENCRYPTED_KINDS: [&str; 12] = [
     "ConfigMap",
     "Secret",
     REPOSITORY_SECRET,
@@ -31,6 +32,7 @@ pub(crate) const ENCRYPTED_KINDS: [&str; 11] = [
     SINK,
     REPOSITORY,
     DELIVERY,
+    LISTENER_DELIVERY,
     SCHEDULE,
     CommitChecks::KIND,
     Head::KIND,

@@ -99,6 +99,7 @@ impl Handle {
         prepared.materials.origin = None;
         match self.check_generation(member, ORIGINS).await {
             Ok(()) => prepared.submission.origin = Some(Box::new(origin)),
+            Err(error) if origin.has_listener() => return Err(error.into()),
             Err(RequestError::OldMember(_)) if origin.has_repository() || origin.from_fork => {
                 prepared.materials.origin = Some(origin);
             }

@@ -93,8 +93,8 @@ fn update_schedule(
     known.splice(at..at + usize::from(exists), new);
 }
 
-/// The starts of schedules that follow a repository. They run in the background, so that a slow Git
-/// server does not delay other schedules.
+/// The starts of schedules that follow a repository or post to a listener. They run in the background,
+/// so that a slow Git server or a backlog does not delay other schedules.
 #[derive(Default)]
 struct BackgroundStarts {
     tasks: JoinSet<()>,
@@ -116,7 +116,7 @@ impl BackgroundStarts {
 }
 
 /// Returns whether a later attempt can succeed without a change by a user.
-fn is_temporary(fault: &Fault) -> bool {
+pub(crate) fn is_temporary(fault: &Fault) -> bool {
     matches!(
         fault.code().split('/').next(),
         Some("unavailable" | "deadline" | "overloaded" | "internal")
@@ -195,9 +195,10 @@ impl Handle {
                         tracing::warn!(namespace, schedule, %error, "cannot start a scheduled run; will retry");
                     }
                 };
-                match schedule.source {
-                    Some(_) => starts.spawn(schedule, start),
-                    None => start.await,
+                if schedule.source.is_some() || schedule.post.is_some() {
+                    starts.spawn(schedule, start);
+                } else {
+                    start.await;
                 }
             }
         }
@@ -313,6 +314,9 @@ impl Handle {
             return self.start_revision(&revision, &request).await;
         }
         self.handle_overlap(schedule).await?;
+        if let Some(post) = &schedule.post {
+            return self.post_schedule(schedule, post, key.map(|key| key.key)).await;
+        }
         let source = |(name, text): &(String, String)| Source {
             name: name.clone(),
             text: text.as_str().into(),

@@ -9,6 +9,7 @@ mod cluster;
 mod executors;
 mod formats;
 mod guards;
+mod listeners;
 mod local;
 mod repositories;
 mod results;

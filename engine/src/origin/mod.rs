@@ -36,6 +36,12 @@ pub struct VerifiedOrigin {
     /// For a nested run, the outermost run above it. `None` for the runs of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<RunId>,
+    /// The name of the EventListener that has started the run, the run above it, or the run that it
+    /// repeats. It has the form `NAMESPACE/NAME` if the listener is in another namespace.
+    ///
+    /// The pull request and the `path` of such a run come from a payload. They only restrict the run.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub listener: String,
     /// The name of the repository in the cluster. Empty for a manual run.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,
@@ -100,8 +106,8 @@ pub struct VerifiedOrigin {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Starter {
     pub kind: StarterKind,
-    /// The name of the person, token or schedule, or the ID of the parent run. Empty if it is
-    /// unknown.
+    /// The name of the person, token, schedule or listener, or the ID of the parent run. Empty if
+    /// it is unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
 }
@@ -115,7 +121,7 @@ pub enum StarterKind {
     Unknown,
     /// A person who has signed in.
     Person,
-    /// An API token that belongs to no person.
+    /// An API token that belongs to no person, or a request to an EventListener.
     Token,
     /// A client of an open cluster, or `tenon run` without a cluster.
     Anonymous,
@@ -125,6 +131,9 @@ pub enum StarterKind {
     PullRequest,
     /// A schedule.
     Schedule,
+    /// A request to an EventListener. Events show `Token`, because released clients refuse new values.
+    #[schemars(skip)]
+    Listener,
     /// A task of another run.
     ParentRun,
     /// A request to repeat an earlier run.
@@ -152,6 +161,7 @@ impl StarterKind {
             StarterKind::Push => "push",
             StarterKind::PullRequest => "pull-request",
             StarterKind::Schedule => "schedule",
+            StarterKind::Listener => "listener",
             StarterKind::ParentRun => "parent-run",
             StarterKind::Rerun => "rerun",
         }
@@ -197,6 +207,10 @@ impl VerifiedOrigin {
     /// Returns the run whose task has started this run.
     pub fn parent(&self) -> Option<RunId> {
         (self.starter.kind == StarterKind::ParentRun).then(|| self.starter.name.parse().ok())?
+    }
+
+    pub fn has_listener(&self) -> bool {
+        !self.listener.is_empty()
     }
 
     pub fn has_repository(&self) -> bool {

@@ -23,7 +23,10 @@ impl VerifiedOrigin {
 
     /// Returns whether both runs are for the same branch, tag or pull request of one repository.
     pub(crate) fn has_same_source(&self, other: &VerifiedOrigin) -> bool {
-        self.has_repository()
+        let is_same_target = self.listener == other.listener
+            && self.path == other.path
+            && self.from_fork == other.from_fork;
+        (self.has_repository() || (self.has_listener() && self.is_proposal() && is_same_target))
             && self.repository == other.repository
             && self.git_ref == other.git_ref
             && self.pull_request == other.pull_request
@@ -74,6 +77,10 @@ impl VerifiedOrigin {
     /// Returns the part of the task cache to which this run adds results. `None` is the part that all
     /// manual runs of a namespace share.
     pub(crate) fn cache_scope(&self) -> Option<String> {
+        if self.has_listener() {
+            let source = (&self.path, self.pull_request, self.from_fork);
+            return Some(format!("{:?}", ("listener", &self.listener, source)));
+        }
         let source = match self.pull_request {
             Some(number) => format!("pull request {number}"),
             None if self.from_fork => "fork".to_owned(),
@@ -158,6 +165,27 @@ mod tests {
         assert!(changed.may_replace(&changed));
         assert_eq!(changed.claim_access(true), ClaimAccess::PrivateCopy);
         assert_ne!(changed.cache_scope(), branch.cache_scope());
+    }
+
+    #[test]
+    fn the_runs_of_a_listener_share_nothing_with_other_origins() {
+        let push = VerifiedOrigin { listener: "ci".into(), ..VerifiedOrigin::default() };
+        let request = |path: &str, from_fork| VerifiedOrigin {
+            pull_request: Some(7),
+            path: path.into(),
+            from_fork,
+            ..push.clone()
+        };
+        let all = [push.clone(), request("1", false), request("2", false), request("1", true)];
+        for (index, origin) in all.iter().enumerate() {
+            assert!(select(|other| other.cache_scope() == origin.cache_scope()).is_empty());
+            let same = all.iter().position(|other| other.cache_scope() == origin.cache_scope());
+            assert_eq!(same, Some(index));
+            if origin.is_proposal() {
+                assert_eq!(all.iter().filter(|other| origin.may_replace(other)).count(), 1);
+                assert!(select(|other| origin.may_replace(other)).is_empty());
+            }
+        }
     }
 
     #[test]

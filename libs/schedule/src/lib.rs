@@ -44,6 +44,9 @@ pub struct Schedule {
     /// The pipeline of a repository that the schedule starts instead of `files`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<RepositorySource>,
+    /// The request that the schedule posts instead of submitting `files`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub post: Option<ListenerPost>,
     /// The names and values of the params for the runs.
     pub params: Vec<(String, String)>,
     /// The file from which the schedule was created, with its repository or machine. Empty if
@@ -80,6 +83,17 @@ pub struct RepositorySource {
     pub pipeline: String,
     /// Whether an operator has added the schedule, so that it may set params for any branch.
     pub is_from_operator: bool,
+}
+
+/// A request to an EventListener in the namespace of the schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListenerPost {
+    /// The name of the EventListener.
+    pub listener: String,
+    /// The names and values of the HTTP headers.
+    pub headers: Vec<(String, String)>,
+    pub body: String,
 }
 
 /// The action that a schedule requires at a certain time. All times are in milliseconds since the

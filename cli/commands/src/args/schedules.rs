@@ -20,7 +20,7 @@ pub struct SchedulesArgs {
 /// The subcommands of `tenon schedules`.
 #[derive(Debug, Subcommand)]
 pub enum SchedulesCommand {
-    Add(SchedulesAddArgs),
+    Add(Box<SchedulesAddArgs>),
     List(SchedulesListArgs),
     Show(SchedulesShowArgs),
     Start(SchedulesStartArgs),
@@ -38,6 +38,7 @@ pub enum SchedulesCommand {
 #[command(after_help = "Examples:\n  \
     tenon schedules add \"0 3 * * *\" -f nightly.yaml --zone Europe/Berlin\n  \
     tenon schedules add \"0 3 * * *\" --repository app --pipeline nightly\n  \
+    tenon schedules add \"0 3 * * *\" --listener nightly --body '{\"branch\": \"main\"}'\n  \
     tenon schedules add \"*/10 * * * MON-FRI\" -f sync.yaml --overlap allow --missed once")]
 pub struct SchedulesAddArgs {
     /// Start times in cron format, e.g. "0 3 * * *" for every day at 3:00; the fields are minute,
@@ -45,7 +46,7 @@ pub struct SchedulesAddArgs {
     pub cron: String,
 
     /// YAML file or directory that defines the run to start, or - for stdin; can be repeated
-    #[arg(short, long, value_name = "PATH", required_unless_present = "repository")]
+    #[arg(short, long, value_name = "PATH", required_unless_present_any = ["repository", "listener"])]
     pub file: Vec<PathBuf>,
 
     /// Repository whose pipeline to start instead of files
@@ -60,8 +61,20 @@ pub struct SchedulesAddArgs {
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
     pub pipeline: Option<String>,
 
-    /// Name of the schedule [default: the name of the first file without its extension, or
-    /// REPOSITORY-PIPELINE]
+    /// EventListener to post a request to, instead of starting a run
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "repository", "branch", "pipeline", "param"])]
+    pub listener: Option<String>,
+
+    /// Body of the request to the listener [default: {}]
+    #[arg(long, value_name = "JSON", requires = "listener")]
+    pub body: Option<String>,
+
+    /// Header of the request to the listener, e.g. "X-Event: nightly"; can be repeated
+    #[arg(short = 'H', long, value_name = "HEADER", requires = "listener")]
+    pub header: Vec<String>,
+
+    /// Name of the schedule [default: the name of the first file without its extension, of the
+    /// listener, or REPOSITORY-PIPELINE]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
 

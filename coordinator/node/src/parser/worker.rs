@@ -18,6 +18,7 @@ use super::Job;
 use super::channel::{Channel, Message, Usage};
 use super::prepare::{PrepareDraft, PrepareNestedRun, ReadSecrets};
 use crate::admission::{AdmitObject, ParseBody};
+use crate::listeners::{EvaluateTriggers, ResolveListener};
 use crate::policies::ReadPolicies;
 use crate::repositories::jobs::{
     CanSelectToken, ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, LoadedCommit, MatchRuns,
@@ -62,6 +63,7 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
         match name.as_str() {
             AdmitObject::NAME => worker.execute::<AdmitObject>(),
             CanSelectToken::NAME => worker.execute::<CanSelectToken>(),
+            EvaluateTriggers::NAME => worker.execute::<EvaluateTriggers>(),
             ExpandRun::NAME => worker.execute::<ExpandRun>(),
             FindMissingSecrets::NAME => worker.execute::<FindMissingSecrets>(),
             IsOwner::NAME => worker.execute::<IsOwner>(),
@@ -75,6 +77,7 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
             PrepareNestedRun::NAME => worker.execute::<PrepareNestedRun>(),
             ReadPolicies::NAME => worker.execute::<ReadPolicies>(),
             ReadSecrets::NAME => worker.execute::<ReadSecrets>(),
+            ResolveListener::NAME => worker.execute::<ResolveListener>(),
             SelectRuns::NAME => worker.execute::<SelectRuns>(),
             SuggestPipeline::NAME => worker.execute::<SuggestPipeline>(),
             _ => Err(io::ErrorKind::Unsupported.into()),

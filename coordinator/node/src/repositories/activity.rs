@@ -55,6 +55,7 @@ pub fn describe_starter(run: &Run) -> String {
     let Some(origin) = &run.origin else { return String::new() };
     match &*origin.kind {
         "schedule" => format!("schedule {}", origin.name),
+        "listener" => format!("listener {}", origin.name),
         "parent-run" => format!("run {}", origin.name),
         // Polling does not reveal who has pushed, and anybody can write any author into a commit.
         "push" if origin.name.is_empty() && !run.author.is_empty() => {
@@ -79,6 +80,7 @@ impl Handle {
                 | StarterKind::Token
                 | StarterKind::Anonymous
                 | StarterKind::Schedule
+                | StarterKind::Listener
                 | StarterKind::ParentRun
         );
         let number = origin.pull_request.filter(|_| !is_submitted);

@@ -12,12 +12,12 @@ use crate::object_keys::{DELIVERY, delivery_key};
 use crate::{Handle, ObjectChange, blocking};
 
 /// The number of a repository's deliveries above which the oldest processed ones are deleted.
-pub(super) const MAX_STORED_DELIVERIES: usize = 200;
+pub(crate) const MAX_STORED_DELIVERIES: usize = 200;
 /// The size of a repository's deliveries, in bytes and without their payloads, above which the
 /// oldest processed ones are deleted.
 const MAX_STORED_BYTES: usize = 16 << 20;
 /// The maximum age of a stored delivery in milliseconds.
-pub(super) const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
+pub(crate) const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
 
 impl Handle {
     /// Calls `visit` for each stored delivery of a repository. A payload can be as large as 1 MiB,

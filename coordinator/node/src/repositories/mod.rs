@@ -24,10 +24,10 @@ mod comment_text;
 mod commit_parser;
 mod commit_statuses;
 mod connections;
-mod deliveries;
+pub(crate) mod deliveries;
 mod existing_runs;
 mod expansion;
-mod failures;
+pub(crate) mod failures;
 mod forge_checks;
 mod forge_requests;
 mod fork_token;
@@ -119,7 +119,7 @@ const CHANGE_BATCH_DELAY: Duration = Duration::from_millis(30);
 /// The timeout for storing a change in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns the deadline for storing a change in the cluster.
-fn change_deadline() -> Instant {
+pub(crate) fn change_deadline() -> Instant {
     Instant::now() + CHANGE_TIMEOUT
 }
 
@@ -183,9 +183,9 @@ struct WorkerSlots {
     statuses: Pool<String>,
 }
 
-const MAX_WORKERS: Limit = Limit::count("a coordinator", 64, "repositories");
+pub(crate) const MAX_WORKERS: Limit = Limit::count("a coordinator", 64, "repositories");
 /// More than the default, so that a few slow servers do not delay runs and their statuses.
-const MAX_WORKERS_PER_NAMESPACE: Limit = Limit::count("a namespace", 16, "repositories");
+pub(crate) const MAX_WORKERS_PER_NAMESPACE: Limit = Limit::count("a namespace", 16, "repositories");
 
 impl Default for WorkerSlots {
     fn default() -> WorkerSlots {
@@ -380,7 +380,7 @@ impl RepositoryWorker {
 
 /// Returns whether a change failed because someone else changed, created or deleted the object in
 /// the meantime.
-fn is_conflict(fault: &Fault) -> bool {
+pub(crate) fn is_conflict(fault: &Fault) -> bool {
     [codes::CONFLICT_OBJECT_CHANGED, codes::CONFLICT_OBJECT_EXISTS, codes::NOT_FOUND_OBJECT]
         .contains(&fault.code())
 }

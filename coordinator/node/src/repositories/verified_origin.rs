@@ -47,6 +47,7 @@ pub fn origin_of_event(
     let body = delivery.payload.as_deref().and_then(|payload| payload.split_once("\n\n"));
     let kind = if is_push { StarterKind::Push } else { StarterKind::PullRequest };
     let mut origin = VerifiedOrigin {
+        listener: String::new(),
         namespace: repository.namespace.clone(),
         starter: Starter::new(kind, &event.sender),
         is_nested: false,

@@ -45,6 +45,8 @@ const KINDS: &[(&str, Rewrite)] = &[
     ("object-Head", rewrite::<tenon_checks::Head>),
     ("object-HeldRequest", rewrite::<tenon_forge::HeldRequest>),
     ("object-IdTokenIssuer", rewrite::<tenon_id_tokens::Issuer>),
+    ("object-ListenerDelivery", rewrite::<tenon_node::listeners::ListenerDelivery>),
+    ("object-ListenerPermissions", rewrite::<tenon_node::listeners::ListenerPermissions>),
     ("object-Repository", rewrite::<tenon_forge::Repository>),
     ("object-Schedule", rewrite::<tenon_schedule::Schedule>),
     ("object-Sink", rewrite::<tenon_sinks::Sink>),

@@ -22,7 +22,13 @@ const MAX_ADDRESSES: usize = 10_000;
 /// Returns whether an error code means that a client has sent a wrong API token, join token or
 /// webhook signature.
 pub(super) fn is_failed_login(code: &str) -> bool {
-    matches!(code, codes::UNAUTHENTICATED_TOKEN | codes::DENIED_TOKEN | codes::NOT_FOUND_WEBHOOK)
+    matches!(
+        code,
+        codes::UNAUTHENTICATED_TOKEN
+            | codes::DENIED_TOKEN
+            | codes::NOT_FOUND_WEBHOOK
+            | codes::UNAUTHENTICATED_LISTENER
+    )
 }
 
 /// The recent failed logins of each address.

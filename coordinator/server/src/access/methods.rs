@@ -109,7 +109,7 @@ const OTHER_METHODS: &[Method] = table! {
         ANYONE, UNRESTRICTED, READ, None;
     "http/issuer-documents", "Returns the documents for verifying ID tokens",
         ANYONE, UNRESTRICTED, READ, None;
-    "http/hooks", "Receives a webhook, which is signed with the repository's secret",
+    "http/hooks", "Receives a webhook, which its repository or listener authenticates",
         ANYONE, UNRESTRICTED, WRITE, None;
     "http/sign-in-read", "Reads the state of single sign-on", ANYONE, UNRESTRICTED, READ, None;
     "http/sign-in", "Signs a person in", ANYONE, UNRESTRICTED, WRITE, None;

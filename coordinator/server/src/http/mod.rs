@@ -8,6 +8,7 @@ mod cluster;
 mod compression;
 mod events;
 mod id_tokens;
+mod listeners;
 mod logs;
 mod openapi;
 mod pages;
@@ -169,7 +170,7 @@ async fn handle_request(
     let done = async move {
         let (parts, body) = request.into_parts();
         let mut query = Parameters::parse(&parts.uri)?;
-        if route.id != sign_in::CALLBACK_OPERATION {
+        if ![sign_in::CALLBACK_OPERATION, listeners::POST_OPERATION].contains(&route.id) {
             query.refuse_unknown(route.parameters)?;
         }
         let stale = query.flag("stale")?.unwrap_or(false);

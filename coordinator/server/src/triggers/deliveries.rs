@@ -51,24 +51,8 @@ impl Api {
         context: RequestContext,
     ) -> Result<Delivery> {
         let of = ListDeliveriesRequest { repository: request.repository.clone() };
-        let mut all = self.list_deliveries(of, context.clone()).await?.deliveries;
-        all.retain(|it| !request.id.is_empty() && it.id.starts_with(&request.id));
-        let [found] = &all[..] else {
-            let id = &request.id;
-            return Err(match all.is_empty() {
-                true => Fault::new(
-                    codes::NOT_FOUND_DELIVERY,
-                    format!("webhook delivery {id:?} does not exist"),
-                )
-                .hint("`tenon repos deliveries` lists all deliveries"),
-                false => Fault::new(
-                    codes::INVALID_DELIVERY,
-                    format!("several webhook deliveries have an ID that begins with {id:?}"),
-                )
-                .hint("specify a longer part of the ID, or the repository"),
-            }
-            .field("id"));
-        };
+        let all = self.list_deliveries(of, context.clone()).await?.deliveries;
+        let found = select_delivery(&all, |delivery| &delivery.id, &request.id, "repos")?;
         context
             .caller
             .add_audit_detail(format!("delivery {} of repository {}", found.id, found.repository));
@@ -299,6 +283,32 @@ impl Api {
     }
 }
 
+/// Selects the only delivery whose ID begins with `prefix`. `command` is the command of `tenon` that
+/// lists them.
+pub(super) fn select_delivery<'a, T>(
+    all: &'a [T],
+    id_of: impl Fn(&T) -> &str,
+    prefix: &str,
+    command: &str,
+) -> Result<&'a T> {
+    let mut found = all.iter().filter(|one| !prefix.is_empty() && id_of(one).starts_with(prefix));
+    let fault = match (found.next(), found.next()) {
+        (Some(only), None) => return Ok(only),
+        (None, _) => {
+            let message = format!("webhook delivery {prefix:?} does not exist");
+            Fault::new(codes::NOT_FOUND_DELIVERY, message)
+                .hint(format!("`tenon {command} deliveries` lists all deliveries"))
+        }
+        (Some(_), Some(_)) => {
+            let message =
+                format!("several webhook deliveries have an ID that begins with {prefix:?}");
+            Fault::new(codes::INVALID_DELIVERY, message)
+                .hint("specify a longer part of the ID, or the repository")
+        }
+    };
+    Err(fault.field("id"))
+}
+
 /// Selects the repository with this URL, or else with this ID, among those of the receiver's App.
 fn select_app_repository(
     mut all: Vec<StoredRepository>,
@@ -365,6 +375,7 @@ pub(super) fn delivery_message(repository: &str, it: &StoredDelivery) -> Deliver
         .to_owned(),
         message: it.message.clone(),
         missed: it.missed,
+        listener: String::new(),
         runs: it
             .findings
             .iter()

@@ -1,7 +1,8 @@
-//! The API for the repositories and schedules that start runs.
+//! The API for the repositories, listeners and schedules that start runs.
 
 mod connection;
 pub(crate) mod deliveries;
+pub(crate) mod listeners;
 mod manual_start;
 pub(crate) mod repositories;
 mod repository_settings;

@@ -1,8 +1,10 @@
 //! API operations for schedules, which start runs at certain times.
 
+use axum::http::HeaderName;
 use tenon_engine::Time;
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
+use tenon_forge::hash;
 use tenon_node::object_keys::{SCHEDULE, schedule_key};
 use tenon_node::origins::check_namespace;
 use tenon_node::repositories::StartRequest;
@@ -14,7 +16,9 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_replica::command::LARGEST_OBJECT;
-use tenon_schedule::{Overlap, RepositorySource, Schedule as StoredSchedule, ScheduleAction};
+use tenon_schedule::{
+    ListenerPost, Overlap, RepositorySource, Schedule as StoredSchedule, ScheduleAction,
+};
 use tenon_tekton::names::is_subdomain;
 
 use crate::access::now;
@@ -44,6 +48,7 @@ impl Api {
         mut request: AddScheduleRequest,
         context: RequestContext,
     ) -> Result<Schedule> {
+        let post = parse_post(&request)?;
         let source = self.find_schedule_source(&mut request, &context).await?;
         let namespace = context.caller.resolve_namespace(&request.namespace);
         let namespace = fields::namespace(&namespace)?.to_owned();
@@ -54,6 +59,7 @@ impl Api {
             last.split('.').next().unwrap_or_default().to_lowercase()
         };
         let name = match (&*request.name, &source) {
+            ("", None) if post.is_some() => request.listener.clone(),
             ("", None) => of_file(),
             ("", Some(source)) => format!("{}-{}", source.repository, source.pipeline),
             (name, _) => name.to_owned(),
@@ -77,7 +83,8 @@ impl Api {
             files: request.files.iter().map(|it| (it.name.clone(), it.text.clone())).collect(),
             params: request.params.iter().map(|it| (it.name.clone(), it.value.clone())).collect(),
             source,
-            origin: request.origin.clone(),
+            origin: post.as_ref().map_or_else(|| request.origin.clone(), describe_post),
+            post,
             overlap: parse_overlap(&request.overlap)?,
             catches_up: match &*request.missed {
                 "" | "skip" => false,
@@ -115,7 +122,11 @@ impl Api {
             namespace: namespace.clone(),
             ..SubmitRequest::default()
         };
-        if schedule.source.is_none() {
+        if let Some(post) = &schedule.post {
+            self.node.check_listener_support().await?;
+            self.barrier(&context).await?;
+            self.node.create_scheduled_delivery(&schedule, post, "").await?;
+        } else if schedule.source.is_none() {
             check_namespace(&self.check(submit, &context).await?, &namespace)?;
         }
         let key = schedule_key(&namespace, &name);
@@ -303,6 +314,38 @@ impl Api {
     }
 }
 
+/// Returns the request that a new schedule posts, or `None` if it names no listener.
+fn parse_post(request: &AddScheduleRequest) -> Result<Option<ListenerPost>> {
+    let AddScheduleRequest { listener, body, headers, .. } = request;
+    if listener.is_empty() && body.is_empty() && headers.is_empty() {
+        return Ok(None);
+    }
+    let has_own_run =
+        !request.files.is_empty() || !request.repository.is_empty() || !request.params.is_empty();
+    if listener.is_empty() || has_own_run {
+        let message = "a schedule with a body needs a listener, and cannot have files, a repository or params";
+        return Err(Fault::new(codes::INVALID_SCHEDULE, message).field("listener"));
+    }
+    let parse_header = |header: &String| match header.split_once(':') {
+        Some((name, value)) if HeaderName::try_from(name).is_ok() => {
+            Ok((name.to_owned(), value.trim().to_owned()))
+        }
+        // The text can be a token.
+        _ => Err(Fault::new(codes::INVALID_SCHEDULE, "a header is not in the form `Name: value`")
+            .field("headers")),
+    };
+    Ok(Some(ListenerPost {
+        listener: listener.clone(),
+        headers: headers.iter().map(parse_header).collect::<Result<_>>()?,
+        body: if body.is_empty() { "{}".to_owned() } else { body.clone() },
+    }))
+}
+
+/// Returns the origin of a schedule that posts, so that it does not replace one with another body.
+fn describe_post(post: &ListenerPost) -> String {
+    format!("the body {:.8} for the listener {}", hash(post.body.as_bytes()), post.listener)
+}
+
 fn parse_overlap(text: &str) -> Result<Overlap> {
     Ok(match text {
         "" | "skip" => Overlap::Skip,
@@ -332,6 +375,7 @@ fn schedule_message(it: &StoredSchedule) -> Schedule {
         repository: source.repository,
         git_ref: source.git_ref,
         pipeline: source.pipeline,
+        listener: it.post.as_ref().map(|post| post.listener.clone()).unwrap_or_default(),
         name: it.name.clone(),
         namespace: it.namespace.clone(),
         cron: it.cron.clone(),

@@ -77,3 +77,6 @@ pub const BUILD_CACHES: u32 = 16;
 
 /// The version of the Raft command set that introduced configurable limits for cached tasks.
 pub const TASK_CACHE_LIMITS: u32 = 16;
+
+/// The version of the Raft command set whose leaders process the deliveries of EventListeners.
+pub const LISTENERS: u32 = 16;

@@ -9,8 +9,8 @@ use tenon_intake::PreparedRun;
 use tenon_journal::bugs;
 
 use super::{
-    ApplyContext, BUILD_CACHES, CACHE, COMMIT_DETAILS, EVENT_CONTEXT, ORIGINS, REFERENCES,
-    ReplicatedCommand, WARM_CACHES,
+    ApplyContext, BUILD_CACHES, CACHE, COMMIT_DETAILS, EVENT_CONTEXT, LISTENERS, ORIGINS,
+    REFERENCES, ReplicatedCommand, WARM_CACHES,
 };
 use crate::coordinator::RequestError;
 use crate::error::Result;
@@ -103,6 +103,8 @@ impl ReplicatedCommand for Submit {
         match &*self.submission {
             // An older coordinator would apply other rules to the run.
             run if run.generation() >= Some(BUILD_CACHES) => BUILD_CACHES,
+            // An older coordinator could not read the origin.
+            run if run.origin.as_ref().is_some_and(|origin| origin.has_listener()) => LISTENERS,
             // An older coordinator would ignore the annotations for inputs and cached directories.
             run if run.has_warm_caches() => WARM_CACHES,
             // An older coordinator would store other events.

@@ -49,7 +49,7 @@ const ENUMS: &[(&str, &[&str])] = &[
     ("Run.status", &[RUN_STATUSES]),
     (
         "RunOrigin.kind",
-        &["person token anonymous push pull-request schedule parent-run rerun unknown"],
+        &["person token anonymous push pull-request schedule listener parent-run rerun unknown"],
     ),
     ("SearchEnd.reason", &[EMPTY, "limit deadline"]),
     ("Sink.format", &[SINK_FORMATS]),

@@ -4,9 +4,10 @@ use tenon_proto::control::v1::{AddScheduleRequest, Delivery, Schedule};
 
 use super::{GET, POST, ResponseContent, Route, handler, schema};
 use crate::http::query_parameters::REPOSITORY_SUMMARIES;
-use crate::http::{pages, repositories, schedules};
+use crate::http::{listeners, pages, repositories, schedules};
 use crate::runs::public::LIST_SUMMARIES_ROUTE;
 use crate::statistics::repositories::{RepositoryDetails, RepositorySummaries};
+use crate::triggers::listeners::ListenerReceipt;
 
 pub fn routes() -> &'static [Route] {
     &[
@@ -70,6 +71,18 @@ pub fn routes() -> &'static [Route] {
             statuses: &[200, 202],
             response: ResponseContent::Json(schema::<Delivery>),
             handler: handler!(repositories::receive_webhook),
+            ..POST
+        },
+        Route {
+            path: "/v1/listeners/{namespace}/{name}",
+            id: listeners::POST_OPERATION,
+            permission: "http/hooks",
+            description: "Receives a request to an EventListener, which must be signed with a \
+                          trigger's secret or have a submitter's token",
+            body: Some(schema::<serde_json::Map<String, serde_json::Value>>),
+            statuses: &[202],
+            response: ResponseContent::Json(schema::<ListenerReceipt>),
+            handler: handler!(listeners::post),
             ..POST
         },
     ]
