@@ -1,5 +1,5 @@
-//! Sends GET requests without an HTTP library, so that the client adds almost nothing to the
-//! measured time.
+//! Sends requests without an HTTP library, so that the client adds almost nothing to the measured
+//! time.
 
 use std::io::{Error, Result};
 
@@ -30,4 +30,22 @@ pub async fn ask(port: u16, path: &str, accept: &str) -> Result<TcpStream> {
     let request = format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     Ok(stream)
+}
+
+/// Posts JSON, and returns an error if the status does not indicate success. Each of the `headers`
+/// ends with CRLF.
+pub async fn post(port: u16, path: &str, headers: &str, body: &str) -> Result<()> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
+    let request = format!(
+        "POST {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n{headers}\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).await?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await?;
+    match answer.split(' ').nth(1) {
+        Some(status) if status.starts_with('2') => Ok(()),
+        _ => Err(Error::other(format!("{path}: {answer}"))),
+    }
 }

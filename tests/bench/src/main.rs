@@ -15,6 +15,7 @@ mod cached;
 mod churn;
 mod cluster;
 mod connected;
+mod deliveries;
 mod etcd;
 mod failover;
 mod figure;
@@ -63,6 +64,7 @@ const SUITES: [(&str, &[&str]); 2] = [
             "proposals",
             "tasks",
             "latency",
+            "deliveries",
             "cached",
             "followers",
             "failover",
@@ -114,6 +116,7 @@ async fn measure(setting: &Setting) -> Result<()> {
             "proposals" => proposals::measure(setting).await?,
             "tasks" => tasks::measure(setting).await?,
             "latency" => latency::measure(setting).await?,
+            "deliveries" => deliveries::measure(setting).await?,
             "cached" => cached::measure(setting).await?,
             "followers" => followers::measure(setting).await?,
             "failover" => failover::measure(setting).await?,
