@@ -4,7 +4,7 @@
 //! the same way, and gets the same default values.
 
 use serde_json::{Value, json};
-use tenon_tekton::load::{Bundle, Source};
+use tenon_tekton::load::{Bundle, Document, Node, Source};
 use tenon_tekton::object::Object;
 
 use super::documents::{LoadedDocuments, check};
@@ -34,11 +34,10 @@ pub(super) fn select_runs(
         }
         return Ok(vec![create_run(request, bundle, kind, &name)?]);
     }
-    let mut runs: Vec<Object> = bundle
+    let mut runs: Vec<&Document> = bundle
         .documents
         .iter()
         .filter(|document| matches!(document.object, Object::PipelineRun(_) | Object::TaskRun(_)))
-        .map(|document| document.object.clone())
         .collect();
     if let Some(index) = request.run {
         if index >= runs.len() {
@@ -48,7 +47,11 @@ pub(super) fn select_runs(
             );
             return Err(Error::request("run", codes::INVALID_CHOICE, message));
         }
-        return Ok(vec![runs.swap_remove(index)]);
+        runs = vec![runs[index]];
+    }
+    // The runs in a repository are templates, even if they were copied from an earlier run.
+    if request.repository.is_none() {
+        runs.iter().try_for_each(|run| check_not_started(request.front, run))?;
     }
     if runs.len() > 1 && request.front == RequestOrigin::Api {
         let count = runs.len();
@@ -58,7 +61,7 @@ pub(super) fn select_runs(
             .hint("select a run with the field \"run\"; 0 is the first one"));
     }
     if !runs.is_empty() {
-        return Ok(runs);
+        return Ok(runs.iter().map(|run| run.object.clone()).collect());
     }
     let (pipelines, tasks) =
         (LoadedDocuments::names(bundle, "Pipeline"), LoadedDocuments::names(bundle, "Task"));
@@ -73,6 +76,35 @@ pub(super) fn select_runs(
     };
     remark(RequestNotice::Note(format!("no run object in the files: running {kind} \"{name}\"")));
     Ok(vec![create_run(request, bundle, kind, name)?])
+}
+
+/// Rejects a run from an export. Its status shows that it has already been executed, and a new run
+/// would repeat its effects, such as a deployment.
+fn check_not_started(front: RequestOrigin, run: &Document) -> Result<()> {
+    let Some(status) = run.root.get("status") else { return Ok(()) };
+    let has =
+        |field| status.get(field).is_some_and(|time| !time.is_null() && time.as_str() != Some(""));
+    let conditions = status.get("conditions").and_then(Node::as_seq).unwrap_or_default();
+    let has_ended = has("completionTime")
+        || conditions.iter().any(|condition| {
+            let text = |field| condition.get(field).and_then(Node::as_str);
+            text("type") == Some("Succeeded") && matches!(text("status"), Some("True" | "False"))
+        });
+    if !has_ended && !has("startTime") {
+        return Ok(());
+    }
+    let (kind, state) = (run.object.kind(), if has_ended { "finished" } else { "started" });
+    let message = format!(
+        "{kind} \"{}\" in {} has already {state}, and would be executed again",
+        run.name(),
+        run.source.name
+    );
+    let target = kind.trim_end_matches("Run");
+    let hint = format!(
+        "leave runs out of an export, or remove `status` to repeat the run; to run a {target} of the files instead, {}",
+        front.choose(target, "NAME"),
+    );
+    Err(Error::request("manifest", codes::INVALID_RUN_EXECUTED, message).hint(hint))
 }
 
 fn ambiguous_choice(front: RequestOrigin, kind: &str, names: &[String]) -> Error {

@@ -15,6 +15,7 @@ pub const INVALID_MISSING: &str = "invalid/missing"; // Required params have no 
 pub const INVALID_NO_SUCH_DOCUMENT: &str = "invalid/no-such-document"; // The selected Task or Pipeline does not exist.
 pub const INVALID_NOTHING_TO_RUN: &str = "invalid/nothing-to-run"; // The documents contain nothing that can be run.
 pub const INVALID_PARAM: &str = "invalid/param"; // A param of the run is invalid.
+pub const INVALID_RUN_EXECUTED: &str = "invalid/run-executed"; // The status of a run shows that it was already executed, as in an export.
 pub const INVALID_SEVERAL_RUNS: &str = "invalid/several-runs"; // The documents contain several runs, but only one can start.
 pub const INVALID_TIMEOUT: &str = "invalid/timeout"; // The timeout is not a valid duration.
 pub const INVALID_WORKSPACE: &str = "invalid/workspace"; // A workspace is unknown, or cannot be bound to this source.

@@ -412,3 +412,24 @@ fn many_runs_cannot_copy_large_objects() {
         Some(codes::INVALID_SEVERAL_RUNS)
     );
 }
+
+#[test]
+fn a_run_in_an_export_is_not_executed_again() {
+    let export = |status: &str| {
+        request(&format!(
+            "{PIPELINE}---\napiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {{name: old}}\n\
+             spec: {{pipelineRef: {{name: build}}}}\nstatus: {status}\n"
+        ))
+    };
+    for status in [
+        "{completionTime: 2026-01-01T00:01:00Z}",
+        "{startTime: '2026-01-01T00:00:00Z'}",
+        "{conditions: [{type: Succeeded, status: 'False'}]}",
+    ] {
+        let mut request = export(status);
+        assert_eq!(prepared(&request).0.err().unwrap().code(), codes::INVALID_RUN_EXECUTED);
+        request.pipeline = Some("build".to_owned());
+        assert_ne!(only(&request).metadata.name, "old");
+    }
+    assert_eq!(only(&export("{startTime: null}")).metadata.name, "old");
+}
