@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(tekton["versions"].as_array().unwrap().len(), 3);
         assert_eq!(group("tekton.dev").unwrap()["name"], "tekton.dev");
         assert!(
-            group("apps").is_none() && group("").is_none() && resources("apps", "v1").is_none()
+            group("policy").is_none() && group("").is_none() && resources("policy", "v1").is_none()
         );
         let (all, content_type) = super::groups(DiscoveryFormat::Aggregated("v2"));
         assert!(content_type.contains(";v=v2;"));

@@ -82,6 +82,7 @@ const POD_SUBRESOURCES: &[Subresource] = &[
     Subresource { name: "attach", verbs: &[] },
     Subresource { name: "portforward", verbs: &[] },
 ];
+const PIPELINES_AS_CODE: &str = "pipelinesascode.tekton.dev";
 const TEKTON_CATEGORIES: &[&str] = &["tekton", "tekton-pipelines"];
 
 /// Default field values for the definitions of core kinds, such as Pod.
@@ -111,6 +112,26 @@ const fn ignored(
     ResourceKind { group, version, plural, singular, kind, is_ignored: true, ..CORE_KIND }
 }
 
+/// A kind whose lists are always empty. It exists because `kubectl apply --prune` lists it, or so
+/// that a client that creates it gets advice.
+const fn unsupported(
+    group: &'static str,
+    version: &'static str,
+    plural: &'static str,
+    singular: &'static str,
+    kind: &'static str,
+) -> ResourceKind {
+    let (verbs, home) = (READ_VERBS, ObjectOrigin::Virtual);
+    ResourceKind { group, version, plural, singular, kind, verbs, home, ..CORE_KIND }
+}
+
+const fn cron_jobs(version: &'static str) -> ResourceKind {
+    ResourceKind {
+        short_names: &["cj"],
+        ..ignored("batch", version, "cronjobs", "cronjob", "CronJob")
+    }
+}
+
 const fn external_secrets(version: &'static str) -> ResourceKind {
     use tenon_tekton::external_secret::{GROUP, KIND};
     let (plural, singular) = ("externalsecrets", "externalsecret");
@@ -127,7 +148,21 @@ const fn triggers(
     singular: &'static str,
     kind: &'static str,
 ) -> ResourceKind {
-    ignored("triggers.tekton.dev", version, plural, singular, kind)
+    let (short_names, columns): (&[&str], _) = match kind.as_bytes() {
+        b"EventListener" => (&["el"], columns::EVENT_LISTENERS),
+        b"Trigger" => (&["tri"], columns::TRIGGERS),
+        b"TriggerBinding" => (&["tb"], columns::TRIGGER_BINDINGS),
+        b"ClusterTriggerBinding" => (&["ctb"], columns::TRIGGER_BINDINGS),
+        b"TriggerTemplate" => (&["tt"], columns::TRIGGER_TEMPLATES),
+        b"Interceptor" => (&["ni"], columns::NAME_AND_AGE),
+        _ => (&["ci"], columns::NAME_AND_AGE),
+    };
+    ResourceKind {
+        short_names,
+        columns,
+        categories: &["tekton", "tekton-triggers"],
+        ..ignored("triggers.tekton.dev", version, plural, singular, kind)
+    }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "constants are copied anyway")]
@@ -328,6 +363,48 @@ pub static ALL: &[ResourceKind] = &[
         short_names: &["ing"],
         ..ignored("networking.k8s.io", "v1", "ingresses", "ingress", "Ingress")
     },
+    ResourceKind { short_names: &["svc"], ..ignored("", "v1", "services", "service", "Service") },
+    ignored("route.openshift.io", "v1", "routes", "route", "Route"),
+    cron_jobs("v1"),
+    cron_jobs("v1beta1"),
+    ResourceKind {
+        short_names: &["repo"],
+        ..ignored(PIPELINES_AS_CODE, "v1alpha1", "repositories", "repository", "Repository")
+    },
+    unsupported("", "v1", "endpoints", "endpoints", "Endpoints"),
+    unsupported(
+        "",
+        "v1",
+        "replicationcontrollers",
+        "replicationcontroller",
+        "ReplicationController",
+    ),
+    without_namespace(unsupported(
+        "",
+        "v1",
+        "persistentvolumes",
+        "persistentvolume",
+        "PersistentVolume",
+    )),
+    unsupported("batch", "v1", "jobs", "job", "Job"),
+    unsupported("apps", "v1", "daemonsets", "daemonset", "DaemonSet"),
+    unsupported("apps", "v1", "deployments", "deployment", "Deployment"),
+    unsupported("apps", "v1", "replicasets", "replicaset", "ReplicaSet"),
+    unsupported("apps", "v1", "statefulsets", "statefulset", "StatefulSet"),
+    without_namespace(unsupported(
+        "tekton.dev",
+        "v1beta1",
+        "clustertasks",
+        "clustertask",
+        "ClusterTask",
+    )),
+    unsupported(
+        "tekton.dev",
+        "v1alpha1",
+        "pipelineresources",
+        "pipelineresource",
+        "PipelineResource",
+    ),
     triggers("v1beta1", "eventlisteners", "eventlistener", "EventListener"),
     triggers("v1beta1", "triggers", "trigger", "Trigger"),
     triggers("v1beta1", "triggerbindings", "triggerbinding", "TriggerBinding"),
@@ -368,6 +445,12 @@ pub fn find_object(api_version: &str, kind: &str) -> Option<&'static ResourceKin
     ALL.iter().find(|it| it.group == group && it.version == version && it.kind == kind)
 }
 
+/// Finds the kind of a stored object, in its storage version. Returns `None` for Tenon's internal
+/// objects, which clients of the Kubernetes API must not see.
+pub fn find_stored(key_kind: &str) -> Option<&'static ResourceKind> {
+    ALL.iter().find(|kind| kind.key_kind() == key_kind)
+}
+
 impl ResourceKind {
     /// The value of `apiVersion` in objects, for example `tekton.dev/v1`.
     pub fn api_version(&self) -> String {
@@ -387,7 +470,13 @@ impl ResourceKind {
 
     /// Whether this kind is built into `kubectl`, which then sends strategic merge patches for it.
     pub fn is_built_in(&self) -> bool {
-        self.group.is_empty() || self.group.ends_with(".k8s.io")
+        ["", "apps", "batch"].contains(&self.group) || self.group.ends_with(".k8s.io")
+    }
+
+    /// The kind in the keys of stored objects. The store has no API groups, and Tenon keeps its own
+    /// repositories, including their credentials, under the kind `Repository`.
+    pub fn key_kind(&self) -> &'static str {
+        if self.group == PIPELINES_AS_CODE { "PipelinesAsCodeRepository" } else { self.kind }
     }
 
     /// Whether the kind belongs to Tekton Pipelines.

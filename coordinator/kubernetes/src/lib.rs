@@ -11,6 +11,8 @@
 #![forbid(unsafe_code)]
 
 pub mod accept;
+mod advice;
+pub mod apply;
 pub mod body;
 pub mod convert;
 mod derived;

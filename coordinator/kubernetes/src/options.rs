@@ -157,6 +157,20 @@ impl WriteOptions {
     }
 }
 
+/// Maximum length of the name of a field manager in bytes. Kubernetes has the same limit.
+const MAX_FIELD_MANAGER_BYTES: usize = 128;
+
+/// Returns the name under which a client owns the fields that it applies. May be empty.
+pub fn field_manager(parameters: &[(String, String)]) -> Result<String, Status> {
+    let name = Parameters(parameters).text("fieldManager");
+    if name.len() > MAX_FIELD_MANAGER_BYTES {
+        return Err(Status::bad_request(format!(
+            "fieldManager: Too long: may not be more than {MAX_FIELD_MANAGER_BYTES} bytes"
+        )));
+    }
+    Ok(name.to_owned())
+}
+
 /// The options of a delete request. The field `propagationPolicy` is ignored: clients cannot choose
 /// how dependent objects are deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -151,6 +151,15 @@ impl Status {
         Status::failure(405, "MethodNotAllowed", message)
     }
 
+    /// Error 405: the kind does not support the verb. Names an alternative if Tenon has one.
+    pub fn verb_not_allowed(kind: &ResourceKind) -> Self {
+        let Some(advice) = crate::advice::for_unsupported_kind(kind) else {
+            return Status::method_not_allowed();
+        };
+        let message = format!("Tenon cannot create or change {}: {advice}", kind.resource());
+        Status::failure(405, "MethodNotAllowed", message)
+    }
+
     /// Error 405: `kubectl exec`, `cp`, `attach` and `port-forward` are not supported.
     pub fn no_connection_to_pods() -> Self {
         let message = "Tenon does not connect clients to pods; to run a command in the environment of a step, use: tenon shell RUN TASK -- COMMAND";

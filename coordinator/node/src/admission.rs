@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
+use tenon_kubernetes::apply::{FieldChange, FieldOwners};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::WriteOptions;
 use tenon_kubernetes::patch::PatchFormat;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::write::{self, NewObjectValues, ValidatedObject};
-use tenon_kubernetes::{Status, body, convert, secrets};
+use tenon_kubernetes::{Status, body, secrets};
 use tenon_replica::wall_clock::now;
 
 use crate::json_size::estimate_size;
@@ -43,6 +44,8 @@ pub struct WriteRequest {
     /// `None` if the body is the whole object.
     pub patch: Option<PatchFormat>,
     pub options: WriteOptions,
+    /// The name under which the client owns the fields that it applies.
+    pub field_manager: String,
 }
 
 /// The valid result of a [`WriteRequest`].
@@ -124,11 +127,14 @@ impl RequestBody {
 impl WriteRequest {
     /// Returns the object that the client wants to store.
     #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
-    fn wanted_object(&self, stored: Option<&Value>) -> Result<Value, Status> {
+    fn wanted_object(
+        &self,
+        stored: Option<&Value>,
+        change: &mut FieldChange<'_>,
+    ) -> Result<Value, Status> {
         let kind = self.at.kind;
         if let Some(patch) = self.patch {
-            let shown = stored.map(|stored| convert::shown(kind, stored.clone()));
-            return patch.apply(kind, &self.at.name, shown.as_ref(), &self.body.bytes()?);
+            return patch.apply(kind, &self.at.name, stored, &self.body.bytes()?, change);
         }
         let mut new = self.body.parse()?.ok_or_else(|| Status::bad_request("the body is empty"))?;
         if let Some(stored) = stored.filter(|_| kind.kind == "Secret") {
@@ -160,8 +166,11 @@ impl Job for AdmitObject {
     #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
     fn execute(self, _: &Worker) -> Self::Output {
         let (at, options) = (&self.request.at, self.request.options);
-        let stored = self.stored.map(|json| body::json(json.as_bytes())).transpose()?;
-        let wanted = self.request.wanted_object(stored.as_ref())?;
+        let mut stored = self.stored.map(|json| body::json(json.as_bytes())).transpose()?;
+        let (manager, owners) =
+            (&self.request.field_manager, stored.as_mut().and_then(FieldOwners::take));
+        let mut change = FieldChange::new(at.kind, manager, stored.as_ref(), owners);
+        let wanted = self.request.wanted_object(stored.as_ref(), &mut change)?;
         // A run can already be larger, because of its status.
         if stored.as_ref().is_none_or(|stored| check_size(stored).is_ok()) {
             check_size(&wanted)?;
@@ -169,11 +178,12 @@ impl Job for AdmitObject {
         let has_generated_name = wanted["metadata"]["name"].as_str().is_none_or(str::is_empty);
         // Another version of Tenon may have stored settings that this one does not know.
         let flags = settings::to_flags(&self.settings).unwrap_or_default();
-        let ValidatedObject { mut object, warnings } = match &stored {
+        let ValidatedObject { mut object, mut warnings } = match &stored {
             Some(stored) => write::update(at, stored, wanted, options, &flags)?,
             None => write::create(at, wanted, options, &flags, &new_object_values(self.now))?,
         };
         check_settings(at, &object)?;
+        warnings.extend(change.finish(&mut object));
         let mut changes_run_spec = false;
         if let Some(run) = stored.filter(|_| at.kind.home == ObjectOrigin::Run) {
             changes_run_spec = write::changes_run_spec(&run, &object, &flags);

@@ -59,6 +59,7 @@ impl intake::StoredObjects for StoredObjectReader<'_> {
         self.was_used |= found.is_some() || (kind, name) != ("ServiceAccount", "default");
         let StoredObject { uid, content, .. } = found?;
         let mut content = Value::clone(&content);
+        tenon_kubernetes::apply::FieldOwners::take(&mut content);
         // `status.provenance` contains the UID that clients see.
         if let Some(metadata) = content.get_mut("metadata").and_then(Value::as_object_mut) {
             metadata.insert("uid".to_owned(), uid.into());

@@ -232,7 +232,7 @@ mod tests {
                 check_schema(schema, schemas, &format!("{path} {name}"));
             }
         }
-        assert!(document("apps", "v1").is_none());
+        assert!(document("policy", "v1").is_none());
     }
 
     #[test]

@@ -6,9 +6,10 @@ mod strategic;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::body;
+use crate::apply::FieldChange;
 use crate::kinds::ResourceKind;
 use crate::status::Status;
+use crate::{body, convert};
 
 /// The format of a patch, which the content type of the request selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +20,7 @@ pub enum PatchFormat {
     Merge,
     /// Strategic merge patch: like a merge patch, but some lists are merged item by item.
     Strategic,
-    /// Server-side apply: like a merge patch, but the object is created if it does not exist.
+    /// Server-side apply: all fields that the client wants to own; see [`crate::apply`].
     Apply,
 }
 
@@ -46,13 +47,14 @@ impl PatchFormat {
     }
 
     /// Returns the object after the patch. `object` is `None` if the object does not exist, which
-    /// only [`PatchFormat::Apply`] allows.
+    /// only [`PatchFormat::Apply`] allows. That format also updates the owners in `change`.
     pub fn apply(
         self,
         kind: &ResourceKind,
         name: &str,
         object: Option<&Value>,
         patch: &[u8],
+        change: &mut FieldChange<'_>,
     ) -> Result<Value, Status> {
         let patch = match self {
             PatchFormat::Apply => body::yaml(patch)?,
@@ -62,8 +64,8 @@ impl PatchFormat {
             return Err(Status::bad_request("the patch must be an object"));
         }
         let mut new = match object {
-            Some(object) => object.clone(),
-            None if self == PatchFormat::Apply => Value::Object(Map::new()),
+            _ if self == PatchFormat::Apply => Value::Null,
+            Some(object) => convert::shown(kind, object.clone()),
             None => return Err(Status::not_found(kind, name)),
         };
         match self {
@@ -72,7 +74,7 @@ impl PatchFormat {
             PatchFormat::Merge => merge(&mut new, patch),
             PatchFormat::Apply => {
                 check_applied_object(name, &patch)?;
-                merge(&mut new, patch);
+                new = change.apply(&patch);
             }
         }
         match new.is_object() {
@@ -124,6 +126,15 @@ mod tests {
     use super::*;
     use crate::kinds;
 
+    fn patch_map(
+        format: PatchFormat,
+        object: Option<&Value>,
+        patch: &[u8],
+    ) -> Result<Value, Status> {
+        let maps = kinds::find("", "v1", "configmaps").unwrap();
+        format.apply(maps, "m", object, patch, &mut FieldChange::new(maps, "test", object, None))
+    }
+
     #[test]
     fn only_built_in_kinds_support_strategic_patches() {
         let (runs, maps) = (
@@ -142,29 +153,24 @@ mod tests {
 
     #[test]
     fn a_merge_patch_sets_and_removes_fields() {
-        let maps = kinds::find("", "v1", "configmaps").unwrap();
         let object = json!({"metadata": {"labels": {"a": "1", "b": "2"}}, "data": {"x": "y"}, "list": [1, 2]});
         let patch = br#"{"metadata": {"labels": {"a": null, "c": "3"}}, "data": {"x": {"deep": null}}, "list": [3]}"#;
-        let new = PatchFormat::Merge.apply(maps, "m", Some(&object), patch).unwrap();
+        let new = patch_map(PatchFormat::Merge, Some(&object), patch).unwrap();
         assert_eq!(
             new,
             json!({"metadata": {"labels": {"b": "2", "c": "3"}}, "data": {"x": {}}, "list": [3]})
         );
-        assert_eq!(PatchFormat::Merge.apply(maps, "m", None, patch).unwrap_err().code, 404);
-        assert_eq!(
-            PatchFormat::Merge.apply(maps, "m", Some(&object), b"[]").unwrap_err().code,
-            400
-        );
+        assert_eq!(patch_map(PatchFormat::Merge, None, patch).unwrap_err().code, 404);
+        assert_eq!(patch_map(PatchFormat::Merge, Some(&object), b"[]").unwrap_err().code, 400);
     }
 
     #[test]
     fn apply_creates_a_missing_object() {
-        let maps = kinds::find("", "v1", "configmaps").unwrap();
         let yaml = b"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: m}\ndata: {a: b}\n";
-        let new = PatchFormat::Apply.apply(maps, "m", None, yaml).unwrap();
+        let new = patch_map(PatchFormat::Apply, None, yaml).unwrap();
         assert_eq!(new["data"], json!({"a": "b"}));
         let merged =
-            PatchFormat::Apply.apply(maps, "m", Some(&json!({"data": {"c": "d"}})), yaml).unwrap();
+            patch_map(PatchFormat::Apply, Some(&json!({"data": {"c": "d"}})), yaml).unwrap();
         assert_eq!(merged["data"], json!({"a": "b", "c": "d"}));
         for wrong in [
             "kind: ConfigMap\n",
@@ -172,7 +178,7 @@ mod tests {
             "a: [",
         ] {
             assert_eq!(
-                PatchFormat::Apply.apply(maps, "m", None, wrong.as_bytes()).unwrap_err().code,
+                patch_map(PatchFormat::Apply, None, wrong.as_bytes()).unwrap_err().code,
                 400
             );
         }

@@ -9,7 +9,7 @@ use prost::Message;
 use serde_json::{Map, Value, json};
 
 /// Creates a JSON object from all fields that are not empty.
-fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
+pub fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
     let is_absent = |value: &Value| match value {
         Value::Null => true,
         Value::String(text) => text.is_empty(),
@@ -124,19 +124,23 @@ fn metadata(metadata: Option<ObjectMeta>) -> Value {
 }
 
 /// Creates a JSON object from the metadata and the other fields.
-fn with_metadata<const N: usize>(meta: Option<ObjectMeta>, fields: [(&str, Value); N]) -> Value {
+pub fn with_metadata<const N: usize>(
+    meta: Option<ObjectMeta>,
+    fields: [(&str, Value); N],
+) -> Value {
     let mut json = object(fields);
     json["metadata"] = metadata(meta);
     json
 }
 
+/// An object of which only the metadata matters to Tenon.
 #[derive(Message)]
-pub struct Namespace {
+pub struct MetadataOnly {
     #[prost(message, optional, tag = "1")]
     pub metadata: Option<ObjectMeta>,
 }
 
-impl Namespace {
+impl MetadataOnly {
     pub fn into_json(self) -> Value {
         with_metadata(self.metadata, [])
     }

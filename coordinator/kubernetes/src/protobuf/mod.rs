@@ -6,6 +6,7 @@
 //! JSON.
 
 mod messages;
+mod rbac;
 
 use prost::Message;
 use serde_json::Value;
@@ -13,8 +14,8 @@ use serde_json::Value;
 use crate::body;
 use crate::status::Status;
 use messages::{
-    ConfigMap, DeleteOptions, Envelope, Namespace, ResourceQuota, Secret, SelfSubjectAccessReview,
-    SelfSubjectReview, SelfSubjectRulesReview, ServiceAccount,
+    ConfigMap, DeleteOptions, Envelope, MetadataOnly, ResourceQuota, Secret,
+    SelfSubjectAccessReview, SelfSubjectReview, SelfSubjectRulesReview, ServiceAccount,
 };
 
 /// The media type of Kubernetes' protobuf format.
@@ -43,7 +44,9 @@ pub fn read(body: &[u8]) -> Result<Value, Status> {
         return Err(Status::bad_request(message));
     }
     let mut object = match identity.kind.as_str() {
-        "Namespace" => decode::<Namespace>(raw)?.into_json(),
+        "Namespace" | "CronJob" | "Ingress" | "Service" => decode::<MetadataOnly>(raw)?.into_json(),
+        "Role" | "ClusterRole" => decode::<rbac::Role>(raw)?.into_json(),
+        "RoleBinding" | "ClusterRoleBinding" => decode::<rbac::RoleBinding>(raw)?.into_json(),
         "Secret" => decode::<Secret>(raw)?.into_json(),
         "ConfigMap" => decode::<ConfigMap>(raw)?.into_json(),
         "ResourceQuota" => decode::<ResourceQuota>(raw)?.into_json(),

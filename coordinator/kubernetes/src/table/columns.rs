@@ -82,6 +82,30 @@ pub const PERSISTENT_VOLUME_CLAIMS: &[TableColumn] = &[
 pub const RESOURCE_QUOTAS: &[TableColumn] =
     &[NAME, AGE, column("Request", |it, _| quota_usage(it).into())];
 
+pub const EVENT_LISTENERS: &[TableColumn] = &[
+    NAME,
+    column("Address", |it, _| text(it, "/status/address/url").into()),
+    AGE,
+    wide(column("Triggers", |it, _| join(it, "/spec/triggers", &["/name", "/triggerRef"]))),
+];
+
+pub const TRIGGERS: &[TableColumn] = &[
+    NAME,
+    column("Bindings", |it, _| join(it, "/spec/bindings", &["/ref", "/name"])),
+    column("Template", |it, _| text_or(text(it, "/spec/template/ref"), "<embedded>").into()),
+    AGE,
+];
+
+pub const TRIGGER_BINDINGS: &[TableColumn] =
+    &[NAME, number("Params", |it, _| list(it, "/spec/params").len().into()), AGE];
+
+pub const TRIGGER_TEMPLATES: &[TableColumn] = &[
+    NAME,
+    number("Params", |it, _| list(it, "/spec/params").len().into()),
+    column("Creates", |it, _| join(it, "/spec/resourcetemplates", &["/kind"])),
+    AGE,
+];
+
 pub const PODS: &[TableColumn] = &[
     NAME,
     column("Ready", |it, _| ready_containers(it).into()),
@@ -112,6 +136,14 @@ pub const EVENTS: &[TableColumn] = &[
 
 fn text_or<'a>(text: &'a str, other: &'a str) -> &'a str {
     if text.is_empty() { other } else { text }
+}
+
+/// Describes each item of a list by the first of `fields` that it has.
+fn join(object: &Value, pointer: &str, fields: &[&str]) -> Value {
+    let names = list(object, pointer).iter().filter_map(|item| {
+        fields.iter().map(|field| text(item, field)).find(|name| !name.is_empty())
+    });
+    text_or(&names.collect::<Vec<_>>().join(","), "<none>").into()
 }
 
 fn count(object: &Value, pointer: &str) -> usize {

@@ -13,6 +13,7 @@ const MAX_ANNOTATIONS_SIZE: usize = 256 << 10;
 /// Maximum number of labels of an object, and also of its finalizers.
 const MAX_ITEMS: usize = 1000;
 const SUBDOMAIN_RULE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com')";
+const PATH_SEGMENT_RULE: &str = "must have at most 253 bytes, must not be '.' or '..', and must not contain '/', '%' or control characters";
 const LABEL_RULE: &str = "a lowercase RFC 1123 label must consist of at most 63 lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name')";
 
 /// Validates the metadata of an object, and the keys of a Secret or ConfigMap.
@@ -22,7 +23,11 @@ pub fn check(kind: &ResourceKind, object: &Value) -> Result<(), Status> {
     check_count(kind, object, "labels")?;
     check_count(kind, object, "finalizers")?;
     let is_label = name.len() <= 63 && !name.contains('.');
-    if !is_subdomain(name) {
+    if kind.group == "rbac.authorization.k8s.io" {
+        if !is_path_segment(name) {
+            causes.push(StatusCause::invalid("metadata.name", &name.into(), PATH_SEGMENT_RULE));
+        }
+    } else if !is_subdomain(name) {
         causes.push(StatusCause::invalid("metadata.name", &name.into(), SUBDOMAIN_RULE));
     } else if kind.kind == "Namespace" && !is_label {
         causes.push(StatusCause::invalid("metadata.name", &name.into(), LABEL_RULE));
@@ -55,6 +60,14 @@ pub fn check(kind: &ResourceKind, object: &Value) -> Result<(), Status> {
         check_keys(object, &mut causes);
     }
     if causes.is_empty() { Ok(()) } else { Err(Status::invalid(kind, name, causes)) }
+}
+
+/// Returns whether a name can be a part of a URL path. RBAC objects can have all such names, for
+/// example `system:image-puller`.
+fn is_path_segment(name: &str) -> bool {
+    name.len() <= 253
+        && !["", ".", ".."].contains(&name)
+        && !name.contains(|c: char| c == '/' || c == '%' || c.is_control())
 }
 
 /// Fails if a map or list in the metadata has too many items.

@@ -11,12 +11,12 @@ use serde_json::{Map, Value, json};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::names::generated_name;
 
-use crate::convert;
-use crate::derived::{format_uuid, text};
+use crate::derived::{format_uuid, list, text};
 use crate::kinds::{ObjectOrigin, ResourceKind};
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::path::ObjectPath;
 use crate::status::{Status, StatusCause};
+use crate::{advice, convert};
 
 pub use admission::changes_run_spec;
 
@@ -60,6 +60,7 @@ pub fn create(
 ) -> Result<ValidatedObject, Status> {
     let kind = at.kind;
     let mut body = match_to_path(at, body)?;
+    check_not_started(kind, &body)?;
     if !text(&body, "/metadata/resourceVersion").is_empty() {
         return Err(Status::bad_request(
             "resourceVersion should not be set on objects to be created",
@@ -204,13 +205,15 @@ fn match_to_path(at: &ObjectPath, mut body: Value) -> Result<Value, Status> {
         _ => return Err(Status::bad_request("metadata: Invalid value: must be an object")),
     }
     let actual = text(&body, "/metadata/namespace");
-    if !actual.is_empty() && actual != namespace {
+    if kind.namespaced && !actual.is_empty() && actual != namespace {
         return Err(Status::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));
     }
     if kind.namespaced {
         body["metadata"]["namespace"] = namespace.into();
+    } else if let Some(metadata) = body["metadata"].as_object_mut() {
+        metadata.remove("namespace");
     }
     Ok(body)
 }
@@ -242,38 +245,49 @@ fn admit_and_check(
     }
     metadata::check(kind, &written.object)?;
     if kind.is_ignored {
-        written.warnings.push(format!("{} has no effect in Tenon: {}", kind.kind, ignored(kind)));
+        let advice = advice::for_ignored_object(kind, &written.object);
+        written.warnings.push(format!("{} has no effect in Tenon: {advice}", kind.kind));
     }
     Ok(written)
 }
 
-/// Returns advice for users who create an object of a kind that Tenon ignores, such as which
-/// feature to use instead.
-fn ignored(kind: &ResourceKind) -> &'static str {
-    match kind.group {
-        "rbac.authorization.k8s.io" => "the role of an API token determines its permissions",
-        "triggers.tekton.dev" => {
-            "use `tenon repos add` to start runs for webhooks, or `tenon schedules add`"
-        }
-        "networking.k8s.io" => "configure the network on the machines of the agents",
-        _ => "the requests and limits of the steps apply as they are",
+/// Rejects a run from an export. Its status shows that it has already been executed, and a new run
+/// would repeat its effects, such as a deployment.
+fn check_not_started(kind: &ResourceKind, body: &Value) -> Result<(), Status> {
+    let has_ended = !text(body, "/status/completionTime").is_empty()
+        || list(body, "/status/conditions").iter().any(|condition| {
+            condition["type"] == "Succeeded"
+                && ["True", "False"].contains(&text(condition, "/status"))
+        });
+    let has_started = has_ended || !text(body, "/status/startTime").is_empty();
+    if kind.home != ObjectOrigin::Run || !has_started {
+        return Ok(());
     }
+    let state = if has_ended { "finished" } else { "started" };
+    let detail = format!(
+        "this run has already {state}, and creating it would execute it again; leave runs out of an export, or remove `status` to repeat the run"
+    );
+    let causes = vec![StatusCause::forbidden("status", &detail)];
+    Err(Status::invalid(kind, text(body, "/metadata/name"), causes))
 }
 
 /// Rejects a new Secret that was copied from a server response in which the values were redacted.
 /// Any other Secret with empty values only produces a warning.
 fn check_secret_values(kind: &ResourceKind, body: &Value) -> Result<Option<String>, Status> {
-    let values = body["data"].as_object().filter(|_| kind.kind == "Secret");
+    let Some(values) = body["data"].as_object().filter(|_| kind.kind == "Secret") else {
+        return Ok(None);
+    };
     let is_missing = |(key, value): &(&String, &Value)| {
         value.as_str() == Some("") && body["stringData"].get(key.as_str()).is_none()
     };
     let missing: Vec<&str> =
-        values.into_iter().flatten().filter(is_missing).map(|(key, _)| key.as_str()).collect();
+        values.iter().filter(is_missing).map(|(key, _)| key.as_str()).collect();
     if missing.is_empty() {
         return Ok(None);
     }
-    let is_copy =
-        ["uid", "creationTimestamp"].iter().any(|field| body["metadata"][field].is_string());
+    // An export from Kubernetes has the same metadata, but it contains values.
+    let is_copy = missing.len() == values.len()
+        && ["uid", "creationTimestamp"].iter().any(|field| body["metadata"][field].is_string());
     if is_copy {
         let detail = "Tenon returns Secrets without their values, so a copy has no values either; create the Secret from its original file";
         let causes = missing

@@ -206,11 +206,14 @@ fn a_copied_secret_without_values_is_refused() {
     let secrets = at("", "v1", "secrets", "");
     let mut copy = json!({
         "metadata": {"name": "s", "uid": "u", "creationTimestamp": "2026-01-02T03:04:05Z"},
-        "data": {"password": "", "user": "eA=="},
+        "data": {"password": "", "user": ""},
     });
     let refused = created(&secrets, copy.clone()).unwrap_err();
     assert_eq!(refused.code, 422);
     assert!(refused.message.contains("data[password]: Required value"), "{}", refused.message);
+    // An export from Kubernetes can have some empty values.
+    copy["data"]["user"] = "eA==".into();
+    assert!(created(&secrets, copy.clone()).unwrap().warnings[0].contains("password"));
     copy["stringData"] = json!({"password": "again"});
     assert_eq!(created(&secrets, copy).unwrap().warnings, Vec::<String>::new());
     // Such a Secret can be intended.
@@ -232,6 +235,55 @@ fn objects_without_an_effect_cause_a_warning() {
             created(&at(group, version, plural, ""), body).unwrap();
         assert_eq!(object["rules"][0]["verbs"][0], "get", "{plural}");
         assert!(warnings.len() == 1 && warnings[0].contains("has no effect"), "{warnings:?}");
+    }
+}
+
+#[test]
+fn the_warning_for_an_ignored_object_names_its_equivalent() {
+    let spec = json!({"schedule": "0 3 * * *", "url": "https://git.test/a'; rm x"});
+    for (group, version, plural, advice) in [
+        ("batch", "v1", "cronjobs", "`tenon schedules add '0 3 * * *' --name o --listener"),
+        ("pipelinesascode.tekton.dev", "v1alpha1", "repositories", "`tenon repos add 'URL'`"),
+        ("", "v1", "services", "/v1/listeners/NAMESPACE/NAME"),
+        ("networking.k8s.io", "v1", "ingresses", "/v1/listeners/NAMESPACE/NAME"),
+        ("route.openshift.io", "v1", "routes", "/v1/listeners/NAMESPACE/NAME"),
+    ] {
+        let body = json!({"metadata": {"name": "o"}, "spec": spec});
+        let warnings = created(&at(group, version, plural, ""), body).unwrap().warnings;
+        assert!(warnings[0].contains(advice), "{warnings:?}");
+    }
+}
+
+#[test]
+fn the_name_of_an_rbac_object_is_any_path_segment() {
+    for plural in ["roles", "rolebindings", "clusterroles", "clusterrolebindings"] {
+        let at = at("rbac.authorization.k8s.io", "v1", plural, "");
+        let create = |name| created(&at, json!({"metadata": {"name": name, "namespace": "ci"}}));
+        assert!(create("system:Image_puller").is_ok());
+        for name in ["..", "a/b", "a%b", "a\0"] {
+            assert_eq!(create(name).unwrap_err().code, 422, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_run_that_has_started_elsewhere_is_refused() {
+    let create = |status: Value| {
+        let spec = json!({"taskRef": {"name": "t"}});
+        let run = json!({"metadata": {"name": "r"}, "spec": spec, "status": status});
+        created(&at("tekton.dev", "v1beta1", "taskruns", ""), run)
+    };
+    let condition = |status| json!({"conditions": [{"type": "Succeeded", "status": status}]});
+    for (status, state) in [
+        (condition("True"), "finished"),
+        (condition("False"), "finished"),
+        (json!({"completionTime": "2026-01-01T00:00:00Z"}), "finished"),
+        (json!({"startTime": "2026-01-01T00:00:00Z"}), "started"),
+    ] {
+        assert!(create(status).unwrap_err().message.contains(&format!("has already {state}")));
+    }
+    for status in [condition("Unknown"), json!({"podName": "", "startTime": null})] {
+        create(status).unwrap();
     }
 }
 

@@ -48,7 +48,7 @@ async fn errors_have_the_format_of_kubernetes() {
     let exact = format!("{RUNS}?resourceVersion=1&resourceVersionMatch=Exact");
     for (method, path, headers, body, code, reason, says) in [
         ("GET", "/apis/none", "", "", 404, "NotFound", "could not find the requested resource"),
-        ("GET", "/api/v1/namespaces/default/services", "", "", 404, "NotFound", ""),
+        ("GET", "/api/v1/namespaces/default/podtemplates", "", "", 404, "NotFound", ""),
         ("GET", &*none, "", "", 404, "NotFound", "pipelineruns.tekton.dev \"none\" not found"),
         ("PATCH", &none, patch, cancel, 404, "NotFound", "not found"),
         ("DELETE", RUNS, "", "", 405, "MethodNotAllowed", ""),
@@ -417,6 +417,24 @@ async fn a_patch_cannot_reveal_the_value_of_a_secret() {
     let guess = |value| try_patch(json!({"op": "replace", "path": "/data/token", "value": value}));
     let (right, wrong) = (guess("bWFya2Vy").await, guess("b3RoZXI=").await);
     assert_eq!((right.status, right.text()), (200, wrong.text()));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn the_repositories_of_pipelines_as_code_are_separate_from_those_of_tenon() {
+    let server = Server::start(Limits::default()).await;
+    let group = "/apis/pipelinesascode.tekton.dev/v1alpha1";
+    let object = json!({"metadata": {"name": "foreign"}}).to_string();
+    let created = server.post(&format!("{group}/namespaces/ci/repositories"), &object).await;
+    assert_eq!((created.status, &created.json()["kind"]), (201, &"Repository".into()));
+    let (key, content) = (tenon_node::object_keys::repository_key("own"), Some(json!({})));
+    let change = tenon_node::ObjectChange { key, content, expected: None };
+    server.handle().change_object(change, deadline()).await.unwrap();
+
+    let list = server.get(&format!("{group}/repositories")).await.json();
+    assert_eq!(list["items"], json!([created.json()]));
+    let key = tenon_replica::replica::ObjectKey::new("Repository", "ci", "foreign");
+    assert_eq!(server.handle().stored_object(&key).unwrap(), None);
     server.stop().await;
 }
 

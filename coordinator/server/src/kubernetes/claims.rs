@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_fault::Result;
+use tenon_kubernetes::apply::FieldOwners;
 use tenon_node::Handle;
 use tenon_proto::control::v1::Claim;
 use tenon_replica::replica::ObjectKey;
@@ -42,6 +43,7 @@ fn to_volume_claim(claim: &Claim, written: Option<&Value>) -> Value {
     let uid = RunId::default().object_uid(namespace, &format!("{name} {created_at}"));
     let written = written.filter(|it| it["metadata"]["uid"] == *uid);
     let mut object = written.cloned().unwrap_or_else(|| json!({"metadata": {}}));
+    FieldOwners::take(&mut object);
     object["apiVersion"] = "v1".into();
     object["kind"] = KIND.into();
     let metadata = &mut object["metadata"];

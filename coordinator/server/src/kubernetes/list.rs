@@ -15,7 +15,7 @@ use tenon_node::{blocking, is_definition};
 use super::errors::Result;
 use super::read::{ListPage, ObjectSelection, read_definitions_page, read_page, to_api_version};
 use super::responses::{self, current_time};
-use super::{KubernetesCall, KubernetesState};
+use super::{KubernetesCall, KubernetesState, helm};
 
 /// Writes the JSON of a list. Its metadata comes last, because it contains the token for the next
 /// request.
@@ -45,11 +45,12 @@ pub async fn handle_list(
     // A limit of 0 means that there is no limit.
     let limit = parameter("limit").parse::<usize>().ok().filter(|limit| *limit > 0);
     let (state, next) = (call.state.clone(), parameter("continue").to_owned());
+    let warnings = helm::hidden_releases_warning(&call, wanted.kind.kind, &wanted.namespace);
     let writer = ListWriter { state, wanted, format, limit, count: 0, next };
     let first = blocking(move || Ok(writer.write_first_part()));
     let (first, writer) = call.state.api.before_deadline(&call.context, first).await??;
     if writer.is_none() {
-        return Ok(responses::json(StatusCode::OK, first));
+        return Ok(responses::add_warnings(responses::json(StatusCode::OK, first), &warnings));
     }
     // An error aborts the response, so that the client cannot mistake it for a complete list.
     let rest = stream::try_unfold(writer, async |writer| {
@@ -69,7 +70,14 @@ impl ListWriter {
         if is_definition(self.wanted.kind.kind) {
             return read_definitions_page(&self.state.cache, &self.wanted, limit, &self.next);
         }
-        read_page(&self.state.api.node, &self.state.cache, &self.wanted, limit, &self.next)
+        let node = &self.state.api.node;
+        let mut page = read_page(node, &self.state.cache, &self.wanted, limit, &self.next)?;
+        if self.format == ResponseFormat::Json {
+            for item in &mut page.items {
+                *item = helm::with_release(node, &self.wanted.caller, item.clone())?;
+            }
+        }
+        Ok(page)
     }
 
     fn write_first_part(self) -> Result<(Bytes, Option<ListWriter>)> {

@@ -7,6 +7,7 @@
 mod cache;
 mod claims;
 mod errors;
+mod helm;
 mod initial_objects;
 mod list;
 mod logs;
@@ -204,6 +205,9 @@ impl KubernetesCall {
                     None => at.kind.allows(verb),
                 };
                 let is_somewhere = !at.kind.namespaced || !at.namespace.is_empty();
+                if !allows && at.subresource.is_none() {
+                    return Err(Status::verb_not_allowed(at.kind).into());
+                }
                 if !allows || verb == "create" && !is_somewhere {
                     return Err(Status::method_not_allowed().into());
                 }
@@ -229,8 +233,10 @@ impl KubernetesCall {
                     accept::objects(self.header(header::ACCEPT), IncludedObject::default())?;
                 self.refresh().await?;
                 let (node, found) = (self.state.api.node.clone(), self.get(&at).await?);
+                let caller = self.context.caller.clone();
                 let respond = move || {
-                    let found = quotas::with_usage(&node, found)?;
+                    let found =
+                        helm::with_release(&node, &caller, quotas::with_usage(&node, found)?)?;
                     Ok(responses::object_response(StatusCode::OK, at.kind, &found.value(), format))
                 };
                 Ok(blocking(respond).await?)
@@ -258,7 +264,8 @@ impl KubernetesCall {
     /// first to update the watch cache.
     async fn get(&self, at: &ObjectPath) -> Result<Arc<cache::CachedObject>> {
         let (node, cache, at) = (self.state.api.node.clone(), self.state.cache.clone(), at.clone());
-        let read = blocking(move || Ok(read::read_object(&node, &cache, &at)));
+        let caller = self.context.caller.clone();
+        let read = blocking(move || Ok(read::read_object(&node, &cache, &caller, &at)));
         let object = self.state.api.before_deadline(&self.context, read).await??;
         // The objects of older runs are not in the watch cache, so each request has its own copy.
         if Arc::strong_count(&object) == 1 {

@@ -140,6 +140,13 @@ fn is_permitted(caller: &Caller, kind: &ResourceKind, verb: &str, namespace: &st
     caller.is_ok_and(|caller| namespace.is_empty() || caller.can_access(namespace))
 }
 
+/// Returns whether the caller may store objects in a namespace. An empty namespace means any.
+pub fn may_write_objects(caller: &Caller, namespace: &str) -> bool {
+    caller
+        .for_method(WRITE)
+        .is_ok_and(|caller| namespace.is_empty() || caller.can_access(namespace))
+}
+
 fn matches(requested: &str, known: &str) -> bool {
     requested == "*" || requested == known
 }

@@ -14,6 +14,7 @@ use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{ResourceKind, ResourceVersion, Status, convert};
 use tenon_node::Handle;
+use tenon_node::settings::TEKTON_NAMESPACE;
 use tenon_query::page_token::PageToken;
 use tenon_replica::replica::ObjectKey;
 
@@ -319,6 +320,7 @@ impl RunObjectList<'_> {
 pub fn read_object(
     node: &Handle,
     cache: &WatchCache,
+    caller: &Caller,
     at: &ObjectPath,
 ) -> Result<Arc<CachedObject>> {
     let key = ObjectKey::new(at.kind.kind, &at.namespace, &at.name);
@@ -326,7 +328,10 @@ pub fn read_object(
         return Ok(shown);
     }
     match at.kind.kind {
-        namespaces::KIND => {
+        // The cache contains all namespaces that are in use. Helm must not find any others.
+        namespaces::KIND
+            if at.name == TEKTON_NAMESPACE || caller.namespaces().contains(&at.name) =>
+        {
             return Ok(implicit_object(node, namespaces::implicit_namespace(&at.name)));
         }
         "ServiceAccount" if at.name == "default" => {

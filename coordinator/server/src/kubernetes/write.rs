@@ -10,8 +10,9 @@ use serde_json::Value;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, codes};
 use tenon_kubernetes::accept::{self, ResponseFormat};
+use tenon_kubernetes::apply::FieldOwners;
 use tenon_kubernetes::kinds::ObjectOrigin;
-use tenon_kubernetes::options::{DeleteOptions, WriteOptions};
+use tenon_kubernetes::options::{DeleteOptions, WriteOptions, field_manager};
 use tenon_kubernetes::patch::PatchFormat;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::table::IncludedObject;
@@ -24,7 +25,7 @@ use tenon_replica::replica::{ObjectKey, StoredObject};
 use super::cache::{CachedObject, SourceObjects, convert_stored, to_complete_object};
 use super::errors::{KubernetesError, Result};
 use super::responses::{add_warnings, json, object_response};
-use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs};
+use super::{KubernetesCall, claims, helm, namespaces, permissions, quotas, runs};
 
 /// Maximum number of attempts for a write that hits a conflict: a generated name that is taken, or
 /// a concurrent update during a patch.
@@ -57,7 +58,8 @@ pub async fn handle_write(
         "patch" => Some(PatchFormat::read(call.header(header::CONTENT_TYPE), at.kind)?),
         _ => None,
     };
-    let request = WriteRequest { at, body, patch, options };
+    let field_manager = field_manager(&call.parameters)?;
+    let request = WriteRequest { at, body, patch, options, field_manager };
     if verb == "create" {
         return create(call, &request, format).await;
     }
@@ -149,9 +151,7 @@ async fn create_object(
         if is_there {
             return Err(Status::already_exists(at.kind, &at.name).into());
         }
-        let mut new = new;
-        secrets::hide_values(&mut new);
-        return Ok(new);
+        return Ok(preview(new));
     }
     if at.kind.kind == claims::KIND {
         return create_claim(call, at, new).await;
@@ -159,6 +159,13 @@ async fn create_object(
     let change = ObjectChange { key: key(at), content: Some(new), expected: Some(0) };
     let stored = store(call, change).await?;
     read_after_write(call, at, stored).await
+}
+
+/// Returns an object as clients would see it after it was stored.
+fn preview(mut object: Value) -> Value {
+    FieldOwners::take(&mut object);
+    secrets::hide_values(&mut object);
+    object
 }
 
 /// Creates a claim. Also stores the object that the client has sent, so that its labels and other
@@ -215,7 +222,7 @@ async fn read_after_write(
 }
 
 fn key(at: &ObjectPath) -> ObjectKey {
-    ObjectKey::new(at.kind.kind, &at.namespace, &at.name)
+    ObjectKey::new(at.kind.key_kind(), &at.namespace, &at.name)
 }
 
 /// Handles `PUT` and `PATCH` requests, which change an existing object.
@@ -244,6 +251,10 @@ async fn change(
         _ => blocking(move || node.stored_object(&own)).await?,
     };
     let version = stored.as_ref().map(|stored| stored.version);
+    let owners = match &stored {
+        Some(stored) => FieldOwners::read(&stored.content),
+        None => Some(FieldOwners::default()),
+    };
     // The stored object of a claim is only a part of the claim.
     let stored = stored.filter(|_| at.kind.kind != claims::KIND);
     if let Some(stored) = &stored
@@ -259,6 +270,9 @@ async fn change(
     }
     let mut before = stored.as_ref().map_or_else(|| known.value().into_owned(), to_complete_object);
     before["metadata"]["resourceVersion"] = known.outline()["metadata"]["resourceVersion"].clone();
+    if let Some(owners) = owners.filter(|_| at.kind.home != ObjectOrigin::Run) {
+        owners.write(&mut before);
+    }
     let before = Arc::new(before);
     let AdmittedObject { json, size, mut warnings, changes_run_spec, .. } =
         admit(call, request, Some(Arc::clone(&before))).await?;
@@ -284,8 +298,7 @@ async fn change(
         return answer(&known.value());
     }
     if options.dry_run {
-        let mut new = new;
-        secrets::hide_values(&mut new);
+        let mut new = preview(new);
         new["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
         return answer(&new);
     }
@@ -318,7 +331,7 @@ async fn delete(
             claims::KIND => delete_claim(call, at).await?,
             kind => {
                 if kind == namespaces::KIND {
-                    delete_namespace_content(call, at).await?;
+                    delete_namespace_content(call, at, known).await?;
                 }
                 let change = ObjectChange { key: key(at), content: None, expected: None };
                 store(call, change).await?;
@@ -329,7 +342,11 @@ async fn delete(
 }
 
 /// Deletes all runs, claims and stored objects in a namespace.
-async fn delete_namespace_content(call: &KubernetesCall, at: &ObjectPath) -> Result<()> {
+async fn delete_namespace_content(
+    call: &KubernetesCall,
+    at: &ObjectPath,
+    namespace: &Value,
+) -> Result<()> {
     let (api, context) = (&call.state.api, &call.context);
     let (node, name) = (api.node.clone(), at.name.clone());
     let runs = blocking(move || {
@@ -344,7 +361,13 @@ async fn delete_namespace_content(call: &KubernetesCall, at: &ObjectPath) -> Res
         api.before_deadline(context, api.node.discard_run(run, context.deadline)).await?;
     }
     delete_claims(call, &at.name).await?;
+    let (node, namespace) = (api.node.clone(), namespace.clone());
+    let revisions = blocking(move || helm::uninstalling_revisions(&node, &namespace)).await?;
     api.before_deadline(context, api.node.clear_namespace(&at.name, context.deadline)).await?;
+    for StoredObject { key, content, .. } in revisions {
+        let content = Some(Arc::unwrap_or_clone(content));
+        store(call, ObjectChange { key, content, expected: None }).await?;
+    }
     // A namespace that was never created explicitly is stored first, so that its deletion creates
     // an event for watching clients.
     let made = namespaces::implicit_namespace(&at.name);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_fault::Result;
+use tenon_kubernetes::apply::FieldOwners;
 use tenon_kubernetes::kinds::{self, ObjectOrigin};
 use tenon_kubernetes::{events, pods};
 use tenon_node::{Handle, is_definition};
@@ -15,7 +16,7 @@ use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 
 use super::object::{PackedObject, key_of, set_kind};
 use super::state::{MAX_CHANGES_BYTES, ObjectSource, SourceObjects};
-use crate::kubernetes::{claims, namespaces};
+use crate::kubernetes::{claims, helm, namespaces};
 
 /// Kubernetes objects that were read from the coordinator for an update of the watch cache.
 pub struct LoadedObjects {
@@ -35,16 +36,22 @@ pub fn load_all(node: &Handle) -> Result<LoadedObjects> {
         found.push(load_run(node, run, None)?);
     }
     let stored = kinds::ALL.iter().filter(|it| it.home == ObjectOrigin::Stored);
-    let stored = stored.map(|it| it.kind).chain([namespaces::KIND]);
+    let stored = stored.map(|it| it.key_kind()).chain([namespaces::KIND]);
     for kind in stored.collect::<BTreeSet<_>>() {
         node.visit_stored_objects(kind, None, &mut |object| {
-            names.insert(object.key.namespace.clone());
+            names.extend(used_namespace(&object));
             found.push(load_stored(object));
             ControlFlow::Continue(())
         })?;
     }
     add_claims_and_namespaces(node, index, names, &mut found)?;
     Ok(LoadedObjects { index, found })
+}
+
+/// Returns the namespace that exists because it contains `object`. A Helm release does not count, so
+/// that a chart can create and delete the namespace of its own release.
+fn used_namespace(object: &StoredObject) -> Option<String> {
+    (!helm::is_release(&object.content)).then(|| object.key.namespace.clone())
 }
 
 /// Appends the objects for all claims to `found`. Also appends a Namespace object for each
@@ -93,9 +100,11 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
             }),
             // All claims are read below.
             ChangedSubject::Object(key) if key.kind == claims::KIND => {}
+            // Tenon's internal objects, such as repositories, must never reach the cache.
+            ChangedSubject::Object(key) if kinds::find_stored(&key.kind).is_none() => {}
             ChangedSubject::Object(key) => match node.stored_object(&key)? {
                 Some(object) => {
-                    names.insert(key.namespace.clone());
+                    names.extend(used_namespace(&object));
                     found.push(load_stored(object));
                 }
                 None => {
@@ -236,7 +245,8 @@ pub fn to_complete_object(object: &StoredObject) -> Value {
         Value::Object(fields) => Value::Object(fields.clone()),
         _ => json!({}),
     };
-    match kinds::ALL.iter().find(|it| it.kind == object.key.kind) {
+    FieldOwners::take(&mut value);
+    match kinds::find_stored(&object.key.kind) {
         Some(kind) => set_kind(&mut value, kind),
         None => value["kind"] = object.key.kind.as_str().into(),
     }
