@@ -420,3 +420,44 @@ fn kubectl_explains_what_is_possible() {
         }
     }
 }
+
+#[test]
+fn kubectl_removes_what_a_directory_no_longer_contains() {
+    let fleet = Fleet::start(1);
+    let kubectl = Kubectl { program: "kubectl".to_owned(), fleet: &fleet };
+    let skipping = format!("{TASK}  stepTemplate: {{env: [{{name: SKIP_TESTS, value: '1'}}]}}\n");
+    kubectl.with(&["apply", "--server-side"], &skipping).expect(0);
+    kubectl.says(&["label", "task", "greet", "team=blue"]);
+    let diff = kubectl.with(&["diff", "--server-side"], TASK).expect(1);
+    assert!(diff.stdout.contains("-  stepTemplate:"), "{diff:?}");
+    kubectl.with(&["apply", "--server-side"], TASK).expect(0);
+    let task = kubectl.json(&["get", "task", "greet"]);
+    assert!(task["spec"].get("stepTemplate").is_none(), "{task}");
+    assert_eq!(task["metadata"]["labels"]["team"], "blue");
+
+    let map = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n");
+    kubectl.with(&["apply"], &map("old")).expect(0);
+    // Before version 1.22, kubectl lists an API version of Ingress that no longer exists.
+    if kubectl.minor() >= 22 {
+        let pruned = kubectl.with(&["apply", "--prune", "--all"], &map("new")).expect(0);
+        assert!(pruned.stdout.contains("configmap/old pruned"), "{pruned:?}");
+    }
+}
+
+#[test]
+fn kubectl_knows_the_objects_around_pipelines() {
+    let fleet = Fleet::start(1);
+    let kubectl = Kubectl { program: "kubectl".to_owned(), fleet: &fleet };
+    let binding = "apiVersion: triggers.tekton.dev/v1alpha1\nkind: TriggerBinding\n\
+                   metadata: {name: push}\nspec: {params: [{name: branch, value: main}]}\n";
+    kubectl.with(&["apply"], binding).expect(0);
+    let table = kubectl.says(&["get", "el,tri,tb,ctb,tt,ni,ci"]);
+    assert!(table.contains("PARAMS") && table.contains("/push"), "{table}");
+
+    kubectl.says(&["create", "role", "system:reader", "--verb=get", "--resource=pods"]);
+    assert_eq!(kubectl.json(&["get", "role", "system:reader"])["rules"][0]["verbs"][0], "get");
+    kubectl.says(&["create", "rolebinding", "readers", "--role=system:reader", "--user=ann"]);
+    assert_eq!(kubectl.json(&["get", "rolebinding", "readers"])["subjects"][0]["name"], "ann");
+    let refused = kubectl.fails(&["create", "job", "once", "--image=busybox"]);
+    assert!(refused.contains("use a TaskRun"), "{refused}");
+}

@@ -40,6 +40,7 @@ mod git_clone;
 mod git_mirrors;
 mod git_redirects;
 mod guards;
+mod helm;
 mod images;
 mod imports;
 mod inputs;

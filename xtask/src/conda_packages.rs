@@ -35,6 +35,14 @@ pub const SEAWEEDFS: Package = Package {
     variable: "TENON_WEED",
 };
 
+/// The Helm client for the tests of the Kubernetes API.
+pub const HELM: Package = Package {
+    name: "kubernetes-helm-4.2.0-h519d9b9_0",
+    sha256: "3ffe57d53a8e727ac8c896efad0c2cd334bda2aa9d79332a0b63beccbbff693b",
+    program: "bin/helm",
+    variable: "TENON_HELM",
+};
+
 /// The baseline for transfers to and from an object store.
 pub const RCLONE: Package = Package {
     name: "rclone-1.73.3-h519d9b9_0",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use crate::command::Result;
-use crate::conda_packages::{GITEA, SEAWEEDFS};
+use crate::conda_packages::{GITEA, HELM, SEAWEEDFS};
 use crate::debian_packages::unpack_program;
 use crate::docker_daemon::{self, DockerDaemon};
 use crate::registry::Registries;
@@ -58,6 +58,7 @@ impl TestEnvironment {
         let programs = [
             ("TENON_PROMETHEUS", unpack_program("prometheus", "usr/bin")?),
             (GITEA.variable, GITEA.prepare_program(ask)?),
+            (HELM.variable, HELM.prepare_program(ask)?),
             (SEAWEEDFS.variable, SEAWEEDFS.prepare_program(ask)?),
             // Installing the package would start a system-wide service.
             ("TENON_NGINX", unpack_program("nginx", "usr/sbin/nginx")?),
