@@ -211,7 +211,8 @@ async fn read_after_write(
     stored: StoredObject,
 ) -> Result<Value> {
     call.state.cache.catch_up().await?;
-    let SourceObjects { newest_index, objects, .. } = convert_stored(stored);
+    let SourceObjects { newest_index, objects, .. } =
+        convert_stored(stored, &call.state.api.node.public_url());
     let own = objects.into_iter().next().unwrap_or_default();
     Ok(match call.get(at).await {
         Ok(shown) if at.kind.kind == claims::KIND => shown.value().into_owned(),
@@ -258,7 +259,10 @@ async fn change(
     // The stored object of a claim is only a part of the claim.
     let stored = stored.filter(|_| at.kind.kind != claims::KIND);
     if let Some(stored) = &stored
-        && !convert_stored(stored.clone()).objects.iter().any(|now| known.equals(now))
+        && !convert_stored(stored.clone(), &call.state.api.node.public_url())
+            .objects
+            .iter()
+            .any(|now| known.equals(now))
     {
         // The object in the cache is older than the stored one, so that its `resourceVersion`
         // cannot be used for the comparison.

@@ -11,6 +11,7 @@ use tenon_fault::Result;
 use tenon_kubernetes::apply::FieldOwners;
 use tenon_kubernetes::kinds::{self, ObjectOrigin};
 use tenon_kubernetes::{events, pods};
+use tenon_node::listeners::{EVENT_LISTENER, ListenerName};
 use tenon_node::{Handle, is_definition};
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 
@@ -40,7 +41,7 @@ pub fn load_all(node: &Handle) -> Result<LoadedObjects> {
     for kind in stored.collect::<BTreeSet<_>>() {
         node.visit_stored_objects(kind, None, &mut |object| {
             names.extend(used_namespace(&object));
-            found.push(load_stored(object));
+            found.push(load_stored(object, &node.public_url()));
             ControlFlow::Continue(())
         })?;
     }
@@ -105,7 +106,7 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
             ChangedSubject::Object(key) => match node.stored_object(&key)? {
                 Some(object) => {
                     names.extend(used_namespace(&object));
-                    found.push(load_stored(object));
+                    found.push(load_stored(object, &node.public_url()));
                 }
                 None => {
                     let gone = |source| SourceObjects {
@@ -217,17 +218,22 @@ fn convert_run_object(mut object: Value, only: Option<&str>) -> Option<Vec<Value
 }
 
 /// Converts a stored object to the form in which the watch cache keeps it.
-pub(super) fn load_stored(object: StoredObject) -> SourceObjects {
+pub(super) fn load_stored(object: StoredObject, public_url: &str) -> SourceObjects {
     let is_packed = is_definition(&object.key.kind);
-    let mut found = convert_stored(object);
+    let mut found = convert_stored(object, public_url);
     found.packed = found.objects.first_mut().filter(|_| is_packed).map(PackedObject::take_from);
     found
 }
 
 /// Converts a stored object to the form that clients see. The values of Secrets are removed.
-pub fn convert_stored(object: StoredObject) -> SourceObjects {
+pub fn convert_stored(object: StoredObject, public_url: &str) -> SourceObjects {
     let mut value = to_complete_object(&object);
     let StoredObject { key, version: newest_index, .. } = object;
+    if key.kind == EVENT_LISTENER {
+        let url = ListenerName::new(&key.namespace, &key.name).url(public_url);
+        let conditions = ["Available", "Ready"].map(|name| json!({"type": name, "status": "True"}));
+        value["status"] = json!({"address": {"url": url}, "conditions": conditions});
+    }
     tenon_kubernetes::secrets::hide_values(&mut value);
     SourceObjects {
         source: ObjectSource::Stored(key),

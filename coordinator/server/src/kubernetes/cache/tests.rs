@@ -177,17 +177,17 @@ fn a_definition_is_kept_as_text_and_keeps_its_content_and_versions() {
         let content = json!({"metadata": metadata, "spec": {"params": params}}).into();
         StoredObject { key: key.clone(), uid: "1".to_owned(), created: Time(0), version, content }
     };
-    let whole = |version| convert_stored(stored(version)).objects.remove(0);
+    let whole = |version| convert_stored(stored(version), "").objects.remove(0);
     let with_version = |value, index| CachedObject::new(value, ResourceVersion::complete(index));
-    let mut state = CacheState::new(1, 0, vec![load_stored(stored(1))]);
+    let mut state = CacheState::new(1, 0, vec![load_stored(stored(1), "")]);
     let first = state.get(&key).unwrap().clone();
     assert_eq!(first.value(), with_version(whole(1), 1).value());
     assert_eq!(first.outline()["metadata"]["labels"]["a"], "b");
     assert!(first.kept_bytes() * 10 < first.size, "{} {}", first.kept_bytes(), first.size);
     assert!(first.equals(&whole(1)) && !first.equals(&whole(2)));
 
-    state.apply(2, vec![load_stored(stored(2))]);
-    state.apply(3, vec![load_stored(stored(2))]);
+    state.apply(2, vec![load_stored(stored(2), "")]);
+    state.apply(3, vec![load_stored(stored(2), "")]);
     state.apply(4, vec![found(ObjectSource::Stored(key.clone()), 4, Vec::new())]);
     let changes: Vec<_> = state.changes(0, "Pipeline", "").unwrap().collect();
     let [(_, modified), (_, deleted)] = changes[..] else { panic!("{changes:?}") };
