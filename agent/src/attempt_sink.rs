@@ -1,10 +1,11 @@
 //! The channel through which a running attempt sends its reports to the agent's main loop.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures_util::future::BoxFuture;
 use tenon_blobs::ChunkStore;
-use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, report};
+use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, Warning, report};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::backend::Sink;
@@ -12,10 +13,13 @@ use crate::clock::now_ms;
 use crate::cluster_files::ClusterStore;
 use crate::directory_caches::{AttemptCaches, Saves};
 use crate::preparation::PreparationTimer;
-use crate::record::PendingMark;
+use crate::record::{AttemptMasker, PendingMark};
 use crate::running_attempt::DirectoryCaches;
 use crate::step_spans::SpanForwarder;
 use crate::{AgentOptions, CredentialSources};
+
+/// The beginning of the notes that are stored with the run.
+const WARNING_PREFIX: &str = "warning: ";
 
 /// A message from a running attempt to the agent's main loop.
 pub(crate) enum AttemptMessage {
@@ -50,6 +54,10 @@ pub(crate) struct AttemptSink {
     inputs_use: Mutex<Option<InputsUse>>,
     credentials: CredentialSources,
     span_forwarder: Option<SpanForwarder>,
+    /// The masker for notes. Until it is set, only the coordinators mask them.
+    masker: Mutex<AttemptMasker>,
+    /// Whether the end of the attempt has been reported. Later warnings cannot be stored.
+    has_ended: AtomicBool,
 }
 
 impl AttemptSink {
@@ -65,7 +73,14 @@ impl AttemptSink {
             inputs_use,
             credentials,
             span_forwarder,
+            masker: Mutex::default(),
+            has_ended: AtomicBool::new(false),
         }
+    }
+
+    /// Marks the sink as that of an attempt whose end has already been reported.
+    pub(crate) fn after_end(self) -> AttemptSink {
+        AttemptSink { has_ended: AtomicBool::new(true), ..self }
     }
 
     /// Returns the last value that was passed to [`Sink::set_inputs_use`].
@@ -88,6 +103,7 @@ impl AttemptSink {
     /// the files of the attempt be deleted.
     pub(crate) async fn end(&self, ended: Ended) {
         let (safe, is_safe) = oneshot::channel();
+        self.has_ended.store(true, Ordering::Relaxed);
         let (time_ms, what) = (now_ms(), report::What::Ended(ended));
         self.report_preparation(&what, time_ms).await;
         let reported = UnnumberedReport {
@@ -178,15 +194,58 @@ impl Sink for AttemptSink {
         }));
     }
 
+    fn mask_notes(&self, masker: &AttemptMasker) {
+        *self.masker.lock().unwrap_or_else(PoisonError::into_inner) = masker.clone();
+    }
+
     fn note<'a>(&'a self, what: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            let masker = self.masker.lock().unwrap_or_else(PoisonError::into_inner).current();
+            let message = masker.mask(what);
+            if what.starts_with(WARNING_PREFIX) && !self.has_ended.load(Ordering::Relaxed) {
+                let warning = Warning { message: message.clone() };
+                self.report(now_ms(), report::What::Warning(warning), None).await;
+            }
             let note = Progress {
                 attempt: Some(self.attempt.clone()),
-                what: what.to_owned(),
+                what: message,
                 note: true,
                 ..Progress::default()
             };
             let _ = self.reports.send(AttemptMessage::Progress(note)).await;
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends notes through a sink, and returns the warnings that it reports.
+    async fn stored(notes: &[&str], prepare: impl Fn(AttemptSink) -> AttemptSink) -> Vec<String> {
+        let (sender, mut receiver) = mpsc::channel(16);
+        let sink = prepare(AttemptSink::new(AttemptId::default(), sender));
+        let masker = AttemptMasker::default();
+        sink.mask_notes(&masker);
+        masker.add([b"late-secret".to_vec()]);
+        for note in notes {
+            sink.note(note).await;
+        }
+        let mut warnings = Vec::new();
+        while let Ok(message) = receiver.try_recv() {
+            if let AttemptMessage::Report(sent) = message
+                && let report::What::Warning(warning) = sent.what
+            {
+                warnings.push(warning.message);
+            }
+        }
+        warnings
+    }
+
+    #[tokio::test]
+    async fn warnings_are_masked_and_reported_until_the_attempt_has_ended() {
+        let notes = ["saved artifact a", "warning: cannot read late-secret"];
+        assert_eq!(stored(&notes, |sink| sink).await, ["warning: cannot read ***"]);
+        assert!(stored(&notes, AttemptSink::after_end).await.is_empty());
     }
 }

@@ -67,8 +67,13 @@ pub trait Sink: Send + Sync {
     /// Sends the progress of an operation, such as an image pull, for live displays. The update can
     /// be lost.
     fn progress(&self, what: &str, done: u64, total: u64);
-    /// Sends a message that is shown to the user once.
+    /// Sends a message that is shown to the user once. If it starts with `warning: `, it is also
+    /// stored with the run. Other notes only reach the users of local runs and shells.
     fn note<'a>(&'a self, what: &'a str) -> BoxFuture<'a, ()>;
+    /// Masks all further notes like the output of the steps.
+    fn mask_notes(&self, masker: &crate::record::AttemptMasker) {
+        let _ = masker;
+    }
     /// Records that an image pull has ended, successfully or not. `since_ms` is the time at which
     /// it started.
     fn pulled(&self, image: &str, since_ms: i64, failed: bool) {

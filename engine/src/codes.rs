@@ -1,5 +1,6 @@
 //! The error codes of this crate. The comments become `docs/reference/errors.md`.
 
+pub const AGENT_WARNING: &str = "agent/warning"; // The reason of a `task-message` event with a warning of the task's agent.
 pub const ARTIFACTS_ANNOTATION: &str = "artifacts/annotation"; // The annotation that declares artifacts is invalid, so the task will fail.
 pub const ARTIFACTS_NOT_SAVED: &str = "artifacts/not-saved"; // The steps have succeeded, but an artifact could not be saved.
 pub const CACHE_ANNOTATION: &str = "cache/annotation"; // A cache annotation has an invalid value.

@@ -41,7 +41,8 @@ pub enum Kind {
     /// An attempt moves to another agent because its agent was lost. No second `task-start`
     /// follows.
     TaskLost,
-    /// The executor of a custom task reports a `message`, and optionally a `reason`.
+    /// The executor of a custom task reports a `message`, and optionally a `reason`. With the reason
+    /// `agent/warning`, the message is a warning from the agent of any task.
     TaskMessage,
     /// A step starts.
     StepStart,

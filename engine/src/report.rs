@@ -97,6 +97,13 @@ pub enum Report {
         /// The duration of the preparation, and the images that were pulled.
         prepared: Box<Preparation>,
     },
+    /// The agent has a warning for the user. Only runs of generation 16 get this report.
+    Warning {
+        /// The time of the warning, by the agent's clock.
+        time: Time,
+        /// The text for users.
+        message: String,
+    },
     /// The agent has read the test reports that the task has written.
     Tested {
         /// The time at which the reports were read, by the agent's clock.
@@ -188,6 +195,7 @@ impl Report {
             | Report::StepStarted { time, .. }
             | Report::Output { time, .. }
             | Report::SidecarStarted { time, .. }
+            | Report::Warning { time, .. }
             | Report::ArtifactsSaved { time, .. }
             | Report::DirectoryCachesSaved { time, .. }
             | Report::Ended { time, .. } => believe(time),
@@ -222,6 +230,7 @@ impl Report {
             | Report::SidecarEnded { time, .. }
             | Report::Prepared { time, .. }
             | Report::Tested { time, .. }
+            | Report::Warning { time, .. }
             | Report::ArtifactsSaved { time, .. }
             | Report::DirectoryCachesSaved { time, .. }
             | Report::Ended { time, .. } => *time,

@@ -206,6 +206,19 @@ fn the_end_event_contains_the_preparation() {
 }
 
 #[test]
+fn a_limited_number_of_warnings_become_events() {
+    let mut sim = two_steps().does("tr", &[AgentBehavior::Hangs]);
+    let attempt = place(&mut sim);
+    for _ in 0..40 {
+        sim.report(&attempt, Report::Warning { time: sim.now, message: "é".repeat(5_000) });
+    }
+    sim.end(&attempt, Outcome::Ran);
+    let warnings: Vec<&str> = sim.events.iter().filter_map(|event| event.warning()).collect();
+    assert_eq!((warnings.len(), warnings[0].len()), (33, 2048));
+    assert_eq!(warnings[32], "warning: this attempt has more than 32 warnings");
+}
+
+#[test]
 fn the_transition_time_of_a_condition_changes_with_its_message() {
     let mut sim = Sim::new(pipeline(json!({"tasks": [
         task("first", &[], json!({})),

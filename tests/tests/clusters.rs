@@ -145,7 +145,7 @@ spec:
 "#;
 
 /// The cluster's kubeconfig.
-fn kubeconfig(second: &Fleet) -> String {
+pub fn kubeconfig(second: &Fleet) -> String {
     std::env::var("TENON_TEST_KUBECONFIG").unwrap_or_else(|_| {
         let text = second.ask(&["cluster", "kubeconfig"]).expect(0).stdout;
         second.tenon.file("kubeconfig", &text).display().to_string()
@@ -209,7 +209,8 @@ fn told(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
         "description",
     ];
     let mut told: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-    for event in events {
+    // Warnings describe the limitations of one backend.
+    for event in events.iter().filter(|event| event["reason"] != "agent/warning") {
         let of = event["taskRun"].as_str().or(event["task"].as_str()).unwrap_or_default();
         // The output of a sidecar has no fixed order relative to the steps.
         let beside = if event["kind"] == "sidecar-log" { " beside" } else { "" };

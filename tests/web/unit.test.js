@@ -81,6 +81,12 @@ test('an event changes only its own task', () => {
   assert.equal(defaultStep(after).task.name, 'unit');
 });
 
+test('a warning of an agent is listed once with its TaskRun', () => {
+  const warning = { kind: 'task-message', task: 'a', taskRun: 'r-a', reason: 'agent/warning', message: 'warning: lost' };
+  const after = [{ ...warning, seq: 1 }, { ...warning, seq: 2 }].reduce(applyEvent, { seq: 0, tasks: [] });
+  assert.deepEqual(after.tasks[0].runs[0].warnings, ['warning: lost']);
+});
+
 test('the layout places tasks after their dependencies and routes edges around tasks', () => {
   const tasks = [{ name: 'a', after: [] }, { name: 'b', after: ['a'] }, { name: 'c', after: ['b', 'a'] }, { name: 'd', after: [] }];
   const { positions, edges } = layoutGraph(tasks);

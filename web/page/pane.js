@@ -41,6 +41,7 @@ export function LogPane({ view, selection }) {
     ${attempt?.steps?.length > 0 && html`<ul class="steps">${attempt.steps.map((/** @type {any} */ entry) => html`<li key=${entry.name}>
       <a href="${taskUrl}/${encodeURIComponent(entry.name)}${attemptNumber < attempts.length ? `?attempt=${attemptNumber}` : ''}" aria-current=${entry === step ? 'true' : undefined}>
         <${StatusBadge} status=${entry.status} short=${true} />${sanitize(entry.name)} ${entry.startedAt && html`<small><${Duration} from=${entry.startedAt} to=${entry.endedAt} /></small>`}</a></li>`)}</ul>`}
+    ${run?.warnings && html`<ul class="caches warnings" aria-label="Warnings">${run.warnings.map((/** @type {string} */ warning) => html`<li key=${warning}>${sanitize(warning)}</li>`)}</ul>`}
     <${CacheNotes} attempt=${attempt} />
     ${step?.startedAt
       ? html`<${StepLog} key=${`${view.run.id} ${run.name} ${step.name} ${attemptNumber}`} view=${view} task=${task} run=${run} step=${step} attempt=${attemptNumber} />`

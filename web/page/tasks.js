@@ -65,6 +65,9 @@ function updateTask(task, event) {
 /** @param {TaskRun} run @param {RunEvent} event @returns {TaskRun} */
 function updateTaskRun(run, event) {
   const { kind, status, message = '', time } = event;
+  if (kind === 'task-message' && event.reason === 'agent/warning') {
+    return { ...run, warnings: [...new Set([...(run.warnings ?? []), message])] };
+  }
   switch (kind) {
     case 'task-queued':
     case 'task-message': return { ...run, why: message };

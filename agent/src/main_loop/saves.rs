@@ -52,7 +52,7 @@ impl MainLoop {
     }
 
     pub(super) fn start_saves(&mut self, saves: Saves) {
-        let sink = AttemptSink::new(saves.attempt.clone(), self.reports.clone());
+        let sink = AttemptSink::new(saves.attempt.clone(), self.reports.clone()).after_end();
         let (chunks, lease) = (self.workspaces.chunk_store(), self.lease_manager.lease.view());
         let (backend, floor) = (self.backend.clone(), self.options.floor.bytes);
         let (exiting, stop) = (self.saves.exiting.clone(), self.saves.unwanted.child_token());

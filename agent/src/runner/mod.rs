@@ -158,6 +158,7 @@ fn create_masker_and_token_writer(
 ) -> (AttemptMasker, TokenWriter) {
     let masker = AttemptMasker::new(&plan.secrets);
     masker.add(plan.external_secrets.iter().cloned());
+    attempt.sink.mask_notes(&masker);
     let sources = attempt.sink.credential_sources();
     let tokens = TokenWriter::new(&sources, &attempt.id, &attempt.dir, &masker);
     (masker, tokens)

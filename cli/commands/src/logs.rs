@@ -29,7 +29,7 @@ impl Terminal for StaticTerminal {
 
 /// The names of all kinds of events, separated by spaces.
 pub const EVENT_KINDS: &str = "run-queued run-start run-end task-queued task-start task-retry task-lost task-end task-skip \
-    step-start step-log step-end sidecar-start sidecar-log sidecar-end resolver-start resolver-end agent-up agent-down \
+    task-message step-start step-log step-end sidecar-start sidecar-log sidecar-end resolver-start resolver-end agent-up agent-down \
     agent-ready agent-not-ready leader-change error debug";
 
 pub fn print_logs(runs: &dyn RunSource, args: &LogsArgs) -> Result<Exit, Failure> {
@@ -39,7 +39,7 @@ pub fn print_logs(runs: &dyn RunSource, args: &LogsArgs) -> Result<Exit, Failure
         return log_lines::print_lines(runs, &run, args);
     }
     let is_json = args.output == EventsOutput::Json;
-    // Without `--kind`, the text output only contains what steps have printed.
+    // Without `--kind`, the text output only contains what steps have printed, and warnings.
     let logs_only = !is_json && kinds.is_empty();
     let (task, step) = (args.task.clone(), args.step.clone());
     // If the run is in progress and `--follow` is set, the selected task or step may start later.

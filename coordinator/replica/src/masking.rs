@@ -122,6 +122,7 @@ impl SecretValues {
                 let images = prepared.pulls.iter_mut().map(|pull| &mut pull.image);
                 images.for_each(|image| self.hide_text(image, &|_| false, budget));
             }
+            Report::Warning { message, .. } => self.mask(message, budget),
             Report::Tested { tests, .. } => {
                 tests
                     .warnings
@@ -283,7 +284,9 @@ pub(crate) fn needs_index(report: &Report) -> bool {
                 || inputs.is_some()
         }
         Report::Prepared { prepared, .. } => !prepared.pulls.is_empty(),
-        Report::Tested { .. } | Report::DirectoryCachesSaved { .. } => true,
+        Report::Tested { .. } | Report::Warning { .. } | Report::DirectoryCachesSaved { .. } => {
+            true
+        }
         _ => false,
     }
 }

@@ -18,6 +18,7 @@ pub(crate) fn limit_report(report: &mut Report, max_proposal_bytes: usize) {
     let shorten = |text: &mut String| text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
     match report {
         Report::StepEnded { end, .. } => shorten(&mut end.message),
+        Report::Warning { message, .. } => shorten(message),
         Report::Prepared { prepared, .. } => {
             prepared.pulls.iter_mut().for_each(|pull| shorten(&mut pull.image));
         }

@@ -78,6 +78,7 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
         What::Prepared(prepared) => {
             Report::Prepared { time, prepared: Box::new(prepared_from_wire(prepared)) }
         }
+        What::Warning(warning) => Report::Warning { time, message: warning.message },
         What::Tested(tested) => Report::Tested { time, tests: Box::new(tested_from_wire(tested)) },
         What::ArtifactsSaved(saved) => {
             let duration_ms = saved.duration_ms.and_then(|millis| u32::try_from(millis).ok());

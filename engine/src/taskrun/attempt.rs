@@ -119,6 +119,9 @@ pub(crate) struct Attempt {
     /// The message about the first artifact that could not be saved on the current agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) unsaved_artifact: Option<String>,
+    /// The number of events with warnings of agents.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) warnings: u32,
     /// The earliest time at which the attempt can be assigned to an agent again after an
     /// infrastructure failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -126,6 +129,10 @@ pub(crate) struct Attempt {
     /// `None` if the run has no context, or if the attempt has ended or never left the run's queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) details: Option<Box<PlacementDetails>>,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl Attempt {
@@ -161,6 +168,7 @@ impl Attempt {
             prepared: None,
             tests: None,
             unsaved_artifact: None,
+            warnings: 0,
             not_before: None,
             details: None,
         };

@@ -26,7 +26,8 @@ impl TaskRunState {
 
     /// Applies a report from the agent that currently runs the attempt.
     pub(crate) fn report(&mut self, ctx: &mut Context<'_>, report: Report) -> AttemptChange {
-        if self.attempt.phase == AttemptPhase::Placed && !matches!(report, Report::Ended { .. }) {
+        let has_started = !matches!(report, Report::Ended { .. } | Report::Warning { .. });
+        if self.attempt.phase == AttemptPhase::Placed && has_started {
             self.started(ctx, report.time());
         }
         match report {
@@ -88,6 +89,10 @@ impl TaskRunState {
                     prepared.pulls.iter_mut().for_each(|pull| pull.failed = false);
                 }
                 self.attempt.prepared = Some(prepared);
+                AttemptChange::None
+            }
+            Report::Warning { time, message } => {
+                self.record_warning(ctx, time, message);
                 AttemptChange::None
             }
             Report::Tested { mut tests, .. } => {

@@ -67,6 +67,9 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
             };
             style.paint(Paint::DIM, &format!("waiting{agent}{why}"))
         }
+        Kind::TaskMessage if event.warning().is_some() => {
+            style.paint(Paint::WARN, &remove_control_characters(event.warning()?, false))
+        }
         // The message can contain a command with which the user can answer the task. It is shown
         // without changes, so that it can be copied.
         Kind::TaskMessage => {

@@ -47,13 +47,15 @@ pub struct Options {
     pub live: bool,
     /// Whether to show only errors and the summary.
     pub quiet: bool,
-    /// Whether to show only log lines, without messages and without the summary.
+    /// Whether to show only log lines and warnings, without messages and without the summary.
     pub logs_only: bool,
     /// Whether to start each line with its time.
     pub timestamps: bool,
     /// Whether the caller prints the error for a run that is rejected before any task starts. If
     /// so, the display omits that error to avoid duplication.
     pub refusals_told: bool,
+    /// Whether to omit the warnings of agents, because the caller prints them.
+    pub omits_warnings: bool,
 }
 
 impl Options {
@@ -66,6 +68,7 @@ impl Options {
             logs_only: false,
             timestamps: false,
             refusals_told: false,
+            omits_warnings: false,
         }
     }
 }
@@ -131,8 +134,10 @@ impl Pretty {
         let shown = since.is_some();
         // The reason why a reference cannot be resolved is also the reason why the run is rejected.
         let is_told = self.options.refusals_told && event.kind == Kind::ResolverEnd;
+        let is_warning = event.warning().is_some();
+        let is_told = is_told || is_warning && self.options.omits_warnings;
         let quiet = is_told || self.options.quiet && event.kind != Kind::RunEnd;
-        if shown && !quiet && !self.options.logs_only {
+        if shown && !quiet && (is_warning || !self.options.logs_only) {
             let mut told = String::new();
             event_lines::write_event_line(event, &self.tasks, self.options.style, &mut told);
             if self.options.timestamps && !told.is_empty() {

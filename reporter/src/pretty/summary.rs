@@ -84,7 +84,9 @@ pub fn value_text(value: &(impl serde::Serialize + ?Sized)) -> String {
 }
 
 fn write_failure(row: &TaskRow, style: Style, out: &mut TerminalText) {
-    if !row.is_bad() {
+    // If the run times out, its tasks count as cancelled.
+    let has_waited_in_vain = row.status == Some(Status::Cancelled) && row.start_warning.is_some();
+    if !row.is_bad() && !has_waited_in_vain {
         return;
     }
     match &row.failure {
@@ -134,10 +136,12 @@ fn write_excerpt(row: &TaskRow, failure: &Failure, style: Style, out: &mut Termi
 /// image pull failed.
 fn write_message(row: &TaskRow, style: Style, out: &mut TerminalText) {
     let Some(message) = &row.message else { return };
-    let lines = message.lines().chain(row.slow_pulls.as_deref());
+    let warning = row.start_warning.as_deref();
+    let lines = message.lines().chain(row.slow_pulls.as_deref()).chain(warning);
     let lines: Vec<_> = lines.map(|line| remove_control_characters(line, false)).collect();
     out.push_str("\n");
-    out.push_str(&style.paint(Paint::BAD, &format!("{} failed:", row.label)));
+    let verb = if row.is_bad() { "failed" } else { "was cancelled" };
+    out.push_str(&style.paint(Paint::BAD, &format!("{} {verb}:", row.label)));
     out.push_str(&format!("\n  {}\n", lines.join("\n  ")));
 }
 

@@ -45,6 +45,8 @@ pub struct TaskRow {
     pub message: Option<String>,
     /// The image pulls that contributed to a timeout of the task, with their durations.
     pub slow_pulls: Option<String>,
+    /// The agent's latest warning, until a step starts. It can explain why no step has started.
+    pub start_warning: Option<String>,
     /// The description of a cache hit, such as `from the cache, saved 3.0s`.
     pub cache_hit: Option<String>,
     /// The running step and its start time.
@@ -187,6 +189,9 @@ impl Tasks {
                 let subject = if is_quota { "the quota of the namespace" } else { "an agent" };
                 row.progress = Some(format!("waiting for {subject}"));
             }
+            Kind::TaskMessage if event.warning().is_some() => {
+                row.start_warning.clone_from(&event.message);
+            }
             Kind::TaskMessage => row.progress.clone_from(&event.message),
             Kind::TaskStart => {
                 row.progress = None;
@@ -195,6 +200,7 @@ impl Tasks {
                 row.status = None;
             }
             Kind::TaskRetry | Kind::TaskLost => {
+                row.start_warning = None;
                 row.step = None;
                 row.outputs.clear();
                 row.reason.clone_from(&event.reason);
@@ -215,6 +221,7 @@ impl Tasks {
                 row.outputs.clear();
             }
             Kind::StepStart => {
+                row.start_warning = None;
                 row.progress = None;
                 row.step = event.step.clone().map(|step| (step, event.time));
             }
@@ -261,6 +268,7 @@ impl Tasks {
                     reason: None,
                     message: None,
                     slow_pulls: None,
+                    start_warning: None,
                     cache_hit: None,
                     step: None,
                     progress: None,

@@ -332,6 +332,25 @@ fn a_slow_pull_gets_a_few_lines_without_a_terminal() {
 }
 
 #[test]
+fn the_summary_repeats_a_warning_if_no_step_has_started() {
+    let warning = "warning: the Pod cannot start: Insufficient cpu";
+    let ended = |event: &mut Event| {
+        (event.status, event.message) = (Some(Status::Cancelled), Some("out of time".into()));
+    };
+    let events = [
+        at(1, Kind::TaskStart, |_| ()),
+        at(2, Kind::TaskMessage, |event| {
+            (event.reason, event.message) = (Some("agent/warning".into()), Some(warning.into()));
+        }),
+        at(3, Kind::TaskEnd, ended),
+        at(4, Kind::RunEnd, |event| event.status = Some(Status::Timeout)),
+    ];
+    let out = show(&mut pretty(false, false), &events);
+    assert!(out.contains(&format!("[t] {warning}\n")), "{out}");
+    assert!(out.ends_with(&format!("t was cancelled:\n  out of time\n  {warning}\n")), "{out}");
+}
+
+#[test]
 fn rejection_reason_can_be_omitted() {
     let refused = at(2, Kind::RunEnd, |e| {
         (e.task, e.task_run, e.attempt) = (None, None, None);

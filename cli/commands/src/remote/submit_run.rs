@@ -189,7 +189,8 @@ async fn show_run(
     documents: &mut usize,
 ) -> Result<Exit, Failure> {
     let args = &settings.args;
-    let EventFormatter { mut show, note, live } = EventFormatter::new(args, Box::new(Vec::new));
+    let EventFormatter { mut show, note, live } =
+        EventFormatter::new(args, Box::new(Vec::new), false);
     remote.notices.redirect_to(live.then_some(note));
     let is_brief = args.output == Output::Yaml || args.output == Output::Pretty && args.quiet;
     let mut events = match is_brief {

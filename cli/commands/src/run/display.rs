@@ -73,8 +73,8 @@ pub struct EventFormatter {
 
 impl EventFormatter {
     /// Creates the formatter for the output format in `args`. `remarks` returns the progress of
-    /// preparations, such as image downloads.
-    pub fn new(args: &RunArgs, remarks: ProgressSource) -> EventFormatter {
+    /// preparations, such as image downloads. A local run prints the warnings of its agent itself.
+    pub fn new(args: &RunArgs, remarks: ProgressSource, is_local: bool) -> EventFormatter {
         let note = Arc::new(Mutex::new(String::new()));
         let live = args.output == Output::Pretty && !args.quiet && terminal::stdout_is_live();
         let show: Box<dyn EventDisplay + Send> = match args.output {
@@ -88,6 +88,7 @@ impl EventFormatter {
                     logs_only: false,
                     timestamps: false,
                     refusals_told: true,
+                    omits_warnings: is_local,
                 };
                 let screen = LiveTerminal { note: Arc::clone(&note), remarks };
                 Box::new(Screen::new(options, screen))
@@ -115,7 +116,7 @@ pub fn start_display(
     hold: Option<Arc<TerminalLock>>,
 ) -> RunDisplay {
     let output = args.output;
-    let EventFormatter { show: mut shower, note, live } = EventFormatter::new(args, remarks);
+    let EventFormatter { show: mut shower, note, live } = EventFormatter::new(args, remarks, true);
     if let Some(hold) = hold {
         shower = Box::new(PausableDisplay::new(shower, hold));
     }

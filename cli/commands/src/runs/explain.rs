@@ -249,7 +249,9 @@ impl TaskHistory {
             Kind::TaskQueued => ("unplaced", format!("waits for an agent: {said}")),
             Kind::TaskRetry => ("queued", format!("failed and is retried: {said}")),
             Kind::TaskLost => ("unplaced", format!("is assigned to another agent: {said}")),
-            Kind::TaskMessage => ("running", event.message.clone().unwrap_or_default()),
+            Kind::TaskMessage if event.warning().is_none() => {
+                ("running", event.message.clone().unwrap_or_default())
+            }
             Kind::TaskStart => ("running", "prepares its steps".to_owned()),
             Kind::StepEnd => ("running", "is between its steps".to_owned()),
             Kind::StepStart => {

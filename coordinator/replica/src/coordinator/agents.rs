@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::plan::Placement;
-use tenon_engine::{AttemptId, RunId};
+use tenon_engine::{AttemptId, Report, RunId};
 use tenon_intake::RunMaterials;
 use tenon_journal::bugs;
 use tenon_proto::agent::v1::{
@@ -300,7 +300,10 @@ impl Coordinator {
             // decoded is therefore skipped and acknowledged.
             caches::note_suspects(&self.replica, &report);
             let decoded = wire::report_from_wire(report).ok().filter(|(attempt, report)| {
-                !caches::is_unexpected_save(&self.replica, attempt, report)
+                // Older coordinators cannot apply a warning.
+                let is_supported = !matches!(report, Report::Warning { .. })
+                    || self.replica.engine().has_rules_of_generation_16(attempt.run);
+                is_supported && !caches::is_unexpected_save(&self.replica, attempt, report)
             });
             if let Some((attempt, report)) = &decoded {
                 self.load_materials(attempt.run);

@@ -109,6 +109,9 @@ pub struct TaskRunView {
     /// An explanation of what the TaskRun is doing or waiting for, or why it has ended.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub why: String,
+    /// The warnings of the agents about all attempts, without duplicates.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// All attempts. An attempt that was moved to another agent occurs several times.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<AttemptView>,

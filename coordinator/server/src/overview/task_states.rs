@@ -67,6 +67,12 @@ impl TaskStates {
         if let Some(name) = event.display_name.as_ref().filter(|name| !name.is_empty()) {
             run.display_name.clone_from(name);
         }
+        if let Some(warning) = event.warning() {
+            if !run.warnings.iter().any(|known| known == warning) {
+                run.warnings.push(warning.to_owned());
+            }
+            return;
+        }
         match event.kind {
             Kind::TaskQueued | Kind::TaskMessage => run.why = text(&event.message),
             Kind::TaskStart => {
@@ -263,6 +269,16 @@ mod tests {
             &format!(r#"{kept},"message":"succeeded in run {earlier}""#),
         ));
         assert_eq!(states.tasks[0].reused_from.as_deref(), Some(earlier));
+    }
+
+    #[test]
+    fn each_warning_is_listed_once() {
+        let warning = r#""task":"a","taskRun":"r-a","reason":"agent/warning","message":"lost""#;
+        let mut states = TaskStates::default();
+        states.apply(&event("task-message", warning));
+        states.apply(&event("task-message", warning));
+        assert_eq!(states.tasks[0].runs[0].warnings, ["lost"]);
+        assert_eq!(states.tasks[0].runs[0].why, "");
     }
 
     #[test]

@@ -131,6 +131,7 @@ fn retain_snapshots(report: &mut Report, mut keep: impl FnMut(&str) -> bool) {
             | report::What::StepEnded(_)
             | report::What::SidecarStarted(_)
             | report::What::SidecarEnded(_)
+            | report::What::Warning(_)
             | report::What::Tested(_),
         )
         | None => {}
