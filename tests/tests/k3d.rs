@@ -69,11 +69,13 @@ fn a_cluster_is_made_once_and_removed() {
     let kubectl = format!("kubectl --kubeconfig {}", config.display());
     let order = [
         "k3d cluster list -o json".to_owned(),
-        "k3d cluster create tenon --no-lb --wait --timeout 300s".to_owned(),
+        "k3d cluster create tenon --no-lb --wait --timeout 300s --api-port 127.0.0.1:random"
+            .to_owned(),
         "k3d kubeconfig get tenon".to_owned(),
         format!("{kubectl} apply -f {release}"),
         format!("{kubectl} -n tekton-pipelines get deployments"),
         format!("{kubectl} -n tekton-pipelines patch configmap feature-flags"),
+        r#""enable-cel-in-whenexpression":"true","enable-param-enum":"true""#.to_owned(),
     ];
     let mut rest = called.as_str();
     for call in order {
@@ -116,5 +118,5 @@ fn what_is_missing_is_named_with_how_to_get_it() {
     let tenon = tenon.with_env("NEVER", "1");
     let said = tenon.tenon(&["k3d", "up", "--timeout", "1s"]).expect(3).stderr;
     assert!(said.contains("Tekton did not become ready in time"), "{said}");
-    assert!(said.contains("k3d image import"), "{said}");
+    assert!(said.contains("k3d image import -c tenon IMAGE"), "{said}");
 }

@@ -133,6 +133,9 @@ fn up(args: &K3dUpArgs, cluster: &K3dCluster) -> Result<Exit, Failure> {
                 "--wait",
                 "--timeout",
                 &timeout,
+                // By default, the API server would listen on all interfaces.
+                "--api-port",
+                "127.0.0.1:random",
                 "--kubeconfig-update-default=false",
                 "--k3s-arg",
                 "--disable=traefik@server:0",
@@ -144,7 +147,7 @@ fn up(args: &K3dUpArgs, cluster: &K3dCluster) -> Result<Exit, Failure> {
         terminal::note(&format!("installing Tekton from {release}"));
         tekton::install(&kubectl, &input::expand_home(release))?;
     }
-    tekton::wait_until_ready(&kubectl, deadline)?;
+    tekton::wait_until_ready(&kubectl, &cluster.name, deadline)?;
     tekton::set_flags(&kubectl)?;
     let told = ClusterReport {
         name: cluster.name.clone(),

@@ -12,9 +12,13 @@ use crate::terminal;
 const NAMESPACE: &str = "tekton-pipelines";
 /// The Kubernetes deployments of Tekton that must be ready before a pipeline can run.
 const REQUIRED_DEPLOYMENTS: [&str; 2] = ["tekton-pipelines-controller", "tekton-pipelines-webhook"];
-/// The settings that `tenon k3d` applies to Tekton. They enable all features, and keep the logs of
+/// The settings that `tenon k3d` applies to Tekton. They enable its alpha features, and keep the logs of
 /// cancelled tasks.
-const FEATURE_FLAGS: &str = r#"{"data":{"enable-api-fields":"alpha","enable-step-actions":"true","keep-pod-on-cancel":"true"}}"#;
+const FEATURE_FLAGS: &str = concat!(
+    r#"{"data":{"enable-api-fields":"alpha","enable-step-actions":"true","#,
+    r#""enable-cel-in-whenexpression":"true","enable-param-enum":"true","#,
+    r#""keep-pod-on-cancel":"true"}}"#,
+);
 /// The interval between checks whether Tekton is ready.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -97,15 +101,24 @@ fn waiting_reason(pod: &Value) -> Option<String> {
 
 /// Waits until Tekton is ready, and meanwhile tells the user what is missing. Fails after the
 /// deadline.
-pub fn wait_until_ready(kubectl: &Kubectl, deadline: Instant) -> Result<(), Failure> {
+pub fn wait_until_ready(
+    kubectl: &Kubectl,
+    cluster: &str,
+    deadline: Instant,
+) -> Result<(), Failure> {
     let (runtime, mut told) = (runtime()?, String::new());
     while let Some(what) = find_unready_component(kubectl)? {
         if Instant::now() >= deadline {
             let message = format!("Tekton did not become ready in time: {what}");
-            return Err(Failure::new(Exit::Environment, message).hint(match what.contains("Pull") {
-                true => "cannot pull its images: load them into Docker, and then run `k3d image import IMAGE`",
-                false => "run `tenon k3d up` again to continue waiting; --timeout sets the limit",
-            }));
+            let hint = if what.contains("Pull") {
+                format!(
+                    "cannot pull its images: load them into Docker, and then run `k3d image import \
+                     -c {cluster} IMAGE`"
+                )
+            } else {
+                "run `tenon k3d up` again to continue waiting; --timeout sets the limit".to_owned()
+            };
+            return Err(Failure::new(Exit::Environment, message).hint(hint));
         }
         if what != told {
             terminal::note(&format!("waiting: {what}"));
