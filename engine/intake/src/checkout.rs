@@ -4,7 +4,7 @@
 //! The annotation adds a first task with the native step `git-clone` to the run's copy of the
 //! Pipeline. The Pipeline itself therefore needs no such task, and also works on a local directory.
 //! Only the coordinator that handles a Git event knows a [`RunRepository`], so no other request can
-//! make this task write to a workspace.
+//! make this task write to a workspace. On a Kubernetes cluster, a script replaces the native step.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_engine::{RunObject, Submission};
 use tenon_steps::Flag;
-use tenon_steps::config::EVENT_REF_ANNOTATION;
+use tenon_steps::config::{CREDENTIALS_KEY, EVENT_REF_ANNOTATION};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, Severity, Source, Span, parse_embedded_tree};
 use tenon_tekton::object::Object;
@@ -27,6 +27,10 @@ pub const CHECKOUT_ANNOTATION: &str = "tenon.dev/checkout";
 /// The params of `git-clone` that the annotation can set.
 const OPTIONS: [&str; 5] = ["depth", "lfs", "secret", "submodules", "timeout"];
 const TASK_NAME: &str = "checkout";
+/// The default image that clones on a Kubernetes cluster.
+const GIT_IMAGE: &str = "alpine/git";
+/// The directory in which that image finds the repository's credentials.
+const CREDENTIALS_DIRECTORY: &str = "/tenon/git";
 /// The maximum length of the annotation in bytes.
 const MAX_ANNOTATION_BYTES: usize = 1 << 10;
 
@@ -42,6 +46,13 @@ pub struct RunRepository {
     pub event_ref: String,
     /// The target of the pull request. `None` for other events, or if the run requests no merge.
     pub merge_target: Option<MergeTarget>,
+}
+
+impl RunRepository {
+    /// Returns the ref of the event, or an empty text if Tekton would replace a variable in it.
+    fn literal_event_ref(&self) -> &str {
+        if self.event_ref.contains("$(") { "" } else { &self.event_ref }
+    }
 }
 
 /// The latest commit of a pull request's target branch when a run is submitted. It becomes part of
@@ -62,6 +73,8 @@ struct Checkout {
     merges: bool,
     /// The names and values of further params for `git-clone`.
     options: Vec<(String, String)>,
+    /// The image that clones on a Kubernetes cluster. `None` for the default.
+    image: Option<String>,
 }
 
 impl Checkout {
@@ -85,12 +98,14 @@ impl Checkout {
                 checkout.workspace = value;
             } else if key == "merge" {
                 checkout.merges = Flag::parse(&value).map_err(|why| invalid_annotation(&why))?.0;
+            } else if key == "image" {
+                checkout.image = Some(value);
             } else if OPTIONS.contains(&key.as_str()) {
                 checkout.options.push((key, value));
             } else {
                 let known = OPTIONS.join(", ");
                 return Err(invalid_annotation(&format!(
-                    "unknown key {key:?}; use workspace, merge, {known}"
+                    "unknown key {key:?}; use workspace, merge, {known}, image"
                 )));
             }
         }
@@ -118,6 +133,53 @@ impl Checkout {
         params
     }
 
+    /// Creates the task that clones the commit with an image, because Tekton has no native steps.
+    fn create_image_task(&self, repository: &RunRepository) -> Result<PipelineTask> {
+        let option = |name: &str| {
+            self.options.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        };
+        if option("secret").is_some_and(|name| name != GIT_SECRET_NAME) {
+            return Err(invalid_annotation(
+                "the key secret is not supported on a Kubernetes cluster: list the Secret in the \
+                 run's ServiceAccount",
+            ));
+        }
+        let flag = |name: &str| {
+            let text = option(name).unwrap_or("true");
+            Flag::parse(text).map_or_else(|_| text.to_owned(), |flag| flag.0.to_string())
+        };
+        let target = repository.merge_target.as_ref().filter(|_| self.merges);
+        let variables = [
+            ("URL", repository.url.as_str()),
+            ("COMMIT", &repository.commit),
+            ("EVENT_REF", repository.literal_event_ref()),
+            ("DEPTH", option("depth").unwrap_or("0")),
+            ("MERGE_URL", target.map_or("", |target| &target.url)),
+            ("MERGE_COMMIT", target.map_or("", |target| &target.commit)),
+            ("SUBMODULES", &flag("submodules")),
+            ("LFS", &flag("lfs")),
+            ("CREDENTIALS", &format!("{CREDENTIALS_DIRECTORY}/{CREDENTIALS_KEY}")),
+        ];
+        let mut step = json!({
+            "name": "clone",
+            "image": self.image.as_deref().unwrap_or(GIT_IMAGE),
+            "imagePullPolicy": "IfNotPresent",
+            "workingDir": "$(workspaces.source.path)",
+            "env": variables.map(|(name, value)| json!({"name": name, "value": value})),
+            "volumeMounts": [{"name": "credentials", "mountPath": CREDENTIALS_DIRECTORY}],
+            "script": include_str!("checkout.sh"),
+        });
+        if let Some(timeout) = option("timeout") {
+            step["timeout"] = timeout.into();
+        }
+        let secret = json!({"secretName": GIT_SECRET_NAME, "optional": true});
+        self.load_task(&json!({
+            "workspaces": [{"name": "source"}],
+            "volumes": [{"name": "credentials", "secret": secret}],
+            "steps": [step],
+        }))
+    }
+
     /// Creates the task that clones the commit into the workspace.
     fn create_task(&self, repository: &RunRepository) -> Result<PipelineTask> {
         let required = [
@@ -133,17 +195,18 @@ impl Checkout {
             "resolver": tenon_steps::RESOLVER,
             "params": [{"name": "name", "value": "git-clone"}],
         });
-        // Tekton would replace a variable in the name of a branch.
-        let event_ref =
-            if repository.event_ref.contains("$(") { "" } else { &repository.event_ref };
+        self.load_task(&json!({
+            "metadata": {"annotations": {EVENT_REF_ANNOTATION: repository.literal_event_ref()}},
+            "workspaces": [{"name": "source"}],
+            "steps": [{"name": "clone", "ref": reference, "params": params}],
+        }))
+    }
+
+    fn load_task(&self, task_spec: &Value) -> Result<PipelineTask> {
         let task = json!({
             "name": TASK_NAME,
             "workspaces": [{"name": "source", "workspace": self.workspace}],
-            "taskSpec": {
-                "metadata": {"annotations": {EVENT_REF_ANNOTATION: event_ref}},
-                "workspaces": [{"name": "source"}],
-                "steps": [{"name": "clone", "ref": reference, "params": params}],
-            },
+            "taskSpec": task_spec,
         });
         // The task is loaded like those of users, so that it is validated and gets default values.
         let pipeline = json!({
@@ -223,6 +286,7 @@ fn check_run(run: &PipelineRun) -> Result<()> {
 /// request provides the files of the workspace, or if the Pipeline has not been fetched yet.
 pub(super) fn add_task(request: &RunRequest, submission: &mut Submission) -> Result<()> {
     let remote_key = submission.run_reference().map(|reference| reference.key());
+    let is_for_cluster = request.for_cluster.unwrap_or_else(|| submission.run.is_for_cluster());
     let RunObject::PipelineRun(run) = &mut submission.run else { return Ok(()) };
     let Some(checkout) = Checkout::of_run(run)? else { return Ok(()) };
     run.metadata.annotations.remove(CHECKOUT_ANNOTATION);
@@ -242,7 +306,14 @@ pub(super) fn add_task(request: &RunRequest, submission: &mut Submission) -> Res
     let referenced = key.and_then(|key| submission.pipelines.get_mut(&key));
     let embedded = run.spec.pipeline_spec.as_mut();
     if let Some(spec) = embedded.or(referenced.map(|pipeline| &mut pipeline.spec)) {
-        insert_first(checkout.create_task(repository)?, spec);
+        let task = if is_for_cluster {
+            checkout.create_image_task(repository)?
+        } else if checkout.image.is_some() {
+            return Err(invalid_annotation("the key image requires tenon.dev/backend: cluster"));
+        } else {
+            checkout.create_task(repository)?
+        };
+        insert_first(task, spec);
     }
     Ok(())
 }
@@ -318,6 +389,24 @@ spec:
     }
 
     #[test]
+    fn a_run_for_kubernetes_clones_with_an_image() {
+        let prepare = |annotation: &str, for_cluster: bool| {
+            let repository = Some(RunRepository::default());
+            let for_cluster = Some(for_cluster);
+            prepare_tasks(&RunRequest { repository, for_cluster, ..request(annotation) })
+        };
+        let image = |annotation: &str| {
+            json!(prepare(annotation, true).unwrap()[0])["taskSpec"]["steps"][0]["image"].clone()
+        };
+        assert_eq!(image("code"), GIT_IMAGE);
+        assert_eq!(image("{workspace: code, image: own/git, timeout: 5m}"), "own/git");
+        let error = prepare("{workspace: code, secret: login}", true).unwrap_err();
+        assert!(error.to_string().contains("the key secret is not supported"), "{error}");
+        let error = prepare("{workspace: code, image: own/git}", false).unwrap_err();
+        assert!(error.to_string().contains("the key image requires"), "{error}");
+    }
+
+    #[test]
     fn a_merge_needs_both_the_option_and_a_pull_request() {
         for (merges, target_url, expected) in [
             (true, Some("app"), "mergeInto"),
@@ -329,7 +418,7 @@ spec:
                 target_url.map(|url| MergeTarget { url: url.into(), commit: "ba5e".into() });
             let repository =
                 RunRepository { url: "app".into(), merge_target, ..RunRepository::default() };
-            let checkout = Checkout { workspace: "code".into(), merges, options: Vec::new() };
+            let checkout = Checkout { workspace: "code".into(), merges, ..Checkout::default() };
             let spec = checkout.create_task(&repository).unwrap().task_spec.unwrap().task_spec;
             let added: Vec<&str> =
                 spec.steps[0].params[3..].iter().map(|param| &*param.name).collect();
