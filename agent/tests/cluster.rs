@@ -47,6 +47,7 @@ pub fn run(name: &str, id: &str) -> RunSpec {
         "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "login" },
         "stringData": { "password": "s3cr3t-word" },
     });
+    let account = json!({ "metadata": { "name": "default" }, "secrets": [{ "name": "login" }] });
     let object = json!({
         "apiVersion": "tekton.dev/v1", "kind": "PipelineRun",
         "metadata": { "name": name, "labels": { "team": "web" } },
@@ -59,6 +60,7 @@ pub fn run(name: &str, id: &str) -> RunSpec {
         delegation: Some(Delegation {
             run_json: object.to_string(),
             secrets_json: vec![secret.to_string()],
+            service_accounts_json: vec![account.to_string()],
             ..Delegation::default()
         }),
         ..RunSpec::default()
@@ -134,7 +136,7 @@ fn summarize(outcome: &Outcome, reports: &Reports) -> String {
 
 /// Follows one attempt until it has ended, and returns the text from [`summarize`]. If the cluster
 /// has cancelled the attempt, this function requests the same, as the engine would do.
-async fn follow(backend: &ClusterBackend, task: &TaskInvocation) -> String {
+pub async fn follow(backend: &ClusterBackend, task: &TaskInvocation) -> String {
     let (reports, cancel) = (Reports::default(), Cancel::default());
     let is_cut =
         |what: &What| matches!(what, What::StepEnded(end) if end.ending() == Ending::Cancelled);
@@ -421,6 +423,11 @@ async fn directories_are_copied_without_privileges_to_a_restricted_namespace() {
     let task_runs = changes.iter().filter(|it| it.starts_with("POST restricted/taskruns"));
     let is_unprivileged = task_runs.map(|it| it.contains("runAsNonRoot")).collect::<Vec<_>>();
     assert_eq!(is_unprivileged, [false, true], "{changes:?}");
+    let helper = r#""image":"busybox","imagePullPolicy":"IfNotPresent""#;
+    assert!(changes.iter().any(|change| change.contains(helper)), "{changes:?}");
+    // The volume belongs to the run's note.
+    played.remove("configmaps", RESTRICTED_NAMESPACE, "tenon-01files");
+    assert_eq!(played.object_names("persistentvolumeclaims"), Vec::<String>::new());
 }
 
 #[tokio::test]

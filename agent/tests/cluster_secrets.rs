@@ -1,14 +1,16 @@
-//! Tests that a run on a Kubernetes cluster cannot name the Secrets of concurrent runs.
+//! Tests of how the Secrets of a run on a Kubernetes cluster are copied, renamed and masked.
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tenon_agent::backend::Backend;
 use tenon_agent::backends::kubernetes::ClusterBackend;
 use tenon_agent::cancel::Cancel;
 use tenon_proto::agent::v1::RunSpec;
 
-use crate::cluster::{backend, owner, run, task};
+use crate::cluster::{backend, follow, owner, run, task};
 use crate::host_support::Reports;
 use crate::playback::{SimulatedCluster, SimulatedProblems};
 
@@ -21,6 +23,7 @@ fn run_with_login(id: &str, password: Option<&str>) -> RunSpec {
     delegation.run_json = object.to_string();
     let secret = password.map(|it| delegation.secrets_json[0].replace("s3cr3t-word", it));
     delegation.secrets_json = secret.into_iter().collect();
+    delegation.service_accounts_json.clear();
     spec
 }
 
@@ -63,4 +66,87 @@ async fn a_run_only_mounts_the_secret_that_it_has_brought() {
     assert_eq!(played.object_names("secrets").len(), 2);
     second.cleanup(&main.run_id, false).await.unwrap();
     assert_eq!(played.object_names("secrets"), [other]);
+}
+
+/// Changes the run object of a specification.
+pub fn edit_run(spec: &mut RunSpec, edit: impl FnOnce(&mut Value)) {
+    let delegation = spec.delegation.as_mut().unwrap();
+    let mut object: Value = serde_json::from_str(&delegation.run_json).unwrap();
+    edit(&mut object);
+    delegation.run_json = object.to_string();
+}
+
+pub async fn start_cluster() -> std::sync::Arc<SimulatedCluster> {
+    SimulatedCluster::start(SimulatedProblems::default(), Duration::from_millis(10), false).await
+}
+
+fn account(name: &str, secret: &str) -> Value {
+    json!({ "metadata": { "name": name }, "secrets": [{ "name": secret }] })
+}
+
+#[tokio::test]
+async fn only_the_secret_that_a_param_selects_is_copied() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    let mut spec = run_with_login("01param", Some("token"));
+    edit_run(&mut spec, |run| {
+        run["spec"]["params"] = json!([{ "name": "which", "value": "login" }]);
+        run["spec"]["workspaces"][0]["secret"]["secretName"] = "$(params.which)".into();
+    });
+    let secrets = &mut spec.delegation.as_mut().unwrap().secrets_json;
+    secrets.push(secrets[0].replace("login", "unrelated"));
+
+    let reference = create(&played, &backend(&played, &home, owner()).await, &spec).await;
+
+    assert!(reference.starts_with("$(params.which)-uid-"), "{reference}");
+    assert_eq!(played.object_names("secrets"), [reference.replace("$(params.which)", "login")]);
+}
+
+#[tokio::test]
+async fn a_secret_keeps_the_name_under_which_an_account_of_the_cluster_lists_it() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    played.insert("serviceaccounts", "web", account("bot", "login"));
+    let mut spec = run_with_login("01account", Some("token"));
+    edit_run(&mut spec, |run| run["spec"]["taskRunTemplate"]["serviceAccountName"] = "bot".into());
+
+    assert_eq!(create(&played, &backend(&played, &home, owner()).await, &spec).await, "login");
+    assert_eq!(played.object_names("secrets"), ["login"]);
+}
+
+#[tokio::test]
+async fn secrets_of_the_cluster_are_masked_in_the_output_and_results_of_all_tasks() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    played.insert("serviceaccounts", "web", account("default", "git"));
+    for (name, value) in [("git", "s3cr3t-word"), ("greeting", "hello world")] {
+        let data = json!({ "key": STANDARD.encode(value) });
+        played.insert("secrets", "web", json!({ "metadata": { "name": name }, "data": data }));
+    }
+    let mut spec = run("full", "01masked");
+    spec.delegation.as_mut().unwrap().secrets_json.clear();
+    edit_run(&mut spec, |run| {
+        let step = json!({ "envFrom": [{ "secretRef": { "name": "greeting" } }] });
+        let other = json!({ "name": "other", "taskSpec": { "steps": [step] } });
+        run["spec"]["pipelineSpec"]["tasks"] = json!([other]);
+    });
+    let backend = backend(&played, &home, owner()).await;
+    backend.prepare(&spec).await.unwrap();
+
+    // `follow` requires that each line is masked.
+    let reported = follow(&backend, &task(&spec, "greet", None, 1, &["write"])).await;
+
+    assert_eq!(reported, "ran +write 12345 -write text=***");
+}
+
+#[tokio::test]
+async fn without_the_permission_to_read_accounts_the_submitted_ones_count() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    let spec = RunSpec { namespace: "strict".to_owned(), ..run("no-such-task", "01strict") };
+    let (backend, reports) = (backend(&played, &home, owner()).await, Reports::default());
+    backend.prepare(&spec).await.unwrap();
+    let task = task(&spec, "a", None, 1, &["s"]);
+    backend.run_task(&task, &reports, &Cancel::default()).await;
+    backend.forget(task.attempt.as_ref().unwrap()).await;
+
+    assert_eq!(played.object_names("secrets"), ["login"]);
+    let notes = reports.said.lock().unwrap().join("\n");
+    assert!(notes.contains("warning: cannot read ServiceAccount default"), "{notes}");
 }

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests control their own files")]
 
 mod cluster;
+mod cluster_problems;
 mod cluster_secrets;
 mod coordinators;
 mod docker_housekeeping;

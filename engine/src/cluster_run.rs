@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::embed::{OuterNames, embed_step_actions, embed_task, replace_task_name};
-use tenon_tekton::k8s::{CsiVolumeSource, ObjectMeta, PodTemplate};
+use tenon_tekton::k8s::{CsiVolumeSource, ObjectMeta, PodTemplate, ServiceAccount};
 use tenon_tekton::pipelinerun::{apply_results, is_custom_task, prepare, propagate_results};
 use tenon_tekton::pod::{DIRECTORY_CLAIM, DIRECTORY_DRIVER, NATIVE_IMAGE};
 use tenon_tekton::rejection::Rejection;
@@ -26,7 +26,7 @@ use crate::resolved::task_run_params;
 use crate::run::{Run, is_pipeline, resolve_pipeline, resolve_pipeline_task, resolve_task_run};
 use crate::taskrun::find_step_actions;
 use crate::work::{Requirements, StopReason, Work};
-use crate::{AttemptId, Engine};
+use crate::{AttemptId, Engine, RunId};
 
 /// The label of a run that selects where it is executed. Its only value is [`CLUSTER`].
 pub const BACKEND: &str = "tenon.dev/backend";
@@ -436,6 +436,11 @@ impl Run {
 }
 
 impl Engine {
+    /// Returns the ServiceAccounts that were submitted with a run.
+    pub fn service_accounts(&self, run: RunId) -> impl Iterator<Item = &ServiceAccount> {
+        self.runs.get(&run).into_iter().flat_map(|run| run.materials.service_accounts.values())
+    }
+
     /// Returns the TaskRun on a Kubernetes cluster that corresponds to an attempt. `None` if an
     /// agent executes the attempt itself.
     pub fn delegated_task(&self, attempt: &AttemptId) -> Option<DelegatedTask> {

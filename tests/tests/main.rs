@@ -20,6 +20,7 @@ mod cli;
 mod clocks;
 mod cluster;
 mod cluster_access;
+mod cluster_runs;
 mod clusters;
 mod company_networks;
 mod conformance;

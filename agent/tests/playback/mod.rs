@@ -206,6 +206,12 @@ impl SimulatedCluster {
         object
     }
 
+    /// Stores an object that was not created by the agent.
+    pub fn insert(&self, plural: &str, namespace: &str, object: Value) {
+        let name = object["metadata"]["name"].as_str().unwrap().to_owned();
+        self.put("ADDED", (plural.to_owned(), namespace.to_owned(), name), object);
+    }
+
     /// Removes an object and all objects that it owns.
     pub fn remove(&self, plural: &str, namespace: &str, name: &str) -> bool {
         let key = (plural.to_owned(), namespace.to_owned(), name.to_owned());
@@ -339,6 +345,7 @@ impl SimulatedCluster {
             self.state.lock().unwrap().changes.push(format!("{method} {} {body}", rest.join("/")));
         }
         Ok(match rest {
+            ["forbidden", ..] | ["strict", "serviceaccounts", ..] => refuse(403, "no permission"),
             ["missing", ..] if method == Method::POST => {
                 refuse(404, "namespaces \"missing\" not found")
             }

@@ -73,7 +73,8 @@ impl StoredRunInput {
                 task_run.spec.workspaces.iter().filter_map(|bound| bound.csi.as_ref());
             let is_lost = volumes.any(|volume| copies.contains(&volume))
                 || uses_deleted_claim(&json!(task_run), &self.claims)
-                || self.submission.delegated && has_volume(task_run);
+                || self.submission.delegated
+                    && (has_volume(task_run) || has_masked_result(task_run));
             if is_lost && has_succeeded(task_run) {
                 not_kept.insert(task.to_owned());
             }
@@ -104,6 +105,12 @@ pub fn tasks_with_secret_results(rerun: &Rerun) -> BTreeSet<String> {
         results.any(|result| masking::is_hidden(&result.value))
     });
     tasks.map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns whether an agent has removed a Secret of a Kubernetes cluster from a result.
+fn has_masked_result(task_run: &TaskRun) -> bool {
+    let mut results = task_run.status.iter().flat_map(|status| &status.results);
+    results.any(|result| json!(result.value).to_string().contains("***"))
 }
 
 fn has_succeeded(task_run: &TaskRun) -> bool {

@@ -18,6 +18,7 @@ use tenon_tekton::object::Object;
 use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::references;
 use tenon_tekton::signed::checksum;
+use tenon_tekton::substitute::can_expand_to;
 
 use super::complete::collect_materials;
 use super::documents::{check_within, load_within};
@@ -29,7 +30,7 @@ use super::{PreparedRun, RunRequest, check_diagnostics};
 
 /// The number of operations for each known document when a stored object is added.
 const SEARCH_OPERATIONS: usize = 16;
-/// The number of operations for a call of [`can_match`], apart from reading the variables.
+/// The number of operations for a call of [`can_expand_to`], apart from reading the variables.
 const MATCH_OPERATIONS: usize = 256;
 
 /// Access to the objects that are stored in the cluster, such as Tasks and Secrets, in all
@@ -112,7 +113,7 @@ fn add_objects(
             // objects whose names are possible.
             let names = names_by_kind.entry(kind).or_insert_with(|| shelf.names(namespace, kind));
             charge_matches(&name, names.len(), &budget)?;
-            let possible = names.iter().filter(|stored| can_match(stored, &name));
+            let possible = names.iter().filter(|stored| can_expand_to(&name, stored));
             references.extend(possible.map(|stored| (kind, stored.clone())));
             continue;
         }
@@ -172,7 +173,7 @@ fn add_external_secrets(
     for name in names {
         let Some(source) = shelf.get(namespace, external_secret::KIND, &name) else { continue };
         for document in load_within(&[source], &request.flags, budget)?.bundle.documents {
-            if missing.iter().any(|wanted| can_match(document.name(), wanted)) {
+            if missing.iter().any(|wanted| can_expand_to(wanted, document.name())) {
                 // An existing document takes precedence.
                 let _ = bundle.insert(document);
             }
@@ -235,7 +236,7 @@ impl PreparedRun {
         let Some((root, references)) = parse_references(submission) else { return true };
         submission.to_resolve
             || has_remote_reference(&root)
-            || references.iter().any(|(kind, text)| *kind == "Secret" && can_match(name, text))
+            || references.iter().any(|(kind, text)| *kind == "Secret" && can_expand_to(text, name))
     }
 }
 
@@ -283,25 +284,6 @@ fn has_remote_reference(node: &Node) -> bool {
     resolver.is_some_and(|resolver| !resolver.is_empty() && resolver != RESOLVER)
         || node.as_seq().unwrap_or_default().iter().any(has_remote_reference)
         || node.as_map().unwrap_or_default().iter().any(|entry| has_remote_reference(&entry.value))
-}
-
-/// Returns whether `text` could expand to `name`, treating each `$(...)` variable as a wildcard.
-fn can_match(name: &str, text: &str) -> bool {
-    let mut parts = vec![text];
-    while let Some((before, variable)) = parts.last().and_then(|last| last.split_once("$(")) {
-        parts.pop();
-        parts.extend([before, variable.split_once(')').map_or("", |(_, after)| after)]);
-    }
-    let [first, between @ .., last] = &parts[..] else { return name == text };
-    let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-    let Some(mut rest) = middle else { return false };
-    between.iter().all(|part| match rest.split_once(part) {
-        Some((_, after)) => {
-            rest = after;
-            true
-        }
-        None => false,
-    })
 }
 
 /// Collects the objects to which a document refers by name.
@@ -353,28 +335,6 @@ fn collect_name(node: &Node, key: &str, kind: &'static str, references: &mut Vec
     for entry in entries.iter().filter(|entry| *entry.key == *key) {
         if let Value::String(name) = &entry.value.value {
             references.push((kind, name.to_string()));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::can_match;
-
-    #[test]
-    fn variables_match_any_text() {
-        for (name, text, fits) in [
-            ("token", "token", true),
-            ("token", "tokens", false),
-            ("token", "$(params.secret)", true),
-            ("prod-token", "$(params.stage)-token", true),
-            ("token", "$(params.stage)-token", false),
-            ("ci-prod-token", "ci-$(params.stage)-$(params.what)", true),
-            ("ci-prod", "ci-$(params.stage)-$(params.what)", false),
-            ("token", "token$(params.nothing)", true),
-            ("token", "$(params.broken", true),
-        ] {
-            assert_eq!(can_match(name, text), fits, "{name} {text}");
         }
     }
 }

@@ -11,6 +11,7 @@ mod fields;
 mod literal;
 mod pipeline;
 mod pod_template;
+mod wildcard;
 mod workspace;
 
 use std::borrow::Cow;
@@ -20,6 +21,7 @@ pub use fields::{apply_to_sidecar, apply_to_step, apply_to_task_spec};
 pub use literal::{LITERAL_MARK, mark_as_literal};
 pub use pipeline::{apply_to_pipeline_spec, apply_to_pipeline_task};
 pub use pod_template::apply_to_pod_template;
+pub use wildcard::can_expand_to;
 pub use workspace::apply_to_binding;
 
 use crate::budget::{Budget, ELEMENT_SIZE, Exceeded, OBJECT_SIZE};

@@ -28,6 +28,7 @@ pub(super) enum Resource {
     Secrets,
     ConfigMaps,
     Claims,
+    ServiceAccounts,
 }
 
 impl Resource {
@@ -40,6 +41,7 @@ impl Resource {
             Resource::Secrets => ("/api/v1", "secrets"),
             Resource::ConfigMaps => ("/api/v1", "configmaps"),
             Resource::Claims => ("/api/v1", "persistentvolumeclaims"),
+            Resource::ServiceAccounts => ("/api/v1", "serviceaccounts"),
         };
         format!("{group}/namespaces/{}/{plural}", encode(namespace))
     }

@@ -28,7 +28,7 @@ const LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 10_000_000 };
 /// The name of the file in an archive that lists the files which the run has deleted, one path per
 /// line.
 pub(super) const DELETED_FILES: &str = ".gone";
-/// The maximum total size in bytes of the lists of deleted files.
+/// The maximum total size in bytes of the lists of deleted or changed files.
 const MAX_DELETED_FILES_BYTES: usize = 64 << 20;
 
 /// Packs directories into a compressed archive. Fails with [`ErrorKind::FileTooLarge`] if the
@@ -73,7 +73,7 @@ fn pack_tree(
 
 /// Opens the directory of a workspace. Its path had no links when it was bound, so a link comes from a
 /// run that can write to a parent directory, or from an earlier entry of the archive.
-fn open_workspace(path: &Path) -> io::Result<ConfinedDir> {
+pub(super) fn open_workspace(path: &Path) -> io::Result<ConfinedDir> {
     let root = Path::new("/");
     let found = ConfinedDir::open(root)?.find(path)?;
     if root.join(&found.path) != path {
@@ -127,6 +127,22 @@ pub(super) fn unpack(packed: &[u8], directories: &[PathBuf]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the content of an archive's first file, or `None` if that file has another name.
+pub(super) fn read_list(packed: &[u8], name: &str) -> io::Result<Option<Vec<u8>>> {
+    check_unpacked_size(packed)?;
+    let mut archive = open_archive(packed);
+    let Some(mut entry) = archive.entries()?.next().transpose()? else { return Ok(None) };
+    if entry.path()? != Path::new(name) {
+        return Ok(None);
+    }
+    if entry.size() > MAX_DELETED_FILES_BYTES as u64 {
+        return Err(io::Error::other("the archive lists too many files"));
+    }
+    let mut list = Vec::new();
+    entry.read_to_end(&mut list)?;
+    Ok(Some(list))
 }
 
 /// Fails if unpacking an archive would need too much disk space or memory.

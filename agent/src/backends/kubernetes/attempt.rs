@@ -5,7 +5,7 @@
 //! other backend. Therefore Secrets are masked, the lines are in the order of the steps, and each
 //! line is reported exactly once, even if the agent is restarted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tenon_entrypoint::frame::Frame;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
@@ -27,8 +27,7 @@ use tokio::time::Instant;
 use super::api::{Api, Resource};
 use super::log::{ContainerLog, LogCompleteness};
 use super::record_writer::RecordWriter;
-use super::run::{RunLocation, RunView};
-use super::run_objects;
+use super::run::RunView;
 use super::state::{
     AttemptEnd, AttemptSelector, AttemptState, ContainerResult, ContainerState, find_state,
     merge_states,
@@ -53,20 +52,21 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Secrets, so it is kept only in memory.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FollowPlan {
-    wanted: AttemptSelector,
+    pub wanted: AttemptSelector,
     records: Vec<PathBuf>,
     secrets: Vec<Vec<u8>>,
+    /// The values of the cluster's Secrets. The coordinators cannot mask them in results.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    cluster_secrets: Vec<Vec<u8>>,
 }
 
 impl FollowPlan {
     /// Prepares to report the progress of a new attempt, and creates the record files of its
     /// containers.
-    pub async fn new(
+    pub fn new(
         task: &TaskInvocation,
-        api: &Api,
-        place: &RunLocation,
+        cluster_secrets: Vec<Vec<u8>>,
         dir: &PodDir,
-        sink: &dyn Sink,
     ) -> Result<FollowPlan, Failure> {
         let refuse = |message: &str| Failure::Refused {
             reason: "PodCreationFailed".to_owned(),
@@ -78,7 +78,6 @@ impl FollowPlan {
                     task was sent separately",
             )
         })?;
-        let json: Value = serde_json::from_str(&task.pod_json).unwrap_or_default();
         let pod = Pod::from_json(&task.pod_json)
             .map_err(|_| refuse("the Pod specification of the TaskRun is invalid"))?;
         check_container_names(&pod)?;
@@ -89,53 +88,14 @@ impl FollowPlan {
             steps: pod.steps.into_iter().map(|step| step.name).collect(),
             sidecars: pod.sidecars.into_iter().map(|sidecar| sidecar.name).collect(),
         };
-        let mut materials = Materials::decode(task)?.secrets;
-        let mut names = BTreeSet::new();
-        collect_secret_names(&json, &mut names);
-        for name in names.into_iter().filter(|name| !name.contains('$')) {
-            if materials.contains_key(name) {
-                continue;
-            }
-            match run_objects::values(api, place, name).await {
-                Ok(values) => drop(materials.insert(name.to_owned(), values)),
-                Err(why) => {
-                    let note = format!(
-                        "warning: the values of Secret {name} are not masked in the output of the \
-                         steps: {why}"
-                    );
-                    sink.note(&note).await;
-                }
-            }
-        }
+        let materials = Materials::decode(task)?.secrets;
         let of_secrets = materials.into_values().flat_map(|secret| secret.values.into_values());
         let masks = task.mask.iter().map(|text| text.clone().into_bytes());
         let secrets: Vec<Vec<u8>> = of_secrets.chain(masks).collect();
-        let records = wanted.containers().map(|name| dir.make_record(&name, !secrets.is_empty()));
+        let has_secrets = !secrets.is_empty() || !cluster_secrets.is_empty();
+        let records = wanted.containers().map(|name| dir.make_record(&name, has_secrets));
         let records = records.collect::<Result<_, _>>()?;
-        Ok(FollowPlan { wanted, records, secrets })
-    }
-}
-
-/// Adds the names of all Secrets that a Pod refers to, so that their values can be masked in the
-/// output.
-fn collect_secret_names<'a>(value: &'a Value, names: &mut BTreeSet<&'a str>) {
-    match value {
-        Value::Array(items) => items.iter().for_each(|item| collect_secret_names(item, names)),
-        Value::Object(fields) => {
-            for (key, value) in fields {
-                let name = match key.as_str() {
-                    "secretKeyRef" | "secretRef" => &value["name"],
-                    // The field name depends on the context: `name` in a projected volume, and
-                    // `secretName` in a normal one.
-                    "secret" if value["secretName"].is_null() => &value["name"],
-                    "secret" => &value["secretName"],
-                    _ => &Value::Null,
-                };
-                names.extend(name.as_str());
-                collect_secret_names(value, names);
-            }
-        }
-        _ => {}
+        Ok(FollowPlan { wanted, records, secrets, cluster_secrets })
     }
 }
 
@@ -170,6 +130,7 @@ pub(super) struct FollowedAttempt<'a> {
     results: Vec<watch::Sender<Option<ContainerResult>>>,
     logs: FuturesUnordered<BoxFuture<'a, (usize, std::io::Result<LogCompleteness>)>>,
     follower: RecordFollower,
+    masker: record::AttemptMasker,
     followed: mpsc::Receiver<RecordEvent>,
     /// For each container, whether the agent has reported its start.
     start_reported: Vec<bool>,
@@ -220,8 +181,10 @@ impl<'a> FollowedAttempt<'a> {
             });
         }
         let masker = record::AttemptMasker::new(&plan.secrets);
+        masker.add(plan.cluster_secrets.iter().cloned());
+        sink.mask_notes(&masker);
         let (out, followed) = mpsc::channel(EVENT_QUEUE_CAPACITY);
-        let follower = record::follow(&records, masker, out)?;
+        let follower = record::follow(&records, masker.clone(), out)?;
         Ok(FollowedAttempt {
             api,
             run,
@@ -231,6 +194,7 @@ impl<'a> FollowedAttempt<'a> {
             results: record_writers.iter().map(|_| watch::Sender::new(None)).collect(),
             logs: FuturesUnordered::new(),
             follower,
+            masker,
             followed,
             start_reported,
             end_reported: records.iter().map(|record| record.from.end_reported).collect(),
@@ -276,14 +240,18 @@ impl<'a> FollowedAttempt<'a> {
                 Some((index, came)) = self.logs.next() => {
                     if let LogCompleteness::Incomplete { why } = came? {
                         let name = self.wanted.name(index);
-                        let note = format!("warning: some output of {name} is lost: {why}");
+                        let note = format!("warning: some output of {name} may be lost: {why}");
                         self.sink.note(&note).await;
                     }
                 }
                 () = self.run.changed(), if self.state.end.is_none() => self.update_state()?,
             }
         };
-        Ok(outcome(end, self.cancel).await)
+        let mut outcome = outcome(end, self.cancel).await;
+        if let Outcome::Refused(refused) = &mut outcome {
+            refused.message = self.masker.current().mask(&refused.message);
+        }
+        Ok(outcome)
     }
 
     /// Reacts to a change of the run in the cluster: starts to read logs, and reports progress.
@@ -359,7 +327,7 @@ impl<'a> FollowedAttempt<'a> {
             RecordEvent::Ended { .. } => true,
             _ => false,
         };
-        let (time_ms, what, marked) = match followed {
+        let (time_ms, mut what, marked) = match followed {
             RecordEvent::Started { index, time_ms, marked } => {
                 self.start_reported[index] = true;
                 let name = wanted.name(index).to_owned();
@@ -400,6 +368,9 @@ impl<'a> FollowedAttempt<'a> {
                 return self.update_state();
             }
         };
+        if let What::StepEnded(step) = &mut what {
+            self.masker.mask_results(step);
+        }
         self.sink.report(time_ms, what, Some(marked)).await;
         if is_turn { self.update_state() } else { Ok(()) }
     }

@@ -17,13 +17,14 @@ use crate::health::Health;
 
 /// The permissions that the agent needs in the Kubernetes cluster. Each entry contains the verbs,
 /// the API group and the resource.
-const REQUIRED_PERMISSIONS: [(&[&str], &str, &str); 6] = [
+const REQUIRED_PERMISSIONS: [(&[&str], &str, &str); 7] = [
     (&["create", "get", "list", "watch", "patch", "delete"], "tekton.dev", "pipelineruns"),
     (&["create", "get", "list", "watch", "patch", "delete"], "tekton.dev", "taskruns"),
     (&["get"], "", "pods/log"),
     (&["create", "get", "patch", "delete"], "", "configmaps"),
     (&["create", "get", "patch", "delete"], "", "secrets"),
     (&["get"], "", "pods"),
+    (&["get"], "", "serviceaccounts"),
 ];
 
 /// Checks that Tekton is installed in the cluster. Returns its version, or `None` if the agent has
@@ -33,7 +34,7 @@ pub(super) async fn tekton(api: &Api) -> Result<Option<String>, ApiError> {
         Err(error) if error.kind == ApiErrorKind::NotFound => {
             let message = "Tekton Pipelines (tekton.dev/v1) is not installed in the cluster: \
                 install it with `kubectl apply -f \
-                https://storage.googleapis.com/tekton-releases/pipeline/latest/release.yaml`";
+                https://infra.tekton.dev/tekton-releases/pipeline/latest/release.yaml`";
             return Err(ApiError::new(ApiErrorKind::Refused, message));
         }
         served => drop(served?),

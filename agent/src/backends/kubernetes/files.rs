@@ -5,6 +5,8 @@
 //! a Secret. A TaskRun with one step unpacks them into the volume. Another TaskRun prints an
 //! archive of the changed files to its log.
 
+mod ignored;
+
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,8 +37,11 @@ const LOG_PART_BYTES: usize = 7 << 20;
 const MAX_LOG_BYTES: usize = 2 * LOG_PART_BYTES;
 /// The requested size of the volume that contains the copied directories of a run.
 const VOLUME_SIZE: &str = "10Gi";
-/// The image of the steps that pack and unpack the files. It contains a shell and tar.
-const HELPER_IMAGE: &str = "busybox";
+/// The default image of the steps that pack and unpack the files. It contains a shell and tar.
+pub(super) const HELPER_IMAGE: &str = "busybox";
+/// The name of the file that lists the changed files. If they are too large, the archive only
+/// contains this list.
+const CHANGED_FILES: &str = ".new";
 /// The timeout for copying the files that a run has changed back to this machine.
 const COPY_BACK_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -55,14 +60,13 @@ const PACK_SCRIPT: &str = r#"set -e
 export LC_ALL=C
 cd "$(workspaces.files.path)"
 LIST | sort > .now
-sort .was .was .now | uniq -u | cut -d' ' -f4- > .new
+sort .was .was .now | uniq -u | cut -d' ' -f4- | sort > .new
 cut -d' ' -f4- .was | sort > .names-was
 cut -d' ' -f4- .now | sort > .names-now
 sort .names-was .names-now .names-now | uniq -u > GONE
-tr '\n' '\0' < .new | xargs -0 tar czf - GONE > .packed
+sed 'OMITTED' .new | tr '\n' '\0' | xargs -0 tar czf - GONE > .packed
 if [ "$(stat -c %s .packed)" -gt LARGEST ]; then
-  echo "the changed files have $(stat -c %s .packed) bytes when compressed, but the limit is LARGEST"
-  exit 1
+  tar czf .packed .new
 fi
 "#;
 /// The script that prints one part of the archive with the changed files. Each part is small enough
@@ -81,15 +85,16 @@ fn script(text: &str) -> String {
 }
 
 /// Returns the step scripts of the TaskRun that sends changed files back from the cluster. The
-/// first step packs the files into an archive, and each step prints one part of it.
-fn pack_scripts() -> Vec<String> {
+/// first step packs the files into an archive, and each step prints one part of it. `omitted` is
+/// empty or a result of [`ignored::omit_script`].
+fn pack_scripts(omitted: &str) -> Vec<String> {
     let print = |from: usize| {
         let text = PRINT_SCRIPT.replace("FROM", &(from + 1).to_string());
         text.replace("LENGTH", &LOG_PART_BYTES.to_string())
     };
     let mut steps: Vec<String> =
         (0..MAX_ARCHIVE_BYTES).step_by(LOG_PART_BYTES).map(print).collect();
-    steps[0].insert_str(0, &script(PACK_SCRIPT));
+    steps[0].insert_str(0, &script(PACK_SCRIPT).replace("OMITTED", omitted));
     steps
 }
 
@@ -161,12 +166,14 @@ pub(super) async fn copy_in(
     api: &Arc<Api>,
     place: &RunLocation,
     run: &Value,
+    note: &Value,
+    image: &str,
 ) -> Result<(), ApiError> {
     let directories = place.directories.clone();
     let packed = spawn_blocking(move || pack(&directories)).await;
     let packed =
         packed.map_err(|error| ApiError::new(ApiErrorKind::Local, error.to_string()))??;
-    make_volume(api, place).await?;
+    make_volume(api, place, note).await?;
     let parts: Vec<&[u8]> = packed.chunks(SECRET_PART_BYTES).collect();
     let mut sources = Vec::new();
     for (number, part) in parts.iter().enumerate() {
@@ -186,7 +193,8 @@ pub(super) async fn copy_in(
     }
     let parts_of_it = json!({ "name": "parts", "projected": { "sources": sources } });
     let unpacked =
-        run_scripts(api, place, run, "in", &[script(UNPACK_SCRIPT)], Some(parts_of_it)).await;
+        run_scripts(api, place, run, "in", image, &[script(UNPACK_SCRIPT)], Some(parts_of_it))
+            .await;
     unpacked.map_err(|error| ApiError {
         message: format!("cannot copy the files of the run to the cluster: {error}"),
         ..error
@@ -194,11 +202,19 @@ pub(super) async fn copy_in(
     remove_parts(api, place, parts.len()).await
 }
 
-async fn make_volume(api: &Api, place: &RunLocation) -> Result<(), ApiError> {
+/// Creates the volume of a run. Kubernetes deletes it together with the run's note.
+async fn make_volume(api: &Api, place: &RunLocation, note: &Value) -> Result<(), ApiError> {
+    let uid = &note["metadata"]["uid"];
+    let owner =
+        json!({ "apiVersion": "v1", "kind": "ConfigMap", "name": place.note(), "uid": uid });
     let claim = json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": { "name": place.volume_claim(), "labels": labels_of(place) },
+        "metadata": {
+            "name": place.volume_claim(),
+            "labels": labels_of(place),
+            "ownerReferences": [owner],
+        },
         "spec": {
             "accessModes": ["ReadWriteOnce"],
             "resources": { "requests": { "storage": VOLUME_SIZE } },
@@ -221,17 +237,56 @@ async fn make_volume(api: &Api, place: &RunLocation) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The result of applying an archive of changes.
+#[derive(Debug, PartialEq, Eq)]
+enum Applied {
+    Changes,
+    /// The changes were too large. Contains the script that omits the ignored files.
+    TooLarge {
+        omitted: String,
+    },
+}
+
+fn apply_archive(logs: Vec<Vec<u8>>, directories: &[PathBuf]) -> io::Result<Applied> {
+    let packed = decode_archive(logs)?;
+    match archive::read_list(&packed, CHANGED_FILES)? {
+        Some(list) => Ok(Applied::TooLarge { omitted: ignored::omit_script(&list, directories)? }),
+        None => archive::unpack(&packed, directories).map(|()| Applied::Changes),
+    }
+}
+
 /// Copies the files that the run has changed in the cluster back to the directories of this
-/// machine.
-pub(super) async fn copy_back(api: &Arc<Api>, place: &RunLocation) -> Result<(), ApiError> {
+/// machine. If they are too large, omits the ignored files, and returns a warning.
+pub(super) async fn copy_back(
+    api: &Arc<Api>,
+    place: &RunLocation,
+    image: &str,
+) -> Result<Option<String>, ApiError> {
     let fetch = async {
         let run = api.get(&place.resource().object_path(&place.namespace, &place.name)).await?;
-        let logs = run_scripts(api, place, &run, "out", &pack_scripts(), None).await?;
-        let directories = place.directories.clone();
-        let unpacked =
-            spawn_blocking(move || archive::unpack(&decode_archive(logs)?, &directories));
-        let unpacked = unpacked.await.map_err(io::Error::other).flatten();
-        unpacked.map_err(|error| ApiError::new(ApiErrorKind::Local, error.to_string()))
+        let limit =
+            format!("exceed the limit of {} MiB after compression", MAX_ARCHIVE_BYTES >> 20);
+        let mut omitted = String::new();
+        for what in ["out", "rest"] {
+            let logs =
+                run_scripts(api, place, &run, what, image, &pack_scripts(&omitted), None).await?;
+            let directories = place.directories.clone();
+            let applied = spawn_blocking(move || apply_archive(logs, &directories)).await;
+            let applied = applied.map_err(io::Error::other).flatten();
+            match applied.map_err(|error| ApiError::new(ApiErrorKind::Local, error.to_string()))? {
+                Applied::Changes if omitted.is_empty() => return Ok(None),
+                Applied::Changes => {
+                    return Ok(Some(format!(
+                        "the files that match .tenonignore were not fetched, because all changed \
+                         files together {limit}"
+                    )));
+                }
+                Applied::TooLarge { omitted: script } if script.is_empty() => break,
+                Applied::TooLarge { omitted: script } => omitted = script,
+            }
+        }
+        let message = format!("they {limit}; list large directories in .tenonignore");
+        Err(ApiError::new(ApiErrorKind::Refused, message))
     };
     let fetched = tokio::time::timeout(COPY_BACK_TIMEOUT, fetch).await;
     let late = || ApiError::new(ApiErrorKind::Unavailable, "the cluster did not finish in time");
@@ -248,6 +303,7 @@ async fn run_scripts(
     place: &RunLocation,
     run: &Value,
     what: &str,
+    image: &str,
     scripts: &[String],
     parts: Option<Value>,
 ) -> Result<Vec<Vec<u8>>, ApiError> {
@@ -259,7 +315,13 @@ async fn run_scripts(
     let workspaces: Vec<Value> = [files].into_iter().chain(parts).collect();
     let declared: Vec<Value> = workspaces.iter().map(|it| json!({ "name": it["name"] })).collect();
     let steps = scripts.iter().enumerate().map(|(number, script)| {
-        json!({ "name": format!("files-{number}"), "image": HELPER_IMAGE, "script": script })
+        json!({
+            "name": format!("files-{number}"),
+            "image": image,
+            // By default, Kubernetes pulls an image without a tag each time.
+            "imagePullPolicy": "IfNotPresent",
+            "script": script,
+        })
     });
     let steps: Vec<Value> = steps.collect();
     let spec = &run["spec"];
@@ -379,7 +441,7 @@ pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiErro
     if place.directories.is_empty() {
         return Ok(());
     }
-    for what in ["in", "out"] {
+    for what in ["in", "out", "rest"] {
         let path = Resource::TaskRuns.object_path(&place.namespace, &place.own_object_name(what));
         api.delete(&path, &json!({ "propagationPolicy": "Background" })).await?;
     }

@@ -13,6 +13,7 @@ use super::api::{API_BACKOFF, Api, LineChunks, Resource, encode};
 use super::error::ApiErrorKind;
 use super::record_writer::{KnownLines, RecordWriter};
 use super::state::{ContainerResult, parse_time};
+use crate::clock::now_ms;
 
 /// The maximum time that the agent waits for the rest of a log after the container has ended.
 const LOG_GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -22,6 +23,16 @@ const RESULT_WAIT: Duration = Duration::from_secs(1);
 /// The maximum number of bytes to buffer for an incomplete log line. Longer lines are copied in
 /// parts.
 const MAX_BUFFERED_BYTES: usize = 256 << 10;
+
+/// The interval at which a node rotates large logs, in milliseconds. A log that is read sooner after
+/// the start of its container is considered complete.
+const ROTATION_INTERVAL_MS: i64 = 10_000;
+/// The time after the start of a container in which its log is considered too small for a rotation,
+/// in milliseconds. Start times have a resolution of one second.
+const START_TOLERANCE_MS: i64 = 2_000;
+/// The explanation for lines that a node has deleted before the agent read them.
+const ROTATED: &str = "Tenon could not read the log for a while, and by default Kubernetes only \
+    keeps its last 10 MiB";
 
 /// A container in the cluster whose log is copied to a record file.
 pub(super) struct ContainerLog {
@@ -39,8 +50,7 @@ pub(super) struct ContainerLog {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LogCompleteness {
     Complete,
-    /// The rest of the log is missing, because the cluster does not return it. Usually the Pod was
-    /// deleted.
+    /// The cluster may not have returned all lines, because the Pod was deleted or the log rotated.
     Incomplete {
         why: String,
     },
@@ -57,7 +67,13 @@ impl ContainerLog {
         if !self.record.position.has_start {
             self.record.add(&Frame::Started { time_ms: started_ms })?;
         }
-        let came = self.read_all().await?;
+        let mut gaps = GapDetector::new(started_ms);
+        let came = match self.read_all(&mut gaps).await? {
+            LogCompleteness::Complete if gaps.has_gap => {
+                LogCompleteness::Incomplete { why: ROTATED.to_owned() }
+            }
+            came => came,
+        };
         let result = loop {
             if let Some(result) = self.result.borrow_and_update().clone() {
                 break result;
@@ -72,14 +88,16 @@ impl ContainerLog {
         Ok(came)
     }
 
-    async fn read_all(&mut self) -> io::Result<LogCompleteness> {
+    async fn read_all(&mut self, gaps: &mut GapDetector) -> io::Result<LogCompleteness> {
         let mut delays = API_BACKOFF.delays();
         let mut ended_well = false;
         loop {
             // After the container has ended, its log is complete. The next request is then the last
             // one.
             let is_last = self.result.borrow_and_update().is_some();
-            match self.read(!is_last).await? {
+            let read = self.read(!is_last, gaps).await?;
+            gaps.is_caught_up = read.is_ok();
+            match read {
                 Ok(()) if is_last => return Ok(LogCompleteness::Complete),
                 Ok(()) => {
                     ended_well = true;
@@ -115,7 +133,11 @@ impl ContainerLog {
 
     /// Fetches the log from the cluster, and appends the new lines to the record file. The outer
     /// `Result` holds local I/O errors, and the inner one holds cluster errors.
-    async fn read(&mut self, follow: bool) -> io::Result<Result<(), super::error::ApiError>> {
+    async fn read(
+        &mut self,
+        follow: bool,
+        gaps: &mut GapDetector,
+    ) -> io::Result<Result<(), super::error::ApiError>> {
         let since = self
             .record
             .position
@@ -134,12 +156,22 @@ impl ContainerLog {
         };
         let mut lines = LogParser { known_lines: self.record.position.lines_to_skip(), line: None };
         let mut until = None;
+        let (copied_ms, opened_ms) = (self.record.position.latest(), now_ms());
+        let mut is_first = true;
         loop {
             let chunk = tokio::select! {
                 chunk = chunks.next(MAX_BUFFERED_BYTES) => chunk,
                 // The end of the log may never arrive if the node has failed.
                 () = wait_for_log_end(&mut self.result, &mut until), if follow => return Ok(Ok(())),
             };
+            if let Ok(chunk) = &chunk
+                && std::mem::take(&mut is_first)
+            {
+                let first_ms =
+                    chunk.as_deref().and_then(parse_timestamp).map(|(time_ms, _)| time_ms);
+                let ended_ms = self.result.borrow().as_ref().map(|result| result.time_ms);
+                gaps.check_response(copied_ms, opened_ms, first_ms, ended_ms);
+            }
             match chunk {
                 Err(error) => return Ok(Err(error)),
                 Ok(Some(chunk)) => lines.take(&mut self.record, &chunk)?,
@@ -153,6 +185,44 @@ impl ContainerLog {
                 }
             }
         }
+    }
+}
+
+/// Detects that a node has rotated a log while the agent was not reading it. Kubernetes does not
+/// report this.
+struct GapDetector {
+    started_ms: i64,
+    /// Whether the previous response was read to its end.
+    is_caught_up: bool,
+    has_gap: bool,
+}
+
+impl GapDetector {
+    fn new(started_ms: i64) -> GapDetector {
+        GapDetector { started_ms, is_caught_up: false, has_gap: false }
+    }
+
+    /// Checks the beginning of a response. The times are those of the last copied line (0 without
+    /// one), the request, the first line of the response, and the end of the container.
+    fn check_response(
+        &mut self,
+        copied_ms: i64,
+        opened_ms: i64,
+        first_ms: Option<i64>,
+        ended_ms: Option<i64>,
+    ) {
+        self.has_gap |= match first_ms {
+            None if self.is_caught_up => false,
+            // Each response repeats the last copied line, unless the node has deleted it.
+            _ if copied_ms > 0 => first_ms.is_none_or(|first_ms| first_ms > copied_ms),
+            _ if self.is_caught_up => false,
+            // A silent beginning cannot be distinguished from a deleted one.
+            _ => {
+                let silence_ms = first_ms.or(ended_ms).unwrap_or(opened_ms) - self.started_ms;
+                opened_ms - self.started_ms > ROTATION_INTERVAL_MS
+                    && silence_ms > START_TOLERANCE_MS
+            }
+        };
     }
 }
 
@@ -208,4 +278,29 @@ fn parse_timestamp(line: &[u8]) -> Option<(i64, &[u8])> {
     let end = line.iter().take(40).position(|&byte| byte == b' ')?;
     let time_ms = parse_time(std::str::from_utf8(&line[..end]).ok())?;
     Some((time_ms, &line[end + 1..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_was_not_read_for_a_while_can_have_a_gap() {
+        // The times are seconds. The container runs from 100 to 140.
+        for (case, copied, opened, first, is_caught_up, has_gap) in [
+            ("the copied lines are repeated", 101, 150, Some(101), false, false),
+            ("the copied lines are gone", 101, 150, Some(136), false, true),
+            ("all lines are gone", 101, 150, None, false, true),
+            ("a followed log is rotated after its last line", 101, 150, None, true, false),
+            ("a silent step is followed from its start", 0, 101, Some(136), false, false),
+            ("a silent step is followed again at once", 0, 130, Some(136), true, false),
+            ("a late reader finds the beginning", 0, 150, Some(100), false, false),
+            ("a late reader only finds the end", 0, 150, Some(136), false, true),
+        ] {
+            let mut gaps = GapDetector { is_caught_up, ..GapDetector::new(100_000) };
+            let first_ms = first.map(|second| second * 1000);
+            gaps.check_response(copied * 1000, opened * 1000, first_ms, Some(140_000));
+            assert_eq!(gaps.has_gap, has_gap, "{case}");
+        }
+    }
 }

@@ -10,14 +10,18 @@ mod attempt;
 mod check;
 mod error;
 mod files;
+mod ignored_annotations;
 mod log;
 mod mirror;
+mod pod_problems;
 mod private_secrets;
 mod proxy;
 mod record_writer;
 mod restricted;
 mod run;
 mod run_objects;
+mod run_secrets;
+mod secret_references;
 mod sent_files;
 mod service_account;
 mod state;
@@ -29,7 +33,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use api::Api;
+use api::{Api, Resource};
 use attempt::{FollowPlan, FollowedAttempt};
 use futures_util::future::BoxFuture;
 use hyper::Method;
@@ -54,8 +58,11 @@ use crate::record::Mark;
 pub use check::checks;
 use error::{ApiError, ApiErrorKind};
 pub use files::check_directory_sizes;
+use ignored_annotations::IgnoredAnnotations;
+use pod_problems::AttemptPod;
 use proxy::KubectlProxy;
 use run::{RunLocation, RunView, WatchedRun};
+use run_secrets::RunSecrets;
 pub use service_account::ServiceAccount;
 
 /// The Kubernetes cluster that executes the runs, and how to connect to it.
@@ -67,9 +74,15 @@ pub struct ClusterOptions {
     pub context: Option<String>,
     /// The namespace in which all runs are created, or `None` if each run uses its own namespace.
     pub namespace: Option<String>,
+    /// The image of the steps that copy local directories, or `None` for the default.
+    pub helper_image: Option<String>,
 }
 
 impl ClusterOptions {
+    fn helper_image(&self) -> &str {
+        self.helper_image.as_deref().unwrap_or(files::HELPER_IMAGE)
+    }
+
     /// Adds the arguments that make a `kubectl` command use this cluster.
     fn choose(&self, kubectl: &mut Command) {
         if let Some(kubeconfig) = &self.kubeconfig {
@@ -112,6 +125,9 @@ impl ClusterOptions {
 /// The name of the file that records where a run was created in the cluster ([`RunLocation`]).
 const LOCATION_FILE: &str = "place";
 
+/// The name of the directory with one subdirectory per run that may still exist in a cluster.
+const RUNS_DIR: &str = "clusters";
+
 /// The name of the directory with the files that users have sent with their runs.
 const CLAIMS_DIR: &str = "runs";
 
@@ -133,7 +149,7 @@ pub struct ClusterBackend {
     orphaned_runs: Mutex<Orphans>,
     /// Errors from copying the files that runs have changed back to this machine, by run ID. The
     /// next call of [`Backend::take_back`] returns them.
-    copy_errors: Mutex<BTreeMap<String, ApiError>>,
+    copy_errors: Mutex<BTreeMap<String, BackendError>>,
     /// The background task that checks whether an unavailable cluster responds again. It ends when
     /// the backend is dropped.
     _health_check: JoinSet<()>,
@@ -155,6 +171,25 @@ struct HandedOverRun {
     /// Set once the run's changed files have been copied back to this machine, or the copy has
     /// failed.
     copied_back: OnceCell<()>,
+    secrets: OnceCell<RunSecrets>,
+    ignored_annotations: IgnoredAnnotations,
+}
+
+impl HandedOverRun {
+    /// Returns the Secrets of the run, and determines them on the first call.
+    async fn secrets(&self, api: &Api, place: &RunLocation) -> &RunSecrets {
+        let determine = || async {
+            let spec = self.spec.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            RunSecrets::determine(api, &place.namespace, &spec.delegation.unwrap_or_default()).await
+        };
+        self.secrets.get_or_init(determine).await
+    }
+}
+
+/// Returns the directory that records a run's objects in a cluster, if `--keep` has kept them.
+pub fn find_kept_run(data_dir: &Path, run_id: &str) -> Option<PathBuf> {
+    let unowned = directories_of(&data_dir.join(RUNS_DIR), str::is_empty).ok()?;
+    unowned.into_iter().find(|directory| directory.ends_with(run_id))
 }
 
 impl ClusterBackend {
@@ -195,7 +230,7 @@ impl ClusterBackend {
     /// Returns the directory with one subdirectory per run that may still exist in a cluster. Other
     /// backends use a different directory, because they cannot remove runs from the cluster.
     fn runs_dir(&self) -> PathBuf {
-        self.options.data_dir.join("clusters")
+        self.options.data_dir.join(RUNS_DIR)
     }
 
     fn run_dir(&self, run_id: &str) -> PathBuf {
@@ -242,13 +277,18 @@ impl ClusterBackend {
                         let message = "a run cannot use a directory of the agent's machine";
                         return Err(ApiError::new(ApiErrorKind::Refused, message));
                     }
+                    // Without permissions, nothing is created, and so nothing must be removed.
+                    let task_runs = Resource::TaskRuns.collection_path(&place.namespace);
+                    self.api.get(&format!("{task_runs}?limit=1")).await?;
+                    let secrets = known.secrets(&self.api, &place).await;
                     // The location is stored before the run is created, so that the run can be
                     // found if this process is killed.
                     let noted = serde_json::to_vec(&place).map_err(std::io::Error::from);
                     noted
                         .and_then(|noted| fs::write(dir.join(LOCATION_FILE), noted))
                         .map_err(|error| ApiError::new(ApiErrorKind::Local, error.to_string()))?;
-                    run::create(&self.api, &place, delegation).await?;
+                    let image = self.cluster.helper_image();
+                    run::create(&self.api, &place, delegation, secrets, image).await?;
                     place
                 }
                 (None, Some(place)) => place,
@@ -289,13 +329,26 @@ impl ClusterBackend {
         let dir = PodDir::create(&self.options.data_dir, &key, &self.options.owner)?;
         self.record_claims(task);
         let view = self.view(&attempt, cancel).await?;
-        let plan = FollowPlan::new(task, &self.api, &view.place, &dir, sink).await?;
+        let known = self.run_state(&attempt.run_id);
+        known.ignored_annotations.warn(&task.pod_json, sink).await;
+        let namespace = &view.place.namespace.clone();
+        let read_secrets = async {
+            let secrets = known.secrets(&self.api, &view.place).await;
+            (secrets, secrets.read_cluster_values(&self.api, namespace, &task.pod_json, sink).await)
+        };
+        let (secrets, values) = tokio::select! {
+            biased;
+            read = read_secrets => read,
+            () = cancel.kill.cancelled() => return Err(Failure::Stopped),
+        };
+        let plan = FollowPlan::new(task, values, &dir)?;
         dir.save(&plan)?;
         dir.begin(&attempt)?;
-        let marks = BTreeMap::new();
-        let api = Arc::clone(&self.api);
-        let ended =
-            FollowedAttempt::new(api, view.clone(), &plan, &marks, sink, cancel)?.run().await;
+        let ended = self.follow(&view, &plan, &BTreeMap::new(), sink, cancel).await;
+        for account in view.account_names() {
+            let added = secrets.add_account(&self.api, namespace, &account, sink);
+            cancel.kill.run_until_cancelled(added).await;
+        }
         self.copy_files_back(&attempt, view, sink, cancel).await;
         if cancel.unwanted.is_cancelled() && !self.options.owner.is_agent() {
             // Only this process knows the run, and no one else would end it.
@@ -322,11 +375,23 @@ impl ClusterBackend {
         let dir = PodDir::of(&self.options.data_dir, &attempt_key(attempt))?;
         let plan: FollowPlan = dir.saved().ok_or_else(Failure::lost_specification)?;
         let view = self.view(attempt, cancel).await?;
-        let api = Arc::clone(&self.api);
-        let ended =
-            FollowedAttempt::new(api, view.clone(), &plan, marks, sink, cancel)?.run().await;
+        let ended = self.follow(&view, &plan, marks, sink, cancel).await;
         self.copy_files_back(attempt, view, sink, cancel).await;
         ended
+    }
+
+    /// Reports the progress of an attempt and the problems of its Pod, until the attempt has ended.
+    async fn follow(
+        &self,
+        view: &RunView,
+        plan: &FollowPlan,
+        marks: &BTreeMap<u32, Mark>,
+        sink: &dyn Sink,
+        cancel: &Cancel,
+    ) -> Result<Outcome, Failure> {
+        let api = Arc::clone(&self.api);
+        let attempt = FollowedAttempt::new(api, view.clone(), plan, marks, sink, cancel)?.run();
+        AttemptPod { api: &self.api, view, wanted: &plan.wanted }.explain(attempt, sink).await
     }
 
     /// Copies a finished run's changed files back to the local directories. Later calls for the
@@ -335,10 +400,14 @@ impl ClusterBackend {
         let place = known.run.get().map(|run| &run.view.place);
         let Some(place) = place.filter(|place| !place.directories.is_empty()) else { return };
         let bring = || async {
-            if let Err(error) = files::copy_back(&self.api, place).await {
-                let mut errors = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner);
-                errors.insert(place.run.clone(), error);
-            }
+            let (code, message) =
+                match files::copy_back(&self.api, place, self.cluster.helper_image()).await {
+                    Ok(None) => return,
+                    Ok(Some(warning)) => (codes::CLUSTER_IGNORED_FILES, warning),
+                    Err(error) => (codes::CLUSTER_FILES, error.message),
+                };
+            let mut errors = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner);
+            errors.insert(place.run.clone(), BackendError { code, message });
         };
         known.copied_back.get_or_init(bring).await;
     }
@@ -485,6 +554,12 @@ impl Backend for ClusterBackend {
             let dir = self.run_dir(run_id);
             if self.options.keep {
                 disown_directory(&dir);
+                if let Some(place) = self.read_location(&dir) {
+                    let attached = run_objects::attach_note(&self.api, &place);
+                    if let Ok(Err(error)) = tokio::time::timeout(REMOVE_TIMEOUT, attached).await {
+                        tracing::warn!(%run_id, %error, "cannot make a run own its ConfigMap");
+                    }
+                }
                 return Ok(());
             }
             self.remove(&dir).await
@@ -497,9 +572,7 @@ impl Backend for ClusterBackend {
                 self.copy_back(&known).await;
             }
             let error = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).pop_last();
-            error.map_or(Ok(()), |(_, error)| {
-                Err(BackendError { code: codes::CLUSTER_FILES, message: error.message })
-            })
+            error.map_or(Ok(()), |(_, error)| Err(error))
         })
     }
 
@@ -507,12 +580,16 @@ impl Backend for ClusterBackend {
         Box::pin(async move {
             let (data_dir, me) = (&self.options.data_dir, &self.options.owner);
             let runs = directories_of(&self.runs_dir(), |owner| me.outlives(owner));
-            let mut reaped = 0;
+            let (mut reaped, mut failure) = (PodDir::reap(data_dir, me), None);
             for run_dir in runs.map_err(|error| data_dir_error(data_dir, &error))? {
-                self.remove(&run_dir).await?;
-                reaped += 1;
+                match self.remove(&run_dir).await {
+                    Ok(()) => reaped += 1,
+                    // Each further run would wait for the same timeout.
+                    Err(error) if error.code == codes::CLUSTER_UNREACHABLE => return Err(error),
+                    Err(error) => failure = Some(error),
+                }
             }
-            Ok(reaped + PodDir::reap(data_dir, me))
+            failure.map_or(Ok(reaped), Err)
         })
     }
 

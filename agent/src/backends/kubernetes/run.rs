@@ -4,7 +4,7 @@
 //! If the note exists but the run does not, someone has removed the run, and it is not created
 //! again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use super::api::{API_BACKOFF, Api, Resource, encode};
 use super::error::{ApiError, ApiErrorKind};
 use super::mirror::{Objects, mirror};
 use super::private_secrets::{self, PrivateSecrets};
+use super::run_secrets::RunSecrets;
 use super::{files, run_objects};
 
 /// The label with the run ID. All objects that are created in the cluster for a run have this
@@ -78,7 +79,7 @@ impl RunLocation {
         self.resource().object_path(&self.namespace, &self.name)
     }
 
-    fn note(&self) -> String {
+    pub fn note(&self) -> String {
         format!("tenon-{}", self.run.to_lowercase())
     }
 
@@ -184,6 +185,14 @@ impl WatchedRun {
 }
 
 impl RunView {
+    /// Returns the ServiceAccounts that Tekton has given to the TaskRuns so far.
+    pub fn account_names(&self) -> BTreeSet<String> {
+        let all = self.task_runs.borrow();
+        let own = all.iter().flat_map(BTreeMap::values).filter(|run| self.place.contains(run));
+        own.filter_map(|run| run["spec"]["serviceAccountName"].as_str().map(str::to_owned))
+            .collect()
+    }
+
     /// Waits until the run or one of its TaskRuns has changed in the cluster.
     pub async fn changed(&mut self) {
         let changed = tokio::select! {
@@ -309,15 +318,14 @@ pub(super) async fn create(
     api: &Arc<Api>,
     place: &RunLocation,
     delegation: &Delegation,
+    secrets: &RunSecrets,
+    helper_image: &str,
 ) -> Result<(), ApiError> {
     let mut run: Value = serde_json::from_str(&delegation.run_json).map_err(|error| {
         ApiError::new(ApiErrorKind::Refused, format!("the run is not a valid JSON object: {error}"))
     })?;
-    let mut materials = run_objects::parse(delegation, place)?;
-    let own_secrets = materials.iter().filter_map(run_objects::RunObject::secret_name);
-    let private_names = private_secrets::select(&mut run, own_secrets);
-    // Check the permission to list TaskRuns before anything is created.
-    api.get(&format!("{}?limit=1", Resource::TaskRuns.collection_path(&place.namespace))).await?;
+    let mut materials = run_objects::parse(delegation, place, secrets)?;
+    let private_names = Vec::from_iter(secrets.private_names()).join("\n");
     let notes = Resource::ConfigMaps.collection_path(&place.namespace);
     let note = json!({
         "apiVersion": "v1",
@@ -355,7 +363,7 @@ pub(super) async fn create(
                 run_objects::ensure(api, place, one, None).await?;
             }
             if !place.directories.is_empty() {
-                files::copy_in(api, place, &run).await?;
+                files::copy_in(api, place, &run, &note, helper_image).await?;
             }
             let all = place.resource().collection_path(&place.namespace);
             match api.post(&all, &to_cluster_object(run, place)).await {

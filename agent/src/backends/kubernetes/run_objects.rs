@@ -5,14 +5,12 @@
 
 use serde_json::{Value, json};
 use tenon_proto::agent::v1::Delegation;
-use tenon_tekton::k8s::Secret;
-use tenon_tekton::secrets;
 
 use super::api::{Api, Resource};
 use super::error::{ApiError, ApiErrorKind};
 use super::private_secrets::PrivateSecrets;
 use super::run::{RUN_LABEL, RunLocation, labels_of};
-use crate::pod::SecretValues;
+use super::run_secrets::RunSecrets;
 
 /// A Secret or ConfigMap of a run, in the form in which it is created in the cluster.
 pub(super) struct RunObject {
@@ -23,7 +21,7 @@ pub(super) struct RunObject {
 
 impl RunObject {
     /// Returns the name of the object if it is a Secret.
-    pub fn secret_name(&self) -> Option<&str> {
+    fn secret_name(&self) -> Option<&str> {
         (self.resource == Resource::Secrets).then_some(&self.name)
     }
 
@@ -41,6 +39,7 @@ impl RunObject {
 pub(super) fn parse(
     delegation: &Delegation,
     place: &RunLocation,
+    used: &RunSecrets,
 ) -> Result<Vec<RunObject>, ApiError> {
     let secrets = delegation.secrets_json.iter().map(|json| (Resource::Secrets, json));
     let maps = delegation.config_maps_json.iter().map(|json| (Resource::ConfigMaps, json));
@@ -68,7 +67,10 @@ pub(super) fn parse(
         }
         Ok(RunObject { resource, name, object })
     };
-    secrets.chain(maps).map(parse).collect()
+    let mut objects = secrets.chain(maps).map(parse).collect::<Result<Vec<_>, _>>()?;
+    let copied = used.copied_names();
+    objects.retain(|object| object.secret_name().is_none_or(|name| copied.contains(name)));
+    Ok(objects)
 }
 
 /// Creates the Secret or ConfigMap in the cluster if it does not exist. Adds the run with the given
@@ -126,19 +128,13 @@ pub(super) async fn ensure(
     }
 }
 
-/// Reads the values of a Secret that is stored in the cluster.
-pub(super) async fn values(
-    api: &Api,
-    place: &RunLocation,
-    name: &str,
-) -> Result<SecretValues, String> {
-    let there = api.get(&Resource::Secrets.object_path(&place.namespace, name)).await;
-    let there = there.map_err(|error| error.message)?;
-    // The error message could contain a part of the Secret, so it is not used.
-    let secret: Secret =
-        serde_json::from_value(there).map_err(|_| "the Secret is invalid".to_owned())?;
-    let values = secrets::values(&secret).map_err(|_| "the Secret is invalid".to_owned())?;
-    Ok(SecretValues { kind: secret.r#type, metadata: secret.metadata, values })
+/// Makes a finished run the owner of its note, so that Kubernetes deletes both together. Until the
+/// run has ended, the note must outlive it.
+pub(super) async fn attach_note(api: &Api, place: &RunLocation) -> Result<(), ApiError> {
+    let path = Resource::ConfigMaps.object_path(&place.namespace, &place.note());
+    let note = api.get(&path).await?;
+    let Some(uid) = note["data"]["uid"].as_str() else { return Ok(()) };
+    api.patch(&path, &owners_patch(&note, &[&owner(place, uid)])).await.map(drop)
 }
 
 /// Returns the names of the Secrets and ConfigMaps of a run, one per line. They are stored in the

@@ -19,6 +19,12 @@ pub struct KubeArgs {
     /// run]
     #[arg(long, value_name = "NAME")]
     pub kube_namespace: Option<String>,
+
+    /// Image with the tools of BusyBox that copies local directories to and from the Kubernetes
+    /// cluster [default: busybox]
+    #[arg(long, value_name = "IMAGE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kube_helper_image: Option<String>,
 }
 
 impl KubeArgs {
@@ -28,6 +34,7 @@ impl KubeArgs {
             kubeconfig: None,
             context: self.kube_context.clone(),
             namespace: self.kube_namespace.clone(),
+            helper_image: self.kube_helper_image.clone(),
         }
     }
 
@@ -35,6 +42,7 @@ impl KubeArgs {
     /// is set.
     pub fn first_option(&self) -> Option<&'static str> {
         let context = self.kube_context.as_ref().map(|_| "--kube-context");
-        context.or(self.kube_namespace.as_ref().map(|_| "--kube-namespace"))
+        let image = self.kube_helper_image.as_ref().map(|_| "--kube-helper-image");
+        context.or(self.kube_namespace.as_ref().map(|_| "--kube-namespace")).or(image)
     }
 }

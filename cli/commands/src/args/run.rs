@@ -253,8 +253,11 @@ pub struct CommandLineOptions {
 }
 
 /// The options for Kubernetes clusters, each with its ID in clap.
-const KUBERNETES_OPTIONS: [(&str, &str); 2] =
-    [("kube_context", "--kube-context"), ("kube_namespace", "--kube-namespace")];
+const KUBERNETES_OPTIONS: [(&str, &str); 3] = [
+    ("kube_context", "--kube-context"),
+    ("kube_namespace", "--kube-namespace"),
+    ("kube_helper_image", "--kube-helper-image"),
+];
 /// The options that only affect steps on this machine, each with its ID in clap.
 const LOCAL_STEP_OPTIONS: [(&str, &str); 15] = [
     ("parallel", "--parallel"),

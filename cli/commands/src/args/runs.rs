@@ -470,7 +470,7 @@ pub struct RunsRemoveArgs {
     pub runs: Vec<String>,
 
     /// Remove the runs even if they failed less than a day ago and `tenon runs rerun --from-failed`
-    /// could continue them; only needed for runs of a cluster
+    /// could continue them, or if the objects that --keep has left in Kubernetes cannot be deleted
     #[arg(long)]
     pub force: bool,
 

@@ -28,10 +28,8 @@ impl SavedState {
     /// A signal skips the comparison for now.
     pub async fn finish(self, state_dir: &Path, signals: &mut Signals) {
         let is_running = self.store.is_running(self.run);
-        if !is_running {
-            reclaim_ownership(&*self.backend).await;
-        }
-        for (name, copy) in &self.copies {
+        let has_changes = is_running || reclaim_ownership(&*self.backend).await;
+        for (name, copy) in self.copies.iter().filter(|_| has_changes) {
             terminal::note(&format!(
                 "the steps changed a copy of workspace {name}, which is in {}; `tenon runs files {} {} --to DIR` copies its files",
                 copy.display(),

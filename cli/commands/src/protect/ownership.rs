@@ -22,22 +22,24 @@ pub async fn grant_access(backend: &dyn Backend, directories: Vec<PathBuf>) {
 }
 
 /// Makes the user the owner of all files that steps have created as other users. No step may be
-/// running any more.
-pub async fn reclaim_ownership(backend: &dyn Backend) {
-    let Err(error) = backend.take_back().await else { return };
+/// running any more. Returns `false` if the changed files could not be fetched from Kubernetes.
+pub async fn reclaim_ownership(backend: &dyn Backend) -> bool {
+    let Err(error) = backend.take_back().await else { return true };
     terminal::note(&match error.code {
-        codes::CLUSTER_FILES => error.message,
+        codes::CLUSTER_FILES | tenon_agent::codes::CLUSTER_IGNORED_FILES => error.message,
         _ => format!(
             "some files from steps still belong to another user: {}; change the owner with `sudo chown -R $(id -u):$(id -g) DIR`",
             error.message
         ),
     });
+    error.code != codes::CLUSTER_FILES
 }
 
 /// Stops the steps left running by a killed run. Then transfers ownership of the files they created
-/// to the user.
-pub async fn clean_up_and_reclaim(backend: &dyn Backend) {
+/// to the user. Returns whether everything that dead processes have left was removed.
+pub async fn clean_up_and_reclaim(backend: &dyn Backend) -> bool {
     // `tenon run` and `tenon agent` report errors of this cleanup themselves.
-    let _ = backend.reap().await;
+    let is_clean = backend.reap().await.is_ok();
     reclaim_ownership(backend).await;
+    is_clean
 }

@@ -86,13 +86,10 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
     let local =
         LocalCoordinator::open_for_project(&options, link, project).map_err(coordinator_failure)?;
     local.run_builtin_tasks();
-    if !local.recovered().is_empty() {
-        clean_up_and_reclaim(&*backend).await;
-    }
+    let is_clean = local.recovered().is_empty() || clean_up_and_reclaim(&*backend).await;
+    let cleanup = if is_clean { " and cleaned up" } else { "" };
     for run in local.recovered() {
-        terminal::note(&format!(
-            "run {run} was interrupted; it is recorded as failed and cleaned up"
-        ));
+        terminal::note(&format!("run {run} was interrupted; it is recorded as failed{cleanup}"));
         if let Err(failure) = report_changes(&settings.state_dir, *run) {
             terminal::note(&format!(
                 "cannot determine which files the run has changed: {}",

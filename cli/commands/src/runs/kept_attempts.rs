@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
+use tenon_agent::backends::kubernetes::find_kept_run;
 use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::owner::Owner;
 use tenon_agent::policy::Policy;
@@ -18,6 +19,7 @@ use crate::exit::{Exit, Failure};
 use crate::protect::disk_usage;
 use crate::remote::runtime;
 use crate::run::backend::{self, BackendConfig};
+use crate::terminal;
 
 /// Returns the disk usage, in bytes, of the directories that `tenon run --keep` preserved for a
 /// run.
@@ -32,21 +34,56 @@ pub fn kept_bytes(state_dir: &Path, run: RunId) -> u64 {
 }
 
 /// Removes all containers and directories that `tenon run --keep` has kept for a run. Does nothing
-/// if there are none.
-pub fn remove_kept(state_dir: &Path, store: &Store, run: RunId) -> Result<(), Failure> {
+/// if there are none. With `force`, objects in an unavailable Kubernetes cluster are left there.
+pub fn remove_kept(
+    state_dir: &Path,
+    store: &Store,
+    run: RunId,
+    force: bool,
+) -> Result<(), Failure> {
+    let Some(record) = find_kept_run(&state_dir.join("agent"), &run.to_string()) else {
+        return remove_with_backend(state_dir, store, run, false);
+    };
+    match remove_with_backend(state_dir, store, run, true) {
+        Err(failure) if force => {
+            terminal::note(&format!(
+                "the objects with the label tenon.dev/run={run} stay in Kubernetes: {}",
+                failure.message
+            ));
+            fs::remove_dir_all(&record).map_err(|error| {
+                Failure::new(
+                    Exit::Environment,
+                    format!("cannot remove {}: {error}", record.display()),
+                )
+            })
+        }
+        removed => removed.map_err(|failure| {
+            failure
+                .hint(format!("`tenon runs remove --force {run}` leaves its objects in Kubernetes"))
+        }),
+    }
+}
+
+fn remove_with_backend(
+    state_dir: &Path,
+    store: &Store,
+    run: RunId,
+    is_on_kubernetes: bool,
+) -> Result<(), Failure> {
     let data_dir = state_dir.join("agent");
     let of_run = data_dir.join("runs").join(run.to_string());
     let left = find_attempts(&data_dir, run);
-    if left.is_empty() && !of_run.is_dir() {
+    if left.is_empty() && !of_run.is_dir() && !is_on_kubernetes {
         return Ok(());
     }
     let request = StoredRequest::load(store, run).ok().flatten();
+    let stored = request.as_ref().map_or(BackendChoice::Auto, |request| request.backend);
     let config = BackendConfig {
         data_dir,
         owner: Owner::Process,
         keep: false,
         image_map: None,
-        backend: request.as_ref().map_or(BackendChoice::Auto, |request| request.backend),
+        backend: if is_on_kubernetes { BackendChoice::Cluster } else { stored },
         kube: request.map(|request| request.kube).unwrap_or_default(),
         policy: Policy::default(),
         house: HousekeepingOptions::default(),

@@ -337,7 +337,7 @@ impl RunSource for LocalRuns {
         Ok(RemovalResult { removed: runs, kept: Vec::new() })
     }
 
-    fn remove(&self, runs: Vec<RemovableRun>, _force: bool) -> Result<RemovalResult, Failure> {
+    fn remove(&self, runs: Vec<RemovableRun>, force: bool) -> Result<RemovalResult, Failure> {
         let mut removal = RemovalResult::default();
         let mut removed = Vec::new();
         for past in runs {
@@ -355,7 +355,7 @@ impl RunSource for LocalRuns {
         self.measure(&mut removed)?;
         for past in removed {
             let run = parse_id(&past.run)?;
-            kept_attempts::remove_kept(&self.state_dir, &self.store, run)?;
+            kept_attempts::remove_kept(&self.state_dir, &self.store, run, force)?;
             if self.store.remove(run)?.is_some() {
                 removal.removed.push(past);
             } else {

@@ -478,6 +478,10 @@ impl LeaderDuties {
                 config_maps_json: all.config_maps_json,
                 secrets_json: all.secrets_json,
                 mask: loaded.values.clone(),
+                service_accounts_json: engine
+                    .service_accounts(run)
+                    .filter_map(|account| serde_json::to_string(account).ok())
+                    .collect(),
             }
         });
         RunSpec {

@@ -85,10 +85,10 @@ fn directories_are_copied_in_and_changes_are_copied_back() {
     fs::hard_link(there.join("f/-rf"), volume.join("1/twin")).unwrap();
     fs::write(one.join("same"), "not fetched, for nothing has changed it").unwrap();
 
-    let steps = pack_scripts();
+    let steps = pack_scripts("");
     assert_eq!(steps.len(), 3);
     let logs = steps.iter().map(|text| run_script(text, &volume, &parts)).collect();
-    archive::unpack(&decode_archive(logs).unwrap(), &directories).unwrap();
+    assert_eq!(apply_archive(logs, &directories).unwrap(), Applied::Changes);
 
     let mut found = Vec::new();
     list_files(home.path(), Path::new("one"), &mut found);
@@ -106,6 +106,40 @@ fn directories_are_copied_in_and_changes_are_copied_back() {
             "two/twin: made",
         ]
     );
+}
+
+#[test]
+fn ignored_files_are_omitted_if_the_changes_are_too_large() {
+    let home = tempfile::tempdir().unwrap();
+    let [source, volume, parts] = ["source", "volume", "parts"].map(|name| {
+        let path = home.path().join(name);
+        fs::create_dir(&path).unwrap();
+        path
+    });
+    fs::write(source.join(".tenonignore"), "modules/\n*.log\n").unwrap();
+    let directories = [source.clone()];
+    fs::write(parts.join("part-000"), pack(&directories).unwrap()).unwrap();
+    run_script(&script(UNPACK_SCRIPT), &volume, &parts);
+    fs::create_dir_all(volume.join("0/modules/deep")).unwrap();
+    let numbers: Vec<String> = (0..50_000).map(|number| number.to_string()).collect();
+    fs::write(volume.join("0/modules/deep/large"), numbers.join(" ")).unwrap();
+    for name in ["a.log", "code", "modules/small", "report"] {
+        fs::write(volume.join("0").join(name), "new").unwrap();
+    }
+    let fetch = |omitted: &str| {
+        let limit = format!("-gt {MAX_ARCHIVE_BYTES}");
+        let steps = pack_scripts(omitted).into_iter().map(|text| text.replace(&limit, "-gt 10000"));
+        let logs = steps.map(|text| run_script(&text, &volume, &parts)).collect();
+        apply_archive(logs, &directories).unwrap()
+    };
+
+    let Applied::TooLarge { omitted } = fetch("") else { panic!("all files fit") };
+    assert_eq!(fetch(&omitted), Applied::Changes);
+
+    let mut found = Vec::new();
+    list_files(&source, Path::new(""), &mut found);
+    found.sort();
+    assert_eq!(found[1..], ["code: new", "report: new"]);
 }
 
 #[test]
