@@ -33,7 +33,9 @@ pub(crate) async fn run(
 ) {
     sink.chunk_store.get_or_init(|| workspaces.chunk_store());
     let may_begin = async {
-        let permit = slots.acquire().await.ok();
+        // Attempts that follow a Kubernetes cluster need no slot. Otherwise, the observers of runs
+        // could take all slots, and wait for attempts that cannot start.
+        let permit = slots.acquire_many(task.delegated.is_none().into()).await.ok();
         cancel.lease.wait().await;
         permit
     };

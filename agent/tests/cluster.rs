@@ -85,7 +85,11 @@ pub fn task(
         }),
         pod_json: json!({ "name": "pod", "steps": steps }).to_string(),
         secrets_json: run.delegation.as_ref().unwrap().secrets_json.clone(),
-        delegated: Some(DelegatedTask { pipeline_task: task.to_owned(), matrix_index: row }),
+        delegated: Some(DelegatedTask {
+            pipeline_task: task.to_owned(),
+            matrix_index: row,
+            ..DelegatedTask::default()
+        }),
         ..TaskInvocation::default()
     }
 }

@@ -7,6 +7,7 @@
 mod cluster;
 mod cluster_problems;
 mod cluster_secrets;
+mod cluster_verdicts;
 mod coordinators;
 mod docker_housekeeping;
 mod docker_rights;

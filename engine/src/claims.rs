@@ -364,14 +364,14 @@ pub(crate) fn claim_key(namespace: &str, name: &str) -> String {
 impl crate::run::Run {
     /// Returns the directories that the agent copies to the Kubernetes cluster before the run.
     /// After the run, the agent copies them back.
-    fn cluster_directories(&self) -> Vec<ClaimUse> {
+    fn cluster_directories(&self, writes: bool) -> Vec<ClaimUse> {
         let claims = self.claims.names().zip(self.claims.0.values());
         let told = claims.map(|(name, claim)| ClaimUse {
             name,
             owner: claim.owner.unwrap_or_else(|| self.claims_run()),
             moves: claim.moves,
             files: claim.files.clone(),
-            writes: true,
+            writes,
             saves: Some(true),
         });
         told.collect()
@@ -388,11 +388,14 @@ impl crate::Engine {
     /// Returns the information that an agent needs to provide the PersistentVolumeClaims of an
     /// attempt. The list is empty if this is not the current attempt of the TaskRun.
     pub fn claim_uses(&self, attempt: &AttemptId) -> Vec<ClaimUse> {
-        let (Some(run), Some(pod)) = (self.runs.get(&attempt.run), self.pod(attempt)) else {
-            return Vec::new();
-        };
+        let Some(run) = self.runs.get(&attempt.run) else { return Vec::new() };
+        if run.is_observer(attempt) {
+            return run.cluster_directories(true);
+        }
+        let Some(pod) = self.pod(attempt) else { return Vec::new() };
         if run.materials.delegated {
-            return run.cluster_directories();
+            // If the run has an observer, only the observer copies files back.
+            return run.cluster_directories(run.delegation.is_none());
         }
         let used = pod.claims().into_iter();
         used.filter_map(|(name, access)| {

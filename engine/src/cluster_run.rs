@@ -1,8 +1,12 @@
 //! Runs that a Kubernetes cluster with Tekton executes as a whole.
 //!
 //! The run is converted to a single object that contains all Tasks, Pipelines and StepActions.
-//! Tekton then decides when each task runs. It uses the same rules as this engine, which only
-//! follows the progress. Labels and annotations that are only relevant for Tenon are removed.
+//! Labels and annotations that are only relevant for Tenon are removed. Tekton then makes all
+//! decisions, and agents report them as [`Observation`]s (see `run/delegation.rs`).
+
+mod observation;
+
+pub use observation::{Observation, ObservedTaskRun, Verdict};
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +26,7 @@ use tenon_tekton::v1::{
 };
 
 use crate::command::{CancelMode, RunObject, Submission};
+use crate::policy::RunPolicy;
 use crate::resolved::task_run_params;
 use crate::run::{Run, is_pipeline, resolve_pipeline, resolve_pipeline_task, resolve_task_run};
 use crate::taskrun::find_step_actions;
@@ -38,6 +43,10 @@ const CLUSTER_BACKEND_LABEL: &str = "tenon.dev/backend-cluster";
 /// The label of agents that can copy the directories of workspaces to and from their Kubernetes
 /// cluster.
 const CLUSTER_FILES_LABEL: &str = "tenon.dev/cluster-files";
+/// The label of agents that report Tekton's decisions. Agents of older releases do not.
+const CLUSTER_VERDICTS_LABEL: &str = "tenon.dev/cluster-verdicts";
+/// The annotation of a run that names no namespace, so that the agent chooses one in Kubernetes.
+pub const IMPLICIT_NAMESPACE: &str = "tenon.dev/implicit-namespace";
 /// The prefix of labels, annotations and node selectors that only Tenon uses, and not Tekton.
 const TENON_PREFIX: &str = "tenon.dev/";
 /// The maximum size of a run that is sent to a Kubernetes cluster, in bytes. Kubernetes stores at
@@ -123,6 +132,15 @@ impl Submission {
         Ok(object)
     }
 
+    /// Leaves the choice of the namespace to the agent if the user has not chosen one. Before
+    /// generation 16, agents of different releases share a run, and would choose differently.
+    fn remove_implicit_namespace(&self, metadata: &mut ObjectMeta) {
+        let is_implicit = metadata.annotations.contains_key(IMPLICIT_NAMESPACE);
+        if is_implicit && metadata.namespace == "default" && self.generation() >= Some(16) {
+            metadata.namespace.clear();
+        }
+    }
+
     /// Marks the workspaces whose directory the user has uploaded with the run. The agent copies
     /// these directories to the Kubernetes cluster.
     fn mark_uploaded_directories(&self, workspaces: &mut [WorkspaceBinding]) {
@@ -191,6 +209,7 @@ impl Submission {
         whole.spec.pipeline_spec = Some(spec);
         clear_pending_status(&mut whole.spec.status);
         whole.status = None;
+        self.remove_implicit_namespace(&mut whole.metadata);
         remove_server_metadata(&mut whole.metadata);
         remove_tenon_selectors(whole.spec.task_run_template.pod_template.as_mut());
         for settings in &mut whole.spec.task_run_specs {
@@ -348,6 +367,7 @@ impl Submission {
         whole.spec.task_ref = None;
         clear_pending_status(&mut whole.spec.status);
         whole.status = None;
+        self.remove_implicit_namespace(&mut whole.metadata);
         remove_server_metadata(&mut whole.metadata);
         remove_tenon_selectors(whole.spec.pod_template.as_mut());
         Ok(whole)
@@ -387,7 +407,22 @@ fn remove_tenon_selectors(template: Option<&mut PodTemplate>) {
     }
 }
 
+/// Returns the node selectors of these Pod templates that select agents, instead of nodes.
+pub(crate) fn agent_selectors<'a>(
+    templates: impl IntoIterator<Item = &'a PodTemplate>,
+) -> BTreeMap<String, String> {
+    let selectors = templates.into_iter().flat_map(|template| &template.node_selector);
+    let own = selectors.filter(|(key, _)| key.starts_with(TENON_PREFIX));
+    own.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
 impl Requirements {
+    /// Returns the requirements that any agent for a Kubernetes cluster meets.
+    pub(crate) fn delegated(namespace: &str, policy: &RunPolicy) -> Requirements {
+        let (namespace, priority) = (namespace.to_owned(), policy.priority);
+        Requirements { namespace, priority, delegated: true, ..Requirements::default() }
+    }
+
     /// Keeps only the requirements for the agent that forwards the run to Kubernetes. The
     /// Kubernetes cluster itself handles the rest, such as resources, images, volumes and
     /// permissions.
@@ -398,14 +433,21 @@ impl Requirements {
     }
 }
 
-/// The TaskRun on the Kubernetes cluster that corresponds to an attempt.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DelegatedTask {
-    /// The name of the task in its Pipeline. Empty if the run is a single TaskRun.
-    pub pipeline_task: String,
-    /// The index of the TaskRun's combination in the matrix, starting at 0. `None` if the task has
-    /// no matrix.
-    pub row: Option<u32>,
+/// The object on a Kubernetes cluster that an attempt follows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DelegatedTask {
+    /// The whole run. The attempt is the run's observer.
+    Run,
+    /// The TaskRun with this name.
+    TaskRun(String),
+    /// The TaskRun that the engine expects for a run of a generation before 16.
+    Predicted {
+        /// The name of the task in its Pipeline. Empty if the run is a single TaskRun.
+        pipeline_task: String,
+        /// The index of the TaskRun's combination in the matrix, starting at 0. `None` if the task
+        /// has no matrix.
+        row: Option<u32>,
+    },
 }
 
 impl Run {
@@ -415,13 +457,17 @@ impl Run {
         if self.claims.iter().next().is_some() {
             needs.node_selector.insert(CLUSTER_FILES_LABEL.to_owned(), "true".to_owned());
         }
+        if let Some(delegation) = &self.delegation {
+            needs.node_selector.extend(delegation.node_selector.clone());
+            needs.node_selector.insert(CLUSTER_VERDICTS_LABEL.to_owned(), "true".to_owned());
+        }
         Requirements { home: self.delegate.clone(), ..needs }
     }
 
-    /// Returns the work item that cancels the run on its Kubernetes cluster, or `None` if no
-    /// cancellation is needed.
+    /// Returns the work item that cancels a run of a generation before 16 on its Kubernetes cluster,
+    /// or `None` if no cancellation is needed.
     pub(crate) fn cancellation_work(&self) -> Option<Work> {
-        let agent = self.delegate.clone().filter(|_| !self.is_over())?;
+        let agent = self.delegate.clone().filter(|_| self.delegation.is_none())?;
         let mode = match &self.pipeline {
             Some(run) if run.is_halted() || run.finally_timed_out => Some(CancelMode::Cancelled),
             Some(run) if run.tasks_timed_out => Some(CancelMode::CancelledRunFinally),
@@ -441,14 +487,25 @@ impl Engine {
         self.runs.get(&run).into_iter().flat_map(|run| run.materials.service_accounts.values())
     }
 
-    /// Returns the TaskRun on a Kubernetes cluster that corresponds to an attempt. `None` if an
-    /// agent executes the attempt itself.
+    /// Returns whether Tekton decides the course of a run, so that agents report observations.
+    pub(crate) fn is_observed(&self, run: RunId) -> bool {
+        self.runs.get(&run).is_some_and(|run| run.delegation.is_some())
+    }
+
+    /// Returns the object on a Kubernetes cluster that an attempt follows. `None` if an agent
+    /// executes the attempt itself.
     pub fn delegated_task(&self, attempt: &AttemptId) -> Option<DelegatedTask> {
         let run = self.runs.get(&attempt.run).filter(|run| run.materials.delegated)?;
+        if run.is_observer(attempt) {
+            return Some(DelegatedTask::Run);
+        }
         let task_run = run.task_run(&attempt.task_run)?;
+        if let Some(followed) = &task_run.followed {
+            return Some(DelegatedTask::TaskRun(followed.name.clone()));
+        }
         let tasks = run.pipeline.as_ref().map(|pipeline| &pipeline.tasks);
         let task = tasks.zip(task_run.pipeline_task).map(|(tasks, index)| &tasks[index].task);
-        Some(DelegatedTask {
+        Some(DelegatedTask::Predicted {
             pipeline_task: task.map(|task| task.name.clone()).unwrap_or_default(),
             row: task_run.matrix.as_ref().map(|cell| cell.index),
         })

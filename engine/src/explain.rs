@@ -19,6 +19,7 @@ use crate::{RunId, Time};
 
 /// Maximum number of tasks that are listed for each `finally` task, which waits for all of them.
 const MAX_AWAITED_TASKS: usize = 100;
+const WAITS_FOR_TEKTON: &str = "waits for Tekton on the Kubernetes cluster";
 
 /// A description of a run's current state, which tells users why the run is waiting.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -172,7 +173,10 @@ impl Run {
                 (RunState::Pending, format!("{message}: it waits to be released"))
             }
             (None, Some((_, message))) => (RunState::Pending, message.clone()),
-            (None, None) => self.describe_active_run(),
+            (None, None) => {
+                let (state, message) = self.describe_active_run();
+                (state, self.describe_observer_wait().unwrap_or(message))
+            }
         };
         let (kind, tasks) = match &self.pipeline {
             Some(pipeline) => ("PipelineRun", self.explain_tasks(memo, pipeline)),
@@ -195,6 +199,10 @@ impl Run {
             rerun_of: self.materials.rerun.as_ref().map(|rerun| rerun.of),
             tasks,
         }
+    }
+
+    fn describe_observer_wait(&self) -> Option<String> {
+        self.delegation.as_ref()?.describe_wait()
     }
 
     fn describe_active_run(&self) -> (RunState, String) {
@@ -258,16 +266,21 @@ impl Run {
         } else if let Some(message) = &task.invalid {
             status = Some(Status::NotRun);
             (TaskState::Skipped, message.clone())
+        } else if self.is_over() && self.delegation.as_ref().is_some_and(|it| !it.is_complete) {
+            (TaskState::Ended, "it is unknown whether Tekton has run the task".to_owned())
         } else if let Some(skip) = task.skip {
             status = Some(skip.status());
-            (TaskState::Skipped, skip.as_str().to_owned())
+            (TaskState::Skipped, task.skip_text(skip).to_owned())
         } else if self.is_over() {
             status = Some(Status::NotRun);
             (TaskState::Skipped, "the run ended before the task could start".to_owned())
+        } else if let Some(wait) = task.queued_as.as_ref().and(self.describe_observer_wait()) {
+            (TaskState::Unplaced, wait)
         } else {
             waiting_on = unfinished_predecessors(pipeline, index);
             let message = match (finally, waiting_on.is_empty()) {
                 (true, _) => "waits until all other tasks are done".to_owned(),
+                (false, true) if pipeline.is_delegated => WAITS_FOR_TEKTON.to_owned(),
                 (false, true) => "does not start, because the run is stopping".to_owned(),
                 (false, false) => format!("waits for {}", waiting_on.join(", ")),
             };
@@ -367,6 +380,9 @@ impl Run {
 
     fn queued_message(&self) -> String {
         match self.materials.parallel {
+            _ if self.delegation.is_some() => {
+                self.describe_observer_wait().unwrap_or_else(|| WAITS_FOR_TEKTON.to_owned())
+            }
             _ if !self.has_room_for_pod() => {
                 "waits until earlier tasks of the run have started or ended".to_owned()
             }

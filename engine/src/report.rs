@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::artifacts::SavedArtifact;
+use crate::cluster_run::Observation;
 use crate::directory_cache::{self, DirectoryCacheUse, SavedDirectoryCache};
 use crate::preparation::Preparation;
 use crate::task_cache::InputsUse;
@@ -122,6 +123,13 @@ pub enum Report {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         duration_ms: Option<u32>,
     },
+    /// The agent has read a decision of Tekton from the objects on a Kubernetes cluster.
+    Observed {
+        /// The time at which the agent read the objects, by the agent's clock.
+        time: Time,
+        /// The decision.
+        observation: Box<Observation>,
+    },
     /// The attempt has ended, and the agent has removed everything that it created for the attempt.
     /// Only [`Report::DirectoryCachesSaved`] can follow.
     Ended {
@@ -198,6 +206,7 @@ impl Report {
             | Report::Warning { time, .. }
             | Report::ArtifactsSaved { time, .. }
             | Report::DirectoryCachesSaved { time, .. }
+            | Report::Observed { time, .. }
             | Report::Ended { time, .. } => believe(time),
             Report::SidecarEnded { time, usage, .. } => {
                 believe(time);
@@ -233,6 +242,7 @@ impl Report {
             | Report::Warning { time, .. }
             | Report::ArtifactsSaved { time, .. }
             | Report::DirectoryCachesSaved { time, .. }
+            | Report::Observed { time, .. }
             | Report::Ended { time, .. } => *time,
         }
     }

@@ -487,8 +487,11 @@ impl Engine {
         task_run: &str,
         agent: &str,
     ) -> Option<BTreeSet<String>> {
-        let needs = self.runs.get(&run)?.task_run(task_run)?.requirements();
         let mut shared = BTreeSet::new();
+        if self.is_observed(run) {
+            return Some(shared);
+        }
+        let needs = self.runs.get(&run)?.task_run(task_run)?.requirements();
         for name in &needs.claims {
             if let Some(claim) = self.shared.held(run, &needs.namespace, name) {
                 if !claim.allows(agent) {

@@ -10,7 +10,7 @@ use tenon_tekton::validate::validate;
 use super::documents::submissions;
 use super::rerun::{AGAIN, first_run, pipeline_of_six, tasks_of};
 use super::sim::*;
-use tenon_engine::cluster_run::ConversionError;
+use tenon_engine::cluster_run::{ConversionError, DelegatedTask};
 use tenon_engine::command::{CancelMode, RunObject, Submission};
 use tenon_engine::event::{Kind, Status};
 use tenon_engine::report::Outcome;
@@ -195,7 +195,7 @@ fn cancelling_a_cluster_run_creates_work_for_its_agent() {
     assert_eq!(wishes(&sim), []);
     let attempt = sim.attempt("a");
     let found = sim.engine.delegated_task(&attempt).expect("a delegated task");
-    assert_eq!((found.pipeline_task.as_str(), found.row), ("a", None));
+    assert_eq!(found, DelegatedTask::Predicted { pipeline_task: "a".to_owned(), row: None });
     sim.cancel(CancelMode::CancelledRunFinally);
     let wish = |mode| Work::CancelOnCluster { run: RUN, agent: "local".to_owned(), mode };
     assert_eq!(wishes(&sim), [wish(CancelMode::CancelledRunFinally)]);

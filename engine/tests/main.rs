@@ -12,6 +12,7 @@ mod claims;
 mod cluster_runs;
 mod context;
 mod custom;
+mod delegation;
 mod documents;
 #[path = "../../tests/src/event_schema.rs"]
 mod event_schema;

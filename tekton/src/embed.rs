@@ -136,6 +136,15 @@ fn rename_workspaces(
     renamed
 }
 
+/// Returns the name that a param had in `task` before [`embed_task`] renamed it.
+pub fn original_param_name<'a>(name: &'a str, task: &TaskSpec) -> &'a str {
+    let is_declared = |name: &str| task.params.iter().any(|param| param.name == name);
+    match name.rsplit_once("-of-task") {
+        Some((original, _)) if !is_declared(name) && is_declared(original) => original,
+        _ => name,
+    }
+}
+
 /// Adds a suffix to `name`, so that it differs from all names in `taken`. The suffix is short,
 /// because many fields can contain the name.
 fn unused_name(name: &str, taken: &[&BTreeSet<String>]) -> String {

@@ -224,6 +224,41 @@ fn told(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
     told
 }
 
+/// Returns the kind, task and status of the events that show how tasks and the run have ended.
+fn ends(events: &[Value]) -> Vec<String> {
+    let kinds = ["task-end", "task-skip", "run-end"];
+    let ends = events.iter().filter(|event| kinds.iter().any(|kind| event["kind"] == *kind));
+    let words = |event: &Value| {
+        let words = ["kind", "task", "status"].into_iter().filter_map(|key| event[key].as_str());
+        words.collect::<Vec<_>>().join(" ")
+    };
+    ends.map(words).collect()
+}
+
+#[test]
+fn the_cluster_evaluates_a_run_in_the_namespace_of_the_kubeconfig() {
+    const RUN: &str = "{apiVersion: tekton.dev/v1, kind: PipelineRun, metadata: {name: ns}, spec: \
+        {pipelineSpec: {tasks: [{name: check, \
+        when: [{input: $(context.pipelineRun.namespace), operator: in, values: [ci]}], \
+        taskSpec: {steps: [{name: s, image: busybox, script: exit 1}]}}]}}}";
+    let second = Fleet::start(1);
+    let text = second.ask(&["cluster", "kubeconfig"]).expect(0).stdout;
+    let kubeconfig = second.tenon.file("kubeconfig", &text).display().to_string();
+    let tenon = Tenon::cluster(&kubeconfig);
+    let mut kubectl = std::process::Command::new("kubectl");
+    kubectl.args([
+        "--kubeconfig",
+        &kubeconfig,
+        "config",
+        "set-context",
+        "--current",
+        "--namespace=ci",
+    ]);
+    assert!(kubectl.output().unwrap().status.success());
+    let run = tenon.run(RUN, &["-o", "json"]).expect(5);
+    assert_eq!(ends(&run.events()), ["task-end check failed", "run-end failed"]);
+}
+
 /// A manifest that changes the files in its workspace, and then fails.
 const BUILD: &str = r#"
 apiVersion: tekton.dev/v1

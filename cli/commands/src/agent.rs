@@ -58,7 +58,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
     let memory = || if on_cluster { 0 } else { machine::memory() };
     let mut labels = parse_labels(&args.label)?;
     if on_cluster {
-        labels.insert(kubernetes::FILE_SUPPORT_LABEL.to_owned(), "true".to_owned());
+        labels.extend(kubernetes::FEATURE_LABELS.map(|key| (key.to_owned(), "true".to_owned())));
     }
     if on_cluster && !labels.contains_key(kubernetes::CLUSTER_LABEL) {
         labels.extend(kubernetes::cluster_label(&args.kube));

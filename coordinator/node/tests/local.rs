@@ -284,7 +284,7 @@ async fn an_agent_gets_the_whole_run_for_a_kubernetes_cluster() {
     assert!(delegation.secrets_json[0].contains("hunter2-and-more"));
     assert_eq!(delegation.mask, ["hunter2-and-more"]);
     let Message::Start(start) = agent.hear().await else { panic!("no attempt") };
-    assert_eq!(start.delegated, Some(Default::default()));
+    assert!(start.delegated.is_some_and(|delegated| delegated.observes_run));
     let attempt = start.attempt.unwrap();
     agent.begin(&attempt).await;
     let mode = tenon_engine::command::CancelMode::Cancelled;

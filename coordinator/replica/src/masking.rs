@@ -118,6 +118,11 @@ impl SecretValues {
                     fail_step(end, search_limit_message());
                 }
             }
+            Report::Observed { observation, .. } => {
+                for text in observation.texts_mut() {
+                    self.hide_text(text, &|_| false, budget);
+                }
+            }
             Report::Prepared { prepared, .. } => {
                 let images = prepared.pulls.iter_mut().map(|pull| &mut pull.image);
                 images.for_each(|image| self.hide_text(image, &|_| false, budget));
@@ -284,9 +289,10 @@ pub(crate) fn needs_index(report: &Report) -> bool {
                 || inputs.is_some()
         }
         Report::Prepared { prepared, .. } => !prepared.pulls.is_empty(),
-        Report::Tested { .. } | Report::Warning { .. } | Report::DirectoryCachesSaved { .. } => {
-            true
-        }
+        Report::Observed { .. }
+        | Report::Tested { .. }
+        | Report::Warning { .. }
+        | Report::DirectoryCachesSaved { .. } => true,
         _ => false,
     }
 }

@@ -4,6 +4,7 @@
 //! one that does not fit into the Raft log would block all later reports of its agent.
 
 use tenon_engine::Report;
+use tenon_engine::cluster_run::Observation;
 use tenon_engine::report::{Ending, Outcome, StepEnd};
 use tenon_journal::output::format_size;
 
@@ -28,6 +29,15 @@ pub(crate) fn limit_report(report: &mut Report, max_proposal_bytes: usize) {
                 shorten(message);
             }
         }
+        Report::Observed { observation, .. } => match observation.as_mut() {
+            Observation::Created => {}
+            Observation::TaskRun(task_run) => shorten(&mut task_run.display_name),
+            Observation::Skip { reason, .. } => shorten(reason),
+            Observation::Verdict(verdict) => {
+                shorten(&mut verdict.reason);
+                shorten(&mut verdict.message);
+            }
+        },
         _ => return,
     }
     let max_bytes = max_proposal_bytes.saturating_sub(ENVELOPE_BYTES);
@@ -44,6 +54,16 @@ pub(crate) fn limit_report(report: &mut Report, max_proposal_bytes: usize) {
             fail_step(end, message);
         }
         Report::Prepared { prepared, .. } => prepared.pulls.clear(),
+        Report::Observed { observation, .. } => match observation.as_mut() {
+            Observation::TaskRun(task_run) => {
+                (task_run.params, task_run.steps, task_run.sidecars) = Default::default();
+            }
+            Observation::Verdict(verdict) => {
+                verdict.results.clear();
+                verdict.message += &format!(" (the results exceed {limit}, and are not shown)");
+            }
+            Observation::Created | Observation::Skip { .. } => {}
+        },
         Report::Ended { time, .. } => {
             let message = format!(
                 "the report about the task's workspaces exceeds the limit of {limit}: use fewer \

@@ -1,6 +1,7 @@
 //! Conversion between the protobuf messages of agents and the types of the engine. A message
 //! without a required field is refused.
 
+use tenon_engine::cluster_run::{DelegatedTask, Observation, ObservedTaskRun, Verdict};
 use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse, SavedDirectoryCache};
 use tenon_engine::preparation::{Preparation, Pull};
 use tenon_engine::report::{ArtifactFiles, Ending, Outcome, StepEnd, Transfer, WorkspaceUse};
@@ -80,6 +81,9 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
         }
         What::Warning(warning) => Report::Warning { time, message: warning.message },
         What::Tested(tested) => Report::Tested { time, tests: Box::new(tested_from_wire(tested)) },
+        What::Observed(observed) => {
+            Report::Observed { time, observation: Box::new(observation_from_wire(observed)?) }
+        }
         What::ArtifactsSaved(saved) => {
             let duration_ms = saved.duration_ms.and_then(|millis| u32::try_from(millis).ok());
             let artifacts = crate::artifacts::wire::saved_from_wire(saved);
@@ -110,6 +114,45 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
         }
     };
     Ok((attempt, report))
+}
+
+fn observation_from_wire(observed: proto::Observed) -> Result<Observation, MissingField> {
+    use proto::observed::Fact;
+    // A TaskRun or verdict must not be lost because one of its values has an unknown form.
+    let values = |json: &str| tenon_tekton::json::from_str(json).unwrap_or_default();
+    Ok(match observed.fact.ok_or(MissingField("the observed fact"))? {
+        Fact::Created(_) => Observation::Created,
+        Fact::TaskRun(task_run) => Observation::TaskRun(ObservedTaskRun {
+            name: task_run.name,
+            task: task_run.pipeline_task,
+            index: task_run.index,
+            count: task_run.count,
+            display_name: task_run.display_name,
+            params: values(&task_run.params_json),
+            steps: task_run.steps,
+            sidecars: task_run.sidecars,
+        }),
+        Fact::Skip(skip) => Observation::Skip { task: skip.pipeline_task, reason: skip.reason },
+        Fact::Verdict(verdict) => Observation::Verdict(Verdict {
+            succeeded: verdict.succeeded,
+            reason: verdict.reason,
+            message: verdict.message,
+            results: values(&verdict.results_json),
+            is_retried: verdict.retried,
+        }),
+    })
+}
+
+/// Converts the object that an attempt follows on a Kubernetes cluster to its protobuf form.
+pub(crate) fn delegated_task_to_wire(task: DelegatedTask) -> proto::DelegatedTask {
+    let empty = proto::DelegatedTask::default();
+    match task {
+        DelegatedTask::Run => proto::DelegatedTask { observes_run: true, ..empty },
+        DelegatedTask::TaskRun(task_run) => proto::DelegatedTask { task_run, ..empty },
+        DelegatedTask::Predicted { pipeline_task, row } => {
+            proto::DelegatedTask { pipeline_task, matrix_index: row, ..empty }
+        }
+    }
 }
 
 /// Converts the declared inputs of an attempt to their protobuf form, without a local directory.

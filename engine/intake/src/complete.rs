@@ -36,7 +36,7 @@ pub(super) fn create_submissions(
     let mut prepared: Vec<PreparedRun> = Vec::new();
     for object in runs {
         let run_id = chance.run_id();
-        let mut run = match object {
+        let mut run = match object.clone() {
             Object::PipelineRun(mut run) => {
                 set_metadata(request, run_id, "PipelineRun", &mut run.metadata, chance);
                 adjust_pipeline_run(request, bundle, timeout, &mut run)?;
@@ -54,6 +54,7 @@ pub(super) fn create_submissions(
                 )));
             }
         };
+        crate::cluster_defaults::remove_defaults(request, bundle, &object, &mut run);
         if let Some(traceparent) = &request.traceparent {
             trace_state::continue_trace_with_state(
                 &mut run,

@@ -11,6 +11,7 @@ mod checkout;
 mod choose;
 mod clean_copies;
 mod cluster;
+mod cluster_defaults;
 pub mod codes;
 mod complete;
 mod copy_steps;

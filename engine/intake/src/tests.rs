@@ -338,6 +338,28 @@ fn an_annotation_or_an_option_selects_the_kubernetes_cluster() {
 }
 
 #[test]
+fn kubernetes_chooses_the_settings_that_a_run_does_not_contain() {
+    let settings = |metadata: &str, spec: &str| {
+        let text = format!(
+            "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {{name: r, {metadata}}}\n\
+             spec: {{taskSpec: {{steps: [{{image: x, script: ls}}]}}, {spec}}}"
+        );
+        let namespace = "default".to_owned();
+        let request = RunRequest { for_cluster: Some(true), namespace, ..request(&text) };
+        let mut submission = prepared(&request).0.unwrap().remove(0).submission;
+        submission.context.get_or_insert_default().generation = Some(16);
+        let run: serde_json::Value =
+            serde_json::from_str(&submission.as_one_object().unwrap()).unwrap();
+        ["/metadata/namespace", "/spec/serviceAccountName", "/spec/timeout"].map(|path| {
+            run.pointer(path).and_then(|value| value.as_str()).unwrap_or("-").to_owned()
+        })
+    };
+    assert_eq!(settings("", ""), ["-", "-", "-"]);
+    let written = settings("namespace: default", "serviceAccountName: default, timeout: 1h");
+    assert_eq!(written, ["default", "default", "1h0m0s"]);
+}
+
+#[test]
 fn on_kubernetes_a_step_creates_the_clean_copy() {
     let task = "apiVersion: tekton.dev/v1\nkind: Task\n\
         metadata: {name: t, annotations: {tenon.dev/clean-copy: w}}\n\

@@ -187,7 +187,7 @@ impl Run {
 
 /// The maximum number of TaskRuns that a matrix can create if its values come from results. Tekton
 /// has no such limit, but a few short results could otherwise create billions of TaskRuns.
-const MOST_TASK_RUNS: usize = 4096;
+pub(super) const MOST_TASK_RUNS: usize = 4096;
 
 /// Substitutes the variables that are only known when a task starts, and computes the combinations
 /// of its matrix.

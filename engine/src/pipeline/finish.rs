@@ -156,7 +156,7 @@ impl PipelineState {
             return (ConditionStatus::False, "PipelineRunTimeout".to_owned(), message);
         }
         let counts = self.counts();
-        if counts.incomplete == 0 {
+        if counts.incomplete == 0 && !self.is_delegated {
             self.final_verdict(&counts)
         } else {
             self.running_verdict(&counts, finals_done)
@@ -350,7 +350,7 @@ fn halted_verdict(
         let timeout = pipeline.pipeline_timeout(default_minutes);
         let message = format!("PipelineRun \"{name}\" failed to finish within \"{timeout}\"");
         let verdict = (ConditionStatus::False, "PipelineRunTimeout".to_owned(), message);
-        return (verdict, "PipelineRun timeout has been reached");
+        return (verdict, super::SKIPPED_BY_TIMEOUT);
     }
     if let Some((reason, message)) = &pipeline.fatal {
         return (
@@ -360,12 +360,12 @@ fn halted_verdict(
     }
     let message = format!("PipelineRun \"{name}\" was cancelled");
     let verdict = (ConditionStatus::False, "Cancelled".to_owned(), message);
-    (verdict, "PipelineRun was cancelled")
+    (verdict, super::SKIPPED_BY_CANCELLATION)
 }
 
 /// Computes the Pipeline's results from its tasks' results. A reference to a missing value fails
 /// the run, even if all tasks succeeded. The remaining results are still set.
-fn collect_results(pipeline: &mut PipelineState, budget: &Budget) {
+pub(super) fn collect_results(pipeline: &mut PipelineState, budget: &Budget) {
     let Some(spec) = &pipeline.spec else {
         return;
     };

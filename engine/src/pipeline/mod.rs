@@ -7,6 +7,7 @@
 mod children;
 mod counters;
 mod custom;
+mod delegated;
 mod finish;
 mod position;
 mod schedule;
@@ -26,3 +27,7 @@ pub(crate) const CANCELLED_BY_PIPELINE: &str =
 /// Tekton's message for TaskRuns that are cancelled because their PipelineRun has timed out.
 pub(crate) const CANCELLED_BY_TIMEOUT: &str =
     "TaskRun cancelled as the PipelineRun it belongs to has timed out.";
+/// The reason in the `task-skip` event of a task that a cancellation has prevented from starting.
+const SKIPPED_BY_CANCELLATION: &str = "PipelineRun was cancelled";
+/// Tekton's reason for a task that `timeouts.pipeline` has prevented from starting.
+const SKIPPED_BY_TIMEOUT: &str = "PipelineRun timeout has been reached";

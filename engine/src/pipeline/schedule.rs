@@ -189,7 +189,7 @@ impl Run {
         dag: bool,
         finally: bool,
     ) {
-        let Some(pipeline) = &self.pipeline else {
+        let Some(pipeline) = self.pipeline.as_ref().filter(|it| !it.is_delegated) else {
             return;
         };
         let mut children = Vec::new();
@@ -268,6 +268,7 @@ impl Run {
             state.skip_told = true;
             let mut event = header.event(Kind::TaskSkip, now);
             event.task = Some(format!("{}{}", self.path, state.task.name));
+            event.task_run.clone_from(&state.queued_as);
             event.status = Some(status);
             event.reason = Some(reason);
             event.message = message;
@@ -302,7 +303,7 @@ fn skip_event_details(
         return Some((Status::Skipped, codes::RERUN_KEPT.to_owned(), Some(message)));
     }
     if let Some(skip) = state.skip {
-        return Some((skip.status(), skip.as_str().to_owned(), None));
+        return Some((skip.status(), state.skip_text(skip).to_owned(), None));
     }
     if let Some(message) = &state.invalid {
         let reason = "PipelineValidationFailed".to_owned();

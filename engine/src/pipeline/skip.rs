@@ -45,6 +45,22 @@ impl SkipReason {
         }
     }
 
+    /// Reverses [`SkipReason::as_str`].
+    pub(super) fn parse(text: &str) -> Option<SkipReason> {
+        let all = [
+            SkipReason::When,
+            SkipReason::Parent,
+            SkipReason::Stopping,
+            SkipReason::Cancelled,
+            SkipReason::Stopped,
+            SkipReason::Results,
+            SkipReason::TasksTimeout,
+            SkipReason::FinallyTimeout,
+            SkipReason::EmptyMatrix,
+        ];
+        all.into_iter().find(|reason| reason.as_str() == text)
+    }
+
     /// Returns the outcome of a task that was skipped for this reason: `skipped` if the Pipeline
     /// itself excludes the task, or `not-run` if the run was stopped early.
     pub(crate) fn status(self) -> Status {

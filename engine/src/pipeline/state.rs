@@ -73,6 +73,12 @@ pub(crate) struct PipelineTaskState {
     /// The reason why the task does not run, according to the current state of the run. It can
     /// still change.
     pub(crate) skip: Option<SkipReason>,
+    /// Tekton's text for `skip`, if a Kubernetes cluster has given a reason that Tenon does not know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) other_skip_reason: Option<String>,
+    /// The name of the TaskRun in a `task-queued` event that preceded Tekton's decision to run the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) queued_as: Option<String>,
     /// The outcome of the task in an earlier run. If it is set, the task does not run again in this
     /// rerun.
     pub(crate) kept: Option<KeptTask>,
@@ -102,6 +108,8 @@ impl PipelineTaskState {
             results_applied: false,
             invalid: None,
             skip: None,
+            other_skip_reason: None,
+            queued_as: None,
             kept: None,
             custom_results: BTreeMap::new(),
             skip_told: false,
@@ -148,6 +156,11 @@ impl PipelineTaskState {
         children.collect()
     }
 
+    /// Returns Tekton's text for the reason why the task is skipped.
+    pub(crate) fn skip_text(&self, skip: SkipReason) -> &str {
+        self.other_skip_reason.as_deref().unwrap_or(skip.as_str())
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.finish.is_some() || self.skip.is_some() || self.invalid.is_some()
     }
@@ -182,6 +195,9 @@ pub(crate) struct PipelineState {
     pub(crate) index: BTreeMap<String, usize>,
     #[serde(rename = "books")]
     pub(crate) counters: TaskCounters,
+    /// Whether only Tekton on a Kubernetes cluster can stop tasks and end the PipelineRun.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_delegated: bool,
     pub(crate) cancel: Option<CancelMode>,
     /// The time at which the PipelineRun was last cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]

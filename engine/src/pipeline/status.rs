@@ -121,7 +121,7 @@ fn skipped_tasks(pipeline: &PipelineState) -> Vec<SkippedTask> {
     skipped
         .filter_map(|(index, state)| {
             let reason = match (state.skip, &state.kept) {
-                (Some(skip), _) => skip.as_str(),
+                (Some(skip), _) => state.skip_text(skip),
                 (None, Some(_)) => codes::RERUN_KEPT,
                 (None, None) => return None,
             };

@@ -4,6 +4,7 @@
 mod approvals;
 mod cache;
 mod child_pipelines;
+mod delegation;
 mod expansion;
 mod objects;
 mod pods;
@@ -41,7 +42,8 @@ use crate::policy::RunPolicy;
 use crate::resolved::ResolvedReference;
 use crate::shared::ClaimChange;
 use crate::taskrun::{
-    AttemptChange, AttemptPhase, Context, TaskRunOutcomeKind, TaskRunState, WrittenClaims,
+    AttemptChange, AttemptPhase, Context, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState,
+    WaitReason, WrittenClaims,
 };
 use crate::work::{StopReason, Usage};
 use crate::{AttemptId, Report, Rerun, RunId, Time, codes};
@@ -141,6 +143,9 @@ pub(crate) struct Run {
     /// `None` for other runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delegate: Option<String>,
+    /// Set if Tekton decides the course of the run, instead of this engine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) delegation: Option<Box<delegation::Delegation>>,
     #[serde(alias = "claim_homes")]
     pub(crate) claims: RunClaims,
     /// The latest command timestamp seen by this run. Commands with an older timestamp are applied
@@ -232,7 +237,7 @@ impl Run {
         shared: &BTreeSet<String>,
     ) {
         let Some(&index) = self.by_name.get(&id.task_run) else {
-            return;
+            return self.place_observer(id, agent);
         };
         let run = self;
         let attempt = &run.task_runs[index].attempt;
@@ -282,7 +287,7 @@ impl Run {
         message: String,
     ) {
         let Some(&index) = self.by_name.get(&id.task_run) else {
-            return;
+            return self.defer_observer(now, log, id, WaitReason { reason, message });
         };
         let run = self;
         let attempt = &run.task_runs[index].attempt;
@@ -313,6 +318,9 @@ impl Run {
         id: &AttemptId,
         mut report: Report,
     ) {
+        if self.is_observer(id) {
+            return self.observer_report(now, log, report);
+        }
         let Some(&index) = self.by_name.get(&id.task_run) else {
             return;
         };
@@ -349,6 +357,9 @@ impl Run {
     /// Returns the agent that runs an attempt. `None` if the attempt is not on an agent or was
     /// replaced by a newer one.
     pub(crate) fn agent_of(&self, id: &AttemptId) -> Option<&str> {
+        if self.is_observer(id) {
+            return self.placed_observer().map(|(_, agent)| agent);
+        }
         let task_run = &self.task_runs[*self.by_name.get(&id.task_run)?];
         task_run.attempt.agent.as_deref().filter(|_| task_run.accepts_reports_of(id))
     }
@@ -367,7 +378,9 @@ impl Run {
             self.cancel_waiting_run(now, log, mode, message);
             return;
         }
-        if self.pipeline.is_some() {
+        if self.delegation.is_some() {
+            self.cancel_delegated(now, log, mode);
+        } else if self.pipeline.is_some() {
             self.cancel_pipeline(now, log, mode);
         } else {
             self.stop(now, log, 0, StopReason::Cancelled, message);
@@ -386,6 +399,9 @@ impl Run {
         let Some(&index) = self.by_name.get(task_run).filter(|_| !self.is_over()) else {
             return;
         };
+        if self.delegation.is_some() && self.pipeline.is_none() {
+            return self.cancel(now, log, CancelMode::Cancelled, message);
+        }
         self.stop(now, log, index, StopReason::Cancelled, message);
         self.advance(now, log);
     }
@@ -395,7 +411,9 @@ impl Run {
         if self.is_over() || self.next_deadline().is_none_or(|deadline| deadline > now) {
             return;
         }
-        if self.pipeline.is_some() {
+        if self.delegation.is_some() {
+            self.tick_delegated(now, log);
+        } else if self.pipeline.is_some() {
             self.tick_pipeline(now, log);
             for level in self.active_child_levels() {
                 self.with_selected(level, |run| run.tick_pipeline(now, log));
@@ -411,6 +429,12 @@ impl Run {
     pub(crate) fn abandon(&mut self, now: Time, log: &mut EventBuffer, message: &str) {
         if self.is_over() {
             return;
+        }
+        if self.delegation.is_some() {
+            let (reason, message) = (codes::INFRA_ABANDONED.to_owned(), message.to_owned());
+            let kind = TaskRunOutcomeKind::Infra;
+            self.give_up(now, log, TaskRunOutcome { kind, reason, message });
+            return self.advance_delegated(now, log);
         }
         for index in 0..self.task_runs.len() {
             let run = &mut *self;
@@ -504,6 +528,9 @@ impl Run {
         if log.delays_runs && self.header.has_generation_15_limits() {
             self.is_delayed |= !self.is_over();
             return;
+        }
+        if self.delegation.is_some() {
+            return self.advance_delegated(now, log);
         }
         while !self.is_over() {
             if self.pipeline.is_some() {

@@ -190,6 +190,7 @@ impl Run {
             due: DeadlineQueue::new(),
             agents: std::collections::BTreeSet::new(),
             delegate: None,
+            delegation: None,
             claims,
             clock: now,
             moved: Vec::new(),
@@ -286,6 +287,8 @@ fn submit_task_run(
         run.stop(now, log, index, StopReason::Cancelled, &status_message);
     } else if let Err(rejection) = run.check_plan(now, log, index) {
         run.refuse(now, log, rejection);
+    } else {
+        run.delegate_decisions(now, log);
     }
     run.advance(now, log);
     run
@@ -396,7 +399,10 @@ fn submit_pipeline_run(
     run.push_resolver_events(log);
     match outcome {
         Err(rejection) if mode != Some(CancelMode::Cancelled) => run.refuse(now, log, rejection),
-        _ => run.advance(now, log),
+        _ => {
+            run.delegate_decisions(now, log);
+            run.advance(now, log);
+        }
     }
     run
 }
@@ -412,6 +418,7 @@ pub(super) fn new_pipeline_state(object: PipelineRun) -> PipelineState {
         order: Vec::new(),
         index: BTreeMap::new(),
         counters: TaskCounters::default(),
+        is_delegated: false,
         cancel: None,
         cancelled_at: None,
         tasks_timed_out: false,

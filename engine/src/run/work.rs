@@ -17,6 +17,9 @@ impl Run {
             return None;
         }
         let start = self.is_delayed.then(|| self.latest());
+        if let Some(delegation) = &self.delegation {
+            return delegation.deadline.into_iter().chain(start).min();
+        }
         self.due.next().into_iter().chain(self.pipeline_deadline()).chain(start).min()
     }
 
@@ -39,6 +42,7 @@ impl Run {
             work.push(Work::Resolve { run });
             return;
         }
+        self.observer_work(work);
         for index in &self.to_do {
             let task_run = &self.task_runs[*index];
             let attempt = task_run.attempt_id(run);
@@ -49,6 +53,10 @@ impl Run {
                     let not_before = task_run.attempt.not_before.unwrap_or(since);
                     let requirements = self.requirements(task_run);
                     work.push(Work::Place { attempt, since, not_before, requirements });
+                }
+                // Only an agent that follows a TaskRun on Kubernetes can cancel it.
+                (AttemptPhase::Placed, Some(_)) if task_run.followed.is_some() => {
+                    work.push(Work::Start { attempt, agent });
                 }
                 (AttemptPhase::Placed | AttemptPhase::Running, Some(reason)) => {
                     work.push(Work::Stop { attempt, agent, reason });
@@ -93,19 +101,21 @@ impl Run {
 
     /// Returns all attempts that are on an agent and have not ended, with the names of the agents.
     pub(crate) fn placed(&self) -> impl Iterator<Item = (AttemptId, &str)> + '_ {
-        self.active.iter().filter_map(|index| {
+        let attempts = self.active.iter().filter_map(|index| {
             let task_run = &self.task_runs[*index];
             Some((task_run.attempt_id(self.header.run), task_run.placed_on()?))
-        })
+        });
+        attempts.chain(self.placed_observer())
     }
 
     /// Returns the agent and the used capacity of each attempt that is on an agent and has not
     /// ended.
     pub(crate) fn placed_on(&self) -> impl Iterator<Item = (&str, Usage)> + '_ {
-        self.active.iter().filter_map(|index| {
+        let attempts = self.active.iter().filter_map(|index| {
             let task_run = &self.task_runs[*index];
             Some((task_run.placed_on()?, task_run.counted))
-        })
+        });
+        attempts.chain(self.observer_usage())
     }
 
     /// Returns the run under whose directory agents store the PersistentVolumeClaims. This is the

@@ -43,6 +43,10 @@ impl TaskRunState {
         attempt.start = Some(ctx.now);
         self.begun.get_or_insert(ctx.now);
         attempt.deadline = self.timeout.map(|timeout| ctx.now.plus_millis(timeout.as_millis()));
+        if self.followed.is_some() {
+            self.release_follower(ctx);
+            return AttemptChange::None;
+        }
         match super::plan::plan_pod(self, ctx) {
             Ok(mut plan) => {
                 if ctx.header.has_rules_of_generation_16() {
@@ -117,7 +121,7 @@ impl TaskRunState {
         }
         let reason = *self.attempt.stopping.get_or_insert(reason);
         match self.attempt.phase {
-            AttemptPhase::Queued | AttemptPhase::Waiting => {
+            AttemptPhase::Queued | AttemptPhase::Waiting if self.followed.is_none() => {
                 let verdict = self.stopped_verdict(reason);
                 self.conclude(ctx, ctx.now, verdict)
             }
@@ -145,6 +149,9 @@ impl TaskRunState {
         time: Time,
         outcome: Outcome,
     ) -> AttemptChange {
+        if self.followed.is_some() {
+            return self.follower_ended(ctx, time, outcome);
+        }
         let steps = &self.attempt.steps;
         let cut_short = steps.iter().any(|step| match &step.end {
             Some((_, end)) => end.ending == Ending::Cancelled,
@@ -206,7 +213,7 @@ impl TaskRunState {
         }
     }
 
-    fn stopped_verdict(&self, reason: StopReason) -> TaskRunOutcome {
+    pub(super) fn stopped_verdict(&self, reason: StopReason) -> TaskRunOutcome {
         let kind = stopped_verdict_kind(reason);
         let name = self.name();
         let (reason, message) = match kind {
@@ -226,7 +233,7 @@ impl TaskRunState {
 
     /// Handles an infrastructure failure, such as a lost agent. The attempt is assigned to an agent
     /// again, up to [`MAX_REPLACEMENTS`] times. This does not count as one of the task's `retries`.
-    fn handle_infrastructure_failure(
+    pub(super) fn handle_infrastructure_failure(
         &mut self,
         ctx: &mut Context<'_>,
         time: Time,
@@ -300,7 +307,7 @@ impl TaskRunState {
         self.push_task_start(ctx, began);
         // The status of each earlier attempt stays in the run, and its events repeat these fields.
         let repeated = (&self.description, &self.display_name, &self.matrix);
-        let retry = self.may_retry(&verdict)
+        let retry = self.may_retry(ctx, &verdict)
             && ctx
                 .materials
                 .budget
@@ -350,7 +357,10 @@ impl TaskRunState {
     /// Returns whether the TaskRun can be retried. Like in Tekton, this includes validation errors,
     /// but not cancelled tasks. Infrastructure failures are handled in
     /// [`TaskRunState::handle_infrastructure_failure`].
-    fn may_retry(&self, verdict: &TaskRunOutcome) -> bool {
+    fn may_retry(&self, ctx: &Context<'_>, verdict: &TaskRunOutcome) -> bool {
+        if ctx.materials.delegated && ctx.header.has_rules_of_generation_16() {
+            return self.tekton_verdict().is_some_and(|verdict| verdict.is_retried);
+        }
         let budget = usize::try_from(self.object.spec.retries).unwrap_or(0);
         let retriable =
             matches!(verdict.kind, TaskRunOutcomeKind::Failed | TaskRunOutcomeKind::TimedOut);

@@ -7,6 +7,7 @@
 mod attempt;
 mod cache;
 mod conclude;
+mod delegated;
 mod details;
 mod plan;
 mod report;
@@ -51,7 +52,7 @@ use crate::{AttemptId, RunId, Time};
 pub(crate) const MAX_REPLACEMENTS: u32 = 3;
 /// The waiting times before an attempt is assigned to an agent again after an infrastructure
 /// failure, in milliseconds.
-const REPLACEMENT_BACKOFF_MS: [i64; MAX_REPLACEMENTS as usize] = [0, 1_000, 5_000];
+pub(crate) const REPLACEMENT_BACKOFF_MS: [i64; MAX_REPLACEMENTS as usize] = [0, 1_000, 5_000];
 /// The cap on the failed attempts listed in the status of a TaskRun that is rejected before it
 /// starts. Tekton would retry such a TaskRun and reject it every time.
 const MAX_REJECTED_RETRIES: usize = 100;
@@ -172,6 +173,9 @@ pub(crate) struct TaskRunState {
     /// Whether the task only inherits the paths of its test reports from the PipelineRun.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     inherits_test_reports: bool,
+    /// Set if Tekton decides the outcome of the TaskRun, instead of this engine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) followed: Option<Box<delegated::FollowedTaskRun>>,
 }
 
 impl TaskRunState {
@@ -212,6 +216,7 @@ impl TaskRunState {
             path_lists: None,
             build_definition: None,
             inherits_test_reports: false,
+            followed: None,
         }
     }
 

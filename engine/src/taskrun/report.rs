@@ -4,6 +4,7 @@
 //! 6): the start of a step, its output, its end.
 
 use super::{AttemptChange, AttemptPhase, Context, SidecarEnd, TaskRunState};
+use crate::cluster_run::Observation;
 use crate::event::{Kind, Output, Status};
 use crate::report::{Ending, Report, StepEnd};
 use crate::usage::ResourceUsage;
@@ -32,6 +33,12 @@ impl TaskRunState {
         }
         match report {
             Report::Started { .. } | Report::DirectoryCachesSaved { .. } => AttemptChange::None,
+            Report::Observed { observation, .. } => {
+                if let Observation::Verdict(verdict) = *observation {
+                    self.record_tekton_verdict(ctx, verdict);
+                }
+                AttemptChange::None
+            }
             Report::ArtifactsSaved { time, artifacts, duration_ms } => {
                 self.record_unsaved_artifact(ctx, &artifacts);
                 if let Some(duration_ms) = duration_ms {
@@ -228,6 +235,9 @@ impl TaskRunState {
 
     /// Returns the status of steps that were interrupted because the attempt was stopped.
     fn stopped_status(&self) -> Status {
+        if let Some(verdict) = self.tekton_verdict().filter(|verdict| !verdict.succeeded) {
+            return verdict.kind().event_status();
+        }
         match self.attempt.stopping {
             Some(reason) => super::conclude::stopped_verdict_kind(reason).event_status(),
             None => Status::Cancelled,

@@ -15,7 +15,7 @@ const MAX_WARNING_BYTES: usize = 2 << 10;
 
 impl TaskRunState {
     /// Creates the event for a warning about the current attempt.
-    pub(super) fn record_warning(&mut self, ctx: &mut Context<'_>, time: Time, mut text: String) {
+    pub(crate) fn record_warning(&mut self, ctx: &mut Context<'_>, time: Time, mut text: String) {
         if self.attempt.warnings > MAX_WARNINGS {
             return;
         }

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tenon_entrypoint::frame::Frame;
 use tenon_proto::agent::v1::ended::Outcome;
+use tenon_proto::agent::v1::observed::Fact;
 use tenon_proto::agent::v1::{
     Infra, Ran, Refused, SidecarStarted, StepStarted, Stopped, TaskInvocation, report::What,
 };
@@ -26,6 +27,8 @@ use tokio::time::Instant;
 
 use super::api::{Api, Resource};
 use super::log::{ContainerLog, LogCompleteness};
+use super::observer::report_facts;
+use super::pod_problems::AttemptPod;
 use super::record_writer::RecordWriter;
 use super::run::RunView;
 use super::state::{
@@ -45,8 +48,8 @@ const EVENT_QUEUE_CAPACITY: usize = 64;
 /// How long the agent waits before cancelling a TaskRun itself. Tekton usually stops the TaskRun on
 /// its own at about the same time, which makes cancelling unnecessary.
 const CANCEL_DELAY: Duration = Duration::from_secs(10);
-/// The maximum time for which the agent waits for the end of a cancelled TaskRun.
-const CANCEL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum time for which the agent waits for the end of a cancelled run or TaskRun.
+pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state that a restarted agent needs to resume reporting an attempt's progress. It contains
 /// Secrets, so it is kept only in memory.
@@ -61,6 +64,11 @@ pub(super) struct FollowPlan {
 }
 
 impl FollowPlan {
+    /// Returns whether the attempt's run has an observer, which then takes care of the whole run.
+    pub fn has_observer(&self) -> bool {
+        self.wanted.task_run.is_some()
+    }
+
     /// Prepares to report the progress of a new attempt, and creates the record files of its
     /// containers.
     pub fn new(
@@ -82,6 +90,7 @@ impl FollowPlan {
             .map_err(|_| refuse("the Pod specification of the TaskRun is invalid"))?;
         check_container_names(&pod)?;
         let wanted = AttemptSelector {
+            task_run: Some(delegated.task_run.clone()).filter(|name| !name.is_empty()),
             task: Some(delegated.pipeline_task.clone()).filter(|task| !task.is_empty()),
             row: delegated.matrix_index,
             attempt: task.attempt.as_ref().map_or(1, |attempt| attempt.attempt),
@@ -131,6 +140,7 @@ pub(super) struct FollowedAttempt<'a> {
     logs: FuturesUnordered<BoxFuture<'a, (usize, std::io::Result<LogCompleteness>)>>,
     follower: RecordFollower,
     masker: record::AttemptMasker,
+    cluster_secrets: &'a [Vec<u8>],
     followed: mpsc::Receiver<RecordEvent>,
     /// For each container, whether the agent has reported its start.
     start_reported: Vec<bool>,
@@ -195,6 +205,7 @@ impl<'a> FollowedAttempt<'a> {
             logs: FuturesUnordered::new(),
             follower,
             masker,
+            cluster_secrets: &plan.cluster_secrets,
             followed,
             start_reported,
             end_reported: records.iter().map(|record| record.from.end_reported).collect(),
@@ -208,7 +219,17 @@ impl<'a> FollowedAttempt<'a> {
     /// Reports the progress of the attempt until it has ended, and returns its outcome.
     pub async fn run(mut self) -> Result<Outcome, Failure> {
         self.update_state()?;
+        let mut has_reported_verdict = false;
         let end = loop {
+            // The verdict comes first, because it says why the remaining steps were interrupted.
+            if !has_reported_verdict && let Some(mut verdict) = self.state.verdict.clone() {
+                if !verdict.succeeded {
+                    let pod = AttemptPod { api: &self.api, view: &self.run, wanted: self.wanted };
+                    pod.add_problem(&mut verdict.message).await;
+                }
+                report_facts(self.sink, vec![Fact::Verdict(verdict)], self.cluster_secrets).await;
+                has_reported_verdict = true;
+            }
             if let Some(end) = self.state.end.clone()
                 && self.end_reported.iter().all(|&is_reported| is_reported)
             {
@@ -262,7 +283,11 @@ impl<'a> FollowedAttempt<'a> {
             find_state(wanted, &self.run.place, &runs, &task_runs)
         };
         now.steps = wanted.steps.len();
-        let now = merge_states(&self.state, now);
+        let mut now = merge_states(&self.state, now);
+        // The TaskRun can be deleted while its last output is read.
+        if self.state.verdict.is_some() {
+            (now.verdict, now.end) = (self.state.verdict.clone(), self.state.end.clone());
+        }
         if now.waits_for != self.state.waits_for && !now.waits_for.is_empty() {
             self.sink.progress(&now.waits_for, 0, 0);
         }

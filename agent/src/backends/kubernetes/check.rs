@@ -80,7 +80,8 @@ pub async fn checks(data_dir: &Path, cluster: &ClusterOptions) -> Vec<Check> {
         format!("Tekton Pipelines {}", version.as_deref().unwrap_or("of an unknown version"))
     };
     checks.push(check("tekton", version.map(text).map_err(|error| (error.message, ""))));
-    let namespace = cluster.namespace.as_deref().unwrap_or("default");
+    let of_context = cluster.context_namespace().await;
+    let namespace = cluster.namespace.as_deref().or(of_context.as_deref()).unwrap_or("default");
     checks.push(check("cluster rights", rights(&api, namespace).await));
     checks
 }

@@ -1,18 +1,19 @@
 //! The backend for Kubernetes clusters with Tekton. It hands over each run as a whole.
 //!
-//! Tekton in the cluster decides when each task runs, by the same rules as Tenon's engine.
-//! Therefore this backend starts no steps. It creates the run once, and then finds the TaskRun of
-//! each attempt, watches it, and reports its progress.
+//! Tekton in the cluster makes all decisions, so this backend starts no steps. The run's observer
+//! creates the run and reports these decisions. Each other attempt follows one TaskRun.
 
 mod api;
 mod archive;
 mod attempt;
 mod check;
 mod error;
+mod facts;
 mod files;
 mod ignored_annotations;
 mod log;
 mod mirror;
+mod observer;
 mod pod_problems;
 mod private_secrets;
 mod proxy;
@@ -72,7 +73,8 @@ pub struct ClusterOptions {
     pub kubeconfig: Option<PathBuf>,
     /// The name of the context in the kubeconfig file, or `None` for the current context.
     pub context: Option<String>,
-    /// The namespace in which all runs are created, or `None` if each run uses its own namespace.
+    /// The namespace in which all runs are created, or `None` if each run uses its own namespace,
+    /// or else that of the kubeconfig.
     pub namespace: Option<String>,
     /// The image of the steps that copy local directories, or `None` for the default.
     pub helper_image: Option<String>,
@@ -100,6 +102,12 @@ impl ClusterOptions {
             return self.context.clone();
         }
         self.read_config(&["current-context"]).await
+    }
+
+    /// Returns the namespace of the selected context, or `None` if it has none.
+    async fn context_namespace(&self) -> Option<String> {
+        const NAMESPACE: &str = "--output=jsonpath={.contexts[0].context.namespace}";
+        self.read_config(&["view", "--minify", NAMESPACE]).await
     }
 
     /// Returns whether the URL of the API server contains a path, as in
@@ -142,6 +150,8 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 pub struct ClusterBackend {
     options: BackendOptions,
     cluster: ClusterOptions,
+    /// The namespace for runs that name none.
+    context_namespace: Option<String>,
     api: Arc<Api>,
     health: Health,
     runs: Mutex<HashMap<String, Arc<HandedOverRun>>>,
@@ -216,6 +226,7 @@ impl ClusterBackend {
         looking.spawn(poll_health(Arc::clone(&api), health.clone()));
         Ok(ClusterBackend {
             options,
+            context_namespace: cluster.context_namespace().await,
             cluster,
             api,
             health,
@@ -255,6 +266,19 @@ impl ClusterBackend {
         serde_json::from_slice(&fs::read(run_dir.join(LOCATION_FILE)).ok()?).ok()
     }
 
+    /// Returns the namespace in which a run is created, or `None` for the run's own. `earlier` is its
+    /// location before the agent restarted.
+    fn choose_namespace<'a>(
+        &'a self,
+        run: &serde_json::Value,
+        earlier: Option<&'a RunLocation>,
+    ) -> Option<&'a str> {
+        let has_own = run["metadata"]["namespace"].is_string();
+        let configured = self.cluster.namespace.as_ref();
+        let implicit = self.context_namespace.as_ref().filter(|_| !has_own);
+        earlier.map(|place| &place.namespace).or(configured).or(implicit).map(String::as_str)
+    }
+
     /// Returns a run in the cluster, and creates it there if it does not exist yet.
     #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     async fn get_or_create_run<'a>(
@@ -266,12 +290,13 @@ impl ClusterBackend {
             let spec = known.spec.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let dir = self.run_dir(run_id);
             let place = match (&spec.delegation, self.read_location(&dir)) {
-                (Some(delegation), _) => {
+                (Some(delegation), earlier) => {
                     let claims =
                         known.claims.lock().unwrap_or_else(PoisonError::into_inner).clone();
                     let delegation = &run::with_local_directories(delegation, &claims)?;
                     let object = serde_json::from_str(&delegation.run_json).unwrap_or_default();
-                    let place = RunLocation::new(&spec, &object, self.cluster.namespace.as_deref());
+                    let namespace = self.choose_namespace(&object, earlier.as_ref());
+                    let place = RunLocation::new(&spec, &object, namespace);
                     let is_sent = |path: &PathBuf| claims.values().any(|claim| claim == path);
                     if self.options.owner.is_agent() && !place.directories.iter().all(is_sent) {
                         let message = "a run cannot use a directory of the agent's machine";
@@ -288,7 +313,8 @@ impl ClusterBackend {
                         .and_then(|noted| fs::write(dir.join(LOCATION_FILE), noted))
                         .map_err(|error| ApiError::new(ApiErrorKind::Local, error.to_string()))?;
                     let image = self.cluster.helper_image();
-                    run::create(&self.api, &place, delegation, secrets, image).await?;
+                    let status = &known.requested_status;
+                    run::create(&self.api, &place, delegation, secrets, image, status).await?;
                     place
                 }
                 (None, Some(place)) => place,
@@ -325,6 +351,12 @@ impl ClusterBackend {
         cancel: &Cancel,
     ) -> Result<Outcome, Failure> {
         let attempt = task.attempt.clone().unwrap_or_default();
+        if task.delegated.as_ref().is_some_and(|delegated| delegated.observes_run) {
+            self.record_claims(task);
+            let ended = self.observe(&attempt, sink, cancel).await;
+            self.remove_if_unwanted(&attempt, cancel).await;
+            return ended;
+        }
         let key = attempt_key(&attempt);
         let dir = PodDir::create(&self.options.data_dir, &key, &self.options.owner)?;
         self.record_claims(task);
@@ -334,6 +366,9 @@ impl ClusterBackend {
         let namespace = &view.place.namespace.clone();
         let read_secrets = async {
             let secrets = known.secrets(&self.api, &view.place).await;
+            for account in view.account_names() {
+                secrets.learn_account(&self.api, namespace, &account).await;
+            }
             (secrets, secrets.read_cluster_values(&self.api, namespace, &task.pod_json, sink).await)
         };
         let (secrets, values) = tokio::select! {
@@ -349,7 +384,15 @@ impl ClusterBackend {
             let added = secrets.add_account(&self.api, namespace, &account, sink);
             cancel.kill.run_until_cancelled(added).await;
         }
-        self.copy_files_back(&attempt, view, sink, cancel).await;
+        if !plan.has_observer() {
+            self.copy_files_back(&attempt, view, sink, cancel).await;
+            self.remove_if_unwanted(&attempt, cancel).await;
+        }
+        ended
+    }
+
+    /// Removes the run of a local process from the cluster if its coordinator has gone.
+    async fn remove_if_unwanted(&self, attempt: &AttemptId, cancel: &Cancel) {
         if cancel.unwanted.is_cancelled() && !self.options.owner.is_agent() {
             // Only this process knows the run, and no one else would end it.
             let _ = self.run_state(&attempt.run_id).copied_back.set(());
@@ -361,7 +404,6 @@ impl ClusterBackend {
                 );
             }
         }
-        ended
     }
 
     /// Continues to report the progress of an attempt in the cluster after a restart of the agent.
@@ -376,7 +418,9 @@ impl ClusterBackend {
         let plan: FollowPlan = dir.saved().ok_or_else(Failure::lost_specification)?;
         let view = self.view(attempt, cancel).await?;
         let ended = self.follow(&view, &plan, marks, sink, cancel).await;
-        self.copy_files_back(attempt, view, sink, cancel).await;
+        if !plan.has_observer() {
+            self.copy_files_back(attempt, view, sink, cancel).await;
+        }
         ended
     }
 
@@ -530,12 +574,7 @@ impl Backend for ClusterBackend {
         })
     }
 
-    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     fn set_run_status(&self, run_id: &str, status: &str) {
-        // This agent has not created the run.
-        if !self.run_dir(run_id).is_dir() {
-            return;
-        }
         self.run_state(run_id).requested_status.send_replace(Some(status.to_owned()));
     }
 

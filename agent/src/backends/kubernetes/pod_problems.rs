@@ -39,13 +39,19 @@ impl AttemptPod<'_> {
             outcome = attempt => outcome?,
             never = self.warn_while_waiting(sink) => match never {},
         };
-        if let Outcome::Refused(refused) = &mut outcome
-            && let Some(problem) = self.read_problem().await
-            && !refused.message.contains(&problem)
-        {
-            refused.message = format!("{}: {problem}", refused.message);
+        if let Outcome::Refused(refused) = &mut outcome {
+            self.add_problem(&mut refused.message).await;
         }
         Ok(outcome)
+    }
+
+    /// Adds the reason why the Pod has not started to the message of a failure.
+    pub async fn add_problem(&self, message: &mut String) {
+        if let Some(problem) = self.read_problem().await
+            && !message.contains(&problem)
+        {
+            *message = format!("{message}: {problem}");
+        }
     }
 
     async fn warn_while_waiting(&self, sink: &dyn Sink) -> Infallible {

@@ -96,6 +96,17 @@ impl RunLocation {
         format!("{kind} {}/{}", self.namespace, self.name)
     }
 
+    /// Returns the query that selects the TaskRuns of a PipelineRun.
+    pub fn task_run_selector(&self) -> String {
+        format!("labelSelector=tekton.dev%2FpipelineRun%3D{}", encode(&self.name))
+    }
+
+    /// Converts a way to cancel a run to the value of this run's `spec.status`. A TaskRun has no
+    /// `finally` tasks, so it is always cancelled.
+    fn spec_status<'a>(&self, requested: &'a str) -> &'a str {
+        if self.is_task_run { "TaskRunCancelled" } else { requested }
+    }
+
     /// Returns whether a TaskRun is this run or one of its children. Labels cannot show this,
     /// because other runs can set the same ones.
     pub fn contains(&self, task_run: &Value) -> bool {
@@ -170,9 +181,7 @@ impl WatchedRun {
         let runs = copy(place.resource(), format!("fieldSelector=metadata.name%3D{name}"));
         let task_runs = match place.is_task_run {
             true => runs.clone(),
-            false => {
-                copy(Resource::TaskRuns, format!("labelSelector=tekton.dev%2FpipelineRun%3D{name}"))
-            }
+            false => copy(Resource::TaskRuns, place.task_run_selector()),
         };
         tasks.spawn(apply_status_requests(
             Arc::clone(api),
@@ -206,7 +215,7 @@ impl RunView {
 }
 
 /// Returns whether the attempt that just finished was the run's last. To find out, waits until
-/// Tekton either completes the run or creates the next TaskRun.
+/// Tekton either completes the run or creates the next TaskRun. For an observer, the run is over.
 pub(super) async fn is_last(view: &mut RunView) -> bool {
     loop {
         let name = &view.place.name;
@@ -252,9 +261,7 @@ async fn apply_status_requests(
             && !is_over(&run)
             && granted.as_ref() != Some(wanted_status)
         {
-            // A TaskRun has no `finally` tasks, so it is always cancelled.
-            let status = if place.is_task_run { "TaskRunCancelled" } else { wanted_status };
-            let change = json!({ "spec": { "status": status } });
+            let change = json!({ "spec": { "status": place.spec_status(wanted_status) } });
             match api.send_once(Method::PATCH, &place.path(), Some(&change)).await {
                 Err(error) if error.is_temporary() => {
                     tokio::time::sleep(delays.next_delay()).await;
@@ -320,6 +327,7 @@ pub(super) async fn create(
     delegation: &Delegation,
     secrets: &RunSecrets,
     helper_image: &str,
+    requested_status: &watch::Sender<Option<String>>,
 ) -> Result<(), ApiError> {
     let mut run: Value = serde_json::from_str(&delegation.run_json).map_err(|error| {
         ApiError::new(ApiErrorKind::Refused, format!("the run is not a valid JSON object: {error}"))
@@ -366,7 +374,12 @@ pub(super) async fn create(
                 files::copy_in(api, place, &run, &note, helper_image).await?;
             }
             let all = place.resource().collection_path(&place.namespace);
-            match api.post(&all, &to_cluster_object(run, place)).await {
+            let mut object = to_cluster_object(run, place);
+            // If the run was cancelled in the meantime, its first tasks must not start.
+            if let Some(status) = requested_status.borrow().as_deref() {
+                object["spec"]["status"] = place.spec_status(status).into();
+            }
+            match api.post(&all, &object).await {
                 Err(error) if error.kind == ApiErrorKind::Conflict => api.get(&place.path()).await,
                 made => made,
             }

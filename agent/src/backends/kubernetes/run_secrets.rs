@@ -9,7 +9,7 @@ use tenon_tekton::k8s::Secret;
 use tenon_tekton::substitute::can_expand_to;
 
 use super::api::{Api, Resource};
-use super::error::ApiErrorKind;
+use super::error::{ApiError, ApiErrorKind};
 use super::secret_references::{PossibleNames, account_names, visit_fields, visit_run};
 use crate::backend::Sink;
 
@@ -130,6 +130,13 @@ fn secrets_of_account(mut account: Value) -> BTreeSet<String> {
     names
 }
 
+fn unreadable_account_warning(name: &str, error: &ApiError) -> String {
+    format!(
+        "cannot read ServiceAccount {name}, so its Secrets may be missing or appear in the output; \
+         permit `get` for serviceaccounts: {error}"
+    )
+}
+
 impl RunSecrets {
     /// Determines the Secrets of a run. Reads its ServiceAccounts from `namespace` of the cluster.
     pub async fn determine(api: &Api, namespace: &str, delegation: &Delegation) -> RunSecrets {
@@ -140,10 +147,7 @@ impl RunSecrets {
             let read = api.get(&Resource::ServiceAccounts.object_path(namespace, name)).await;
             let account = read.unwrap_or_else(|error| {
                 if error.kind != ApiErrorKind::NotFound {
-                    warnings.push(format!(
-                        "cannot read ServiceAccount {name}, so its Secrets may be missing or \
-                         appear in the output; permit `get` for serviceaccounts: {error}"
-                    ));
+                    warnings.push(unreadable_account_warning(name, &error));
                 }
                 let mut submitted = parse_objects(&delegation.service_accounts_json);
                 let is_named = |account: &Value| object_name(account).as_ref() == Some(name);
@@ -182,11 +186,19 @@ impl RunSecrets {
         pod_json: &str,
         sink: &dyn Sink,
     ) -> Vec<Vec<u8>> {
-        let (mut secrets, mut warnings) = {
-            let mut list = self.list();
-            list.add_names_of_pod(pod_json);
-            (list.secrets.clone(), std::mem::take(&mut list.warnings))
-        };
+        self.list().add_names_of_pod(pod_json);
+        let earlier = std::mem::take(&mut self.list().warnings);
+        let (values, warnings) = self.read_values(api, namespace).await;
+        for warning in earlier.into_iter().chain(warnings) {
+            sink.note(&format!("warning: {warning}")).await;
+        }
+        values
+    }
+
+    /// Returns the values of the Secrets that come from the cluster, and warnings about unread ones.
+    pub async fn read_values(&self, api: &Api, namespace: &str) -> (Vec<Vec<u8>>, Vec<String>) {
+        let mut secrets = self.list().secrets.clone();
+        let mut warnings = Vec::new();
         secrets.retain(|_, from| matches!(from, Delivery::Cluster | Delivery::ClusterAccount));
         if secrets.len() > MAX_CLUSTER_SECRETS {
             warnings.push(format!(
@@ -217,25 +229,38 @@ impl RunSecrets {
             };
             warnings.push(format!("the values of Secret {name} are not masked: {problem}"));
         }
-        for warning in warnings {
-            sink.note(&format!("warning: {warning}")).await;
-        }
-        values
+        (values, warnings)
     }
 
     /// Adds the Secrets of a ServiceAccount that a TaskRun has got, unless the run names this
-    /// account. Tekton's `default-service-account` is unknown until then.
-    pub async fn add_account(&self, api: &Api, namespace: &str, name: &str, sink: &dyn Sink) {
-        if name.is_empty() || !self.list().accounts.insert(name.to_owned()) {
-            return;
+    /// account. Tekton's `default-service-account` is unknown until then. Returns whether the
+    /// account is new and may have Secrets.
+    pub async fn learn_account(&self, api: &Api, namespace: &str, name: &str) -> bool {
+        if name.is_empty() || self.list().accounts.contains(name) {
+            return false;
         }
         let account = api.get(&Resource::ServiceAccounts.object_path(namespace, name)).await;
         let secrets = account.map(secrets_of_account);
-        if secrets.as_ref().is_ok_and(BTreeSet::is_empty) {
-            return;
+        let mut list = self.list();
+        // Concurrent attempts must not skip the account before its Secrets are in the list.
+        let is_new = list.accounts.insert(name.to_owned());
+        let has_secrets = !secrets.as_ref().is_ok_and(BTreeSet::is_empty);
+        match secrets {
+            Ok(secrets) => secrets.into_iter().for_each(|secret| {
+                list.secrets.entry(secret).or_insert(Delivery::ClusterAccount);
+            }),
+            Err(error) if is_new && error.kind != ApiErrorKind::NotFound => {
+                list.warnings.push(unreadable_account_warning(name, &error));
+            }
+            Err(_) => {}
         }
-        for secret in secrets.unwrap_or_default() {
-            self.list().secrets.entry(secret).or_insert(Delivery::ClusterAccount);
+        is_new && has_secrets
+    }
+
+    /// Like [`RunSecrets::learn_account`] after an attempt, whose output was not masked.
+    pub async fn add_account(&self, api: &Api, namespace: &str, name: &str, sink: &dyn Sink) {
+        if !self.learn_account(api, namespace, name).await {
+            return;
         }
         let warning = format!(
             "warning: Tekton has chosen the ServiceAccount {name}, whose Secrets were not masked in \

@@ -12,18 +12,24 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_entrypoint::frame::{Ended, Ending};
+use tenon_proto::agent::v1::Verdict;
 use tenon_tekton::k8s::Condition;
 use tenon_tekton::names::child_name;
 use tenon_tekton::v1::{
     ContainerStateTerminated, ParamValue, SidecarState, StepState, TaskRunResult,
 };
 
+use super::facts::{attempt_verdict, removal_verdict};
 use super::mirror::Objects;
 use super::run::{RunLocation, is_over, removed_run_error};
 
 /// The key for finding a task attempt in a run's status, plus the task's step names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AttemptSelector {
+    /// The name of the TaskRun. `None` for runs of a generation before 16, which have no observer.
+    /// Their TaskRun is found by `task` and `row`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task_run: Option<String>,
     /// The name of the task in the pipeline. `None` if the run is a single TaskRun.
     pub task: Option<String>,
     /// The index of the attempt's parameter combination in the matrix of the task, starting at 0.
@@ -34,6 +40,13 @@ pub(super) struct AttemptSelector {
     /// The names of the steps, in order.
     pub steps: Vec<String>,
     pub sidecars: Vec<String>,
+}
+
+impl AttemptSelector {
+    /// Returns the position of the attempt in `retriesStatus`.
+    fn index(&self) -> usize {
+        usize::try_from(self.attempt).unwrap_or(usize::MAX).saturating_sub(1)
+    }
 }
 
 /// The state of an attempt, derived from the Kubernetes objects.
@@ -54,6 +67,8 @@ pub(super) struct AttemptState {
     /// The outcome of the attempt, or `None` if it has not finished. Once this is set, steps that
     /// have not started never will.
     pub end: Option<AttemptEnd>,
+    /// Tekton's verdict about the attempt, if it has finished and its run has an observer.
+    pub verdict: Option<Verdict>,
 }
 
 /// The state of a container of the attempt.
@@ -75,7 +90,8 @@ pub(super) struct ContainerResult {
     pub oom_killed: bool,
 }
 
-/// The way in which an attempt in the cluster ended.
+/// The way in which an attempt in the cluster ended. If its run has an observer, this is always
+/// [`AttemptEnd::Ran`], and the verdict has the details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AttemptEnd {
     /// The containers have run, and their exit codes determine the outcome.
@@ -127,6 +143,24 @@ pub(super) fn find_state(
 ) -> AttemptState {
     let (Some(runs), Some(task_runs)) = (runs, task_runs) else { return AttemptState::default() };
     let run = runs.get(&place.name);
+    if let Some(name) = &wanted.task_run {
+        let task_run = task_runs.get(name).filter(|task_run| place.contains(task_run));
+        let mut state = match task_run {
+            Some(task_run) => AttemptState {
+                verdict: attempt_verdict(task_run, wanted.index()),
+                ..task_run_state(wanted, task_run)
+            },
+            // While the run continues, Tekton creates a deleted TaskRun again.
+            None if run.is_some_and(|run| !is_over(run)) => AttemptState::default(),
+            None => {
+                let message =
+                    format!("TaskRun {}/{name} was removed from the cluster", place.namespace);
+                AttemptState { verdict: Some(removal_verdict(message)), ..AttemptState::default() }
+            }
+        };
+        state.end = state.verdict.as_ref().map(|_| AttemptEnd::Ran);
+        return state;
+    }
     if let Some(task_run) = find(wanted, place, run, task_runs) {
         return task_run_state(wanted, task_run);
     }
@@ -137,6 +171,7 @@ pub(super) fn find_state(
     AttemptState { end, ..AttemptState::default() }
 }
 
+/// Finds the TaskRun that the engine has predicted for a run without an observer.
 fn find<'a>(
     wanted: &AttemptSelector,
     place: &RunLocation,
@@ -216,7 +251,7 @@ fn task_run_state(wanted: &AttemptSelector, task_run: &Value) -> AttemptState {
     let mut status: TaskRunStatus =
         tenon_tekton::json::from_value(&task_run["status"]).unwrap_or_default();
     let before = std::mem::take(&mut status.retries_status);
-    let index = usize::try_from(wanted.attempt).unwrap_or(usize::MAX).saturating_sub(1);
+    let index = wanted.index();
     let created = parse_time(task_run["metadata"]["creationTimestamp"].as_str());
     let mut seen = match before.get(index) {
         Some(earlier) => attempt_state(wanted, earlier, None, created),
@@ -286,7 +321,16 @@ fn attempt_state(
     let time_ms = parse_time(status.completion_time.as_deref()).unwrap_or_default();
     let waits = status.succeeded().filter(|it| it.status == "Unknown" && it.reason != "Running");
     let waits_for = waits.map(|it| it.message.clone()).unwrap_or_default();
-    AttemptState { task_run: None, pod, containers, steps: steps.len(), waits_for, time_ms, end }
+    AttemptState {
+        task_run: None,
+        pod,
+        containers,
+        steps: steps.len(),
+        waits_for,
+        time_ms,
+        end,
+        verdict: None,
+    }
 }
 
 fn step_state(state: &StepState, turn: Option<i64>, created: Option<i64>) -> ContainerState {

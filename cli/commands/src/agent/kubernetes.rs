@@ -13,8 +13,9 @@ use crate::exit::{Exit, Failure};
 /// The agent label that identifies a Kubernetes cluster. If an agent fails, another agent with the
 /// same value can take over its runs.
 pub const CLUSTER_LABEL: &str = "tenon.dev/cluster";
-/// The label of agents that can sync local directories to and from their Kubernetes cluster.
-pub const FILE_SUPPORT_LABEL: &str = "tenon.dev/cluster-files";
+/// The labels of agents that can sync local directories to and from their Kubernetes cluster, and
+/// that report Tekton's decisions.
+pub const FEATURE_LABELS: [&str; 2] = ["tenon.dev/cluster-files", "tenon.dev/cluster-verdicts"];
 /// The default number of execution slots for an agent with the Kubernetes backend. This does not
 /// limit the parallelism of tasks within a run.
 pub const DEFAULT_SLOTS: usize = 100;
@@ -23,6 +24,8 @@ pub const DEFAULT_SLOTS: usize = 100;
 /// Kubernetes cluster.
 const CLUSTER_JSONPATH: &str =
     "jsonpath={.clusters[0].cluster.certificate-authority-data} {.clusters[0].cluster.server}";
+/// The `kubectl` output format that prints the namespace of the current context.
+const NAMESPACE_JSONPATH: &str = "jsonpath={.contexts[0].context.namespace}";
 
 /// Fails if the user has set a flag of `tenon agent` that has no effect with the selected backend.
 pub fn check_flags(args: &AgentArgs) -> Result<(), Failure> {
@@ -64,23 +67,30 @@ pub fn check_flags(args: &AgentArgs) -> Result<(), Failure> {
 /// error.
 pub fn cluster_label(kube: &KubeArgs) -> Option<(String, String)> {
     let of_pod = || ServiceAccount::find().filter(|_| kube.kube_context.is_none());
-    let which = read_kubeconfig(kube).or_else(|| of_pod().map(|account| describe(&account)))?;
+    let which = read_kubeconfig(kube, CLUSTER_JSONPATH);
+    let mut which = which.or_else(|| of_pod().map(|account| describe(&account)))?;
+    // An agent with another default namespace would not find the runs of this one.
+    if kube.kube_namespace.is_none()
+        && let Some(namespace) = read_kubeconfig(kube, NAMESPACE_JSONPATH)
+        && namespace != "default"
+    {
+        which = format!("{which} {namespace}");
+    }
     Some((CLUSTER_LABEL.to_owned(), hash_cluster(&which, kube.kube_namespace.as_deref())))
 }
 
-/// Describes the Kubernetes cluster of a ServiceAccount in the same format as [`read_kubeconfig`].
+/// Describes the Kubernetes cluster of a ServiceAccount in the same format as [`CLUSTER_JSONPATH`].
 fn describe(account: &ServiceAccount) -> String {
     format!("{} {}", STANDARD.encode(&account.certificate_authority), account.server)
 }
 
-/// Returns the certificate authority and the URL of the Kubernetes cluster that the kubeconfig
-/// selects.
-fn read_kubeconfig(kube: &KubeArgs) -> Option<String> {
+/// Returns fields of the kubeconfig's selected context in the given output format of `kubectl`.
+fn read_kubeconfig(kube: &KubeArgs, format: &str) -> Option<String> {
     let mut kubectl = Command::new("kubectl");
     if let Some(context) = &kube.kube_context {
         kubectl.arg("--context").arg(context);
     }
-    kubectl.args(["config", "view", "--minify", "--flatten", "--raw", "-o", CLUSTER_JSONPATH]);
+    kubectl.args(["config", "view", "--minify", "--flatten", "--raw", "-o", format]);
     let said = kubectl.stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let which = String::from_utf8(said.stdout).ok()?.trim().to_owned();
     (said.status.success() && !which.is_empty()).then_some(which)

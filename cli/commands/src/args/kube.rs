@@ -16,7 +16,7 @@ pub struct KubeArgs {
     pub kube_context: Option<String>,
 
     /// Kubernetes namespace for all runs with the backend `cluster` [default: the namespace of each
-    /// run]
+    /// run, or else that of the kubeconfig]
     #[arg(long, value_name = "NAME")]
     pub kube_namespace: Option<String>,
 

@@ -208,6 +208,8 @@ impl TaskHistory {
         match event.kind {
             Kind::RunQueued => return self.queued_reason.clone_from(&event.reason),
             Kind::RunStart | Kind::RunEnd => return,
+            // A warning can follow the end of its task.
+            _ if event.warning().is_some() => return,
             _ => {}
         }
         let Some(task) = event.task.clone() else { return };
@@ -249,9 +251,7 @@ impl TaskHistory {
             Kind::TaskQueued => ("unplaced", format!("waits for an agent: {said}")),
             Kind::TaskRetry => ("queued", format!("failed and is retried: {said}")),
             Kind::TaskLost => ("unplaced", format!("is assigned to another agent: {said}")),
-            Kind::TaskMessage if event.warning().is_none() => {
-                ("running", event.message.clone().unwrap_or_default())
-            }
+            Kind::TaskMessage => ("running", event.message.clone().unwrap_or_default()),
             Kind::TaskStart => ("running", "prepares its steps".to_owned()),
             Kind::StepEnd => ("running", "is between its steps".to_owned()),
             Kind::StepStart => {

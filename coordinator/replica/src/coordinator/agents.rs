@@ -300,9 +300,10 @@ impl Coordinator {
             // decoded is therefore skipped and acknowledged.
             caches::note_suspects(&self.replica, &report);
             let decoded = wire::report_from_wire(report).ok().filter(|(attempt, report)| {
-                // Older coordinators cannot apply a warning.
-                let is_supported = !matches!(report, Report::Warning { .. })
-                    || self.replica.engine().has_rules_of_generation_16(attempt.run);
+                // Older coordinators cannot apply these reports.
+                let is_supported =
+                    !matches!(report, Report::Warning { .. } | Report::Observed { .. })
+                        || self.replica.engine().has_rules_of_generation_16(attempt.run);
                 is_supported && !caches::is_unexpected_save(&self.replica, attempt, report)
             });
             if let Some((attempt, report)) = &decoded {

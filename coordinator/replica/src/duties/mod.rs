@@ -28,6 +28,7 @@ use references::UnresolvedRuns;
 use sessions::Session;
 use sha2::{Digest, Sha256};
 use tenon_engine::claims::{ClaimUse, Files};
+use tenon_engine::cluster_run::DelegatedTask;
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::{Decision, ExecutorResponse};
 use tenon_engine::origin::RunPool;
@@ -40,8 +41,7 @@ use tenon_journal::bugs;
 use tenon_proto::agent::v1::claim_use::From;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::{
-    CoordinatorMessage, DelegatedTask, Delegation, EndRun, Remembering, RunSpec, RunWish, Stop,
-    TaskInvocation,
+    CoordinatorMessage, Delegation, EndRun, Remembering, RunSpec, RunWish, Stop, TaskInvocation,
 };
 use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
@@ -417,11 +417,12 @@ impl LeaderDuties {
     }
 
     fn task_invocation(&self, engine: &Engine, attempt: &AttemptId) -> Option<TaskInvocation> {
-        let pod = engine.pod(attempt)?;
+        let delegated = engine.delegated_task(attempt);
+        let empty = (delegated == Some(DelegatedTask::Run)).then(Pod::default);
+        let pod = engine.pod(attempt).or(empty.as_ref())?;
         let loaded = self.loaded.get(&attempt.run)?;
         let approvals = loaded.approvals(engine, attempt);
         let selected = loaded.materials.select(pod, &approvals);
-        let delegated = engine.delegated_task(attempt);
         let uses = engine.claim_uses(attempt);
         let of_others = uses.iter().filter(|used| used.owner != attempt.run);
         let pod_json = serde_json::to_string(pod)
@@ -454,10 +455,7 @@ impl LeaderDuties {
             remembering: engine
                 .cached_images(attempt)
                 .map(|images| Remembering { images: images.into_iter().collect() }),
-            delegated: delegated.map(|task| DelegatedTask {
-                pipeline_task: task.pipeline_task,
-                matrix_index: task.row,
-            }),
+            delegated: delegated.map(wire::delegated_task_to_wire),
         })
     }
 }

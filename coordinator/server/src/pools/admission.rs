@@ -17,8 +17,12 @@ use crate::access::{Caller, CallerIdentity, ConnectionInfo, now};
 use crate::api::{Api, RequestContext};
 
 /// The labels that describe the machine of an agent. A pool agent may set only these labels itself.
-const MACHINE_LABELS: [&str; 3] =
-    ["kubernetes.io/os", "kubernetes.io/arch", "tenon.dev/cluster-files"];
+const MACHINE_LABELS: [&str; 4] = [
+    "kubernetes.io/os",
+    "kubernetes.io/arch",
+    "tenon.dev/cluster-files",
+    "tenon.dev/cluster-verdicts",
+];
 /// The time that a coordinator gets to catch up with the leader before it checks a certificate.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 

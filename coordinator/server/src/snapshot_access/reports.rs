@@ -126,6 +126,7 @@ fn retain_snapshots(report: &mut Report, mut keep: impl FnMut(&str) -> bool) {
         Some(
             report::What::Started(_)
             | report::What::Prepared(_)
+            | report::What::Observed(_)
             | report::What::StepStarted(_)
             | report::What::Output(_)
             | report::What::StepEnded(_)

@@ -31,7 +31,14 @@ fn task_run(name: &str, status: &Value) -> Value {
 
 fn wanted(row: Option<u32>) -> AttemptSelector {
     let (steps, sidecars) = (vec!["s".to_owned()], vec!["db".to_owned()]);
-    AttemptSelector { task: Some("build".to_owned()), row, attempt: 1, steps, sidecars }
+    AttemptSelector {
+        task_run: None,
+        task: Some("build".to_owned()),
+        row,
+        attempt: 1,
+        steps,
+        sidecars,
+    }
 }
 
 #[test]
