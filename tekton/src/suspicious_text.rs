@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::load::{Diagnostic, Document, Node, Severity, Span, Value, with_annotations};
 use crate::object::Object;
-use crate::{codes, script};
+use crate::{codes, resultref, script};
 
 /// Maximum length in bytes of the text between the brackets of a variable. Longer texts in brackets
 /// are not treated as variables.
@@ -48,6 +48,21 @@ struct DeclaredNames<'n> {
     /// `{{ revision }}`.
     is_template: bool,
 }
+
+/// The first parts of the variables in a Pipeline and in its embedded Tasks.
+const PREFIXES: [&str; 11] = [
+    "artifacts",
+    "context",
+    "credentials",
+    "finally",
+    "inputs",
+    "params",
+    "results",
+    "step",
+    "steps",
+    "tasks",
+    "workspaces",
+];
 
 /// The names of Tekton's context variables, which describe the run. They are case-sensitive.
 const CONTEXT: [&str; 9] = [
@@ -144,10 +159,29 @@ fn check_node(
             match key {
                 "script" => check_script_characters(document, node, text, found),
                 "image" => check_image_name(document, node, text, found),
+                "value" | "input" | "values" => check_prefixes(document, node, text, found),
                 _ => {}
             }
         }
         _ => {}
+    }
+}
+
+/// Adds a warning for each text such as `$(foo.bar)` in a Pipeline, which is probably a misspelled
+/// variable. A text without a dot, such as `$(whoami)`, is a command or an environment variable.
+fn check_prefixes(document: &Document, node: &Node, text: &str, found: &mut Vec<Diagnostic>) {
+    if !matches!(document.object, Object::Pipeline(_) | Object::PipelineRun(_)) {
+        return;
+    }
+    let is_unknown = |name: &&str| {
+        name.len() <= MAX_VARIABLE_LENGTH
+            && name.split_once('.').is_some_and(|(prefix, _)| !PREFIXES.contains(&prefix))
+    };
+    for name in resultref::expressions(text).filter(is_unknown).take(MAX_WARNINGS) {
+        let part = format!("$({name})");
+        let message = format!("{part} is not a Tekton variable, so it is not replaced");
+        let help = "the variables of a Pipeline begin with params, tasks, context or workspaces";
+        add_warning(document, node, &part, message, help.to_owned(), found);
     }
 }
 
@@ -270,6 +304,18 @@ mod tests {
     use super::*;
     use crate::flags::FeatureFlags;
     use crate::load::{Source, load};
+
+    #[test]
+    fn a_param_can_contain_a_shell_command() {
+        let text = "{apiVersion: tekton.dev/v1, kind: Pipeline, metadata: {name: p}, spec: {tasks: [\
+            {name: a, taskRef: {name: t}, params: [{name: p, value: '$(whoami) $(parms.user)'}]}]}}";
+        let flags = FeatureFlags::default();
+        let loaded = load(&[Source { name: "p.yaml".to_owned(), text: text.into() }], &flags);
+        assert!(crate::validate::validate_document(&loaded.bundle.documents[0], &flags).is_empty());
+        let warnings = check(&loaded.bundle.documents);
+        let messages: Vec<&str> = warnings.iter().map(|warning| &*warning.message).collect();
+        assert_eq!(messages, ["$(parms.user) is not a Tekton variable, so it is not replaced"]);
+    }
 
     fn find_warnings(script: &str) -> Vec<String> {
         let text = format!(

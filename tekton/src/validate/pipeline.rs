@@ -88,7 +88,6 @@ pub(crate) fn check_spec(context: Context<'_>, spec: &PipelineSpec) -> FieldErro
         errors.also(check_params(context, tasks, &spec.params).via_field(field));
         errors.also(check_context(tasks).via_field(field));
         errors.also(matrix::check(context, tasks).via_field(field));
-        errors.also(pipeline_results::check_prefixes(tasks, field));
     }
     errors.also(workspaces::check_pipeline_declared(&spec.workspaces));
     errors.also(pipeline_results::check_status_variables(spec));

@@ -4,12 +4,8 @@ use std::collections::HashSet;
 
 use super::field_error::{FieldError, FieldErrors};
 use super::text::{list, quote};
-use crate::matrix::is_matrixed;
 use crate::resultref::{self, looks_like_result_ref};
 use crate::v1::{ParamValue, PipelineResult, PipelineSpec, PipelineTask, WhenExpression};
-
-/// The valid first parts of variables in a PipelineTask, such as `params` in `$(params.url)`.
-const PREFIXES: [&str; 6] = ["params", "tasks", "finally", "context", "workspaces", "results"];
 
 /// Returns the names of all variables in the value of a param, without `$(` and `)`.
 pub(crate) fn expressions(value: &ParamValue) -> Vec<&str> {
@@ -221,48 +217,6 @@ pub(crate) fn check_child_pipelines(spec: &PipelineSpec) -> FieldErrors {
     errors
 }
 
-/// Returns an error for each variable with an unknown first part, such as `$(foo.bar)`, in the
-/// params, matrix and `when` expressions of tasks. `field` is `tasks` or `finally`.
-pub(crate) fn check_prefixes(tasks: &[PipelineTask], field: &str) -> FieldErrors {
-    let mut errors = FieldErrors::default();
-    for (index, task) in tasks.iter().enumerate() {
-        let mut found = check_expressions(task, wrong_prefixes);
-        if let Some(matrix) = task.matrix.as_ref().filter(|matrix| is_matrixed(Some(matrix))) {
-            let check = |value: &ParamValue| {
-                let mut errors = FieldErrors::default();
-                for message in wrong_prefixes(&expressions(value)) {
-                    errors.also(FieldError::invalid(message, "value"));
-                }
-                errors
-            };
-            for param in &matrix.params {
-                found.also(check(&param.value).via_field_key("matrix.params", &param.name));
-            }
-            for (at, include) in matrix.include.iter().enumerate() {
-                for param in &include.params {
-                    let wrong = check(&param.value).via_field_key("params", &param.name);
-                    found.also(wrong.via_field_index("matrix.include", at));
-                }
-            }
-        }
-        errors.also(found.via_field_index(field, index));
-    }
-    errors
-}
-
-fn wrong_prefixes(expressions: &[&str]) -> Vec<String> {
-    let has_wrong_prefix =
-        |expression: &&&str| !PREFIXES.contains(&expression.split('.').next().unwrap_or_default());
-    expressions
-        .iter()
-        .filter(has_wrong_prefix)
-        .map(|expression| {
-            let shown = quote(&format!("$({expression})"));
-            format!("invalid variable reference {shown}, must start with a valid prefix: params, tasks, finally, context, workspaces, or results; if you meant a shell variable, use ${{VAR}} instead")
-        })
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -328,17 +282,5 @@ mod tests {
             );
             assert_eq!(shown(check_results(&spec(&json))), errors, "{value}");
         }
-    }
-
-    #[test]
-    fn prefixes() {
-        let tasks: Vec<PipelineTask> = parsed(
-            r#"[{"name":"a","params":[{"name":"p","value":"$(FOO)"}],"matrix":{"params":[{"name":"m","value":["$(BAR.x)"]}]}}]"#,
-        );
-        let found = shown(check_prefixes(&tasks, "tasks"));
-        let lines: Vec<&str> = found.lines().collect();
-        assert!(lines[0].starts_with("invalid value: invalid variable reference \"$(BAR.x)\", must start with a valid prefix: params,"));
-        assert!(lines[0].ends_with("use ${VAR} instead: tasks[0].matrix.params[m].value"));
-        assert!(lines[1].ends_with("use ${VAR} instead: tasks[0].params[p].value"));
     }
 }
