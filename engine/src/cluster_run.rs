@@ -121,6 +121,7 @@ impl Submission {
             RunObject::TaskRun(run) => serde_json::to_string(&self.whole_task_run(run, &budget)?),
         };
         budget.check()?;
+        let object = object.and_then(tenon_tekton::k8s::respell_for_kubernetes);
         let object = object.map_err(|error| ConversionError::Impossible(error.to_string()))?;
         if object.len() > MAX_OBJECT_BYTES {
             let size = object.len() >> 10;

@@ -8,9 +8,12 @@
 mod container;
 mod core;
 mod meta;
+mod spelling;
 mod volume;
 
 pub use container::*;
 pub use core::*;
 pub use meta::*;
+pub(crate) use spelling::kubernetes_field_name;
+pub use spelling::{respell_for_kubernetes, use_kubernetes_spelling, use_stored_spelling};
 pub use volume::*;

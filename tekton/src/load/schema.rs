@@ -28,11 +28,6 @@ const CHOICES: [(&str, &str, &[&str]); 6] = [
     ("WhenExpression", "operator", &["in", "notin"]),
 ];
 
-/// The fields that Kubernetes capitalises differently from the Rust types, as (Rust spelling,
-/// Kubernetes spelling).
-const SPELLINGS: [(&str, &str); 3] =
-    [("downwardApi", "downwardAPI"), ("hostIp", "hostIP"), ("scaleIo", "scaleIO")];
-
 /// The fields that define what a task of a Pipeline executes. At least one of them is required.
 const RUNS: [&str; 4] = ["taskRef", "taskSpec", "pipelineRef", "pipelineSpec"];
 
@@ -146,8 +141,7 @@ impl Schema {
             self.definitions.insert(key.clone(), Value::Null);
             let mut properties = Map::new();
             for (field, kind) in self.fields(name, is_old) {
-                let spelling = SPELLINGS.iter().find(|(own, _)| *own == field);
-                let field = spelling.map_or(field, |(_, spelling)| spelling);
+                let field = crate::k8s::kubernetes_field_name(field);
                 let mut property = self.type_schema(&kind, is_old);
                 property["description"] = self.describe(name, field).into();
                 let choices = CHOICES.iter().find(|it| (it.0, it.1) == (name, field));

@@ -6,6 +6,7 @@ use serde::de::{DeserializeSeed, Error as _, MapAccess, value::StrDeserializer};
 use super::path::Path;
 use super::{Decoder, DeserializeError, Finding};
 use crate::codes;
+use crate::k8s::kubernetes_field_name;
 use crate::load::node::Entry;
 use crate::load::v1beta1::{self, FieldConversion};
 use crate::load::{field_hints, go, suggest};
@@ -95,7 +96,7 @@ fn match_field(
             return found;
         }
     }
-    let exact = fields.iter().find(|field| **field == key);
+    let exact = fields.iter().find(|field| **field == key || kubernetes_field_name(field) == key);
     let field = exact.or_else(|| fields.iter().find(|field| is_key(field)));
     field.map_or(KeyMatch::Unknown, |field| KeyMatch::Field(field))
 }
@@ -115,7 +116,7 @@ fn unknown_field(parent: &Decoder<'_, '_>, name: &str, fields: &[&str], entry: &
         .or_else(|| field_hints::equivalent_field(name, key))
         .map(str::to_owned)
         .or_else(|| {
-            let near = suggest::nearest(key, fields.iter().copied())?;
+            let near = suggest::nearest(key, fields.iter().copied().map(kubernetes_field_name))?;
             Some(match near.eq_ignore_ascii_case(key) {
                 true => {
                     format!("use `{near}`; the name of this field is case-sensitive")
@@ -166,7 +167,7 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
             return Err(DeserializeError::custom("the value was requested before its key"));
         };
         let is_renamed = !field.eq_ignore_ascii_case(&entry.key);
-        let shown = if is_renamed { &*entry.key } else { field };
+        let shown = if is_renamed { &*entry.key } else { kubernetes_field_name(field) };
         seed.deserialize(Decoder {
             node: &entry.value,
             path: &Path::Field(self.parent.path, shown),
