@@ -407,6 +407,12 @@ async fn wait_for_failure(handle: &Handle) {
 
 /// Returns the settings for resolving the remote references of submitted runs.
 fn reference_settings(args: &CoordinatorArgs) -> Result<ReferenceSettings, Failure> {
+    if args.resolver_setting.iter().any(|setting| setting.starts_with("cluster.")) {
+        terminal::note(
+            "warning: the resolver settings cluster.* have no effect on a coordinator: a run can \
+             use the stored Tasks of all namespaces that its token covers",
+        );
+    }
     Ok(ReferenceSettings {
         settings: settings(&args.resolver_setting)?,
         inside: args.allow_reference_host.clone(),

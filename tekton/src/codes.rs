@@ -21,6 +21,9 @@ pub const GRAPH_CYCLE: &str = "graph/cycle"; // The dependencies of the tasks fo
 pub const GRAPH_DUPLICATE: &str = "graph/duplicate"; // Two tasks have the same name.
 pub const GRAPH_MISSING_TASK: &str = "graph/missing-task"; // A task depends on a task that does not exist.
 
+pub const IGNORED_FIELD: &str = "ignored/field"; // A field has no effect, because only Kubernetes obeys it.
+pub const IGNORED_SETTING: &str = "ignored/setting"; // A setting or a ConfigMap of Tekton has no effect.
+
 pub const REFERENCE_MISSING: &str = "reference/missing"; // No file defines the object.
 pub const REFERENCE_NOWHERE: &str = "reference/nowhere"; // The key or volume is not defined.
 pub const REFERENCE_PARAM: &str = "reference/param"; // A Pipeline does not set a required param of a task.

@@ -66,6 +66,9 @@ pub struct FeatureFlags {
     /// The kinds of objects in which inline Task and Pipeline specs are forbidden. A
     /// comma-separated list of `pipeline`, `pipelinerun` and `taskrun`.
     pub disable_inline_spec: String,
+    /// True if steps get no Git and registry credentials from their ServiceAccount.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disable_creds_init: bool,
     /// The timeout in minutes for runs that do not set one.
     pub default_timeout_minutes: u32,
     /// The maximum number of combinations that a matrix can have.
@@ -91,11 +94,21 @@ impl Default for FeatureFlags {
             enable_artifacts: false,
             enable_concise_resolver_syntax: false,
             disable_inline_spec: String::new(),
+            disable_creds_init: false,
             default_timeout_minutes: 60,
             default_max_matrix_combinations_count: 256,
             max_result_size: 4096,
             results_from: ResultsFrom::default(),
             defaults: Defaults::default(),
         }
+    }
+}
+
+/// Parses the value of a feature flag that is a boolean. Tekton accepts all spellings of Go.
+pub fn parse_bool(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
     }
 }

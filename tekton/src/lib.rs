@@ -9,11 +9,13 @@
 pub mod budget;
 pub mod codes;
 pub mod concise_syntax;
+pub mod connection;
 pub mod duration;
 pub mod embed;
 pub mod external_secret;
 pub mod flags;
 pub mod graph;
+pub mod ignored;
 pub mod json;
 pub mod k8s;
 pub mod load;

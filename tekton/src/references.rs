@@ -238,7 +238,8 @@ pub fn select_relevant(
             Some(first) => home(&first.source, first.span),
             None => home(&found.source, found.span),
         };
-        if home.is_some_and(|home| !used[home]) {
+        // No run refers to Tekton's settings, but they are meant for all runs.
+        if home.is_some_and(|home| !used[home]) && found.code != codes::IGNORED_SETTING {
             continue;
         }
         let is_error = defined.is_some()

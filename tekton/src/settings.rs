@@ -84,35 +84,6 @@ impl Defaults {
     }
 }
 
-/// Tekton settings that are accepted but have no effect, because Tenon works differently or lacks
-/// the feature.
-pub const IGNORED_SETTINGS: [&str; 24] = [
-    "await-sidecar-readiness",
-    "coschedule",
-    "default-affinity-assistant-pod-template",
-    "default-cloud-events-sink",
-    "default-create-container-error-timeout",
-    "default-imagepullbackoff-timeout",
-    "default-maximum-resolution-timeout",
-    "default-sidecar-log-polling-interval",
-    "default-step-ref-concurrency-limit",
-    "disable-creds-init",
-    "enable-informer-cache-transforms",
-    "enable-kubernetes-sidecar",
-    "enable-provenance-in-status",
-    "enable-step-actions",
-    "enable-tekton-oci-bundles",
-    "enable-wait-exponential-backoff",
-    "enforce-nonfalsifiability",
-    "keep-pod-on-cancel",
-    "performance",
-    "require-git-ssh-secret-known-hosts",
-    "running-in-environment-with-injected-sidecars",
-    "send-cloudevents-for-runs",
-    "set-security-context",
-    "set-security-context-read-only-root-filesystem",
-];
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@ mod manual_start;
 mod reviews;
 mod same_names;
 mod secrets;
+mod service_accounts;
 mod shapes;
 pub mod world;
 

@@ -114,7 +114,10 @@ pub fn build(
         return Err(PodRefusal { reason: "CreateContainerConfigError", message }.into());
     }
     let attempt = task.attempt.clone().unwrap_or_default();
-    let materials = Materials::decode(task)?;
+    let mut materials = Materials::decode(task)?;
+    let secret_values = materials.values_to_mask();
+    let mut warnings = Vec::new();
+    let pod = &*super::connection::apply(pod, &mut materials, &mut warnings)?;
     let names: Vec<&str> = pod.steps.iter().map(|step| step.name.as_str()).collect();
     dir.make_tekton(&names)?;
     if !pod.sidecars.is_empty() {
@@ -127,7 +130,6 @@ pub fn build(
     let volumes = volumes::make(dir, machine, pod, &materials, &file_budget)?;
     let token_files = super::token_files::find(dir, pod, &file_budget)?;
     let fs_group = super::fs_group::apply(pod, &machine.claims, &volumes)?;
-    let mut warnings = Vec::new();
     if !dir.private_in_memory() {
         warnings.push(
             "cannot use a private directory in /dev/shm or $XDG_RUNTIME_DIR: while this task runs, the \
@@ -196,9 +198,8 @@ pub fn build(
     context.budget.check().map_err(PodRefusal::from)?;
     machine.policy.isolate(pod, &mut plan, machine.user_isolation)?;
     super::limits::apply(&mut plan, dir, machine, pod, &volumes);
-    let secret_values = materials.secrets.values().flat_map(|s| s.values.values());
     plan.secrets = secret_values
-        .cloned()
+        .into_iter()
         .chain(task.mask.iter().map(|text| text.clone().into_bytes()))
         .chain(machine.default_env.secrets.iter().map(|text| text.clone().into_bytes()))
         .collect();

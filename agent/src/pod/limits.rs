@@ -181,6 +181,7 @@ pub(super) fn apply(
         plan.warnings.extend(budget.limit_container(container, command));
     }
     plan.warnings.extend(storage_warnings(pod));
+    plan.warnings.extend(device_warning(pod));
     let can_measure = machine.visible_files != VisibleFiles::Copies;
     let mut requested_memory = 0_u64;
     for volume in &pod.volumes {
@@ -237,6 +238,17 @@ fn storage_warnings(pod: &Pod) -> impl Iterator<Item = String> {
             )
         },
     )
+}
+
+/// Returns a warning if a container has a limit for a device, such as a GPU. The submitter has not
+/// seen a warning if the Task is stored or remote.
+fn device_warning(pod: &Pod) -> Option<String> {
+    let steps = pod.steps.iter().map(|step| &step.compute_resources);
+    let all = steps.chain(pod.sidecars.iter().map(|sidecar| &sidecar.compute_resources));
+    let mut names = all.flat_map(|resources| resources.limits.keys());
+    let name =
+        names.find(|name| !["cpu", "memory", "ephemeral-storage"].contains(&name.as_str()))?;
+    Some(format!("the limit for {name:.80} has no effect, so this task gets no such device"))
 }
 
 /// Returns whether a volume is an `emptyDir` in memory.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, ObjectMeta, Secret};
-use tenon_tekton::secrets;
+use tenon_tekton::{connection, secrets};
 
 use super::PodRefusal;
 
@@ -108,6 +108,14 @@ impl Materials {
             );
         }
         Ok(materials)
+    }
+
+    /// Returns the values of the Secrets that must be masked in the output of containers.
+    pub(super) fn values_to_mask(&self) -> Vec<Vec<u8>> {
+        let values = self.secrets.iter().flat_map(|(name, secret)| {
+            secret.values.values().map(move |value| connection::part_to_mask(name, value.clone()))
+        });
+        values.collect()
     }
 }
 

@@ -9,6 +9,7 @@ pub mod breakpoints;
 mod build;
 mod certificates;
 pub(crate) mod claims;
+mod connection;
 mod container;
 mod container_names;
 pub mod credentials;

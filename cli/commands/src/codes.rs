@@ -8,6 +8,7 @@ pub const CONFIG_MISSING: &str = "config/missing"; // There is no `tenon.toml` t
 pub const CONFIG_UNTRUSTED: &str = "config/untrusted"; // The project's `tenon.toml` has settings that need `tenon trust`.
 pub const DENIED_CERTIFICATE_EXPIRED: &str = "denied/certificate-expired"; // The agent's certificate has expired, so it must join again.
 pub const DENIED_LOGIN: &str = "denied/login"; // The sign-in was rejected, or was not confirmed in time.
+pub const INVALID_KUBECONFIG: &str = "invalid/kubeconfig"; // The kubeconfig cannot connect a ServiceAccount, for example because it has no token.
 pub const PROJECT_LINK: &str = "project/link"; // The path is a symbolic link, which Tenon does not follow.
 pub const PROJECT_OUTSIDE: &str = "project/outside"; // The path leads out of the project.
 pub const PROJECT_STATE: &str = "project/state"; // A Git repository tracks files in the state directory.

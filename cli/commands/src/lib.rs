@@ -57,6 +57,7 @@ mod runs;
 mod schedules;
 mod secrets;
 pub mod secrets_key;
+mod service_accounts;
 mod shell;
 pub mod signals;
 mod sinks;
@@ -218,6 +219,9 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Images(args) => images::images(&args.command, &state_dir),
         Command::Repos(args) => repos::repos(&args.command, server).map_err(Failure::wrapped),
         Command::Waiting(args) => reviews::list_waiting(&args, server).map_err(Failure::wrapped),
+        Command::ServiceAccounts(args) => {
+            service_accounts::execute(&args.command, server).map_err(Failure::wrapped)
+        }
         Command::Secrets(args) => secrets::secrets(&args.command, server).map_err(Failure::wrapped),
         Command::Schedules(args) => schedules::schedules(&args.command, server),
         Command::Login(args) => login::login(&args, server, cli.ca.as_deref()),

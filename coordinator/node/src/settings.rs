@@ -8,7 +8,8 @@ use tenon_fault::{Fault, Result};
 use tenon_intake::{RequestOrigin, flags};
 use tenon_proto::control::v1::Error;
 use tenon_replica::replica::ObjectKey;
-use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::flags::{FeatureFlags, parse_bool};
+use tenon_tekton::ignored;
 
 use crate::Handle;
 use crate::parser::{Job, JobLimits, NoQuestion, SMALL_JOB, Worker};
@@ -39,11 +40,11 @@ pub fn stored_settings(node: &Handle) -> Result<BTreeMap<String, String>> {
     Ok(all)
 }
 
-/// Returns the settings in one of Tekton's ConfigMaps. Skips keys such as `_example`, which only
-/// contain documentation.
+/// Returns the settings in one of Tekton's ConfigMaps. Like Tekton, skips unknown keys, such as
+/// `_example` or the flags of older releases.
 pub(crate) fn parse_settings(map: &Value) -> BTreeMap<String, String> {
     let data = map["data"].as_object().into_iter().flatten();
-    let data = data.filter(|(name, _)| !name.starts_with('_'));
+    let data = data.filter(|(name, _)| ignored::is_setting(name));
     data.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect()
 }
 
@@ -73,6 +74,16 @@ impl Job for ParseFlags {
 }
 
 impl Handle {
+    /// Sets the flag `disable-creds-init` of a run if it is stored. Unlike the other feature flags,
+    /// it applies to all runs, because it withholds credentials.
+    pub(crate) async fn enforce_stored_flags(&self, flags: &mut FeatureFlags) -> Result<()> {
+        let handle = self.clone();
+        let settings = crate::blocking(move || stored_settings(&handle)).await?;
+        let stored = settings.get("disable-creds-init").and_then(|text| parse_bool(text.trim()));
+        flags.disable_creds_init |= stored == Some(true);
+        Ok(())
+    }
+
     /// Applies a request's settings to Tekton's defaults in a parser. Blocks the thread.
     pub fn parse_flags(&self, settings: BTreeMap<String, String>) -> Result<FeatureFlags> {
         if settings.is_empty() {

@@ -18,8 +18,8 @@ pub struct StoredObjectReader<'a> {
     /// The namespaces whose objects the run may use. An empty set allows all namespaces.
     namespaces: BTreeSet<String>,
     fault: Option<Fault>,
-    /// Whether the new run depends on stored objects. The ServiceAccount `default` does not count,
-    /// because every run needs it.
+    /// Whether the new run depends on stored objects. The ServiceAccount `default` and its connection
+    /// do not count if they are missing, because every run looks for them.
     pub was_used: bool,
 }
 
@@ -56,7 +56,7 @@ impl intake::StoredObjects for StoredObjectReader<'_> {
         }
         let found = self.node.stored_object(&ObjectKey::new(kind, namespace, name));
         let found: Option<StoredObject> = self.found(found);
-        self.was_used |= found.is_some() || (kind, name) != ("ServiceAccount", "default");
+        self.was_used |= found.is_some() || !is_read_by_every_run(kind, name);
         let StoredObject { uid, content, .. } = found?;
         let mut content = Value::clone(&content);
         tenon_kubernetes::apply::FieldOwners::take(&mut content);
@@ -82,4 +82,9 @@ impl intake::StoredObjects for StoredObjectReader<'_> {
         self.found(visited);
         names
     }
+}
+
+fn is_read_by_every_run(kind: &str, name: &str) -> bool {
+    (kind, name) == ("ServiceAccount", "default")
+        || kind == "Secret" && tenon_tekton::connection::account_name(name) == Some("default")
 }

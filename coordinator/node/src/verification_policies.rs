@@ -9,12 +9,13 @@ use super::Handle;
 use crate::{blocking, policies};
 
 impl Handle {
-    /// Adds the currently stored verification policies to a submission.
+    /// Adds the currently stored verification policies and restrictions to a submission.
     pub(crate) async fn add_policies(
         &self,
         submission: &mut Submission,
         deadline: Instant,
     ) -> Result<()> {
+        self.enforce_stored_flags(&mut submission.flags).await?;
         let Submission { resolved, tasks, pipelines, .. } = &*submission;
         let is_fetched = |key: &String| tasks.contains_key(key) || pipelines.contains_key(key);
         if !resolved.keys().any(is_fetched) {

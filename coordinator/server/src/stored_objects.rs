@@ -2,12 +2,14 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{ObjectChange, stored};
 use tenon_replica::replica::{ObjectKey, StoredObject};
+use tenon_tekton::connection::account_name;
 
 use crate::access::Caller;
 use crate::api::{Api, RequestContext};
+use crate::triggers::repositories::as_operator;
 
 /// Returns the namespaces that a list must read, so that the objects of other teams cannot slow it
 /// down. `None` stands for all namespaces.
@@ -16,6 +18,21 @@ pub fn namespaces_to_list(caller: &Caller, wanted: Option<String>) -> Vec<Option
         return vec![wanted];
     }
     caller.namespaces().into_iter().map(Some).collect()
+}
+
+/// Fails unless an operator changes the connection of a ServiceAccount. It decides to which
+/// Kubernetes cluster the runs of all branches send their data.
+fn check_connection_access(key: &ObjectKey, caller: &Caller) -> Result<()> {
+    let Some(account) = account_name(&key.name).filter(|_| key.kind == "Secret") else {
+        return Ok(());
+    };
+    as_operator(caller).and_then(|operator| operator.check_namespace(&key.namespace)).map_err(|_| {
+        let message = format!(
+            "the Secret {} connects the ServiceAccount {account} to Kubernetes, so only an operator can change it",
+            key.name
+        );
+        Fault::new(codes::DENIED_ROLE, message).hint("use a token with the role operator")
+    })
 }
 
 impl Api {
@@ -75,6 +92,7 @@ impl Api {
         change: ObjectChange,
         context: &RequestContext,
     ) -> Result<StoredObject> {
+        check_connection_access(&change.key, &context.caller)?;
         let limit = self.limits.namespace_object_bytes;
         let changed = async {
             let change = self.node.check_object_sizes(change, limit).await?;

@@ -6,7 +6,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{
     self, Bundle, Diagnostic, LoadResult, Severity, Source, is_for_pipelines_as_code,
 };
-use tenon_tekton::{references, suspicious_text, validate};
+use tenon_tekton::{ignored, references, suspicious_text, validate};
 
 use super::{as_code, checkout};
 
@@ -70,6 +70,7 @@ fn check_loaded(
     diagnostics.extend(validate::check_within(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(references::check(&loaded.bundle));
     diagnostics.extend(suspicious_text::check(&loaded.bundle.documents));
+    diagnostics.extend(ignored::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_builtin::check(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(as_code::check(&loaded.bundle.documents));
     diagnostics.extend(checkout::check(&loaded.bundle.documents));

@@ -1,12 +1,14 @@
 //! Tekton's feature flags and default values, with the names that Tekton uses.
 
 use serde_json::Value;
-use tenon_tekton::flags::{FeatureFlags, ResultsFrom};
-use tenon_tekton::load::{nearest, parse_embedded_tree};
-use tenon_tekton::settings::{Defaults, IGNORED_SETTINGS};
+use tenon_tekton::flags::{FeatureFlags, ResultsFrom, parse_bool};
+use tenon_tekton::k8s::use_stored_spelling;
+use tenon_tekton::load::{Bundle, Diagnostic, Severity, nearest, parse_embedded_tree};
+use tenon_tekton::settings::Defaults;
+use tenon_tekton::{Object, ignored};
 
-use super::RequestOrigin;
 use super::error::{Error, Result};
+use super::{RequestOrigin, RunRequest};
 use crate::codes;
 
 /// The exclusive upper bound that Tekton enforces for `max-result-size`, in bytes.
@@ -15,6 +17,9 @@ const RESULT_SIZE_LIMIT: u32 = 1_572_864;
 const MAX_TEXT_BYTES: usize = 1 << 10;
 /// The Tekton feature flag that compresses termination messages, so that more results fit in them.
 const COMPRESSION_FLAG: &str = "enable-termination-message-compression";
+/// The settings whose values Tekton converts to lower case.
+const CASE_INSENSITIVE: [&str; 3] =
+    ["enable-api-fields", "results-from", "trusted-resources-verification-no-match-policy"];
 
 /// Returns Tekton's default settings with some changes. `changes` contains the names of the changed
 /// flags and their new values.
@@ -27,6 +32,7 @@ pub fn parse<'a>(
     };
     let mut flags = to_value(serde_json::to_value(FeatureFlags::default()));
     flags["results-from"] = to_value(serde_json::to_value(ResultsFrom::default()));
+    flags["disable-creds-init"] = false.into();
     let mut defaults = to_value(serde_json::to_value(Defaults::default()));
     let flag_error = |problem: String| {
         let message = format!("{}: {problem}", front.feature_flag());
@@ -34,16 +40,18 @@ pub fn parse<'a>(
     };
     let mut compresses = false;
     for (name, text) in changes {
-        if name == COMPRESSION_FLAG {
-            let invalid_value = |_| {
+        let to_bool = || {
+            parse_bool(text.trim()).ok_or_else(|| {
                 flag_error(format!(
                     "{text:?} is not a valid value for {name}; use for example false"
                 ))
-            };
-            compresses = text.parse().map_err(invalid_value)?;
+            })
+        };
+        if name == COMPRESSION_FLAG {
+            compresses = to_bool()?;
             continue;
         }
-        if IGNORED_SETTINGS.contains(&name) {
+        if ignored::is_ignored_setting(name) {
             continue;
         }
         let names: Vec<String> = [&flags, &defaults]
@@ -65,7 +73,10 @@ pub fn parse<'a>(
                     "the value of {name} is longer than the limit of {MAX_TEXT_BYTES} bytes"
                 )));
             }
+            Value::String(_) if CASE_INSENSITIVE.contains(&name) => text.to_lowercase().into(),
             Value::String(_) => Value::from(text),
+            Value::Bool(_) => to_bool()?.into(),
+            Value::Object(_) if text.trim().is_empty() => serde_json::Map::new().into(),
             // As in Tekton's ConfigMap, the value of an object is a text with YAML.
             Value::Null | Value::Object(_) => parse_embedded_tree(text).map_err(|error| {
                 flag_error(format!("the value of {name} is not valid YAML: {error}"))
@@ -76,6 +87,7 @@ pub fn parse<'a>(
                 ))
             })?,
         };
+        use_stored_spelling(flag);
         // Validate each change separately, so that the error message can name it.
         let to_flag_error = |error: serde_json::Error| {
             flag_error(format!("{:?}: {error}", format!("{name}={text}")))
@@ -97,6 +109,43 @@ pub fn parse<'a>(
     Ok(flags)
 }
 
+/// Returns a warning for each ConfigMap among the documents whose settings differ from those of the
+/// request. The files of a run cannot change its settings.
+pub(super) fn find_unapplied(request: &RunRequest, bundle: &Bundle) -> Vec<Diagnostic> {
+    let mut warnings = Vec::new();
+    for name in ["config-defaults", "feature-flags"] {
+        let Some(document) = bundle.find("ConfigMap", name) else { continue };
+        let Object::ConfigMap(map) = &document.object else { continue };
+        let mut settings = map.data.iter().filter(|(key, _)| ignored::is_setting(key));
+        let unapplied = settings.find(|(key, value)| !is_applied(request, key, value));
+        let Some((key, _)) = unapplied else { continue };
+        let message = format!(
+            "the setting {key} has no effect, because the files of a run cannot change its \
+             settings: pass the ConfigMap with {}",
+            request.front.feature_flag()
+        );
+        let code = tenon_tekton::codes::IGNORED_SETTING;
+        let warning = document.diagnostic(code, message, "metadata.name");
+        warnings.push(Diagnostic { severity: Severity::Warning, ..warning });
+    }
+    warnings
+}
+
+/// Returns whether the request has all values that a setting would change.
+fn is_applied(request: &RunRequest, name: &str, value: &str) -> bool {
+    let Ok(wanted) = parse(request.front, [(name, value)]) else { return false };
+    let flatten = |flags: &FeatureFlags| {
+        let objects = [serde_json::json!(flags), serde_json::json!(flags.defaults)];
+        let entries = objects.iter().filter_map(Value::as_object).flat_map(|all| all.clone());
+        entries.filter(|(key, _)| key != "defaults").collect::<serde_json::Map<_, _>>()
+    };
+    let (default, actual) = (flatten(&FeatureFlags::default()), flatten(&request.flags));
+    let is_set = |(key, value): (&String, &Value)| {
+        [default.get(key), actual.get(key)].contains(&Some(value))
+    };
+    flatten(&wanted).iter().all(is_set)
+}
+
 #[cfg(test)]
 mod tests {
     use tenon_tekton::flags::ApiFields;
@@ -112,6 +161,8 @@ mod tests {
         let alpha = parsed("enable-api-fields", "alpha").unwrap();
         assert_eq!(alpha.enable_api_fields, ApiFields::Alpha);
         assert!(parsed("enable-param-enum", "true").unwrap().enable_param_enum);
+        assert!(parsed("disable-creds-init", "True").unwrap().disable_creds_init);
+        assert_eq!(parsed("enable-api-fields", "Alpha").unwrap(), alpha);
         assert_eq!(parsed("default-timeout-minutes", "5").unwrap().default_timeout_minutes, 5);
         assert_eq!(
             parsed("disable-inline-spec", "taskrun").unwrap().disable_inline_spec,

@@ -14,6 +14,7 @@ mod cluster;
 mod cluster_defaults;
 pub mod codes;
 mod complete;
+mod connections;
 mod copy_steps;
 mod documents;
 mod draft;
@@ -212,6 +213,13 @@ fn prepare_documents(
     }
     warnings.extend(missing_objects::check(&input.bundle));
     let prepared = complete::create_submissions(request, &input.bundle, runs.clone(), chance)?;
+    let is_delegated = |run: &PreparedRun| {
+        request.for_cluster.unwrap_or_else(|| run.submission.run.is_for_cluster())
+    };
+    if prepared.iter().all(is_delegated) {
+        warnings.retain(|warning| warning.code != tenon_tekton::codes::IGNORED_FIELD);
+    }
+    warnings.extend(flags::find_unapplied(request, &input.bundle));
     if !warnings.is_empty() {
         let runs_as_json = prepared.iter().map(|run| {
             let mut run = run.submission.run.clone();

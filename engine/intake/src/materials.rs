@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tenon_engine::VerifiedOrigin;
 use tenon_engine::custom::Decision;
+use tenon_tekton::connection;
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, EnvFromSource, EnvVar, Secret, Volume};
 use tenon_tekton::mask::count_texts;
@@ -83,11 +84,12 @@ impl RunMaterials {
 
     /// Returns all ConfigMaps and Secrets of the run, for a Kubernetes cluster. The placeholders of
     /// external secrets are omitted, because they would hide the real Secrets of that cluster.
-    /// Limited Secrets are omitted too.
+    /// Limited Secrets and the connections of ServiceAccounts are omitted too.
     pub fn all(&self) -> PodMaterials {
         let mut secrets = all_names(&self.secrets);
         secrets.retain(|name| ExternalSecret::from_placeholder(&self.secrets[*name]).is_none());
         secrets.retain(|name| !is_stand_in(&self.secrets[*name]));
+        secrets.retain(|name| connection::account_name(name).is_none());
         PodMaterials {
             config_maps_json: to_json(&self.config_maps, &all_names(&self.config_maps)),
             secrets_json: to_json(&self.secrets, &secrets),
@@ -132,6 +134,7 @@ fn collect_values<'a>(secrets: impl Iterator<Item = &'a Secret>) -> Vec<String> 
     let mut values = BTreeSet::new();
     for secret in secrets {
         for value in tenon_tekton::secrets::values(secret).unwrap_or_default().into_values() {
+            let value = connection::part_to_mask(&secret.metadata.name, value);
             values.insert(String::from_utf8_lossy(&value).into_owned());
         }
     }

@@ -74,6 +74,7 @@ pub fn prepare_with(
         }
         submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
+        run.connect_service_accounts();
     }
     Ok(prepared)
 }

@@ -11,6 +11,7 @@ use tenon_engine::resolved::Reference;
 use tenon_engine::{Submission, Time};
 use tenon_steps::{RESOLVER, visit_native_params};
 use tenon_tekton::budget::{Budget, Exceeded};
+use tenon_tekton::connection;
 use tenon_tekton::external_secret::{self, ExternalSecret};
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::{Bundle, Document, Node, Source, Value, parse_values};
@@ -72,8 +73,9 @@ pub(super) fn add_referred(
     bundle: &mut Bundle,
     shelf: &mut dyn StoredObjects,
 ) -> Result<()> {
+    let mut references = Vec::new();
     // Runs without a service account use this one.
-    let mut references = vec![("ServiceAccount", "default".to_owned())];
+    collect_account(&request.flags.defaults.default_service_account, &mut references);
     bundle.documents.iter().for_each(|document| collect_references(document, &mut references));
     let budget = Budget::new();
     for (found, text) in answers.values().filter_map(|it| Some((it, it.text.as_ref().ok()?))) {
@@ -105,7 +107,7 @@ fn add_objects(
         if known.is_some_and(|it| !is_placeholder(it)) || !seen.insert((kind, name.clone())) {
             continue;
         }
-        if kind == "Secret" {
+        if kind == "Secret" && connection::account_name(&name).is_none() {
             secrets.push(name.clone());
         }
         if name.contains("$(") {
@@ -291,6 +293,19 @@ fn collect_references(document: &Document, references: &mut Vec<ObjectName>) {
     references.extend(references::referenced_objects(&document.object));
     references.extend(find_native_secrets(document).into_iter().map(|(name, _)| ("Secret", name)));
     collect_from_node(&document.root, references);
+    // The ServiceAccount of a connection decides whether steps get it.
+    if matches!(document.object, Object::Secret(_))
+        && let Some(account) = connection::account_name(document.name())
+    {
+        references.push(("ServiceAccount", account.to_owned()));
+    }
+}
+
+/// Collects a ServiceAccount, and the Secret with its connection to a Kubernetes cluster.
+fn collect_account(name: &str, references: &mut Vec<ObjectName>) {
+    let name = if name.is_empty() { "default" } else { name };
+    references.push(("ServiceAccount", name.to_owned()));
+    references.push(("Secret", connection::secret_name(name)));
 }
 
 /// Collects references to Secrets, ConfigMaps and ServiceAccounts from a part of a document. All
@@ -321,7 +336,7 @@ fn collect_from_node(node: &Node, references: &mut Vec<ObjectName>) {
             }
             "serviceAccountName" => {
                 if let Value::String(name) = &value.value {
-                    references.push(("ServiceAccount", name.to_string()));
+                    collect_account(name, references);
                 }
             }
             _ => {}

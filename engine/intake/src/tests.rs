@@ -455,3 +455,49 @@ fn a_run_in_an_export_is_not_executed_again() {
     }
     assert_eq!(only(&export("{startTime: null}")).metadata.name, "old");
 }
+
+#[test]
+fn settings_among_the_files_of_a_run_get_a_warning_unless_the_request_has_them() {
+    let settings = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: feature-flags}, \
+                    data: {disable-creds-init: 'true'}}";
+    let mut asked = request(&format!("{PIPELINE}{settings}"));
+    asked.params = vec![("revision".to_owned(), "main".to_owned())];
+    let count_warnings = |asked: &RunRequest| {
+        let is_warning = |notice: &&RequestNotice| matches!(notice, RequestNotice::Warning(_));
+        prepared(asked).1.iter().filter(is_warning).count()
+    };
+    assert_eq!(count_warnings(&asked), 1);
+    asked.flags.disable_creds_init = true;
+    assert_eq!(count_warnings(&asked), 0);
+}
+
+#[test]
+fn a_connection_to_kubernetes_is_a_secret_that_delegated_runs_do_not_get() {
+    let connection = r#"stringData: {connection:
+        '{"host": "api.test", "port": 6443, "ca": "", "namespace": "shop", "token": "the-token"}'}"#;
+    let mut stored = Stored(vec![
+        ("Secret", "deployer.kubernetes-access", connection),
+        ("Secret", "other.kubernetes-access", connection),
+    ]);
+    let mut asked = request(
+        "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {name: r}, spec: \
+         {serviceAccountName: deployer, taskSpec: {steps: [{name: s, image: busybox}]}}}",
+    );
+    let mut prepare = |asked: &RunRequest| {
+        let mut chance = RunSeed { now: Time(1), random: &mut || 7 };
+        let answers = FetchedReferencesByKey::new();
+        prepare_with(asked, &answers, Some(&mut stored), &mut chance, &mut drop).unwrap().remove(0)
+    };
+
+    let PreparedRun { submission, materials } = prepare(&asked);
+    assert_eq!(Vec::from_iter(materials.secrets.keys()), ["deployer.kubernetes-access"]);
+    assert_eq!(
+        submission.service_accounts["deployer"].secrets[0].name,
+        "deployer.kubernetes-access"
+    );
+    assert_eq!(materials.values_to_mask(), ["the-token"]);
+    assert!(materials.all().secrets_json.is_empty());
+
+    asked.for_cluster = Some(true);
+    assert!(prepare(&asked).materials.secrets.is_empty());
+}

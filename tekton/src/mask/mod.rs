@@ -446,6 +446,7 @@ pub fn short_values_warning<'a>(of: impl IntoIterator<Item = &'a Secret>) -> Opt
     let (mut never, mut words) = (Vec::new(), Vec::new());
     for secret in of {
         for (key, value) in secrets::values(secret).unwrap_or_default() {
+            let value = crate::connection::part_to_mask(&secret.metadata.name, value);
             let value = value.trim_ascii();
             let name = format!("{key} of Secret {}", secret.metadata.name);
             if match_scope::is_too_short(value) {

@@ -86,7 +86,8 @@ pub struct Pod {
     pub results: Vec<String>,
     /// The name of the ServiceAccount, which may not exist. Empty for the ServiceAccount `default`.
     pub service_account_name: String,
-    /// The names of the ServiceAccount's Secrets, which contain Git and registry credentials.
+    /// The names of the ServiceAccount's Secrets, which contain Git and registry credentials, or its
+    /// [connection](crate::connection) to a Kubernetes cluster.
     pub credential_secrets: Vec<String>,
     /// The Secrets with credentials to pull images, from the podTemplate or the ServiceAccount.
     pub image_pull_secrets: Vec<LocalObjectReference>,

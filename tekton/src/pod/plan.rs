@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::{Dns, Pod, check, merge, quantity, stepaction, usage, workspaces};
 use crate::budget::{Budget, Exceeded};
+use crate::connection;
 use crate::flags::{ApiFields, FeatureFlags, ResultsFrom};
 use crate::k8s::{EnvVar, PodTemplate, ResourceRequirements, ServiceAccount};
 use crate::names::{pod_name, step_container};
@@ -281,7 +282,7 @@ fn build(
             .map(|result| result.name.clone())
             .collect(),
         service_account_name: task_run.spec.service_account_name.clone(),
-        credential_secrets: credential_secrets(account),
+        credential_secrets: credential_secrets(input, template.automount_service_account_token),
         image_pull_secrets,
         security_context: template.security_context,
         host_aliases: template.host_aliases,
@@ -317,10 +318,18 @@ fn dns(config: &serde_json::Value) -> Dns {
     }
 }
 
-fn credential_secrets(account: Option<&ServiceAccount>) -> Vec<String> {
+/// Returns the Secrets of the ServiceAccount that the containers get. `automount` is the
+/// `automountServiceAccountToken` of the podTemplate, which overrides that of the ServiceAccount.
+fn credential_secrets(input: &PlanInput<'_>, automount: Option<bool>) -> Vec<String> {
+    let Some(account) = input.service_account else { return Vec::new() };
+    let automount = automount.or(account.automount_service_account_token).unwrap_or(true);
+    let is_given = |name: &str| match connection::account_name(name) {
+        Some(connected) => automount && connected == account.metadata.name,
+        None => !name.is_empty() && !input.flags.disable_creds_init,
+    };
     let mut names: Vec<String> = Vec::new();
-    for secret in account.into_iter().flat_map(|a| &a.secrets) {
-        if !secret.name.is_empty() && !names.contains(&secret.name) {
+    for secret in &account.secrets {
+        if is_given(&secret.name) && !names.contains(&secret.name) {
             names.push(secret.name.clone());
         }
     }

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Manage stored data", "cache claims images secrets retention"),
     ("Automate runs", "repos schedules waiting sinks executors"),
     ("Operate a cluster", "dev cluster coordinator agent agents pools quotas k3d"),
-    ("Control access", "login logout people tokens certificates id-tokens audit"),
+    ("Control access", "login logout people tokens certificates id-tokens service-accounts audit"),
     ("Get help", "help help-config man completions version"),
 ];
 
@@ -33,7 +33,11 @@ pub fn group_commands(tenon: Command) -> Command {
                 // clap adds the command `help` later.
                 None => "Print this help, or the help of a command".to_owned(),
             };
-            let padding = " ".repeat(NAME_WIDTH.saturating_sub(name.len() + 2));
+            // The description of a long name starts on the next line.
+            let padding = match NAME_WIDTH.checked_sub(name.len() + 2) {
+                Some(width) => " ".repeat(width),
+                None => format!("\n{:NAME_WIDTH$}", ""),
+            };
             template += &format!("  {literal}{name}{literal:#}{padding}{}\n", wrap(&about));
         }
     }

@@ -39,6 +39,7 @@ mod runs;
 mod schedules;
 mod secret;
 mod secrets;
+mod service_accounts;
 mod shell;
 mod sinks;
 mod steps;
@@ -98,8 +99,12 @@ pub use schedules::{
 };
 pub use secret::SecretArgs;
 pub use secrets::{
-    SecretLimitArgs, SecretsArgs, SecretsCommand, SecretsLimitArgs, SecretsListArgs,
-    SecretsRemoveArgs, SecretsSetArgs,
+    SecretLimitArgs, SecretOwnerArgs, SecretsArgs, SecretsCommand, SecretsLimitArgs,
+    SecretsListArgs, SecretsRemoveArgs, SecretsSetArgs,
+};
+pub use service_accounts::{
+    ServiceAccountsArgs, ServiceAccountsCommand, ServiceAccountsConnectArgs,
+    ServiceAccountsDisconnectArgs, ServiceAccountsListArgs,
 };
 pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
@@ -200,6 +205,7 @@ pub enum Command {
     Repos(ReposArgs),
     Waiting(WaitingArgs),
     Secrets(SecretsArgs),
+    ServiceAccounts(ServiceAccountsArgs),
     Schedules(SchedulesArgs),
     Cluster(ClusterArgs),
     Login(LoginArgs),

@@ -5,16 +5,21 @@ use std::path::Path;
 
 use clap::{Arg, Command, value_parser};
 use tenon_intake::{RequestOrigin, flags};
-use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Source, load, parse_tree};
+use tenon_tekton::load::{Severity, Source, load, parse_tree};
 use tenon_tekton::trusted::{VerificationPolicy, policies};
+use tenon_tekton::{Object, ignored};
 
 use crate::exit::{Exit, Failure};
+use crate::terminal;
 
 /// The names and values of the Tekton settings from one `--feature-flag`.
-#[derive(Clone, Debug)]
-pub struct Settings(Vec<(String, String)>);
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    values: Vec<(String, String)>,
+    /// The warnings about settings that have no effect.
+    warnings: Vec<String>,
+}
 
 /// The name of the setting that contains VerificationPolicies as JSON. They define which Tasks and
 /// Pipelines must be signed.
@@ -28,7 +33,10 @@ const MAX_FILE_BYTES: usize = 128 << 10;
 /// `config-defaults`, and with VerificationPolicies.
 pub fn parse_settings(text: &str) -> Result<Settings, String> {
     if let Some((name, value)) = text.split_once('=') {
-        return Ok(Settings(vec![(name.to_owned(), value.to_owned())]));
+        // An unknown name causes an error later.
+        let warning = ignored::setting_warning(name, value).filter(|_| ignored::is_setting(name));
+        let values = vec![(name.to_owned(), value.to_owned())];
+        return Ok(Settings { values, warnings: Vec::from_iter(warning) });
     }
     let read = super::read_text(Path::new(&super::expand_home(text)))
         .map_err(|error| format!("this is neither NAME=VALUE nor a readable file: {error}"))?;
@@ -37,17 +45,30 @@ pub fn parse_settings(text: &str) -> Result<Settings, String> {
     }
     let source = [Source { name: text.to_owned(), text: read.into() }];
     let loaded = load(&source, &FeatureFlags::default());
-    let maps = loaded.bundle.documents.into_iter().filter_map(|document| match document.object {
-        Object::ConfigMap(map) => Some(map.data),
-        _ => None,
-    });
-    // Tekton's ConfigMaps contain their documentation under this key.
-    let settings = maps.flatten().filter(|(name, _)| name != "_example");
-    let settings: Vec<_> = settings.chain(policies_setting(&policies(&source)?)).collect();
-    match settings.is_empty() {
-        true => Err("the file contains no ConfigMap with settings".to_owned()),
-        false => Ok(Settings(settings)),
+    let mut settings = Settings::default();
+    for document in &loaded.bundle.documents {
+        let Object::ConfigMap(map) = &document.object else { continue };
+        if ignored::is_for_other_component(map) {
+            let warnings = ignored::check_document(document).into_iter();
+            settings.warnings.extend(warnings.map(|warning| warning.message));
+            continue;
+        }
+        for (name, value) in &map.data {
+            settings.warnings.extend(ignored::setting_warning(name, value));
+            if ignored::is_setting(name) {
+                settings.values.push((name.clone(), value.clone()));
+            }
+        }
     }
+    // The settings of a ConfigMap with an error would otherwise be missing without notice.
+    if let Some(error) = loaded.diagnostics.iter().find(|found| found.severity == Severity::Error) {
+        return Err(format!("line {}: {}", error.span.line, error.text()));
+    }
+    settings.values.extend(policies_setting(&policies(&source)?));
+    if settings.values.is_empty() && settings.warnings.is_empty() {
+        return Err("the file contains no ConfigMap with settings".to_owned());
+    }
+    Ok(settings)
 }
 
 /// Changes a command so that parsing it does not read the files of `--feature-flag`. Their paths must
@@ -89,17 +110,21 @@ pub fn add_policies(changes: &mut Vec<Settings>, sources: &[Source]) -> Result<(
             })?;
         all.extend(set);
     }
-    changes.push(Settings(policies_setting(&all).into_iter().collect()));
+    changes.push(Settings { values: Vec::from_iter(policies_setting(&all)), warnings: Vec::new() });
     Ok(())
 }
 
 /// Returns the names and values of all settings from `--feature-flag`, in the order of the command
 /// line.
 pub fn all_settings(changes: &[Settings]) -> impl Iterator<Item = (&str, &str)> {
-    changes.iter().flat_map(|Settings(pairs)| pairs).map(|(name, value)| (&**name, &**value))
+    changes.iter().flat_map(|settings| &settings.values).map(|(name, value)| (&**name, &**value))
 }
 
-/// Returns Tekton's default settings with the changes from `--feature-flag`.
+/// Returns Tekton's default settings with the changes from `--feature-flag`. Prints a warning for
+/// each change that has no effect.
 pub fn parse_flags(changes: &[Settings]) -> Result<FeatureFlags, Failure> {
+    for warning in changes.iter().flat_map(|settings| &settings.warnings) {
+        terminal::wrapped_note(&format!("warning: --feature-flag: {warning}"));
+    }
     Ok(flags::parse(RequestOrigin::CommandLine, all_settings(changes))?)
 }

@@ -3,6 +3,7 @@
 
 use serde_json::json;
 use tenon_intake::StoredObjects;
+use tenon_tekton::connection::account_name;
 use tenon_tekton::load::Source;
 use tenon_tekton::missing_objects::ASSUMED_SOURCE;
 
@@ -12,7 +13,7 @@ pub struct AssumedObjects;
 
 impl StoredObjects for AssumedObjects {
     fn get(&mut self, _: &str, kind: &str, name: &str) -> Option<Source> {
-        let is_bound = matches!(kind, "Secret" | "ConfigMap");
+        let is_bound = matches!(kind, "Secret" | "ConfigMap") && account_name(name).is_none();
         let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}});
         is_bound
             .then(|| Source { name: ASSUMED_SOURCE.to_owned(), text: object.to_string().into() })

@@ -71,7 +71,7 @@ fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
 
 /// Sets the limits of a Secret, and then its value. In this order, no run gets the value without the
 /// limits, even if the cluster does not support them.
-async fn set_with_limits(
+pub(crate) async fn set_with_limits(
     client: &Client,
     request: SetSecretRequest,
     limits: SecretLimits,
@@ -119,7 +119,7 @@ fn limit_secret(args: &SecretsLimitArgs, server: &str) -> Result<(), Failure> {
 }
 
 /// Returns the limits that the options specify, or `None` if they specify none.
-fn to_limits(args: &SecretLimitArgs) -> Option<SecretLimits> {
+pub(crate) fn to_limits(args: &SecretLimitArgs) -> Option<SecretLimits> {
     let limits = SecretLimits {
         branches: args.branch.clone(),
         tags: args.tag.clone(),
@@ -128,7 +128,7 @@ fn to_limits(args: &SecretLimitArgs) -> Option<SecretLimits> {
     (limits != SecretLimits::default()).then_some(limits)
 }
 
-fn describe_limits(secret: &SecretSummary) -> Option<String> {
+pub(crate) fn describe_limits(secret: &SecretSummary) -> Option<String> {
     let SecretLimits { branches, tags, approvers } = secret.limits.clone()?;
     Some(tenon_intake::SecretLimits { branches, tags, approvers }.to_string())
 }

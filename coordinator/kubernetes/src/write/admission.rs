@@ -65,7 +65,13 @@ pub fn admit(
         if let Some(document) = loaded.bundle.documents.pop() {
             warnings.extend(others.into_iter().map(|diagnostic| diagnostic.message));
             validate(&document, flags)?;
+            // The caller warns about ignored kinds, and the submission about the fields of a run.
+            if !kind.is_ignored && !matches!(kind.kind, "PipelineRun" | "TaskRun") {
+                let ignored = tenon_tekton::ignored::check_document(&document);
+                warnings.extend(ignored.into_iter().map(|warning| warning.message));
+            }
             let mut object = to_json(document.object);
+            tenon_tekton::k8s::use_kubernetes_spelling(&mut object);
             object["apiVersion"] = kind.stored_version().api_version().into();
             return Ok(ValidatedObject { object, warnings });
         }

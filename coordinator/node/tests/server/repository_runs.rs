@@ -416,3 +416,15 @@ async fn only_operators_change_the_labels_of_a_run_of_a_repository() {
     }
     shop.secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_operators_connect_a_service_account_to_kubernetes() {
+    let shop = Shop::start().await;
+    let name = "deployer.kubernetes-access";
+    let secret = json!({"namespace": "shop", "name": name, "key": "connection", "value": "marker"});
+    assert_eq!(shop.post('S', "/v1/secrets", secret.clone()).await["code"], "denied/role");
+    let object = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}});
+    assert_eq!(shop.post('S', "/api/v1/namespaces/shop/secrets", object).await["code"], 403);
+    assert_eq!(shop.post('O', "/v1/secrets", secret).await["name"], name);
+    shop.secured.server.stop().await;
+}

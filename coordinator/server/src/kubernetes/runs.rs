@@ -71,7 +71,10 @@ async fn missing_accounts(
     let missing = blocking(move || {
         let mut missing = Vec::new();
         for name in names {
-            if node.stored_object(&ObjectKey::new("ServiceAccount", &namespace, &name))?.is_none() {
+            let find =
+                |kind, name: &str| node.stored_object(&ObjectKey::new(kind, &namespace, name));
+            let connection = tenon_tekton::connection::secret_name(&name);
+            if find("ServiceAccount", &name)?.is_none() && find("Secret", &connection)?.is_none() {
                 missing.push(format!(
                     "serviceaccount {name:?} not found: the tasks run without its credentials"
                 ));

@@ -90,6 +90,7 @@ impl Handle {
             }
         }
         materials.limited = limited;
+        prepared.connect_service_accounts();
         self.renew_run_token(prepared, origin).await?;
         self.apply_secret_limits(prepared, origin).await
     }

@@ -103,6 +103,7 @@ impl ReplicatedCommand for Submit {
         match &*self.submission {
             // An older coordinator would apply other rules to the run.
             run if run.generation() >= Some(BUILD_CACHES) => BUILD_CACHES,
+            run if has_new_credential_rules(run) => BUILD_CACHES,
             // An older coordinator could not read the origin.
             run if run.origin.as_ref().is_some_and(|origin| origin.has_listener()) => LISTENERS,
             // An older coordinator would ignore the annotations for inputs and cached directories.
@@ -237,6 +238,14 @@ impl Submit {
         )?;
         Ok(Reply::Submitted { run, existing: false })
     }
+}
+
+/// Returns whether the run has `disable-creds-init`, which older coordinators cannot read, or the
+/// connection of a ServiceAccount, which they would mask differently.
+pub(super) fn has_new_credential_rules(run: &Submission) -> bool {
+    let mut secrets = run.service_accounts.values().flat_map(|account| &account.secrets);
+    run.flags.disable_creds_init
+        || secrets.any(|secret| tenon_tekton::connection::account_name(&secret.name).is_some())
 }
 
 #[cfg(test)]
