@@ -316,7 +316,7 @@ spec: {limits: [{type: Container, default: {cpu: 100m}}]}
 apiVersion: triggers.tekton.dev/v1beta1
 kind: TriggerTemplate
 metadata: {name: template, namespace: web}
-spec: {resourcetemplates: []}
+spec: {resourcetemplates: [{apiVersion: tekton.dev/v1, kind: TaskRun}]}
 ---
 apiVersion: tekton.dev/v1
 kind: PipelineRun

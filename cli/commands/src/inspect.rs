@@ -10,6 +10,7 @@ use tenon_tekton::load::Diagnostic;
 use tenon_tekton::object::Object;
 use tenon_tekton::v1::{ParamSpec, ParamValue};
 use tenon_tekton::yaml_out::to_yaml;
+use tenon_triggers::TriggerFiles;
 
 use crate::args::{ListArgs, Output, ValidateArgs, VersionArgs};
 use crate::exit::{Exit, Failure};
@@ -66,7 +67,10 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     let sources = pipelines_as_code::fill_placeholders(input::read_sources(&args.files.file)?);
     let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;
     let has_policies = !input::feature_flags::read_policies(&sources)?.is_empty();
-    let mut input = pipelines_as_code::check_files(sources, &flags, &args.resolvers, state_dir)?;
+    let triggers = TriggerFiles::load(&sources);
+    let others = triggers.remove_from(&sources);
+    let mut input = pipelines_as_code::check_files(others, &flags, &args.resolvers, state_dir)?;
+    input.diagnostics.extend(triggers.diagnostics);
     let valid = !input.has_errors();
     if valid {
         let missing = references::check_references(&input, &flags, &args.resolvers, state_dir)?;
@@ -87,6 +91,13 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
                 "file": document.source.name,
             })
         })
+        .chain(triggers.documents.iter().map(|document| {
+            json!({
+                "kind": document.object["kind"],
+                "name": document.object["metadata"]["name"].as_str().unwrap_or(""),
+                "file": document.source.name,
+            })
+        }))
         .collect();
     let count = documents.len();
     let value = json!({

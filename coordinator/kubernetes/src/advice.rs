@@ -16,9 +16,6 @@ pub(crate) fn for_ignored_object(kind: &ResourceKind, object: &Value) -> String 
     };
     match (kind.group, kind.kind) {
         ("rbac.authorization.k8s.io", _) => "the role of an API token determines its permissions",
-        ("triggers.tekton.dev", _) => {
-            "use `tenon repos add` to start runs for webhooks, or `tenon schedules add`"
-        }
         (_, "CronJob") => {
             let (name, cron) = (argument("/metadata/name", "NAME"), argument("/spec/schedule", "CRON"));
             return format!(

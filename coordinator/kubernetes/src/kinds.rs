@@ -161,7 +161,12 @@ const fn triggers(
         short_names,
         columns,
         categories: &["tekton", "tekton-triggers"],
-        ..ignored("triggers.tekton.dev", version, plural, singular, kind)
+        group: tenon_triggers::GROUP,
+        version,
+        plural,
+        singular,
+        kind,
+        ..CORE_KIND
     }
 }
 

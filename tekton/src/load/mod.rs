@@ -32,6 +32,7 @@ mod suggest;
 mod syntax_hints;
 #[cfg(test)]
 mod tests;
+mod untyped;
 mod v1beta1;
 mod yaml;
 mod yaml_budget;
@@ -56,6 +57,7 @@ pub use placeholders::{PIPELINES_AS_CODE_PREFIX, Placeholder, is_for_pipelines_a
 pub(crate) use scalar::go_float;
 pub use schema::{definitions, schema};
 pub use suggest::nearest;
+pub use untyped::{UntypedDocument, load_untyped};
 pub(crate) use v1beta1::removed_field;
 pub use yaml::{MAX_BYTES, MAX_DEPTH, MAX_NODES};
 pub use yaml_budget::MAX_YAML_SIZE;

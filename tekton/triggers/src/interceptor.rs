@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::expression::{self, SecretComparison};
 use crate::limits::MAX_JSON_DEPTH;
-use crate::reader::{Field, Purpose, Reader, shorten};
+use crate::reader::{Field, Reader, shorten};
 
-/// The names of the supported interceptors. In `v1alpha1`, they can also be fields.
+/// The names of the supported interceptors. In the old syntax, they are fields.
 const NAMES: [&str; 4] = ["cel", "github", "gitlab", "bitbucket"];
 const SUPPORTED: &str = "Tenon has the interceptors cel, github, gitlab and bitbucket";
 
@@ -115,11 +115,6 @@ fn read(field: &Field<'_>, reader: &mut Reader) -> Option<Interceptor> {
         [] => (read_reference(&field.get("ref"), reader)?, read_params(field, reader)),
         // Exports from Kubernetes have an empty `ref` next to the old syntax.
         [name] if !field.get("ref").get("name").is_set() && !field.get("params").is_set() => {
-            if reader.purpose == (Purpose::Admission { is_v1alpha1: false }) {
-                let message =
-                    format!("this syntax needs v1alpha1; use `ref: {{name: {name}}}` and `params`");
-                reader.invalid(&field.get(name), message);
-            }
             let entries = reader.entries(&field.get(name)).into_iter();
             (name, entries.map(|(key, value)| (key, value.clone(), value)).collect())
         }

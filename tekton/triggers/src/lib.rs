@@ -12,8 +12,10 @@
 
 mod authenticate;
 mod binding;
+pub mod codes;
 mod evaluate;
 mod expression;
+mod files;
 mod interceptor;
 mod json;
 mod jsonpath;
@@ -27,6 +29,7 @@ mod template;
 
 pub use authenticate::{Event, SecretKey, Secrets};
 pub use evaluate::{TriggerOutcome, TriggerResult};
+pub use files::TriggerFiles;
 pub use limits::MAX_BODY_BYTES;
 pub use objects::{is_triggers_object, validate, warnings};
 pub use reader::{Problem, ProblemKind};

@@ -1,4 +1,7 @@
 //! Reads and validates the objects of Tekton Triggers.
+//!
+//! Both API versions accept the fields of the other, because a coordinator returns a stored object
+//! in either version without converting it.
 
 use serde_json::Value;
 use tenon_tekton::names::{MAX_NAME_LENGTH, is_subdomain};
@@ -15,6 +18,15 @@ use crate::{GROUP, KINDS};
 /// Tekton adds `el-` to the name of a listener.
 const MAX_LISTENER_NAME_LENGTH: usize = MAX_NAME_LENGTH - 3;
 const PAYLOAD_VALIDATION: &str = "tekton.dev/payload-validation";
+const LISTENER_FIELDS: [&str; 7] = [
+    "triggers",
+    "triggerGroups",
+    "labelSelector",
+    "namespaceSelector",
+    "serviceAccountName",
+    "resources",
+    "cloudEventURI",
+];
 const TRIGGER_FIELDS: [&str; 5] =
     ["name", "interceptors", "bindings", "template", "serviceAccountName"];
 
@@ -35,7 +47,7 @@ pub fn validate(object: &Value) -> Vec<Problem> {
     }
     let root = Field::root(object);
     let is_v1alpha1 = version_of(object) == Some("v1alpha1");
-    let reader = &mut Reader::new(Purpose::Admission { is_v1alpha1 });
+    let reader = &mut Reader::new(Purpose::Admission);
     if !is_v1alpha1 && version_of(object) != Some("v1beta1") {
         reader.invalid(&root.get("apiVersion"), format!("use {GROUP}/v1beta1 or v1alpha1"));
     }
@@ -71,16 +83,23 @@ pub fn warnings(object: &Value) -> Vec<Problem> {
         }
     };
     let no_rbac =
-        "this has no effect, because a listener needs no permissions in its own namespace";
+        "serviceAccountName has no effect, because a listener needs no Kubernetes permissions";
     match version_of(object).and(object["kind"].as_str()) {
         Some("Interceptor" | "ClusterInterceptor") => ignore(
             root.get("kind"),
-            "Tenon does not call custom interceptors; cel, github, gitlab and bitbucket are built in",
+            "this object has no effect, because Tenon only has its built-in interceptors cel, github, \
+             gitlab and bitbucket",
         ),
         Some("EventListener") => {
             ignore(spec.get("serviceAccountName"), no_rbac);
-            ignore(spec.get("resources"), "this has no effect, because a listener needs no Pod");
-            ignore(spec.get("cloudEventURI"), "a listener sends no CloudEvents; use `tenon sinks`");
+            ignore(
+                spec.get("resources"),
+                "resources has no effect, because a listener needs no Pod",
+            );
+            ignore(
+                spec.get("cloudEventURI"),
+                "cloudEventURI has no effect; `tenon sinks` sends the events of runs",
+            );
             for trigger in spec.get("triggers").items() {
                 ignore(trigger.get("serviceAccountName"), no_rbac);
             }
@@ -120,17 +139,7 @@ impl<'a> ListenerSpec<'a> {
             reader.invalid(&annotation, "use \"true\" or \"false\"");
         }
         let spec = root.get("spec");
-        let mut names = vec![
-            "triggers",
-            "labelSelector",
-            "namespaceSelector",
-            "serviceAccountName",
-            "resources",
-        ];
-        if reader.purpose != (Purpose::Admission { is_v1alpha1: true }) {
-            names.extend(["triggerGroups", "cloudEventURI"]);
-        }
-        reader.check_fields(&spec, &names);
+        reader.check_fields(&spec, &LISTENER_FIELDS);
         reader.check_fields(&spec.get("resources"), &["kubernetesResource", "customResource"]);
         let mut listener = ListenerSpec {
             validates_payload: annotation.value != "false",

@@ -10,6 +10,7 @@ use serde_json::Value;
 use tenon_cel::CostBudget;
 use tenon_tekton::load::nearest;
 
+use crate::codes;
 use crate::limits::{MAX_EVENT_COST, MAX_PROBLEMS, MAX_QUOTED_BYTES};
 
 /// A problem of an object or a request.
@@ -33,6 +34,17 @@ pub enum ProblemKind {
     Unsupported,
     /// The field has no effect in Tenon. Only [`crate::warnings`] returns this kind.
     Ignored,
+}
+
+impl ProblemKind {
+    pub fn code(self) -> &'static str {
+        match self {
+            ProblemKind::Invalid => codes::TRIGGERS_INVALID,
+            ProblemKind::UnknownField => codes::DECODE_UNKNOWN_FIELD,
+            ProblemKind::Unsupported => codes::TRIGGERS_UNSUPPORTED,
+            ProblemKind::Ignored => codes::TRIGGERS_IGNORED,
+        }
+    }
 }
 
 impl fmt::Display for Problem {
@@ -102,10 +114,10 @@ impl<'a> Field<'a> {
 /// The reason for reading an object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// The object is new. All checks apply, with the rules of its API version.
-    Admission { is_v1alpha1: bool },
-    /// The object is stored. The fields of both versions are allowed, and an invalid CEL expression
-    /// is only noticed when it is evaluated, which saves parsing it twice.
+    /// The object is new, so all checks apply.
+    Admission,
+    /// The object is stored. An invalid CEL expression is only noticed when it is evaluated, which
+    /// saves parsing it twice.
     Use,
 }
 
@@ -185,7 +197,8 @@ impl Reader {
 
     pub fn required_text<'a>(&mut self, field: &Field<'a>) -> &'a str {
         if !field.is_set() || field.value == "" {
-            self.invalid(field, "this field is required");
+            let name = field.path.rsplit('.').next().unwrap_or("");
+            self.invalid(field, format!("the field {name:?} is required"));
         }
         self.text(field)
     }

@@ -25,6 +25,9 @@ pub fn admit(
     unknown: FieldValidation,
     flags: &FeatureFlags,
 ) -> Result<ValidatedObject, Status> {
+    if kind.group == tenon_triggers::GROUP {
+        return admit_triggers_object(kind, object);
+    }
     if !KINDS.contains(&kind.kind) {
         return Ok(ValidatedObject { object: convert::stored(kind, object), warnings: Vec::new() });
     }
@@ -78,6 +81,23 @@ pub fn admit(
         fields.iter().for_each(|diagnostic| remove_field(&mut object, &diagnostic.path));
     }
     Err(decoding_error(kind, "too many unknown fields"))
+}
+
+/// Validates an object of Tekton Triggers. An unknown field is always an error, because it can be a
+/// misspelt check.
+fn admit_triggers_object(kind: &ResourceKind, object: Value) -> Result<ValidatedObject, Status> {
+    let errors: Vec<String> =
+        tenon_triggers::validate(&object).iter().map(ToString::to_string).collect();
+    if !errors.is_empty() {
+        let message = format!("validation failed: {}", errors.join("\n"));
+        return Err(webhook_error("validation.webhook.triggers.tekton.dev", &message));
+    }
+    let name = format!("{} {}", kind.kind, object["metadata"]["name"]);
+    let warnings = tenon_triggers::warnings(&object).into_iter();
+    let mut warnings: Vec<_> =
+        warnings.map(|warning| format!("{name}: {}", warning.message)).collect();
+    warnings.dedup();
+    Ok(ValidatedObject { object: convert::stored(kind, object), warnings })
 }
 
 /// Returns whether two versions of a run differ in a field of `spec` other than `spec.status`.

@@ -228,7 +228,7 @@ fn objects_without_an_effect_cause_a_warning() {
         ("rbac.authorization.k8s.io", "v1", "roles"),
         ("rbac.authorization.k8s.io", "v1", "rolebindings"),
         ("", "v1", "limitranges"),
-        ("triggers.tekton.dev", "v1beta1", "eventlisteners"),
+        ("triggers.tekton.dev", "v1alpha1", "interceptors"),
     ] {
         let body = json!({"metadata": {"name": "o"}, "rules": [{"verbs": ["get"]}], "spec": {}});
         let ValidatedObject { object, warnings } =
@@ -285,6 +285,24 @@ fn a_run_that_has_started_elsewhere_is_refused() {
     for status in [condition("Unknown"), json!({"podName": "", "startTime": null})] {
         create(status).unwrap();
     }
+}
+
+#[test]
+fn a_listener_is_only_stored_if_tenon_can_evaluate_it() {
+    let listeners = at("triggers.tekton.dev", "v1alpha1", "eventlisteners", "");
+    let with = |interceptor: Value| {
+        let trigger = json!({"interceptors": [interceptor], "template": {"ref": "build"}});
+        json!({"metadata": {"name": "hooks"}, "spec": {"triggers": [trigger]}})
+    };
+    let stored = created(&listeners, with(json!({"cel": {"filter": "has(body.ref)"}}))).unwrap();
+    assert_eq!(stored.warnings, Vec::<String>::new());
+    // An export has the old syntax in the new version.
+    let exported = json!({"metadata": {"name": "copy"}, "spec": stored.object["spec"]});
+    assert!(created(&at("triggers.tekton.dev", "v1beta1", "eventlisteners", ""), exported).is_ok());
+
+    let refused = created(&listeners, with(json!({"ref": {"name": "slack"}}))).unwrap_err();
+    let expected = "spec.triggers[0].interceptors[0].ref.name: the interceptor \"slack\" is not";
+    assert!(refused.message.contains(expected), "{}", refused.message);
 }
 
 #[test]
