@@ -52,6 +52,7 @@ mod kubernetes;
 mod kubernetes_client;
 mod kubernetes_tools;
 mod leftovers;
+mod listener_try;
 mod manual;
 mod members;
 mod metrics;

@@ -31,6 +31,7 @@ mod inspect;
 pub mod joining;
 mod k3d;
 mod kubeconfig;
+mod listeners;
 pub mod log;
 mod log_lines;
 mod login;
@@ -75,7 +76,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use tenon_client::proxy::{DIRECT, ProxySettings};
 
-use args::{Cli, Command, CommandLineOptions, GuardArgs};
+use args::{Cli, Command, CommandLineOptions, GuardArgs, RunArgs};
 use exit::{Exit, Failure};
 
 pub use coordinators::CoordinatorCommands;
@@ -218,6 +219,11 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Cache(args) => references::cache::cache(&args.command, &state_dir, server),
         Command::Images(args) => images::images(&args.command, &state_dir),
         Command::Repos(args) => repos::repos(&args.command, server).map_err(Failure::wrapped),
+        Command::Listeners(args) => {
+            let mut parse =
+                |options: &[String]| parse_run_options(options, &mut all_commands, &files);
+            listeners::listeners(&args.command, server, state_dir, &mut parse)
+        }
         Command::Waiting(args) => reviews::list_waiting(&args, server).map_err(Failure::wrapped),
         Command::ServiceAccounts(args) => {
             service_accounts::execute(&args.command, server).map_err(Failure::wrapped)
@@ -240,6 +246,48 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Man(args) => pages::man(&all_commands, &args),
         Command::HelpConfig => terminal::print(config::HELP).map(|()| Exit::Success),
     }
+}
+
+/// Parses options of `tenon run` for another command that executes runs. It selects the files and
+/// the runs itself.
+fn parse_run_options(
+    options: &[String],
+    all_commands: &mut clap::Command,
+    files: &[config::ConfigFile],
+) -> Result<RunArgs, Failure> {
+    let invalid = |error| usage_errors::parse_failure(&error);
+    let command = config::configure_subcommand(all_commands, "run".as_ref(), files)?;
+    let words = || ["tenon", "run"].into_iter().chain(options.iter().map(String::as_str));
+    let unread = input::feature_flags::without_reading_files(command.clone());
+    config::check_linked_paths(
+        all_commands,
+        &unread.try_get_matches_from(words()).map_err(invalid)?,
+        files,
+    )?;
+    let all_matches = command.try_get_matches_from(words()).map_err(invalid)?;
+    let matches = all_matches.subcommand_matches("run").unwrap_or(&all_matches);
+    let selecting = [
+        "path",
+        "file",
+        "pipeline",
+        "task",
+        "watch",
+        "event",
+        "branch",
+        "payload",
+        "run",
+        "namespace",
+    ];
+    let global = ["server", "token", "ca", "proxy", "state_dir", "config"];
+    let is_typed = |id: &&str| matches.value_source(id) == Some(ValueSource::CommandLine);
+    if let Some(id) = selecting.into_iter().chain(global).find(is_typed) {
+        let option =
+            if id == "path" { "a path".to_owned() } else { format!("--{}", id.replace('_', "-")) };
+        return Err(Failure::new(Exit::Usage, format!("{option} is not allowed after `--`"))
+            .hint("only the options that control how runs execute belong there, e.g. --backend"));
+    }
+    let args = RunArgs::from_arg_matches(matches).map_err(invalid)?;
+    Ok(RunArgs { typed: CommandLineOptions::from_matches(matches), ..args })
 }
 
 /// Prints an error and the suggestion for solving it. All commands report their errors with this

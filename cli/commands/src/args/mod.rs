@@ -23,6 +23,8 @@ mod images;
 mod inspect;
 mod k3d;
 mod kube;
+mod listener_try;
+mod listeners;
 mod logs;
 mod people;
 mod policy;
@@ -75,6 +77,8 @@ pub use inspect::{
 };
 pub use k3d::{K3dArgs, K3dCommand, K3dStatusArgs, K3dUpArgs, TEKTON_RELEASE_URL};
 pub use kube::KubeArgs;
+pub use listener_try::ListenersTryArgs;
+pub use listeners::{ListenersArgs, ListenersCommand};
 pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
 pub use people::{LoginArgs, LogoutArgs, PeopleArgs, PeopleCommand, TestRulesArgs};
 pub use policy::PolicyArgs;
@@ -203,6 +207,7 @@ pub enum Command {
     Cache(CacheArgs),
     Images(ImagesArgs),
     Repos(ReposArgs),
+    Listeners(ListenersArgs),
     Waiting(WaitingArgs),
     Secrets(SecretsArgs),
     ServiceAccounts(ServiceAccountsArgs),

@@ -26,11 +26,11 @@ use tenon_engine::outcome::RunOutcome;
 use tenon_history::Store;
 use tenon_intake::FetchedReferencesByKey;
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{load, replace_cluster_tasks};
+use tenon_tekton::load::{Source, load, replace_cluster_tasks};
 
 use crate::args::RunArgs;
 use crate::exit::{Exit, Failure};
-use crate::pipelines_as_code::RunFiles;
+use crate::pipelines_as_code::{RunFiles, RunGroup};
 use crate::{claims, input, pipelines_as_code, references, remote, shell};
 
 pub use execute::{execute, granted_directories};
@@ -96,8 +96,39 @@ pub fn execute_command(
         });
     }
     let selected: BTreeSet<String> = sources.iter().map(|source| source.name.clone()).collect();
-    let RunFiles { files, mut given, mut failures, pipeline } =
-        pipelines_as_code::prepare_files(&args, &flags, &state_dir, sources)?;
+    let files = pipelines_as_code::prepare_files(&args, &flags, &state_dir, sources)?;
+    execute_files(args, flags, files, &selected, server, state_dir)
+}
+
+/// Executes all runs in files that another command has prepared. Placeholders of Pipelines-as-Code
+/// are not replaced.
+pub fn execute_sources(
+    mut args: RunArgs,
+    sources: Vec<Source>,
+    server: Option<&str>,
+    state_dir: std::path::PathBuf,
+) -> Result<Exit, Failure> {
+    shell::check_terminal(&args.on_failure, server)?;
+    kubernetes_flags::check_flags(&args, server)?;
+    let sources = input::secrets::add_secrets(sources, &args.secrets)?;
+    input::feature_flags::add_policies(&mut args.files.feature_flag, &sources)?;
+    let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;
+    let selected = sources.iter().map(|source| source.name.clone()).collect();
+    let files = RunFiles { files: vec![RunGroup { sources, run: None }], ..RunFiles::default() };
+    execute_files(args, flags, files, &selected, server, state_dir)
+}
+
+/// Checks and executes the runs in the files. `selected` contains the names of the files that the
+/// user has selected.
+fn execute_files(
+    mut args: RunArgs,
+    flags: FeatureFlags,
+    files: RunFiles,
+    selected: &BTreeSet<String>,
+    server: Option<&str>,
+    state_dir: std::path::PathBuf,
+) -> Result<Exit, Failure> {
+    let RunFiles { files, mut given, mut failures, pipeline } = files;
     args.pipeline = args.pipeline.or(pipeline);
     if files.is_empty() && failures.is_empty() {
         return Ok(Exit::Success);
@@ -137,7 +168,7 @@ pub fn execute_command(
         failures.extend(ready.add(request, &settings, server.is_some()).err());
     }
     let rejected = report_invalid_runs(failures, &settings.args, &ready)?;
-    let exit = execute_requests(settings, server, ready, &given, &selected)?;
+    let exit = execute_requests(settings, server, ready, &given, selected)?;
     Ok(rejected.filter(|_| exit == Exit::Success).unwrap_or(exit))
 }
 
