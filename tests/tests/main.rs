@@ -53,6 +53,7 @@ mod kubernetes_client;
 mod kubernetes_tools;
 mod leftovers;
 mod listener_try;
+mod listeners;
 mod manual;
 mod members;
 mod metrics;

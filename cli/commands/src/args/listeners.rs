@@ -2,12 +2,15 @@
 
 use clap::{Args, Subcommand};
 
-use super::ListenersTryArgs;
+use super::{
+    ListenerPermissionsArgs, ListenersDeliveriesArgs, ListenersListArgs, ListenersTryArgs,
+};
 
 /// Start runs for webhooks with the EventListeners of Tekton Triggers
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  \
-    tenon listeners try -f triggers/ --payload push.json -H 'X-GitHub-Event: push'")]
+#[command(after_help = "Examples:\n  \
+    tenon listeners try -f triggers/ --payload push.json -H 'X-GitHub-Event: push'\n  \
+    tenon listeners deliveries github")]
 pub struct ListenersArgs {
     /// The subcommand to execute.
     #[command(subcommand)]
@@ -18,4 +21,12 @@ pub struct ListenersArgs {
 #[derive(Debug, Subcommand)]
 pub enum ListenersCommand {
     Try(Box<ListenersTryArgs>),
+    List(ListenersListArgs),
+    Deliveries(ListenersDeliveriesArgs),
+    /// Grant permissions to a listener; this needs the role operator
+    #[command(after_help = "Example:\n  tenon listeners allow github --forks")]
+    Allow(ListenerPermissionsArgs),
+    /// Withdraw permissions from a listener; this needs the role operator
+    #[command(after_help = "Example:\n  tenon listeners deny github --forks")]
+    Deny(ListenerPermissionsArgs),
 }

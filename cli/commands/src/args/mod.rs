@@ -23,6 +23,7 @@ mod images;
 mod inspect;
 mod k3d;
 mod kube;
+mod listener_cluster;
 mod listener_try;
 mod listeners;
 mod logs;
@@ -77,6 +78,7 @@ pub use inspect::{
 };
 pub use k3d::{K3dArgs, K3dCommand, K3dStatusArgs, K3dUpArgs, TEKTON_RELEASE_URL};
 pub use kube::KubeArgs;
+pub use listener_cluster::{ListenerPermissionsArgs, ListenersDeliveriesArgs, ListenersListArgs};
 pub use listener_try::ListenersTryArgs;
 pub use listeners::{ListenersArgs, ListenersCommand};
 pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
