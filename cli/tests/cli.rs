@@ -500,3 +500,35 @@ fn what_a_run_would_miss_is_said_before_it_begins() {
         assert!(answer.stderr.contains(says), "{args:?}: {}", answer.stderr);
     }
 }
+
+#[test]
+fn validate_ends_with_a_report_only_for_an_installation() {
+    let job = "{apiVersion: batch/v1, kind: CronJob, metadata: {name: nightly}, spec: {schedule: '@daily'}}";
+    let repository = "{apiVersion: pipelinesascode.tekton.dev/v1alpha1, kind: Repository, \
+                      metadata: {name: app}, spec: {url: 'https://git.example.com/app'}}";
+    let invalid = TASK.replace("steps", "stepz");
+    let dir = dir_with(&[
+        ("task.yaml", TASK),
+        ("invalid.yaml", &invalid),
+        ("ci/job.yaml", job),
+        ("ci/repository.yaml", repository),
+    ]);
+    let validate = |args: &[&str]| tenon(dir.path(), &[&["validate"], args].concat(), &[]);
+    assert_eq!(validate(&["task.yaml"]).stdout, "✓ valid: 1 document\n");
+    assert!(!validate(&["task.yaml", "-o", "json"]).stdout.contains("installation"));
+
+    // The report does not change the exit code.
+    for (paths, code) in [(&["ci", "task.yaml"][..], 0), (&["ci", "invalid.yaml"], 4), (&["ci"], 2)]
+    {
+        let output = validate(paths);
+        assert_eq!(output.code, code, "{}", output.stderr);
+        assert_eq!(output.stderr.contains("error"), code != 0, "{}", output.stderr);
+        assert!(output.stdout.contains("tenon schedules add '0 0 * * *' --name nightly"));
+        assert!(output.stdout.contains("tenon repos add https://git.example.com/app"));
+
+        let output = validate(&[paths, &["-o", "json"]].concat());
+        let json: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
+        assert_eq!(output.code, code);
+        assert!(json["documents"].is_array() && json["installation"]["steps"].is_array());
+    }
+}

@@ -14,7 +14,7 @@ use tenon_triggers::TriggerFiles;
 
 use crate::args::{ListArgs, Output, ValidateArgs, VersionArgs};
 use crate::exit::{Exit, Failure};
-use crate::{input, pipelines_as_code, references, terminal};
+use crate::{input, installation, pipelines_as_code, references, terminal};
 
 /// An error or warning in the output of `tenon validate -o json`.
 #[derive(Serialize)]
@@ -100,26 +100,45 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         }))
         .collect();
     let count = documents.len();
-    let value = json!({
+    let mut value = json!({
         "valid": valid,
         "documents": documents,
         "errors": of("error"),
         "warnings": of("warning"),
     });
+    let report = installation::analyse(&sources, &input, &args.files.file);
+    if let Some(report) = &report {
+        value["installation"] = json!(report);
+    }
+    let render_report = || {
+        let (style, columns) = (terminal::stdout_style(), terminal::size().columns);
+        report.as_ref().map(|report| report.render(style, columns)).unwrap_or_default()
+    };
+    // The report comes last, also after an error.
+    let fail = |failure: Failure| {
+        if report.is_none() {
+            return Err(failure);
+        }
+        crate::print_failure(&failure);
+        print_output(args.output, &value, render_report).map(|()| failure.exit)
+    };
     if count == 0 && valid && !has_policies {
         input::reject_errors(&input)?;
-        return Err(Failure::new(Exit::Usage, "nothing to validate: the files contain no objects"));
+        return fail(Failure::new(
+            Exit::Usage,
+            "nothing to validate: the files contain no objects",
+        ));
     }
     if let Err(failure) = input::reject_errors(&input) {
         if args.output == Output::Pretty {
-            return Err(failure);
+            return fail(failure);
         }
         terminal::remark(&failure.message);
     }
     let documents = if count == 1 { "document" } else { "documents" };
     print_output(args.output, &value, || {
         let style = terminal::stdout_style();
-        format!("{} {count} {documents}\n", style.paint(Paint::GOOD, "✓ valid:"))
+        format!("{} {count} {documents}\n{}", style.paint(Paint::GOOD, "✓ valid:"), render_report())
     })?;
     Ok(if valid { Exit::Success } else { Exit::Validation })
 }

@@ -28,6 +28,7 @@ mod id_tokens;
 mod images;
 mod input;
 mod inspect;
+mod installation;
 pub mod joining;
 mod k3d;
 mod kubeconfig;

@@ -10,6 +10,9 @@ use super::{FileArgs, KubeArgs, Output, ResolverArgs};
 ///
 /// The command reports everything that Tekton would refuse, with the file, line and column. The
 /// exit code is 4 if there are errors.
+///
+/// For the files or the export of a whole Tekton installation, the command ends with a report: what
+/// works on Tenon, what is not needed, and which commands move the rest.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon validate -f .tekton/ -o json")]
 pub struct ValidateArgs {

@@ -1,0 +1,197 @@
+//! Finds the Tasks, Pipelines, Secrets and ConfigMaps that the files use but do not contain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use tenon_intake::LoadedDocuments;
+use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
+
+use super::category::{Category, PIPELINES_GROUP};
+use super::command_line::{CommandLine, name_or};
+use super::objects::{Installation, Object, is_literal, named, text};
+use super::report::{Finding, with_objects};
+
+/// A reference to a Task, ClusterTask, Pipeline or StepAction.
+pub struct Reference<'a> {
+    pub kind: &'static str,
+    pub name: &'a str,
+    /// The namespace that the resolver `cluster` reads.
+    namespace: Option<&'a str>,
+    /// Whether a resolver fetches the object from outside the cluster.
+    is_remote: bool,
+}
+
+impl<'a> Reference<'a> {
+    /// Parses a field such as `taskRef`. Returns `None` for other fields and for custom tasks.
+    pub fn parse(key: &str, value: &'a Value) -> Option<Reference<'a>> {
+        let (kind, value) = match (key, text(&value["kind"])) {
+            ("taskRef", Some("ClusterTask")) => ("ClusterTask", value),
+            ("taskRef", None | Some("Task" | "task")) => ("Task", value),
+            ("pipelineRef", _) => ("Pipeline", value),
+            ("steps", _) => ("StepAction", &value["ref"]),
+            _ => return None,
+        };
+        let param = |name| text(&named(&value["params"], name)["value"]);
+        let resolver = text(&value["resolver"]);
+        Some(Reference {
+            kind,
+            name: if resolver.is_some() { param("name")? } else { text(&value["name"])? },
+            namespace: param("namespace").filter(|namespace| is_literal(namespace)),
+            is_remote: resolver.is_some_and(|resolver| resolver != "cluster")
+                || text(&value["bundle"]).is_some(),
+        })
+    }
+}
+
+fn references(object: &Object) -> impl Iterator<Item = Reference<'_>> {
+    object.fields().into_iter().filter_map(|(key, value)| Reference::parse(key, value))
+}
+
+pub fn cluster_task_steps(installation: &Installation) -> Vec<Finding> {
+    let users = installation.of_category(Category::Supported).filter(|object| {
+        object.kind == "ClusterTask" || references(object).any(|found| found.kind == "ClusterTask")
+    });
+    let users: Vec<&Object> = users.collect();
+    let files = users.iter().map(|object| object.file.as_str());
+    let files: BTreeSet<&str> =
+        files.map(|file| if file == "<stdin>" { "" } else { file }).collect();
+    let replace = CommandLine::new(r"sed -i 's/\bClusterTask\b/Task/g'");
+    let replace = files.into_iter().fold(replace, |command, file| command.argument(file, "FILE"));
+    let step = Finding::new(
+        "cluster-tasks",
+        "Tekton has removed ClusterTasks. Use Tasks, and store them in each namespace that needs \
+         them.",
+    );
+    with_objects([step.about(users).commands([replace]).blocking()])
+}
+
+/// Missing objects and the objects that use them.
+#[derive(Default)]
+struct Missing<'a> {
+    /// The names of objects to copy, by kind and namespace.
+    objects: BTreeMap<(&'static str, Option<&'a str>), BTreeSet<&'a str>>,
+    users: Vec<&'a Object>,
+}
+
+impl<'a> Missing<'a> {
+    fn add(&mut self, kind: &'static str, namespace: Option<&'a str>, name: &'a str) {
+        self.objects.entry((kind, namespace)).or_default().insert(name);
+    }
+
+    /// Returns the commands that copy the objects from the old cluster.
+    fn copy_commands(&self) -> Vec<CommandLine> {
+        let commands = self.objects.iter().map(|(&(kind, namespace), names)| {
+            let get = CommandLine::new("kubectl --context OLD get").name(&kind.to_lowercase());
+            let get = names.iter().fold(get, |command, name| command.name(name));
+            let create = "| kubectl --context tenon create -f -";
+            if kind == "ClusterTask" {
+                let converted = get.code("-o yaml").code(r"| sed 's/\bClusterTask\b/Task/g'");
+                converted.code(create).namespace(namespace)
+            } else {
+                get.namespace(namespace).code("-o yaml").code(create)
+            }
+        });
+        commands.collect()
+    }
+}
+
+pub fn steps(installation: &Installation, checked: &LoadedDocuments) -> Vec<Finding> {
+    let [secrets, config_maps] = data_steps(installation);
+    with_objects([definitions_step(installation, checked), secrets, config_maps])
+}
+
+fn definitions_step(installation: &Installation, checked: &LoadedDocuments) -> Finding {
+    // Annotations of Pipelines-as-Code can supply Tasks, and the validation has resolved them.
+    let has_annotations = installation.of_category(Category::Supported).any(|object| {
+        let annotations = object.json["metadata"]["annotations"].as_object().into_iter().flatten();
+        annotations.into_iter().any(|(key, _)| key.starts_with(PIPELINES_AS_CODE_PREFIX))
+    });
+    let unresolved = checked.diagnostics.iter().filter_map(|found| found.missing.as_ref());
+    let unresolved: BTreeSet<&str> = unresolved.map(|(_, name)| name.as_str()).collect();
+    let mut missing = Missing::default();
+    for object in installation.of_category(Category::Supported) {
+        for Reference { kind, name, namespace, is_remote } in references(object) {
+            let is_supplied = has_annotations
+                && object.group == PIPELINES_GROUP
+                && kind != "ClusterTask"
+                && namespace.is_none()
+                && !unresolved.contains(name);
+            let namespace = namespace.or(object.namespace.as_deref());
+            let is_defined = installation.find(kind, name, namespace).is_some();
+            if !is_remote && !is_supplied && !is_defined && is_literal(name) {
+                missing.add(kind, namespace, name);
+                missing.users.push(object);
+            }
+        }
+    }
+    let message = "Tasks, Pipelines or StepActions are used, but are not in the files. Tenon has \
+                   no preinstalled ones, so copy them from the old cluster.";
+    Finding::new("missing-tasks", message).commands(missing.copy_commands()).about(missing.users)
+}
+
+/// Returns the kind, name and key of the Secret or ConfigMap that a field requires.
+fn data_reference<'a>(
+    owner: &Object,
+    key: &str,
+    value: &'a Value,
+) -> Option<(&'static str, &'a str, Option<&'a str>)> {
+    let name = text(&value["secretName"]).or(text(&value["name"]))?;
+    let kind = match key {
+        "secretKeyRef" | "secretRef" | "secret" | "imagePullSecrets" => "Secret",
+        // This is the param `secretRef` of an interceptor.
+        "value" if text(&value["secretKey"]).is_some() => "Secret",
+        "secrets" if owner.kind == "ServiceAccount" => "Secret",
+        "configMapKeyRef" | "configMapRef" | "configMap" => "ConfigMap",
+        _ => return None,
+    };
+    let is_generated = name == "kube-root-ca.crt"
+        || owner.kind == "ServiceAccount"
+            && name.strip_prefix(&owner.name).is_some_and(|suffix| {
+                let random = suffix.strip_prefix("-token-").or(suffix.strip_prefix("-dockercfg-"));
+                random.is_some_and(|random| random.len() == 5)
+            });
+    let key = text(&value["key"]).or(text(&value["secretKey"])).filter(|key| is_literal(key));
+    (is_literal(name) && !is_generated && value["optional"] != true).then_some((kind, name, key))
+}
+
+/// Returns the steps for missing Secrets and for missing ConfigMaps.
+fn data_steps(installation: &Installation) -> [Finding; 2] {
+    let (mut secrets, mut config_maps) = (Missing::default(), Missing::default());
+    let mut secret_keys = BTreeSet::new();
+    for object in installation.of_category(Category::Supported) {
+        let namespace = object.namespace.as_deref();
+        let fields = object.fields().into_iter();
+        for (kind, name, key) in
+            fields.filter_map(|(key, value)| data_reference(object, key, value))
+        {
+            if installation.find(kind, name, namespace).is_some() {
+                continue;
+            }
+            let missing = if kind == "Secret" { &mut secrets } else { &mut config_maps };
+            missing.users.push(object);
+            match key {
+                Some(key) if kind == "Secret" => _ = secret_keys.insert((namespace, name, key)),
+                _ => missing.add(kind, namespace, name),
+            }
+        }
+    }
+    let is_copied = |namespace, name| {
+        secrets.objects.get(&("Secret", namespace)).is_some_and(|names| names.contains(name))
+    };
+    secret_keys.retain(|&(namespace, name, _)| !is_copied(namespace, name));
+    let set_commands = secret_keys.into_iter().map(|(namespace, name, key)| {
+        let target = format!("{}:{}", name_or(name, "NAME"), name_or(key, "KEY"));
+        CommandLine::new("tenon secrets set").argument(&target, "NAME:KEY").namespace(namespace)
+    });
+    [
+        Finding::new(
+            "missing-secrets",
+            "Store the Secrets that are used, but are not in the files.",
+        )
+        .commands(set_commands.chain(secrets.copy_commands()))
+        .about(secrets.users),
+        Finding::new("missing-config-maps", "Copy the ConfigMaps that are not in the files.")
+            .commands(config_maps.copy_commands())
+            .about(config_maps.users),
+    ]
+}
