@@ -58,6 +58,8 @@ fn a_listener_needs_a_signature_or_a_token_until_an_operator_opens_it() {
     };
     let objects = cluster.tenon.file("objects.yaml", &format!("{EXAMPLE}{UNSIGNED}"));
     kubectl(&["apply", "-f", objects.to_str().unwrap()]);
+    let defaults = r#"{"data": {"default-service-account": "builder"}}"#;
+    kubectl(&["-ntekton-pipelines", "patch", "cm/config-defaults", "--type=merge", "-p", defaults]);
     let url = kubectl(&["get", "el", "github", "-o", "jsonpath={.status.address.url}"]);
     assert_eq!(url, format!("{}/v1/listeners/default/github", cluster.node.url));
     let listed = cluster.ask(&["listeners", "list"]).expect(0).stdout;
@@ -97,6 +99,8 @@ fn a_listener_needs_a_signature_or_a_token_until_an_operator_opens_it() {
         let runs = cluster.ask(&["runs", "list", "-o", "json"]).expect(0).stdout;
         serde_json::from_str::<Value>(&runs).unwrap().as_array().unwrap().len() == 3
     });
+    let account = "jsonpath={.items[0].spec.serviceAccountName}";
+    assert_eq!(kubectl(&["get", "taskruns", "-o", account]), "builder");
     wait_until("the result of the delivery", || {
         cluster.ask(&["listeners", "deliveries", "github"]).expect(0).stdout.contains("main  run ")
     });

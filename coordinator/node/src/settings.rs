@@ -74,6 +74,12 @@ impl Job for ParseFlags {
 }
 
 impl Handle {
+    /// Returns Tekton's defaults with the stored settings.
+    pub(crate) async fn stored_flags(&self) -> Result<FeatureFlags> {
+        let handle = self.clone();
+        crate::blocking(move || handle.parse_flags(stored_settings(&handle)?)).await
+    }
+
     /// Sets the flag `disable-creds-init` of a run if it is stored. Unlike the other feature flags,
     /// it applies to all runs, because it withholds credentials.
     pub(crate) async fn enforce_stored_flags(&self, flags: &mut FeatureFlags) -> Result<()> {

@@ -157,7 +157,8 @@ impl Handle {
             text: to_yaml(object).into(),
         };
         let sources = companions.iter().filter(is_allowed).chain([*run]).map(to_source).collect();
-        let request = RunRequest { sources, ..RunRequest::default() };
+        let request =
+            RunRequest { sources, flags: self.stored_flags().await?, ..RunRequest::default() };
         let mut prepared = self.prepare_single_run(request, &origin.namespace, secrets).await?;
         if origin.from_fork {
             // The steps of a fork could otherwise add spans to any trace.
