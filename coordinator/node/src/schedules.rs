@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use super::Handle;
 use super::membership::stopping_error;
 use crate::object_keys::{SCHEDULE, repository_key, schedule_key};
+use crate::repositories::secrets::RunSecrets;
 use crate::repositories::{RepositoryRevision, StartRequest};
 use crate::{StartedRun, blocking, stored};
 
@@ -323,7 +324,8 @@ impl Handle {
         };
         let sources = schedule.files.iter().map(source).collect();
         let request = RunRequest { sources, params, ..RunRequest::default() };
-        let run = self.prepare_single_run(request, &schedule.namespace, Default::default()).await?;
+        let secrets = RunSecrets::default();
+        let run = self.prepare_single_run(request, &schedule.namespace, secrets, [].into()).await?;
         let origin = VerifiedOrigin::manual(&schedule.namespace, starter);
         self.submit_run(Box::new(run), origin, key, false, Instant::now() + CHANGE_TIMEOUT).await
     }

@@ -9,7 +9,7 @@ use tenon_intake as intake;
 use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_tekton::load::Source;
 
-use crate::Handle;
+use crate::{Handle, is_definition};
 
 /// Reads the stored objects, such as Tasks, to which a new run refers by name. Blocks the thread if
 /// the objects are not in memory.
@@ -17,6 +17,8 @@ pub struct StoredObjectReader<'a> {
     node: &'a Handle,
     /// The namespaces whose objects the run may use. An empty set allows all namespaces.
     namespaces: BTreeSet<String>,
+    /// Further namespaces, of which the run may only use Tasks, Pipelines and StepActions.
+    pub(crate) task_namespaces: BTreeSet<String>,
     fault: Option<Fault>,
     /// Whether the new run depends on stored objects. The ServiceAccount `default` and its connection
     /// do not count if they are missing, because every run looks for them.
@@ -27,7 +29,8 @@ impl<'a> StoredObjectReader<'a> {
     /// Creates a reader that only finds objects in `namespaces`, or in all namespaces if the set is
     /// empty.
     pub fn new(node: &'a Handle, namespaces: BTreeSet<String>) -> StoredObjectReader<'a> {
-        StoredObjectReader { node, namespaces, fault: None, was_used: false }
+        let task_namespaces = BTreeSet::new();
+        StoredObjectReader { node, namespaces, task_namespaces, fault: None, was_used: false }
     }
 
     /// Returns an error if stored objects could not be read.
@@ -51,7 +54,8 @@ impl<'a> StoredObjectReader<'a> {
 
 impl intake::StoredObjects for StoredObjectReader<'_> {
     fn get(&mut self, namespace: &str, kind: &str, name: &str) -> Option<Source> {
-        if !self.can_access(namespace) {
+        let is_shared = is_definition(kind) && self.task_namespaces.contains(namespace);
+        if !is_shared && !self.can_access(namespace) {
             return None;
         }
         let found = self.node.stored_object(&ObjectKey::new(kind, namespace, name));

@@ -241,6 +241,33 @@ async fn a_run_stays_in_the_namespace_of_its_listener_unless_an_operator_allows_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_operator_lets_the_runs_of_a_listener_use_the_tasks_of_another_namespace() {
+    let params =
+        json!([{"name": "namespace", "value": "shared"}, {"name": "name", "value": "lint"}]);
+    let run = json!({
+        "apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"generateName": "lint-"},
+        "spec": {"taskRef": {"resolver": "cluster", "params": params}},
+    });
+    let mut nodes = start(1, json!([{"template": {"spec": {"resourcetemplates": [run]}}}])).await;
+    let (node, _duty) = (&nodes[0], process_deliveries(&nodes));
+    let task = json!({
+        "apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "lint"},
+        "spec": {"steps": [{"image": "busybox"}]},
+    });
+    assert_eq!(node.post("/apis/tekton.dev/v1/namespaces/shared/tasks", task).await.status, 201);
+    let start_run = async || {
+        get_run(node, &results_of(node, &node.post(LISTENER, json!({})).await).await[0]).await
+    };
+    let refused = start_run().await;
+    assert!(text(&refused["message"]).contains("--tasks-from"), "{refused}");
+
+    node.post(&format!("{LISTENER}/permissions"), json!({"addTaskNamespaces": ["shared"]})).await;
+    let run = start_run().await;
+    assert_ne!(run["status"], "failed", "{run}");
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_posts_its_body_to_a_listener() {
     let mut nodes = start(1, json!([plain_trigger("nightly")])).await;
     let (node, _duty) = (&nodes[0], process_deliveries(&nodes));

@@ -201,7 +201,16 @@ pub(super) fn resolve_cluster_reference(
     let (kind, name) = (reference.kind, param("name")?);
     let namespace = param("namespace").unwrap_or(if own.is_empty() { "default" } else { own });
     let singular = kind.to_lowercase();
-    let missing = || format!("{singular}s.tekton.dev {name:?} not found");
+    let missing = || {
+        let message = format!("{singular}s.tekton.dev {name:?} not found");
+        if namespace == own || own.is_empty() {
+            return message;
+        }
+        format!(
+            "{message}, or this run may not read the namespace {namespace}; that needs a token for \
+             it, or `tenon listeners allow --tasks-from`"
+        )
+    };
     let text = shelf.get(namespace, kind, name).map(|found| found.text.to_string());
     let text = text.ok_or_else(missing);
     let path = format!("/apis/tekton.dev/v1/namespaces/{namespace}/{singular}/{name}");

@@ -65,6 +65,10 @@ pub struct ListenerPermissionsArgs {
     #[arg(long, group = "permission")]
     pub other_namespaces: bool,
 
+    /// Tasks and Pipelines of this namespace, for the resolver `cluster`; can be repeated
+    #[arg(long, value_name = "NAMESPACE", group = "permission")]
+    pub tasks_from: Vec<String>,
+
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,

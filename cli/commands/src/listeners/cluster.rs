@@ -39,12 +39,12 @@ pub async fn show_deliveries(
     let request = ListListenerDeliveriesRequest { namespace, name };
     let all = client.list_listener_deliveries(request).await?.deliveries;
     print_output(args.output, &all, || {
-        if all.is_empty() {
-            return "there are no deliveries yet; requests with a wrong signature or token are not \
-                    stored\n"
-                .to_owned();
-        }
-        format_deliveries(&all, terminal::size().columns)
+        let list = if all.is_empty() {
+            "there are no deliveries yet\n".to_owned()
+        } else {
+            format_deliveries(&all, terminal::size().columns)
+        };
+        format!("{list}\nrequests with a wrong signature or token appear only in `tenon audit`\n")
     })
 }
 
@@ -54,7 +54,10 @@ pub async fn set_permissions(
     args: &ListenerPermissionsArgs,
     is_granted: bool,
 ) -> Result<(), Failure> {
+    let select = |is_selected: bool| if is_selected { args.tasks_from.clone() } else { Vec::new() };
     let request = SetListenerPermissionsRequest {
+        add_task_namespaces: select(is_granted),
+        remove_task_namespaces: select(!is_granted),
         namespace: args.namespace.clone().unwrap_or_default(),
         name: args.name.clone(),
         anonymous: args.anonymous.then_some(is_granted),
@@ -85,6 +88,9 @@ fn format_listener(listener: &Listener) -> String {
         .collect();
     if !allowed.is_empty() {
         text.push_str(&row("allows", &allowed.join(", ")));
+    }
+    if !listener.task_namespaces.is_empty() {
+        text.push_str(&row("tasks", &format!("from {}", listener.task_namespaces.join(", "))));
     }
     text.extend(problems.iter().map(|problem| row("problem", problem)));
     text

@@ -1,5 +1,6 @@
 //! Reads a listener with its triggers, permissions and Secrets from the stored objects.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -27,6 +28,8 @@ pub struct ListenerPermissions {
     pub forks: bool,
     /// Whether the listener can select Triggers and start runs in other namespaces.
     pub other_namespaces: bool,
+    /// The other namespaces in which the resolver `cluster` finds definitions for the runs.
+    pub task_namespaces: BTreeSet<String>,
 }
 
 /// An EventListener with everything to which it refers, except for Secrets.

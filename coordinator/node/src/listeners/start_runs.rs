@@ -111,7 +111,7 @@ impl Handle {
                     key: format!("listener-{}", hash(key.as_bytes())),
                 };
                 let is_repeated = stored.delivery.again > 0;
-                match self.start_triggered_run(&triggered, is_repeated).await {
+                match self.start_triggered_run(&listener, &triggered, is_repeated).await {
                     Ok(started) => findings.add(trigger, Some(started.run.id), "", false),
                     Err(fault) if must_wait(&fault) => return Err(fault.into()),
                     Err(fault) => {
@@ -143,6 +143,7 @@ impl Handle {
 
     async fn start_triggered_run(
         &self,
+        listener: &ConfiguredListener,
         triggered: &TriggeredRun<'_>,
         is_repeated: bool,
     ) -> Result<StartedRun> {
@@ -159,7 +160,9 @@ impl Handle {
         let sources = companions.iter().filter(is_allowed).chain([*run]).map(to_source).collect();
         let request =
             RunRequest { sources, flags: self.stored_flags().await?, ..RunRequest::default() };
-        let mut prepared = self.prepare_single_run(request, &origin.namespace, secrets).await?;
+        let shared = listener.permissions.task_namespaces.clone();
+        let mut prepared =
+            self.prepare_single_run(request, &origin.namespace, secrets, shared).await?;
         if origin.from_fork {
             // The steps of a fork could otherwise add spans to any trace.
             tenon_engine::trace::start_own_trace(&mut prepared.submission.run);

@@ -4,6 +4,7 @@
 
 mod requests;
 
+use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -131,7 +132,8 @@ impl Handle {
         let accepted_ms = i64::try_from(id.0.timestamp_ms()).unwrap_or(0);
         let (mut count, mut bytes) = (0, 0);
         let runs = loop {
-            let (back, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
+            let (back, mut runs) =
+                self.prepare(draft, namespace.to_owned(), BTreeSet::new()).await?;
             draft = back;
             let Some(wanted) = draft.wanted(&runs) else { break runs };
             count += wanted.len();
@@ -180,15 +182,19 @@ impl Handle {
         Ok(Attempt::Complete(Box::new(run)))
     }
 
-    /// Prepares the runs of a draft request with the stored objects of a namespace.
+    /// Prepares the runs of a draft request with the stored objects of a namespace, and the
+    /// definitions of `task_namespaces`.
     pub(crate) async fn prepare(
         &self,
         draft: RequestDraft,
         namespace: String,
+        task_namespaces: BTreeSet<String>,
     ) -> Result<(RequestDraft, Vec<PreparedRun>)> {
         let handle = self.clone();
         let prepare = move || {
-            handle.prepare_draft(draft, &mut StoredObjectReader::new(&handle, [namespace].into()))
+            let mut objects = StoredObjectReader::new(&handle, [namespace].into());
+            objects.task_namespaces = task_namespaces;
+            handle.prepare_draft(draft, &mut objects)
         };
         let (prepared, cpu_time) = blocking(|| Ok(cpu_budget::measure(prepare))).await?;
         cpu_budget::charge_parsing(cpu_time);

@@ -1,5 +1,6 @@
 //! Submits a selected PipelineRun from a repository's files.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tenon_engine::origin::DELIVERY_LABEL;
@@ -166,7 +167,9 @@ impl Handle {
         let request = RunRequest { repository: Some(source), params, flags, ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let has_secrets = !secrets.of_repository.is_empty();
-        let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
+        let mut prepared = self
+            .prepare_single_run(request, &repository.namespace, secrets, BTreeSet::new())
+            .await?;
         let can_select_token =
             || self.shared.parsers.run(&CanSelectToken(prepared.clone()), &mut NoQuestion::answer);
         // Remote Tasks are fetched later, and can refer to any Secret of the repository.
@@ -239,6 +242,7 @@ impl Handle {
         request: RunRequest,
         namespace: &str,
         secrets: RunSecrets,
+        task_namespaces: BTreeSet<String>,
     ) -> Result<PreparedRun, Fault> {
         let request =
             RunRequest { namespace: namespace.to_owned(), front: RequestOrigin::Api, ..request };
@@ -247,7 +251,7 @@ impl Handle {
         for (name, secret) in secrets.of_repository {
             draft.add(namespace, "Secret", &name, secret);
         }
-        let (draft, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
+        let (draft, mut runs) = self.prepare(draft, namespace.to_owned(), task_namespaces).await?;
         let mut run = runs.pop().ok_or(tenon_intake::Error::NothingToRun)?;
         run.materials.limited = secrets.limited;
         blocking(move || {

@@ -58,6 +58,8 @@ impl Api {
             }
             listener => listener?,
         };
+        // The audit log is the only record of a refused request.
+        context.caller.add_audit_detail(format!("listener {name}"));
         let uid = listener.permissions.uid.clone();
         let received = self.node.receive_request(listener, request, has_token, context.deadline);
         let id = self.before_deadline(context, received).await?;
@@ -65,7 +67,7 @@ impl Api {
         if !has_token {
             context.caller.set_audit_name(format!("webhook of listener {name}"));
         }
-        context.caller.add_audit_detail(format!("delivery {id} of listener {name}"));
+        context.caller.add_audit_detail(format!("delivery {id}"));
         Ok(ListenerReceipt { name: name.name, namespace: name.namespace, uid, id })
     }
 
@@ -108,15 +110,25 @@ impl Api {
             return Err(Fault::new(codes::DENIED_NAMESPACE, message).field("otherNamespaces"));
         }
         let old = &listener.permissions;
+        let mut task_namespaces = old.task_namespaces.clone();
+        task_namespaces.retain(|namespace| !request.remove_task_namespaces.contains(namespace));
+        for namespace in &request.add_task_namespaces {
+            let namespace = fields::namespace(namespace)?;
+            if !context.caller.is_viewer_of(namespace) {
+                context.caller.check_namespace(namespace)?;
+            }
+            task_namespaces.insert(namespace.to_owned());
+        }
         let new = ListenerPermissions {
+            task_namespaces,
             uid: old.uid.clone(),
             anonymous: request.anonymous.unwrap_or(old.anonymous),
             forks: request.forks.unwrap_or(old.forks),
             other_namespaces: request.other_namespaces.unwrap_or(old.other_namespaces),
         };
         context.caller.add_audit_detail(format!(
-            "anonymous {}, forks {}, other namespaces {}",
-            new.anonymous, new.forks, new.other_namespaces
+            "anonymous {}, forks {}, other namespaces {}, tasks from {:?}",
+            new.anonymous, new.forks, new.other_namespaces, new.task_namespaces
         ));
         let content = Some(serde_json::to_value(new).map_err(Fault::internal)?);
         let key = listener.name.key(LISTENER_PERMISSIONS);
@@ -221,6 +233,7 @@ fn describe_listener(node: &Handle, name: &ListenerName) -> Option<Listener> {
         message.allows_anonymous = permissions.anonymous;
         message.allows_forks = permissions.forks;
         message.allows_other_namespaces = permissions.other_namespaces;
+        message.task_namespaces = permissions.task_namespaces.iter().cloned().collect();
         node.find_listener_problems(&listener)
     });
     message.problems = problems.unwrap_or_else(|fault| vec![fault.to_string()]);
