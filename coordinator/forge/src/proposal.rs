@@ -59,8 +59,12 @@ fn find_on_github(body: &Value) -> Option<(Proposal, bool)> {
     }
     let is_comment = value_at(body, "issue.pull_request").is_some() || flag(body, "is_pull");
     let run_source = body.pointer("/workflow_run/head_repository");
+    // GitHub names no branch for the checks of a fork.
+    let check_branches = ["/check_suite/head_branch", "/check_run/check_suite/head_branch"];
+    let is_of_fork = run_source.is_some_and(|source| differs(source, own))
+        || check_branches.iter().any(|path| body.pointer(path).is_some_and(Value::is_null));
     let number = number(body, "issue.number").unwrap_or_default();
-    (is_comment || run_source.is_some_and(|source| differs(source, own)))
+    (is_comment || is_of_fork)
         .then(|| (Proposal { number, repository, from_fork: true, ..Proposal::default() }, false))
 }
 
@@ -148,6 +152,12 @@ mod tests {
     fn a_comment_that_does_not_show_the_source_counts_as_a_fork() {
         assert_eq!(classify(&json!({"issue": {"number": 7, "pull_request": {}}})), "fork");
         assert_eq!(classify(&json!({"issue": {"number": 7, "pull_request": null}})), "other");
+    }
+
+    #[test]
+    fn the_checks_of_a_fork_count_as_a_fork() {
+        assert_eq!(classify(&json!({"check_suite": {"head_branch": null}})), "fork");
+        assert_eq!(classify(&json!({"check_suite": {"head_branch": "main"}})), "other");
     }
 
     #[test]

@@ -270,11 +270,14 @@ impl Handle {
         }
         let run = match started {
             Ok(started) => started.run,
-            Err(fault) if is_temporary(&fault) && !is_unreadable(&fault) => return Err(fault),
-            Err(fault) if fault.code() == codes::CONFLICT_RUN_ACTIVE => {
+            Err(fault)
+                if [codes::CONFLICT_RUN_ACTIVE, codes::DEADLINE_DELIVERY]
+                    .contains(&fault.code()) =>
+            {
                 schedule.message = fault.0.message;
                 return Ok(());
             }
+            Err(fault) if is_temporary(&fault) && !is_unreadable(&fault) => return Err(fault),
             Err(fault) => match self.record_schedule_failure(schedule, &fault, key).await {
                 Ok(recorded) => recorded.run,
                 Err(error) if is_temporary(&error) => return Err(error),

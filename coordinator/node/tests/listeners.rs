@@ -268,6 +268,31 @@ async fn an_operator_lets_the_runs_of_a_listener_use_the_tasks_of_another_namesp
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_waits_for_the_quota_and_is_not_overtaken() {
+    let mut nodes = start(1, json!([plain_trigger("deploy")])).await;
+    let (node, _duty) = (&nodes[0], process_deliveries(&nodes));
+    let quota =
+        json!({"namespace": "ci", "name": "small", "hard": {"count/pipelineruns.tekton.dev": "1"}});
+    let set = node.post("/v1/quotas", quota).await;
+    assert_eq!(set.status, 200, "{set:?}");
+    let post = async || node.post(LISTENER, json!({"ref": "main"})).await;
+    let active = results_of(node, &post().await).await[0]["run"].take();
+    let older = post().await;
+    wait_until("a waiting delivery", async || {
+        let all = node.get(&format!("{LISTENER}/deliveries")).await.json();
+        text(&all["deliveries"][0]["message"]).contains("quota").then_some(())
+    })
+    .await;
+
+    node.post(&format!("/v1/runs/{}/cancel", text(&active)), json!({})).await;
+    node.wait_for_run_status(&text(&active), "cancelled").await;
+    post().await;
+    assert_ne!(results_of(node, &older).await[0]["run"], "");
+    assert_eq!(list_runs(node).await.len(), 2, "the newer delivery waits now");
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_posts_its_body_to_a_listener() {
     let mut nodes = start(1, json!([plain_trigger("nightly")])).await;
     let (node, _duty) = (&nodes[0], process_deliveries(&nodes));

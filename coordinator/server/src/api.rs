@@ -65,6 +65,8 @@ pub struct Api {
     /// The number of requests in progress.
     pub active_requests: watch::Sender<usize>,
     pub limits: Limits,
+    /// The budgets of threads and memory of all clients.
+    pub clients: Arc<crate::access::Clients>,
     /// The audit log, or `None` if this server has none.
     pub audit: Option<Audit>,
     /// The configuration of single sign-on, or `None` if only API tokens are accepted.

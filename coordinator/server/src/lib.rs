@@ -238,6 +238,7 @@ pub async fn serve(
     let closing = CancellationToken::new();
     let (active_requests, mut requests) = watch::channel(0);
     let api = Api {
+        clients: authorization.clients.clone(),
         metrics: node.metrics().clone(),
         node,
         shutdown: shutdown.clone(),

@@ -22,6 +22,20 @@ use crate::{Listener, Request};
 const CREDENTIAL_WORDS: [&str; 8] =
     ["authorization", "cookie", "token", "signature", "secret", "password", "api-key", "apikey"];
 
+/// The headers whose values anybody can guess. A Secret with such a value proves nothing, and must
+/// not hide the header from other triggers.
+const PUBLIC_HEADERS: [&str; 9] = [
+    "x-github-event",
+    "x-gitea-event",
+    "x-gitlab-event",
+    "x-event-key",
+    "accept",
+    "accept-encoding",
+    "content-type",
+    "host",
+    "user-agent",
+];
+
 /// A key of a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SecretKey {
@@ -347,6 +361,10 @@ fn remove_credentials(
     let mut kept_headers = Vec::new();
     let mut masked_headers = Vec::new();
     for (name, value) in headers {
+        if PUBLIC_HEADERS.iter().any(|public| public.eq_ignore_ascii_case(&name)) {
+            kept_headers.push((name, value));
+            continue;
+        }
         let masked = mask(&value).or_else(|| {
             // The scheme of a value such as `Bearer TOKEN` is not secret.
             let (scheme, token) = value.split_once(' ')?;

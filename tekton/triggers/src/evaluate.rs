@@ -232,6 +232,15 @@ impl Evaluation<'_> {
                 self.context.quote(&namespace)
             )));
         }
+        // The author of a selected Trigger has no rights outside its namespace.
+        if trigger.namespace != self.listener.namespace && namespace != trigger.namespace {
+            return Err(Stop::Failed(format!(
+                "the template creates a {} in the namespace {:?}, but a Trigger outside its \
+                 listener's namespace can only use its own",
+                resource["kind"].as_str().unwrap_or(""),
+                self.context.quote(&namespace)
+            )));
+        }
         insert_at(resource, &["metadata", "namespace"], namespace.into());
         for (name, value) in [
             ("eventlistener", self.listener.name.as_str()),

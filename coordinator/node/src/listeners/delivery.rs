@@ -27,6 +27,8 @@ pub struct ListenerDelivery {
     pub delivery: Delivery,
     /// Describes the request for users, such as `push`.
     pub description: String,
+    /// Whether a submitter has sent the request.
+    pub(super) has_token: bool,
     /// The JSON of the [`Event`], compressed with Zstandard and encoded as Base64.
     event: String,
 }
@@ -37,6 +39,7 @@ impl ListenerDelivery {
         id: String,
         description: String,
         event: &Event,
+        has_token: bool,
         received_ms: i64,
     ) -> Result<ListenerDelivery> {
         let json = serde_json::to_vec(event).map_err(Fault::internal)?;
@@ -46,7 +49,12 @@ impl ListenerDelivery {
                 .hint("send the address of large data instead of the data")
         })?;
         let delivery = Delivery { id, received_ms, ..Delivery::default() };
-        Ok(ListenerDelivery { delivery, description, event: STANDARD.encode(compressed) })
+        Ok(ListenerDelivery {
+            delivery,
+            description,
+            has_token,
+            event: STANDARD.encode(compressed),
+        })
     }
 
     pub(super) fn decode_event(&self) -> Result<Event> {

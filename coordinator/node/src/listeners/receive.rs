@@ -67,7 +67,7 @@ impl Handle {
         self.shared
             .listeners
             .read_deliveries(self, |all| all.get(&listener.name).map_or(Ok(()), check_backlog))??;
-        ListenerDelivery::new(id, description, &event, now().0).map(Some)
+        ListenerDelivery::new(id, description, &event, has_token, now().0).map(Some)
     }
 
     /// Stores a delivery. If it exists, its sender has repeated it, and only its failed triggers are

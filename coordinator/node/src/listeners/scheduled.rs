@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Stage};
-use tenon_schedule::{ListenerPost, Schedule};
+use tenon_schedule::{ListenerPost, Overlap, Schedule};
 use tenon_triggers::Request;
 use tokio::time::{Instant, sleep};
 
@@ -60,6 +60,9 @@ impl Handle {
         let key = key.unwrap_or_else(|| ulid::Ulid::new().to_string());
         let new = self.create_scheduled_delivery(schedule, post, &key).await?;
         let listener = ListenerName::new(&schedule.namespace, &post.listener);
+        if schedule.overlap != Overlap::Allow {
+            self.check_no_earlier_delivery(&listener, &new).await?;
+        }
         self.store_new_delivery(&listener, &new, change_deadline()).await?;
         let Delivery { findings, .. } = self.wait_for_delivery(&listener, &new.delivery.id).await?;
         let run = findings.iter().find_map(|finding| finding.run.as_ref()?.parse().ok());
@@ -73,6 +76,27 @@ impl Handle {
         let handle = self.clone();
         let found = blocking(move || handle.get_run(run)).await?;
         Ok(StartedRun { run: found.ok_or_else(|| Fault::no_such_run(run))?, replayed: false })
+    }
+
+    /// Fails if another delivery of the same schedule is still waiting.
+    async fn check_no_earlier_delivery(
+        &self,
+        listener: &ListenerName,
+        new: &ListenerDelivery,
+    ) -> Result<()> {
+        let (handle, listener) = (self.clone(), listener.clone());
+        let (id, description) = (new.delivery.id.clone(), new.description.clone());
+        let is_earlier = move |stored: &ListenerDelivery| {
+            let is_waiting = stored.delivery.stage == Stage::Waiting;
+            is_waiting && stored.description == description && stored.delivery.id != id
+        };
+        let found = blocking(move || handle.map_listener_deliveries(&listener, is_earlier)).await?;
+        if found.contains(&true) {
+            let message = "the previous delivery had not started its runs yet";
+            return Err(Fault::new(codes::CONFLICT_RUN_ACTIVE, message)
+                .hint("`tenon listeners deliveries` shows why it waits"));
+        }
+        Ok(())
     }
 
     async fn wait_for_delivery(&self, listener: &ListenerName, id: &str) -> Result<Delivery> {

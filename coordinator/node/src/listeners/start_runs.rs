@@ -113,7 +113,7 @@ impl Handle {
                 let is_repeated = stored.delivery.again > 0;
                 match self.start_triggered_run(&listener, &triggered, is_repeated).await {
                     Ok(started) => findings.add(trigger, Some(started.run.id), "", false),
-                    Err(fault) if must_wait(&fault) => return Err(fault.into()),
+                    Err(fault) if must_wait(&fault, &triggered.origin) => return Err(fault.into()),
                     Err(fault) => {
                         let why = describe_problem(&fault);
                         let run = self.record_trigger_failure(triggered, &fault).await?;
@@ -132,9 +132,12 @@ impl Handle {
         stored: &ListenerDelivery,
     ) -> Result<(Arc<ConfiguredListener>, <EvaluateTriggers as Job>::Output)> {
         let listener = self.find_listener(name)?.ok_or_else(|| name.not_found())?;
+        // An operator can have closed the listener while the delivery was waiting.
+        let mut event = stored.decode_event()?;
+        event.is_authorized = stored.has_token || listener.permissions.anonymous;
         let job = EvaluateTriggers {
             listener: listener.triggers.clone(),
-            event: stored.decode_event()?,
+            event,
             id: stored.event_id(),
             secrets: self.read_listener_secrets(&listener)?,
         };
@@ -243,8 +246,8 @@ fn create_origin(
 fn describe_refused_fork(ListenerName { namespace, name }: &ListenerName) -> String {
     format!(
         "matched, but the pull request comes from a fork, or the payload does not show its source; \
-         an operator can allow such runs, without Secrets: tenon listeners allow {name} -n \
-         {namespace} --forks"
+         you can repeat this delivery with --again after an operator has allowed such runs, without \
+         Secrets: tenon listeners allow {name} -n {namespace} --forks"
     )
 }
 
@@ -252,9 +255,10 @@ fn to_idempotency_key(key: String) -> IdempotencyKey {
     IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() }
 }
 
-/// Returns whether a run can start later without a change of the listener.
-fn must_wait(fault: &Fault) -> bool {
-    is_temporary(fault) || fault.code() == codes::DENIED_QUOTA_RUNS
+/// Returns whether a run can start later without a change of the listener. A fork does not wait for
+/// the quota, because it would hold up all newer deliveries.
+fn must_wait(fault: &Fault, origin: &VerifiedOrigin) -> bool {
+    is_temporary(fault) || (fault.code() == codes::DENIED_QUOTA_RUNS && !origin.from_fork)
 }
 
 fn to_step_error(fault: Fault) -> StepError {

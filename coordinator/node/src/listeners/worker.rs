@@ -1,6 +1,7 @@
 //! The leader's task that processes and deletes the deliveries of listeners.
 //!
-//! Each listener processes one delivery at a time, in the order of their arrival.
+//! Each listener processes one delivery at a time, in the order of their arrival, so that an older
+//! push is never deployed after a newer one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -27,6 +28,9 @@ use crate::{Handle, MemberNode, ObjectChange, blocking, stored};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a change that does not concern listeners. It limits the wake-ups in a busy cluster.
 const IDLE_PAUSE: Duration = Duration::from_millis(5);
+/// The time between the attempts for a delivery, in milliseconds. There is no backoff, because all
+/// newer deliveries wait too.
+const RETRY_INTERVAL_MS: i64 = 3_000;
 /// The size of a listener's processed deliveries, in bytes, above which the oldest are deleted.
 const MAX_STORED_BYTES: usize = 32 << 20;
 
@@ -44,7 +48,12 @@ impl Work {
         let (mut work, mut count, mut bytes) = (Work::default(), 0, 0);
         for (id, summary) in sorted {
             if let Some(due_ms) = summary.due_ms {
-                work.due.extend((due_ms <= now_ms).then(|| id.clone()));
+                if due_ms <= now_ms {
+                    work.due.push(id.clone());
+                } else {
+                    // The newer deliveries must not overtake this one.
+                    work.due.clear();
+                }
                 continue;
             }
             count += 1;
@@ -123,7 +132,9 @@ impl Handle {
     async fn do_listener_work(&self, listener: &ListenerName, work: Work) -> Result<()> {
         let member = self.require_member()?;
         for id in work.due.iter().take_while(|_| is_leader(&member)) {
-            self.process_listener_delivery(listener, id).await?;
+            if self.process_listener_delivery(listener, id).await? == Stage::Waiting {
+                break;
+            }
         }
         for (id, version) in work.expired.into_iter().take_while(|_| is_leader(&member)) {
             self.change_unless_conflict(remove(listener.delivery_key(&id), version)).await?;
@@ -131,13 +142,14 @@ impl Handle {
         Ok(())
     }
 
-    async fn process_listener_delivery(&self, listener: &ListenerName, id: &str) -> Result<()> {
+    /// Returns the stage of the delivery after this attempt.
+    async fn process_listener_delivery(&self, listener: &ListenerName, id: &str) -> Result<Stage> {
         let key = listener.delivery_key(id);
         let Some(found) = stored::read::<ListenerDelivery>(self.clone(), key.clone()).await? else {
-            return Ok(());
+            return Ok(Stage::Done);
         };
         let is_waiting = |stored: &ListenerDelivery| stored.delivery.stage == Stage::Waiting;
-        let Some(mut stored) = found.value.filter(is_waiting) else { return Ok(()) };
+        let Some(mut stored) = found.value.filter(is_waiting) else { return Ok(Stage::Done) };
         let result = self.start_triggered_runs(listener, &stored).await;
         let delivery = &mut stored.delivery;
         match result {
@@ -145,9 +157,13 @@ impl Handle {
                 (delivery.stage, delivery.findings) = (Stage::Done, findings);
                 delivery.message.clear();
             }
-            Err(error) => record_failure(delivery, &error, now().0),
+            Err(error) => {
+                record_failure(delivery, &error, now().0);
+                delivery.next_ms = now().0 + RETRY_INTERVAL_MS;
+            }
         }
-        self.change_unless_conflict(stored::change(key, &stored, found.version)?).await
+        self.change_unless_conflict(stored::change(key, &stored, found.version)?).await?;
+        Ok(stored.delivery.stage)
     }
 
     /// After a conflict, a user or another leader has changed the delivery.
@@ -200,7 +216,8 @@ mod tests {
         deliveries.extend([
             delivery("a-second", 20, Some(0)),
             delivery("b-first", 10, Some(0)),
-            delivery("postponed", 5, Some(now_ms + 1)),
+            delivery("postponed", 30, Some(now_ms + 1)),
+            delivery("behind-postponed", 40, Some(0)),
             delivery("displaced", now_ms - 1, None),
         ]);
         let work = Work::find(&deliveries, now_ms);

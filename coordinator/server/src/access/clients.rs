@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use tenon_fault::Result;
 use tenon_limits::PerKey;
-use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit};
+use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit, end_turn};
 
 use super::request_body::BodyCharge;
 use super::request_size::{BodyMeter, head_bytes, query_bytes};
@@ -26,6 +26,8 @@ pub enum Client {
     User(String),
     /// All anonymous callers of one API method, or of the routes that have no method.
     Anonymous(Option<String>),
+    /// All senders of requests to the listeners of this namespace.
+    Listeners(String),
 }
 
 /// The budgets of the clients that have requests in progress.
@@ -96,6 +98,14 @@ impl Clients {
     pub(super) fn budget(&self, client: Client) -> Arc<ClientBudget> {
         let create = || ClientBudget::new(self.limits.client_threads, self.limits.client_bytes);
         self.budgets.get_or_create(client, create)
+    }
+
+    /// Executes `work` for a listener with the threads of its namespace, so that checking signatures
+    /// does not delay the webhooks of other namespaces and of repositories.
+    pub async fn serve_listener<T>(&self, namespace: &str, work: impl Future<Output = T>) -> T {
+        end_turn().await;
+        let budget = self.budget(Client::Listeners(namespace.to_owned()));
+        ThreadLimit::for_handler(budget).scope(work).await
     }
 
     /// Executes a request of a user within the user's budget. `grpc_method` is `None` for HTTP.

@@ -173,7 +173,7 @@ async fn handle_request(
         if ![sign_in::CALLBACK_OPERATION, listeners::POST_OPERATION].contains(&route.id) {
             query.refuse_unknown(route.parameters)?;
         }
-        let stale = query.flag("stale")?.unwrap_or(false);
+        let stale = route.id != listeners::POST_OPERATION && query.flag("stale")?.unwrap_or(false);
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or_else(Caller::unrestricted);
         let caller = match find_public_reader(&api, route, &caller, &path, &parts).await? {
             Some(reader) => reader,

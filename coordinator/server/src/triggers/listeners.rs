@@ -62,6 +62,7 @@ impl Api {
         context.caller.add_audit_detail(format!("listener {name}"));
         let uid = listener.permissions.uid.clone();
         let received = self.node.receive_request(listener, request, has_token, context.deadline);
+        let received = self.clients.serve_listener(&name.namespace, received);
         let id = self.before_deadline(context, received).await?;
         let id = id.ok_or_else(|| authentication_error(&name))?;
         if !has_token {

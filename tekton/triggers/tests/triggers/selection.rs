@@ -73,6 +73,34 @@ fn other_namespaces_are_left_out_with_a_reason() {
 }
 
 #[test]
+fn a_trigger_of_another_namespace_starts_runs_only_there() {
+    let objects = ["ci", "team"].map(|namespace| {
+        let mut template = echo_template();
+        template["metadata"]["namespace"] = namespace.into();
+        template["spec"]["resourceTemplates"][0]["metadata"]["namespace"] = "prod".into();
+        [template, trigger(namespace, "deploy", "a")]
+    });
+    let listener = object("EventListener", "hooks", "namespaceSelector: {matchNames: ['*']}");
+    let found = started(&resolve(&listener, &objects.concat(), Reach::AllNamespaces));
+    assert_eq!(found[0], "prod/deploy");
+    assert_contains(&found[1], "can only use its own");
+}
+
+#[test]
+fn a_secret_that_equals_an_event_type_neither_hides_it_nor_authenticates() {
+    let filter = "header.canonical('X-GitHub-Event').compareSecret('value', 'hook')";
+    let spec = format!(
+        "triggers: [{{interceptors: [{{cel: {{filter: \"{filter}\"}}}}], template: {{ref: echo}}}}]"
+    );
+    let key = SecretKey { namespace: "ci".into(), name: "hook".into(), key: "value".into() };
+    let (push, secrets) =
+        (request(&[("X-GitHub-Event", "push")], "{}"), vec![(key, "push".into())]);
+    let listener = select(&spec, Reach::OwnNamespace);
+    assert_eq!(listener.assume_signed(push.clone(), &secrets).request, push);
+    assert_eq!(listener.authenticate(push, &secrets, false), None);
+}
+
+#[test]
 fn a_group_passes_its_secret_and_extensions_to_its_triggers() {
     let spec = "triggerGroups:
         - name: gitlab
