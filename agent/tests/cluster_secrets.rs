@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use tenon_agent::backend::Backend;
 use tenon_agent::backends::kubernetes::ClusterBackend;
 use tenon_agent::cancel::Cancel;
-use tenon_proto::agent::v1::RunSpec;
+use tenon_proto::agent::v1::{DelegatedTask, RunSpec, TaskInvocation};
 
 use crate::cluster::{backend, follow, owner, run, task};
-use crate::host_support::Reports;
+use crate::host_support::{Reports, TIMEOUT};
 use crate::playback::{SimulatedCluster, SimulatedProblems};
 
 /// Returns a run that mounts the Secret `login`. With a password, the run brings this Secret.
@@ -149,4 +149,38 @@ async fn without_the_permission_to_read_accounts_the_submitted_ones_count() {
     assert_eq!(played.object_names("secrets"), ["login"]);
     let notes = reports.said.lock().unwrap().join("\n");
     assert!(notes.contains("warning: cannot read ServiceAccount default"), "{notes}");
+}
+
+#[tokio::test]
+async fn secrets_that_only_the_real_pod_names_are_masked() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    for (name, value) in [("web-creds", "s3cr3t-word"), ("greeting", "hello world")] {
+        let data = json!({ "key": STANDARD.encode(value) });
+        played.insert("secrets", "web", json!({ "metadata": { "name": name }, "data": data }));
+    }
+    let pod = json!({
+        "containers": [{ "envFrom": [{ "secretRef": { "name": "web-creds" } }] }],
+        "volumes": [{ "secret": { "secretName": "greeting" } }],
+    });
+    let metadata = json!({ "name": "full-01real-greet-pod" });
+    played.insert("pods", "web", json!({ "metadata": metadata, "spec": pod }));
+    let mut spec = run("full", "01real");
+    spec.delegation.as_mut().unwrap().secrets_json.clear();
+    let backend = backend(&played, &home, owner()).await;
+    backend.prepare(&spec).await.unwrap();
+
+    // `follow` requires that each line is masked.
+    let reported = follow(&backend, &task(&spec, "greet", None, 1, &["write"])).await;
+    assert_eq!(reported, "ran +write 12345 -write text=***");
+
+    // The observer of another agent masks the result in the params of later tasks.
+    let other_home = tempfile::tempdir().unwrap();
+    let other = crate::cluster::backend(&played, &other_home, owner()).await;
+    other.prepare(&spec).await.unwrap();
+    let delegated = Some(DelegatedTask { observes_run: true, ..DelegatedTask::default() });
+    let observer = TaskInvocation { delegated, ..task(&spec, "run", None, 1, &[]) };
+    let (reports, cancel) = (Reports::default(), Cancel::default());
+    tokio::time::timeout(TIMEOUT, other.run_task(&observer, &reports, &cancel)).await.unwrap();
+    let reported = format!("{:?}", reports.seen.lock().unwrap());
+    assert!(reported.contains("***") && !reported.contains("hello world"), "{reported}");
 }

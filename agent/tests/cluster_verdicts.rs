@@ -130,3 +130,30 @@ async fn secrets_of_the_cluster_are_masked_in_the_results_of_verdicts() {
         assert!(reported.contains("***") && !reported.contains("hello world"), "{reported}");
     }
 }
+
+#[tokio::test]
+async fn without_the_permission_to_watch_a_run_is_polled() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    let spec = RunSpec { namespace: "no-watch".to_owned(), ..run("param-missing", "01poll") };
+    let backend = backend(&played, &home, owner()).await;
+    assert_eq!(observe(&backend, &spec).await.pop().unwrap(), "false ParameterMissing");
+}
+
+#[tokio::test]
+async fn without_the_permission_to_list_all_attempts_fail_and_name_it() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    let spec = RunSpec { namespace: "no-list".to_owned(), ..run("param-missing", "01blind") };
+    let backend = backend(&played, &home, owner()).await;
+    backend.prepare(&spec).await.unwrap();
+    for observes_run in [true, false] {
+        let delegated = Some(DelegatedTask { observes_run, ..DelegatedTask::default() });
+        let task = TaskInvocation { delegated, ..task(&spec, "a", None, 1, &[]) };
+        let (reports, cancel) = (Reports::default(), Cancel::default());
+        let ended = tokio::time::timeout(TIMEOUT, backend.run_task(&task, &reports, &cancel)).await;
+        backend.forget(task.attempt.as_ref().unwrap()).await;
+        let Ok(Outcome::Infra(infra)) = ended else { panic!("{ended:?}") };
+        assert_eq!(infra.reason, "cluster/forbidden");
+        assert!(infra.message.contains("`list` and `watch` for pipelineruns"), "{infra:?}");
+        assert_eq!(*reports.said.lock().unwrap(), [format!("warning: {}", infra.message)]);
+    }
+}

@@ -350,6 +350,8 @@ impl SimulatedCluster {
                 refuse(404, "namespaces \"missing\" not found")
             }
             [namespace, plural] if method == Method::POST => self.create(namespace, plural, body),
+            ["no-watch", _] if query.contains_key("watch") => refuse(403, "no permission"),
+            ["no-list", "pipelineruns"] => refuse(403, "no permission"),
             [namespace, plural] => self.list(namespace, plural, &query),
             [_, "pods", pod, "log"] => self.log(pod, &query),
             [namespace, plural, name] => self.one(&method, namespace, plural, name, &body),

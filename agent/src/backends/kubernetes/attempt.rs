@@ -73,9 +73,23 @@ impl FollowPlan {
     /// containers.
     pub fn new(
         task: &TaskInvocation,
+        wanted: AttemptSelector,
         cluster_secrets: Vec<Vec<u8>>,
         dir: &PodDir,
     ) -> Result<FollowPlan, Failure> {
+        let materials = Materials::decode(task)?.secrets;
+        let of_secrets = materials.into_values().flat_map(|secret| secret.values.into_values());
+        let masks = task.mask.iter().map(|text| text.clone().into_bytes());
+        let secrets: Vec<Vec<u8>> = of_secrets.chain(masks).collect();
+        let has_secrets = !secrets.is_empty() || !cluster_secrets.is_empty();
+        let records = wanted.containers().map(|name| dir.make_record(&name, has_secrets));
+        let records = records.collect::<Result<_, _>>()?;
+        Ok(FollowPlan { wanted, records, secrets, cluster_secrets })
+    }
+}
+
+impl AttemptSelector {
+    pub fn of(task: &TaskInvocation) -> Result<AttemptSelector, Failure> {
         let refuse = |message: &str| Failure::Refused {
             reason: "PodCreationFailed".to_owned(),
             message: message.to_owned(),
@@ -89,26 +103,16 @@ impl FollowPlan {
         let pod = Pod::from_json(&task.pod_json)
             .map_err(|_| refuse("the Pod specification of the TaskRun is invalid"))?;
         check_container_names(&pod)?;
-        let wanted = AttemptSelector {
+        Ok(AttemptSelector {
             task_run: Some(delegated.task_run.clone()).filter(|name| !name.is_empty()),
             task: Some(delegated.pipeline_task.clone()).filter(|task| !task.is_empty()),
             row: delegated.matrix_index,
             attempt: task.attempt.as_ref().map_or(1, |attempt| attempt.attempt),
             steps: pod.steps.into_iter().map(|step| step.name).collect(),
             sidecars: pod.sidecars.into_iter().map(|sidecar| sidecar.name).collect(),
-        };
-        let materials = Materials::decode(task)?.secrets;
-        let of_secrets = materials.into_values().flat_map(|secret| secret.values.into_values());
-        let masks = task.mask.iter().map(|text| text.clone().into_bytes());
-        let secrets: Vec<Vec<u8>> = of_secrets.chain(masks).collect();
-        let has_secrets = !secrets.is_empty() || !cluster_secrets.is_empty();
-        let records = wanted.containers().map(|name| dir.make_record(&name, has_secrets));
-        let records = records.collect::<Result<_, _>>()?;
-        Ok(FollowPlan { wanted, records, secrets, cluster_secrets })
+        })
     }
-}
 
-impl AttemptSelector {
     /// Returns the names that the containers have in Kubernetes: first the steps, then the
     /// sidecars.
     fn containers(&self) -> impl Iterator<Item = String> {
@@ -122,6 +126,47 @@ impl AttemptSelector {
 
     fn is_sidecar(&self, index: usize) -> bool {
         index >= self.steps.len()
+    }
+}
+
+/// Waits until Tekton has created the Pod of an attempt, and returns its name. Returns `None` if the
+/// attempt has ended without one.
+pub(super) async fn wait_for_pod(
+    api: &Api,
+    mut view: RunView,
+    wanted: &AttemptSelector,
+    cancel: &Cancel,
+) -> Result<Option<String>, Failure> {
+    let mut stopped = std::pin::pin!(async {
+        cancel.stop.cancelled().await;
+        tokio::time::sleep(CANCEL_DELAY).await;
+    });
+    let task_run = loop {
+        let state = find_state(wanted, &view.place, &view.runs.borrow(), &view.task_runs.borrow());
+        if state.pod.is_some() || state.end.is_some() {
+            return Ok(state.pod);
+        }
+        tokio::select! {
+            biased;
+            () = cancel.unwanted.cancelled() => return Err(Failure::Stopped),
+            () = cancel.leaving.cancelled() => return Err(Failure::Stopped),
+            () = cancel.kill.cancelled() => break state.task_run,
+            () = &mut stopped => break state.task_run,
+            () = view.changed() => {}
+        }
+    };
+    if let Some(name) = task_run {
+        let path = Resource::TaskRuns.object_path(&view.place.namespace, &name);
+        let _ = tokio::time::timeout(CANCEL_DELAY, request_cancellation(api, &path)).await;
+    }
+    Err(Failure::Stopped)
+}
+
+/// Cancels the TaskRun at `path`. An error is ignored, because the TaskRun may have ended already.
+async fn request_cancellation(api: &Api, path: &str) {
+    let change = json!({ "spec": { "status": "TaskRunCancelled" } });
+    if let Err(error) = api.patch(path, &change).await {
+        tracing::debug!(%path, %error, "cannot cancel the TaskRun");
     }
 }
 
@@ -400,7 +445,6 @@ impl<'a> FollowedAttempt<'a> {
         if is_turn { self.update_state() } else { Ok(()) }
     }
 
-    /// Cancels the TaskRun. An error is ignored, because the TaskRun may have ended already.
     fn cancel_task_run(&mut self) {
         let Some(name) = &self.state.task_run else {
             // There is no TaskRun that could be cancelled.
@@ -410,12 +454,7 @@ impl<'a> FollowedAttempt<'a> {
         self.stop = StopProgress::Cancelled(Instant::now() + CANCEL_TIMEOUT);
         let path = Resource::TaskRuns.object_path(&self.run.place.namespace, name);
         let api = Arc::clone(&self.api);
-        self.cancel_request.spawn(async move {
-            let change = json!({ "spec": { "status": "TaskRunCancelled" } });
-            if let Err(error) = api.patch(&path, &change).await {
-                tracing::debug!(%path, %error, "cannot cancel the TaskRun");
-            }
-        });
+        self.cancel_request.spawn(async move { request_cancellation(&api, &path).await });
     }
 }
 

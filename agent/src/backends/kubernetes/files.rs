@@ -408,7 +408,11 @@ async fn run_to_end(
             _ => {}
         }
         if copy.changed().await.is_err() {
-            std::future::pending::<()>().await;
+            if let Some(Ok(Err(error))) = looking.join_next().await {
+                return Err(error);
+            }
+            let message = format!("cannot follow TaskRun {name}");
+            return Err(ApiError::new(ApiErrorKind::Local, message));
         }
     }
 }

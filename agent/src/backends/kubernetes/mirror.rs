@@ -3,7 +3,7 @@
 //!
 //! Each watch ends after a few minutes, and the next one continues from the last resource version.
 //! If this version is too old, the objects are listed again. Readers must compare states, because
-//! several changes can arrive as one.
+//! several changes can arrive as one. If the cluster refuses watches, the list is polled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,10 @@ const WATCH_SECONDS: u64 = 240;
 const WATCH_END_DELAY: Duration = Duration::from_secs(30);
 /// The minimum interval between the starts of two Kubernetes watch requests.
 const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval at which the objects are listed if the cluster refuses to watch them.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often in a row a refused list is retried. A permission can be missing while a Role is replaced.
+const REFUSED_LIST_RETRIES: u32 = 4;
 /// The maximum size in bytes of an object in the cluster that is watched for changes.
 const MAX_OBJECT_BYTES: usize = 64 << 20;
 
@@ -30,24 +34,62 @@ const MAX_OBJECT_BYTES: usize = 64 << 20;
 pub(super) type Objects = Option<BTreeMap<String, Arc<Value>>>;
 
 /// Keeps a local copy of Kubernetes objects up to date, until all users of the copy are dropped.
+/// Fails if the cluster permanently refuses to list the objects.
 pub(super) async fn mirror(
     api: Arc<Api>,
     path: String,
     selector: String,
     copy: watch::Sender<Objects>,
-) {
+) -> Result<(), ApiError> {
+    tokio::select! {
+        error = update_until_refused(&api, &path, &selector, &copy) => Err(error),
+        () = copy.closed() => Ok(()),
+    }
+}
+
+async fn update_until_refused(
+    api: &Api,
+    path: &str,
+    selector: &str,
+    copy: &watch::Sender<Objects>,
+) -> ApiError {
     let mut delays = API_BACKOFF.delays();
-    let mut version = None;
-    while !copy.is_closed() {
+    let (mut version, mut refused_lists, mut has_warned) = (None, 0, false);
+    loop {
         let begun = tokio::time::Instant::now();
-        let followed = tokio::select! {
-            followed = follow(&api, &path, &selector, &mut version, &copy) => followed,
-            () = copy.closed() => return,
+        let Some(from) = version.clone() else {
+            match list(api, path, selector, copy).await {
+                Ok(listed) => (version, refused_lists) = (Some(listed), 0),
+                Err(error) if !is_refusal(&error) => {
+                    tracing::debug!(%path, %error, "the list has failed; retrying");
+                    tokio::time::sleep(delays.next_delay()).await;
+                }
+                Err(error) if refused_lists == REFUSED_LIST_RETRIES => {
+                    let resource = path.rsplit('/').next().unwrap_or_default();
+                    let message = format!(
+                        "cannot follow the run on Kubernetes; permit `list` and `watch` for \
+                         {resource}: {error}"
+                    );
+                    return ApiError { message, ..error };
+                }
+                Err(_) => {
+                    refused_lists += 1;
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            }
+            continue;
         };
-        match followed {
+        match follow(api, path, selector, &from, &mut version, copy).await {
             Ok(()) => {
                 delays.reset();
                 tokio::time::sleep(MIN_WATCH_INTERVAL.saturating_sub(begun.elapsed())).await;
+            }
+            Err(error) if is_refusal(&error) => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(%path, %error, "the watch is refused; polling instead");
+                }
+                version = None;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Err(error) => {
                 tracing::debug!(%path, %error, "the watch has failed; retrying");
@@ -60,29 +102,37 @@ pub(super) async fn mirror(
     }
 }
 
-/// Watches objects in the cluster for changes, until the request ends. If `version` is `None`,
-/// lists all objects first.
+fn is_refusal(error: &ApiError) -> bool {
+    matches!(error.kind, ApiErrorKind::Forbidden | ApiErrorKind::NotFound | ApiErrorKind::Refused)
+}
+
+/// Replaces the copy with the current objects, and returns their resource version.
+async fn list(
+    api: &Api,
+    path: &str,
+    selector: &str,
+    copy: &watch::Sender<Objects>,
+) -> Result<String, ApiError> {
+    let list = api.send_once(Method::GET, &format!("{path}?{selector}"), None).await?;
+    let items = list["items"].as_array().into_iter().flatten();
+    let objects = items.filter_map(|item| Some((name(item)?, Arc::new(item.clone()))));
+    copy.send_replace(Some(objects.collect()));
+    Ok(version_of(&list).unwrap_or_default())
+}
+
+/// Watches objects in the cluster for changes after the version `from`, until the request ends.
 async fn follow(
     api: &Api,
     path: &str,
     selector: &str,
+    from: &str,
     version: &mut Option<String>,
     copy: &watch::Sender<Objects>,
 ) -> Result<(), ApiError> {
-    let from = match version {
-        Some(version) => version.clone(),
-        None => {
-            let list = api.send_once(Method::GET, &format!("{path}?{selector}"), None).await?;
-            let items = list["items"].as_array().into_iter().flatten();
-            let objects = items.filter_map(|it| Some((name(it)?, Arc::new(it.clone()))));
-            copy.send_replace(Some(objects.collect()));
-            version.insert(version_of(&list).unwrap_or_default()).clone()
-        }
-    };
     let watch = format!(
         "{path}?{selector}&watch=true&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}\
          &resourceVersion={}",
-        encode(&from)
+        encode(from)
     );
     let mut events = LineChunks::new(api.open(Method::GET, &watch, None).await?);
     let until = tokio::time::Instant::now() + Duration::from_secs(WATCH_SECONDS) + WATCH_END_DELAY;

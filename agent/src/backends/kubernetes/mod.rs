@@ -35,7 +35,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use api::{Api, Resource};
-use attempt::{FollowPlan, FollowedAttempt};
+use attempt::{FollowPlan, FollowedAttempt, wait_for_pod};
 use futures_util::future::BoxFuture;
 use hyper::Method;
 use tenon_proto::agent::v1::ended::Outcome;
@@ -65,6 +65,7 @@ use proxy::KubectlProxy;
 use run::{RunLocation, RunView, WatchedRun};
 use run_secrets::RunSecrets;
 pub use service_account::ServiceAccount;
+use state::AttemptSelector;
 
 /// The Kubernetes cluster that executes the runs, and how to connect to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -363,28 +364,29 @@ impl ClusterBackend {
         let view = self.view(&attempt, cancel).await?;
         let known = self.run_state(&attempt.run_id);
         known.ignored_annotations.warn(&task.pod_json, sink).await;
-        let namespace = &view.place.namespace.clone();
-        let read_secrets = async {
-            let secrets = known.secrets(&self.api, &view.place).await;
-            for account in view.account_names() {
-                secrets.learn_account(&self.api, namespace, &account).await;
-            }
-            (secrets, secrets.read_cluster_values(&self.api, namespace, &task.pod_json, sink).await)
+        let wanted = AttemptSelector::of(task)?;
+        let has_observer = wanted.task_run.is_some();
+        let report = async {
+            // Only the real Pod has the final names of its Secrets. Their values become part of the
+            // plan before any output is read, so a restarted agent masks them too.
+            let pod = wait_for_pod(&self.api, view.clone(), &wanted, cancel);
+            let pod = view.while_visible(sink, pod).await?;
+            let read_secrets = async {
+                let secrets = known.secrets(&self.api, &view.place).await;
+                secrets.read_cluster_values(&self.api, &view, pod.as_deref(), sink).await
+            };
+            let values = tokio::select! {
+                biased;
+                values = read_secrets => values,
+                () = cancel.kill.cancelled() => return Err(Failure::Stopped),
+            };
+            let plan = FollowPlan::new(task, wanted, values, &dir)?;
+            dir.save(&plan)?;
+            dir.begin(&attempt)?;
+            self.follow(&view, &plan, &BTreeMap::new(), sink, cancel).await
         };
-        let (secrets, values) = tokio::select! {
-            biased;
-            read = read_secrets => read,
-            () = cancel.kill.cancelled() => return Err(Failure::Stopped),
-        };
-        let plan = FollowPlan::new(task, values, &dir)?;
-        dir.save(&plan)?;
-        dir.begin(&attempt)?;
-        let ended = self.follow(&view, &plan, &BTreeMap::new(), sink, cancel).await;
-        for account in view.account_names() {
-            let added = secrets.add_account(&self.api, namespace, &account, sink);
-            cancel.kill.run_until_cancelled(added).await;
-        }
-        if !plan.has_observer() {
+        let ended = report.await;
+        if !has_observer {
             self.copy_files_back(&attempt, view, sink, cancel).await;
             self.remove_if_unwanted(&attempt, cancel).await;
         }
@@ -435,6 +437,7 @@ impl ClusterBackend {
     ) -> Result<Outcome, Failure> {
         let api = Arc::clone(&self.api);
         let attempt = FollowedAttempt::new(api, view.clone(), plan, marks, sink, cancel)?.run();
+        let attempt = view.while_visible(sink, attempt);
         AttemptPod { api: &self.api, view, wanted: &plan.wanted }.explain(attempt, sink).await
     }
 

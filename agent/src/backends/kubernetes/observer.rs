@@ -1,8 +1,11 @@
 //! The observer of a run: an attempt without containers that reports Tekton's decisions, until
 //! Tekton has ended the run.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::Value;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::observed::Fact;
 use tenon_proto::agent::v1::report::What;
@@ -32,7 +35,7 @@ impl ClusterBackend {
         sink: &dyn Sink,
         cancel: &Cancel,
     ) -> Result<Outcome, Failure> {
-        let mut view = self.view(attempt, cancel).await?;
+        let view = self.view(attempt, cancel).await?;
         let known = self.run_state(&attempt.run_id);
         let stopped = async {
             cancel.stop.cancelled().await;
@@ -42,13 +45,16 @@ impl ClusterBackend {
                 tokio::time::sleep(CANCEL_TIMEOUT).await;
             }
         };
+        let report = async {
+            let reported = report_decisions(&self.api, &known, &mut view.clone(), sink).await;
+            reported
+                .map_err(|error| Failure::Infra { reason: error.code(), message: error.message })
+        };
         tokio::select! {
             biased;
             () = cancel.unwanted.cancelled() => return Err(Failure::Stopped),
             () = cancel.leaving.cancelled() => return Err(Failure::Stopped),
-            reported = report_decisions(&self.api, &known, &mut view, sink) => reported.map_err(|error| {
-                Failure::Infra { reason: error.code(), message: error.message }
-            })?,
+            reported = view.while_visible(sink, report) => reported?,
             () = stopped => return Err(Failure::Stopped),
         }
         self.copy_files_back(attempt, view, sink, cancel).await;
@@ -102,11 +108,9 @@ async fn report_decisions(
         facts.extend(end.map(Fact::Verdict));
         if !facts.is_empty() {
             let secrets = known.secrets(api, &view.place).await;
-            for account in view.account_names() {
-                secrets.learn_account(api, &view.place.namespace, &account).await;
-            }
+            secrets.learn(api, view).await;
             // The attempts that follow the TaskRuns report the same warnings.
-            let (values, _) = secrets.read_values(api, &view.place.namespace).await;
+            let (values, _) = secrets.read_values(api, &view.place).await;
             report_facts(sink, facts, &values).await;
         }
         if has_ended {
@@ -116,17 +120,19 @@ async fn report_decisions(
     }
 }
 
-/// Waits until the local copy contains all TaskRuns of an ended run. They have their own watch,
-/// which can be behind that of the run.
+/// Waits until the local copy contains all TaskRuns of an ended run, and the names of their Pods.
+/// They have their own watch, which can be behind that of the run.
 async fn wait_for_task_runs(api: &Api, view: &RunView) -> Result<(), ApiError> {
     let collection = Resource::TaskRuns.collection_path(&view.place.namespace);
     let path = format!("{collection}?{}", view.place.task_run_selector());
     loop {
         let list = api.get(&path).await?;
-        let task_runs = list["items"].as_array().into_iter().flatten();
-        let mut names = task_runs.filter_map(|task_run| task_run["metadata"]["name"].as_str());
-        let is_current = |copy: &std::collections::BTreeMap<String, _>| {
-            names.all(|name| copy.contains_key(name))
+        let mut task_runs = list["items"].as_array().into_iter().flatten();
+        let is_current = |copy: &BTreeMap<String, Arc<Value>>| {
+            task_runs.all(|listed| {
+                let known = copy.get(listed["metadata"]["name"].as_str().unwrap_or_default());
+                known.is_some_and(|known| known["status"]["podName"] == listed["status"]["podName"])
+            })
         };
         if view.task_runs.borrow().as_ref().is_some_and(is_current) {
             return Ok(());

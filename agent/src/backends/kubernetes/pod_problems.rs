@@ -69,7 +69,7 @@ impl AttemptPod<'_> {
 
     /// Returns `None` if a step has started, or if the Pod cannot be read.
     async fn read_problem(&self) -> Option<String> {
-        let RunView { place, runs, task_runs } = self.view;
+        let RunView { place, runs, task_runs, .. } = self.view;
         let state = find_state(self.wanted, place, &runs.borrow(), &task_runs.borrow());
         if state.containers.iter().take(state.steps).any(|step| step.started_ms.is_some()) {
             return None;

@@ -4,7 +4,7 @@
 //! If the note exists but the run does not, someone has removed the run, and it is not created
 //! again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -22,6 +22,8 @@ use super::mirror::{Objects, mirror};
 use super::private_secrets::{self, PrivateSecrets};
 use super::run_secrets::RunSecrets;
 use super::{files, run_objects};
+use crate::backend::Sink;
+use crate::failure::Failure;
 
 /// The label with the run ID. All objects that are created in the cluster for a run have this
 /// label.
@@ -160,6 +162,8 @@ pub(super) struct RunView {
     pub place: RunLocation,
     pub runs: watch::Receiver<Objects>,
     pub task_runs: watch::Receiver<Objects>,
+    /// The reason why the copies are no longer updated.
+    refusal: watch::Receiver<Option<ApiError>>,
 }
 
 impl WatchedRun {
@@ -171,10 +175,17 @@ impl WatchedRun {
         requested_status: watch::Receiver<Option<String>>,
     ) -> WatchedRun {
         let mut tasks = JoinSet::new();
+        let (refuse, refusal) = watch::channel(None);
         let mut copy = |resource: Resource, selector: String| {
             let (sender, copy) = watch::channel(None);
             let path = resource.collection_path(&place.namespace);
-            tasks.spawn(mirror(Arc::clone(api), path, selector, sender));
+            let (updates, refuse) =
+                (mirror(Arc::clone(api), path, selector, sender), refuse.clone());
+            tasks.spawn(async move {
+                if let Err(error) = updates.await {
+                    refuse.send_replace(Some(error));
+                }
+            });
             copy
         };
         let name = encode(&place.name);
@@ -189,17 +200,33 @@ impl WatchedRun {
             runs.clone(),
             requested_status,
         ));
-        WatchedRun { view: RunView { place, runs, task_runs }, _tasks: tasks }
+        WatchedRun { view: RunView { place, runs, task_runs, refusal }, _tasks: tasks }
     }
 }
 
 impl RunView {
-    /// Returns the ServiceAccounts that Tekton has given to the TaskRuns so far.
-    pub fn account_names(&self) -> BTreeSet<String> {
+    /// Returns the TaskRuns that Tekton has created for the run so far.
+    pub fn own_task_runs(&self) -> Vec<Arc<Value>> {
         let all = self.task_runs.borrow();
         let own = all.iter().flat_map(BTreeMap::values).filter(|run| self.place.contains(run));
-        own.filter_map(|run| run["spec"]["serviceAccountName"].as_str().map(str::to_owned))
-            .collect()
+        own.cloned().collect()
+    }
+
+    /// Waits for `work`, unless the cluster refuses to show the run any longer.
+    pub async fn while_visible<T>(
+        &self,
+        sink: &dyn Sink,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let mut refusal = self.refusal.clone();
+        let refused = async { refusal.wait_for(Option::is_some).await.ok()?.clone() };
+        let error = tokio::select! {
+            biased;
+            result = work => return result,
+            Some(error) = refused => error,
+        };
+        sink.note(&format!("warning: {error}")).await;
+        Err(Failure::Infra { reason: error.code(), message: error.message })
     }
 
     /// Waits until the run or one of its TaskRuns has changed in the cluster.

@@ -10,6 +10,7 @@ use tenon_tekton::substitute::can_expand_to;
 
 use super::api::{Api, Resource};
 use super::error::{ApiError, ApiErrorKind};
+use super::run::{RUN_LABEL, RunLocation, RunView};
 use super::secret_references::{PossibleNames, account_names, visit_fields, visit_run};
 use crate::backend::Sink;
 
@@ -35,15 +36,18 @@ enum Delivery {
 
 /// The Secrets that a run uses.
 #[derive(Default)]
-pub(super) struct RunSecrets(Mutex<SecretList>);
+pub(super) struct RunSecrets {
+    list: Mutex<SecretList>,
+    /// The Pods whose Secrets are in the list, each with a warning if some may be missing. The lock
+    /// makes concurrent attempts wait until the list is complete.
+    pods: tokio::sync::Mutex<BTreeMap<String, Option<String>>>,
+}
 
 #[derive(Default)]
 struct SecretList {
     secrets: BTreeMap<String, Delivery>,
     /// The ServiceAccounts whose Secrets are in the list.
     accounts: BTreeSet<String>,
-    /// The references whose variables only get their values during the run.
-    patterns: BTreeSet<String>,
     /// The warnings that no attempt has reported yet.
     warnings: Vec<String>,
 }
@@ -96,7 +100,6 @@ impl SecretList {
             }
             list.secrets.extend(matching.into_iter().map(|name| (name.clone(), Delivery::Private)));
         }
-        list.patterns = references.iter().flat_map(|names| &names.patterns).cloned().collect();
         list
     }
 
@@ -105,15 +108,50 @@ impl SecretList {
         wanted.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Adds the names that patterns have produced in the Pod of an attempt.
-    fn add_names_of_pod(&mut self, pod_json: &str) {
-        let SecretList { secrets, patterns, .. } = self;
-        visit_fields(&mut serde_json::from_str(pod_json).unwrap_or_default(), &mut |name| {
-            if !name.contains("$(") && patterns.iter().any(|text| can_expand_to(text, name)) {
-                secrets.entry(name.clone()).or_insert(Delivery::Cluster);
+    /// Adds the Secrets that a part of an object in the cluster names. Returns whether all names
+    /// are free of variables.
+    fn add_names(&mut self, part: &Value) -> bool {
+        let mut is_complete = true;
+        for name in secret_names(part.clone()) {
+            if name.contains("$(") {
+                is_complete = false;
+            } else if matches!(self.secrets.get(&name), None | Some(Delivery::ClusterAccount)) {
+                self.secrets.insert(name, Delivery::Cluster);
             }
-        });
+        }
+        is_complete
     }
+
+    /// Adds the Secrets of a TaskRun whose Pod cannot be read, like [`SecretList::add_names`].
+    fn add_names_of_task_run(&mut self, task_run: &Value) -> bool {
+        let spec = &task_run["spec"];
+        // Tekton has substituted the variables in the status.
+        let task = task_run.pointer("/status/taskSpec").unwrap_or(&spec["taskSpec"]);
+        self.add_names(task)
+            & self.add_names(&spec["workspaces"])
+            & self.add_names(&spec["podTemplate"])
+    }
+
+    /// Adds the Secrets of a ServiceAccount that Tekton has chosen after the run was created.
+    fn add_chosen_account(&mut self, account: &str, secrets: BTreeSet<String>) {
+        for name in secrets {
+            let delivery = self.secrets.entry(name.clone()).or_insert(Delivery::ClusterAccount);
+            if *delivery == Delivery::Private {
+                self.warnings.push(format!(
+                    "Tekton has chosen the ServiceAccount {account}, which does not get the run's \
+                     Secret {name}, because the copy has another name: set serviceAccountName in \
+                     the run"
+                ));
+            }
+        }
+    }
+}
+
+/// Returns the names of the Pods of all attempts of a TaskRun.
+fn pod_names(task_run: &Value) -> impl Iterator<Item = &str> {
+    let status = &task_run["status"];
+    let attempts = status["retriesStatus"].as_array().into_iter().flatten().chain([status]);
+    attempts.filter_map(|attempt| attempt["podName"].as_str()).filter(|name| !name.is_empty())
 }
 
 fn object_name(object: &Value) -> Option<String> {
@@ -124,9 +162,9 @@ fn parse_objects(texts: &[String]) -> impl Iterator<Item = Value> {
     texts.iter().filter_map(|text| serde_json::from_str(text).ok())
 }
 
-fn secrets_of_account(mut account: Value) -> BTreeSet<String> {
+fn secret_names(mut object: Value) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    visit_fields(&mut account, &mut |name| names.extend([name.clone()]));
+    visit_fields(&mut object, &mut |name| names.extend([name.clone()]));
     names
 }
 
@@ -153,18 +191,18 @@ impl RunSecrets {
                 let is_named = |account: &Value| object_name(account).as_ref() == Some(name);
                 submitted.find(is_named).unwrap_or_default()
             });
-            of_accounts.extend(secrets_of_account(account));
+            of_accounts.extend(secret_names(account));
         }
         let brought = parse_objects(&delegation.secrets_json);
         let brought = brought.filter_map(|secret| object_name(&secret)).collect();
         let mut list = SecretList::new(&mut run, &brought, &of_accounts);
         list.accounts = accounts;
         list.warnings.append(&mut warnings);
-        RunSecrets(Mutex::new(list))
+        RunSecrets { list: Mutex::new(list), ..RunSecrets::default() }
     }
 
     fn list(&self) -> MutexGuard<'_, SecretList> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the names of the Secrets that are copied to the cluster.
@@ -182,21 +220,23 @@ impl RunSecrets {
     pub async fn read_cluster_values(
         &self,
         api: &Api,
-        namespace: &str,
-        pod_json: &str,
+        view: &RunView,
+        pod: Option<&str>,
         sink: &dyn Sink,
     ) -> Vec<Vec<u8>> {
-        self.list().add_names_of_pod(pod_json);
+        self.learn(api, view).await;
+        let of_pod = self.pods.lock().await.get(pod.unwrap_or_default()).cloned().flatten();
         let earlier = std::mem::take(&mut self.list().warnings);
-        let (values, warnings) = self.read_values(api, namespace).await;
-        for warning in earlier.into_iter().chain(warnings) {
+        let (values, warnings) = self.read_values(api, &view.place).await;
+        for warning in earlier.into_iter().chain(of_pod).chain(warnings) {
             sink.note(&format!("warning: {warning}")).await;
         }
         values
     }
 
     /// Returns the values of the Secrets that come from the cluster, and warnings about unread ones.
-    pub async fn read_values(&self, api: &Api, namespace: &str) -> (Vec<Vec<u8>>, Vec<String>) {
+    pub async fn read_values(&self, api: &Api, place: &RunLocation) -> (Vec<Vec<u8>>, Vec<String>) {
+        let namespace = &place.namespace;
         let mut secrets = self.list().secrets.clone();
         let mut warnings = Vec::new();
         secrets.retain(|_, from| matches!(from, Delivery::Cluster | Delivery::ClusterAccount));
@@ -211,6 +251,8 @@ impl RunSecrets {
             let problem = match api.get(&Resource::Secrets.object_path(namespace, &name)).await {
                 Err(error) if error.kind == ApiErrorKind::NotFound => continue,
                 Err(error) => error.message,
+                // The coordinators know and mask the values of the run's own copies.
+                Ok(secret) if secret["metadata"]["labels"][RUN_LABEL] == place.run => continue,
                 Ok(secret) => {
                     if delivery == Delivery::ClusterAccount && secret["type"] == ACCOUNT_TOKEN_TYPE
                     {
@@ -232,41 +274,59 @@ impl RunSecrets {
         (values, warnings)
     }
 
-    /// Adds the Secrets of a ServiceAccount that a TaskRun has got, unless the run names this
-    /// account. Tekton's `default-service-account` is unknown until then. Returns whether the
-    /// account is new and may have Secrets.
-    pub async fn learn_account(&self, api: &Api, namespace: &str, name: &str) -> bool {
-        if name.is_empty() || self.list().accounts.contains(name) {
-            return false;
-        }
-        let account = api.get(&Resource::ServiceAccounts.object_path(namespace, name)).await;
-        let secrets = account.map(secrets_of_account);
-        let mut list = self.list();
-        // Concurrent attempts must not skip the account before its Secrets are in the list.
-        let is_new = list.accounts.insert(name.to_owned());
-        let has_secrets = !secrets.as_ref().is_ok_and(BTreeSet::is_empty);
-        match secrets {
-            Ok(secrets) => secrets.into_iter().for_each(|secret| {
-                list.secrets.entry(secret).or_insert(Delivery::ClusterAccount);
-            }),
-            Err(error) if is_new && error.kind != ApiErrorKind::NotFound => {
-                list.warnings.push(unreadable_account_warning(name, &error));
+    /// Adds the Secrets of all Pods and ServiceAccounts that Tekton has given to the run so far.
+    /// Variables and the defaults of the cluster make them unpredictable.
+    pub async fn learn(&self, api: &Api, view: &RunView) {
+        let namespace = &view.place.namespace;
+        let mut pods = self.pods.lock().await;
+        for task_run in view.own_task_runs() {
+            let account = task_run["spec"]["serviceAccountName"].as_str().unwrap_or_default();
+            self.learn_account(api, namespace, account).await;
+            for name in pod_names(&task_run) {
+                if !pods.contains_key(name) {
+                    let pod = api.get(&Resource::Pods.object_path(namespace, name)).await;
+                    pods.insert(name.to_owned(), self.add_pod(name, pod, &task_run));
+                }
             }
-            Err(_) => {}
         }
-        is_new && has_secrets
     }
 
-    /// Like [`RunSecrets::learn_account`] after an attempt, whose output was not masked.
-    pub async fn add_account(&self, api: &Api, namespace: &str, name: &str, sink: &dyn Sink) {
-        if !self.learn_account(api, namespace, name).await {
+    /// Adds the Secrets of a Pod. Returns a warning if some of them may be missing.
+    fn add_pod(
+        &self,
+        name: &str,
+        pod: Result<Value, ApiError>,
+        task_run: &Value,
+    ) -> Option<String> {
+        let error = match pod {
+            Ok(pod) => {
+                self.list().add_names(&pod["spec"]);
+                return None;
+            }
+            Err(error) => error,
+        };
+        let is_complete = self.list().add_names_of_task_run(task_run);
+        let warning = format!("cannot read Pod {name}, so some of its Secrets may not be masked");
+        match error.kind {
+            // Tekton deletes the Pods of cancelled TaskRuns, and their logs with them.
+            ApiErrorKind::NotFound if is_complete => None,
+            ApiErrorKind::Forbidden => Some(format!("{warning}; permit `get` for pods: {error}")),
+            _ => Some(format!("{warning}: {error}")),
+        }
+    }
+
+    async fn learn_account(&self, api: &Api, namespace: &str, name: &str) {
+        if name.is_empty() || self.list().accounts.contains(name) {
             return;
         }
-        let warning = format!(
-            "warning: Tekton has chosen the ServiceAccount {name}, whose Secrets were not masked in \
-             this task: set serviceAccountName in the run"
-        );
-        sink.note(&warning).await;
+        let account = api.get(&Resource::ServiceAccounts.object_path(namespace, name)).await;
+        let mut list = self.list();
+        list.accounts.insert(name.to_owned());
+        match account {
+            Ok(account) => list.add_chosen_account(name, secret_names(account)),
+            Err(error) if error.kind == ApiErrorKind::NotFound => {}
+            Err(error) => list.warnings.push(unreadable_account_warning(name, &error)),
+        }
     }
 }
 

@@ -98,9 +98,23 @@ fn a_name_from_a_result_never_exposes_secrets_to_other_runs() {
 }
 
 #[test]
-fn a_secret_of_the_cluster_is_masked_once_a_result_has_named_it() {
-    let mut run = pipeline_run("db-$(tasks.b.results.r)", json!({}));
-    let mut list = SecretList::new(&mut run, &BTreeSet::new(), &BTreeSet::new());
-    list.add_names_of_pod(&task_spec("db-prod").to_string());
-    assert_eq!(Vec::from_iter(list.secrets), [("db-prod".to_owned(), Delivery::Cluster)]);
+fn the_task_run_stands_in_for_a_pod_that_cannot_be_read() {
+    let secrets = RunSecrets::default();
+    let add =
+        |kind, task_run: &Value| secrets.add_pod("p", Err(ApiError::new(kind, "no")), task_run);
+    let mut task_run = json!({ "spec": { "taskSpec": task_spec("$(context.taskRun.namespace)") } });
+    assert!(add(ApiErrorKind::NotFound, &task_run).unwrap().contains("may not be masked"));
+
+    task_run["status"] = json!({ "taskSpec": task_spec("web") });
+    assert_eq!(add(ApiErrorKind::NotFound, &task_run), None);
+    assert_eq!(Vec::from_iter(secrets.list().names(|_| true)), ["web"]);
+    assert!(add(ApiErrorKind::Forbidden, &task_run).unwrap().contains("permit `get` for pods"));
+}
+
+#[test]
+fn an_account_that_tekton_chooses_warns_about_a_renamed_secret() {
+    let git = BTreeSet::from(["git".to_owned()]);
+    let mut list = SecretList::new(&mut pipeline_run("git", json!({})), &git, &BTreeSet::new());
+    list.add_chosen_account("pipeline", git);
+    assert!(list.warnings[0].contains("does not get the run's Secret git"), "{:?}", list.warnings);
 }
