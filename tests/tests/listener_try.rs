@@ -96,3 +96,32 @@ fn an_invalid_listener_fails_validation_but_hinders_no_run() {
     assert!(refused.stderr.contains("ci/triggers.yaml:8:23"), "{refused:?}");
     tenon.tenon(&["run", "-f", "ci"]).expect(0);
 }
+
+#[test]
+fn a_run_that_cannot_start_is_found_without_a_cluster() {
+    let tenon =
+        project(&TRIGGERS.replace(
+            "{name: greet}, params: [{name: message",
+            "{name: greet}, params: [{name: other",
+        ));
+    let tried = tenon.tenon(&try_args("X-GitHub-Event: push", &[])).expect(4);
+    assert!(tried.stdout.contains("the run cannot start"), "{tried:?}");
+    let validated = tenon.tenon(&["validate", "-f", "ci"]).expect(0);
+    assert!(validated.stderr.contains("ci/triggers.yaml:22:13: warning"), "{validated:?}");
+
+    let tenon = project(&TRIGGERS.replace("taskRef: {name: greet}", "taskRef: {name: stored}"));
+    let tried = tenon.tenon(&try_args("X-GitHub-Event: push", &["--other-namespaces"])).expect(0);
+    assert!(tried.stdout.contains("not checked whether the run can start"), "{tried:?}");
+}
+
+#[test]
+fn a_payload_from_a_fork_gets_a_note() {
+    let tenon = project(TRIGGERS);
+    let request = serde_json::json!({"head": {"repo": {"id": 2}}, "base": {"repo": {"id": 1}}});
+    tenon.file(
+        "push.json",
+        &serde_json::json!({"message": "", "pull_request": request}).to_string(),
+    );
+    let tried = tenon.tenon(&try_args("X-GitHub-Event: push", &[])).expect(0);
+    assert!(tried.stderr.contains("--forks"), "{tried:?}");
+}

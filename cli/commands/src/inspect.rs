@@ -70,7 +70,10 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     let triggers = TriggerFiles::load(&sources);
     let others = triggers.remove_from(&sources);
     let mut input = pipelines_as_code::check_files(others, &flags, &args.resolvers, state_dir)?;
+    let start_check = installation::StartCheck::new(&sources, &flags);
+    let template_warnings = installation::check_templates(&triggers, &start_check);
     input.diagnostics.extend(triggers.diagnostics);
+    input.diagnostics.extend(template_warnings.iter().cloned());
     let valid = !input.has_errors();
     if valid {
         let missing = references::check_references(&input, &flags, &args.resolvers, state_dir)?;
@@ -106,7 +109,7 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         "errors": of("error"),
         "warnings": of("warning"),
     });
-    let report = installation::analyse(&sources, &input, &args.files.file);
+    let report = installation::analyse(&sources, &input, &template_warnings, &args.files.file);
     if let Some(report) = &report {
         value["installation"] = json!(report);
     }

@@ -11,8 +11,9 @@ use super::{Output, SecretArgs};
 /// The command shows why each trigger does or does not match, and prints the resulting runs. It
 /// takes all signatures as valid, so you need neither a signed payload nor the webhook's Secret.
 ///
-/// The exit code is 4 if a trigger fails or creates an invalid run, and 0 otherwise, even if no
-/// trigger matches. With --run, the exit codes of `tenon run` apply too.
+/// The exit code is 4 if a trigger fails, or creates a run that is invalid or cannot start with the
+/// Pipelines and Tasks in the files. Otherwise it is 0, even if no trigger matches. With --run, the
+/// exit codes of `tenon run` apply too.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon listeners try -f triggers/ --payload push.json -H 'X-GitHub-Event: push'\n  \
@@ -51,7 +52,7 @@ pub struct ListenersTryArgs {
     /// Let the listener select Triggers and create runs in other namespaces; on a cluster, an
     /// operator must allow this
     #[arg(long)]
-    pub all_namespaces: bool,
+    pub other_namespaces: bool,
 
     /// Secrets for `compareSecret` and for the runs.
     #[command(flatten)]

@@ -1,6 +1,6 @@
 //! The parts of the report that follow from the categories of the objects and from their errors.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tenon_intake::LoadedDocuments;
 use tenon_tekton::load::Severity;
@@ -77,15 +77,8 @@ pub fn rendering_steps(installation: &Installation) -> Vec<Finding> {
 
 /// Returns the steps for objects that have errors, or that the validation has skipped.
 pub fn validation_steps(installation: &Installation, checked: &LoadedDocuments) -> Vec<Finding> {
-    let objects = installation.objects.iter();
-    let by_position: BTreeMap<_, &Object> =
-        objects.map(|object| ((object.file.as_str(), object.position), object)).collect();
     let errors = checked.diagnostics.iter().filter(|found| found.severity == Severity::Error);
-    let invalid = errors.filter_map(|error| {
-        let file = error.source.name.as_str();
-        let before = (file, (0, 0))..=(file, (error.span.line, error.span.column));
-        by_position.range(before).next_back().map(|(_, object)| *object)
-    });
+    let invalid = installation.objects_at(errors);
     let invalid = Finding::new("errors", "Correct the errors above.").about(invalid).blocking();
 
     let loaded = checked.bundle.documents.iter();
@@ -173,36 +166,4 @@ fn uses_chains(object: &Object) -> bool {
             .is_some_and(|annotations| annotations.contains_key("chains.tekton.dev/signed")),
         _ => false,
     }
-}
-
-/// Returns the step that stores the supported objects on a cluster.
-pub fn apply_steps(installation: &Installation) -> Vec<Finding> {
-    let supported = || installation.of_category(Category::Supported);
-    if supported().next().is_none() {
-        return Vec::new();
-    }
-    let mut details = Vec::new();
-    let is_namespaced =
-        |object: &&Object| !object.kind.starts_with("Cluster") && object.kind != "Namespace";
-    if supported().filter(is_namespaced).any(|object| object.namespace.is_none()) {
-        details.push(
-            "Objects without a namespace go to \"default\". For another one, add -n to all \
-             commands."
-                .to_owned(),
-        );
-    }
-    let runs = supported().filter(|object| matches!(&*object.kind, "PipelineRun" | "TaskRun"));
-    let runs = list_names(runs.map(|run| run.name.as_str()));
-    if !runs.is_empty() {
-        details.push(format!("Leave out these runs, unless you want to start them: {runs}"));
-    }
-    let step = Finding::new(
-        "apply",
-        "Store the objects on your Tenon cluster. If kubectl refuses kinds that are not needed, it \
-         still applies the others.",
-    );
-    vec![step.details(details).commands([
-        CommandLine::new("tenon cluster kubeconfig --merge"),
-        CommandLine::new("kubectl --context tenon apply -R").files(&installation.paths),
-    ])]
 }

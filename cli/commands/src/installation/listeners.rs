@@ -7,9 +7,10 @@ use serde_json::Value;
 use super::addresses::ListenerAddress;
 use super::category::served_listeners;
 use super::cluster_credentials::runs;
-use super::command_line::CommandLine;
+use super::command_line::{CommandLine, name_or};
 use super::cron_jobs::CronJob;
-use super::objects::{Installation, Object, fields, items, named, text};
+use super::missing_objects::Reference;
+use super::objects::{Installation, Object, fields, is_literal, items, named, text};
 use super::report::{Finding, list_names, with_objects};
 
 /// The interceptors that can check the sender of a request.
@@ -28,7 +29,7 @@ struct Trigger<'a> {
     group: &'a Value,
 }
 
-impl Trigger<'_> {
+impl<'a> Trigger<'a> {
     fn checks_secret(&self) -> bool {
         let mut interceptors =
             items(&self.group["interceptors"]).iter().chain(items(&self.spec["interceptors"]));
@@ -49,19 +50,46 @@ impl Trigger<'_> {
         texts.any(|text| PULL_REQUEST_MARKERS.iter().any(|marker| text.contains(marker)))
     }
 
-    /// Returns whether the trigger or one of its runs can be outside `namespace`.
-    fn leaves(&self, namespace: &str, installation: &Installation) -> bool {
+    /// Returns values that include the runs of the trigger's template.
+    fn template_values(&self, installation: &'a Installation) -> Vec<&'a Value> {
         let template = &self.spec["template"];
         let name = text(&template["ref"]).or(text(&template["name"]));
-        let own_namespace = self.owner.namespace.as_deref();
-        let stored =
-            name.and_then(|name| installation.find("TriggerTemplate", name, own_namespace));
-        let runs = match stored {
+        let namespace = self.owner.namespace.as_deref();
+        match name.and_then(|name| installation.find("TriggerTemplate", name, namespace)) {
             Some(stored) => runs(stored),
             None => fields(template).into_iter().map(|(_, value)| value).collect(),
-        };
-        let of_runs = runs.into_iter().filter_map(|run| text(&run["metadata"]["namespace"]));
-        of_runs.chain(own_namespace).any(|other| other != namespace)
+        }
+    }
+
+    /// Returns whether the trigger or one of its runs can be outside `namespace`.
+    fn leaves(&self, namespace: &str, installation: &'a Installation) -> bool {
+        let runs = self.template_values(installation).into_iter();
+        let of_runs = runs.filter_map(|run| text(&run["metadata"]["namespace"]));
+        of_runs.chain(self.owner.namespace.as_deref()).any(|other| other != namespace)
+    }
+
+    /// Returns the other namespaces that the trigger's runs read with the resolver `cluster`.
+    fn task_namespaces(&self, installation: &'a Installation) -> BTreeSet<&'a str> {
+        let (mut namespaces, mut visited) = (BTreeSet::new(), BTreeSet::new());
+        let runs = self.template_values(installation).into_iter();
+        for run in runs.filter(|run| run["apiVersion"].is_string()) {
+            let own = text(&run["metadata"]["namespace"]).filter(|name| is_literal(name));
+            let own = own.or(self.owner.namespace.as_deref());
+            let mut pending = vec![run];
+            while let Some(object) = pending.pop() {
+                let references = fields(&object["spec"]).into_iter();
+                let references = references.filter_map(|(key, value)| Reference::parse(key, value));
+                for Reference { kind, name, namespace, .. } in
+                    references.filter(|found| !found.is_remote)
+                {
+                    namespaces.extend(namespace.filter(|&other| other != own.unwrap_or("default")));
+                    let found = installation.find(kind, name, namespace.or(own));
+                    let found = found.filter(|found| visited.insert((found.index, own)));
+                    pending.extend(found.map(|found| &found.json));
+                }
+            }
+        }
+        namespaces
     }
 }
 
@@ -87,7 +115,13 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
     let mut namespaces = Finding::new(
         "other-namespaces",
         "These listeners can select Triggers or create runs outside their own namespace, which an \
-         operator must allow.",
+         operator must allow. All submitters of the listener's namespace can then use the Secrets \
+         of all namespaces.",
+    );
+    let mut shared_tasks = Finding::new(
+        "tasks-from",
+        "The runs of these listeners use Tasks or Pipelines of another namespace with the resolver \
+         cluster. They only find them if an operator allows it.",
     );
     for listener in installation.supported("EventListener") {
         let (name, namespace) = (listener.name.as_str(), listener.namespace_or_default());
@@ -101,6 +135,14 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
             || triggers.iter().any(|trigger| trigger.leaves(namespace, installation));
         if leaves_namespace {
             namespaces = namespaces.about([listener]).commands(allow("--other-namespaces"));
+        }
+        let others: BTreeSet<&str> =
+            triggers.iter().flat_map(|trigger| trigger.task_namespaces(installation)).collect();
+        for other in others {
+            let allow = CommandLine::new("tenon listeners allow").name(name);
+            let allow = allow.namespace(listener.namespace.as_deref());
+            let allow = allow.option("--tasks-from", name_or(other, "NAMESPACE"));
+            shared_tasks = shared_tasks.about([listener]).commands([allow]);
         }
         // A listener that only CronJobs call needs no webhook, and should not become public.
         if scheduled.contains(name)
@@ -117,7 +159,7 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
             .files(&installation.paths)
             .code("--payload FILE");
         if leaves_namespace {
-            try_listener = try_listener.code("--all-namespaces");
+            try_listener = try_listener.code("--other-namespaces");
         }
         let header = event_header(&triggers);
         webhooks = webhooks
@@ -137,7 +179,7 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
         }
     }
     let webhooks = webhooks.commands([CommandLine::new("tenon listeners list")]);
-    with_objects([namespaces, anonymous, forks, webhooks])
+    with_objects([namespaces, shared_tasks, anonymous, forks, webhooks])
 }
 
 /// Returns the header with the first event type that a trigger accepts.

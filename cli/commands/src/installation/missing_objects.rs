@@ -16,9 +16,9 @@ pub struct Reference<'a> {
     pub kind: &'static str,
     pub name: &'a str,
     /// The namespace that the resolver `cluster` reads.
-    namespace: Option<&'a str>,
+    pub namespace: Option<&'a str>,
     /// Whether a resolver fetches the object from outside the cluster.
-    is_remote: bool,
+    pub is_remote: bool,
 }
 
 impl<'a> Reference<'a> {
@@ -67,19 +67,19 @@ pub fn cluster_task_steps(installation: &Installation) -> Vec<Finding> {
 
 /// Missing objects and the objects that use them.
 #[derive(Default)]
-struct Missing<'a> {
+pub struct Missing<'a> {
     /// The names of objects to copy, by kind and namespace.
     objects: BTreeMap<(&'static str, Option<&'a str>), BTreeSet<&'a str>>,
     users: Vec<&'a Object>,
 }
 
 impl<'a> Missing<'a> {
-    fn add(&mut self, kind: &'static str, namespace: Option<&'a str>, name: &'a str) {
+    pub fn add(&mut self, kind: &'static str, namespace: Option<&'a str>, name: &'a str) {
         self.objects.entry((kind, namespace)).or_default().insert(name);
     }
 
     /// Returns the commands that copy the objects from the old cluster.
-    fn copy_commands(&self) -> Vec<CommandLine> {
+    pub fn copy_commands(&self) -> Vec<CommandLine> {
         let commands = self.objects.iter().map(|(&(kind, namespace), names)| {
             let get = CommandLine::new("kubectl --context OLD get").name(&kind.to_lowercase());
             let get = names.iter().fold(get, |command, name| command.name(name));
@@ -154,6 +154,11 @@ fn data_reference<'a>(
     (is_literal(name) && !is_generated && value["optional"] != true).then_some((kind, name, key))
 }
 
+pub fn set_secret_command(namespace: Option<&str>, name: &str, key: &str) -> CommandLine {
+    let target = format!("{}:{}", name_or(name, "NAME"), name_or(key, "KEY"));
+    CommandLine::new("tenon secrets set").argument(&target, "NAME:KEY").namespace(namespace)
+}
+
 /// Returns the steps for missing Secrets and for missing ConfigMaps.
 fn data_steps(installation: &Installation) -> [Finding; 2] {
     let (mut secrets, mut config_maps) = (Missing::default(), Missing::default());
@@ -179,10 +184,9 @@ fn data_steps(installation: &Installation) -> [Finding; 2] {
         secrets.objects.get(&("Secret", namespace)).is_some_and(|names| names.contains(name))
     };
     secret_keys.retain(|&(namespace, name, _)| !is_copied(namespace, name));
-    let set_commands = secret_keys.into_iter().map(|(namespace, name, key)| {
-        let target = format!("{}:{}", name_or(name, "NAME"), name_or(key, "KEY"));
-        CommandLine::new("tenon secrets set").argument(&target, "NAME:KEY").namespace(namespace)
-    });
+    let set_commands = secret_keys
+        .into_iter()
+        .map(|(namespace, name, key)| set_secret_command(namespace, name, key));
     [
         Finding::new(
             "missing-secrets",

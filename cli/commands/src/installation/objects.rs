@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde_json::Value;
-use tenon_tekton::load::{self, MAX_NAME_BYTES, MAX_YAML_SIZE, Node, Source};
+use tenon_tekton::load::{self, Diagnostic, MAX_NAME_BYTES, MAX_YAML_SIZE, Node, Source};
 
 use super::category::{Category, categorise};
 
@@ -126,6 +126,22 @@ impl Installation {
     /// Returns the objects of a kind that Tenon supports.
     pub fn supported<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Object> {
         self.of_category(Category::Supported).filter(move |object| object.kind == kind)
+    }
+
+    /// Returns the objects that contain the positions of the diagnostics.
+    pub fn objects_at<'a>(
+        &self,
+        diagnostics: impl IntoIterator<Item = &'a Diagnostic>,
+    ) -> Vec<&Object> {
+        let objects = self.objects.iter();
+        let by_position: BTreeMap<_, usize> =
+            objects.map(|object| ((object.file.as_str(), object.position), object.index)).collect();
+        let found = diagnostics.into_iter().filter_map(|found| {
+            let file = found.source.name.as_str();
+            let before = (file, (0, 0))..=(file, (found.span.line, found.span.column));
+            by_position.range(before).next_back().map(|(_, &index)| &self.objects[index])
+        });
+        found.collect()
     }
 
     /// Finds an object. A missing namespace matches any other, because `kubectl -n` can set it.

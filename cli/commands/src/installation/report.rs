@@ -16,6 +16,8 @@ pub struct Report {
     pub works: Vec<ObjectName>,
     pub not_needed: Vec<Finding>,
     pub steps: Vec<Finding>,
+    /// The files that kubectl can apply as they are.
+    pub files_to_apply: Vec<String>,
 }
 
 /// A statement about some objects. Its texts contain no control characters.

@@ -4,8 +4,9 @@ use serde_json::{Value, json};
 use tenon_reporter::pretty::{Style, is_terminal_control, width};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
+use tenon_triggers::TriggerFiles;
 
-use super::{Report, analyse};
+use super::{Report, StartCheck, analyse, check_templates};
 
 const TASK: &str = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: build, namespace: ci},
   spec: {steps: [{image: alpine, script: make}]}}";
@@ -13,10 +14,19 @@ const ROLE_BINDING: &str =
     "{apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding, metadata: {name: deploy}}";
 
 fn report_for(documents: &[&str]) -> Option<Report> {
-    let sources =
-        [Source { name: "ci/all.yaml".to_owned(), text: documents.join("\n---\n").into() }];
-    let checked = tenon_intake::check(&sources, &FeatureFlags::default());
-    analyse(&sources, &checked, &["ci".into()])
+    report_for_files(&[("ci/all.yaml", &documents.join("\n---\n"))])
+}
+
+fn report_for_files(files: &[(&str, &str)]) -> Option<Report> {
+    let sources: Vec<Source> = files
+        .iter()
+        .map(|&(name, text)| Source { name: name.to_owned(), text: text.into() })
+        .collect();
+    let flags = FeatureFlags::default();
+    let checked = tenon_intake::check(&sources, &flags);
+    let warnings =
+        check_templates(&TriggerFiles::load(&sources), &StartCheck::new(&sources, &flags));
+    analyse(&sources, &checked, &warnings, &["ci".into()])
 }
 
 fn json_for(documents: &[&str]) -> Value {
@@ -114,9 +124,7 @@ items:
 fn a_file_that_cannot_be_read_is_named() {
     let files =
         [("chart/job.yaml", "kind: [unclosed"), ("task.yaml", TASK), ("rbac.yaml", ROLE_BINDING)];
-    let sources = files.map(|(name, text)| Source { name: name.to_owned(), text: text.into() });
-    let checked = tenon_intake::check(&sources, &FeatureFlags::default());
-    let report = json!(analyse(&sources, &checked, &[]));
+    let report = json!(report_for_files(&files));
     assert_eq!(finding(&report, "unread-files")["details"], json!(["chart/job.yaml"]));
 }
 
@@ -237,7 +245,7 @@ fn listeners_get_their_url_and_the_permissions_that_they_need() {
     assert_eq!(finding(&report, "webhooks")["details"], urls);
     let commands = json!([
         "tenon listeners try signed -n ci -f ci --payload FILE -H 'X-GitHub-Event: pull_request'",
-        "tenon listeners try open -n ci -f ci --payload FILE --all-namespaces",
+        "tenon listeners try open -n ci -f ci --payload FILE --other-namespaces",
         "tenon listeners list",
     ]);
     assert_eq!(finding(&report, "webhooks")["commands"], commands);
@@ -395,4 +403,129 @@ fn broken_and_growing_scripts_end_with_a_small_report() {
     for script in scripts {
         assert!(step_for_script(&script).to_string().len() < 50_000);
     }
+}
+
+fn template_spec(run_spec: &Value) -> Value {
+    let metadata = json!({"name": "run-$(tt.params.a)-$(uid)", "labels": {"a": "$(tt.params.a)"}});
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": metadata, "spec": run_spec});
+    json!({"params": [{"name": "a"}, {"name": "b"}], "resourcetemplates": [run]})
+}
+
+#[test]
+fn an_unknown_field_in_a_template_is_reported_with_its_line() {
+    let named = "apiVersion: triggers.tekton.dev/v1beta1
+kind: TriggerTemplate
+metadata: {name: named}
+spec:
+  resourcetemplates:
+    - apiVersion: tekton.dev/v1
+      kind: PipelineRun
+      metadata: {generateName: a-}
+      spec:
+        pipelineRef: {name: a}
+        serviceAccountName: deployer";
+    let spec = template_spec(&json!({"pipelineReff": {"name": "a"}}));
+    let inline = triggers("Trigger", "inline", &json!({"template": {"spec": spec}}));
+    let report = json_for(&[named, &inline]);
+    let step = finding(&report, "template-runs");
+    assert_eq!(names(&step["objects"]), ["named", "inline"]);
+    assert_eq!(step["details"][0], r#"ci/all.yaml:11: json: unknown field "serviceAccountName""#);
+    assert_eq!(report["works"], json!([]));
+}
+
+#[test]
+fn only_errors_that_no_payload_avoids_are_reported_for_a_template() {
+    let tasks = json!([{"name": "build", "taskRef": {"name": "build"}}]);
+    let pipeline = json!({"params": [{"name": "needed"}], "tasks": tasks});
+    let pipeline = tekton("Pipeline", "release", &pipeline);
+    let step_for = |key: &str, value: Value| {
+        let mut spec = json!({
+            "pipelineRef": {"name": "release"},
+            "params": [{"name": "needed", "value": "$(tt.params.a)"}],
+            "timeouts": {"pipeline": "$(tt.params.b)"},
+        });
+        spec[key] = value;
+        let template = triggers("TriggerTemplate", "push", &template_spec(&spec));
+        finding(&json_for(&[TASK, &pipeline, &template]), "template-runs").clone()
+    };
+    for (key, value) in [
+        ("status", json!("$(tt.params.a)")),
+        ("pipelineRef", json!({"name": "$(tt.params.a)"})),
+        ("timeouts", json!({"pipeline": "$(tt.params.b)", "tasks": "2h"})),
+        ("timeouts", json!({"pipeline": "$(tt.params.a)$(tt.params.b)"})),
+    ] {
+        assert_eq!(step_for(key, value), Value::Null, "{key}");
+    }
+    let step = step_for("params", json!([]));
+    assert!(step["details"].to_string().contains("ParameterMissing"), "{step}");
+}
+
+#[test]
+fn the_apply_command_names_only_the_files_that_are_safe_to_apply() {
+    let run = tekton("TaskRun", "once", &json!({"taskRef": {"name": "build"}}));
+    let mixed = format!("{}\n---\n{}", task_with_script("a", "a"), run.replace("once", "demo"));
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: a}, stringData: {a: CHANGEME}}";
+    let report = json!(report_for_files(&[
+        ("mixed.yaml", &mixed),
+        ("rbac.yaml", ROLE_BINDING),
+        ("run.yaml", &run),
+        ("secret.yaml", secret),
+        ("task.yaml", TASK),
+    ]));
+    assert_eq!(report["filesToApply"], json!(["task.yaml"]));
+    assert_eq!(
+        finding(&report, "apply")["commands"][1],
+        "kubectl --context tenon apply -f task.yaml"
+    );
+    let step = finding(&report, "apply-after-removal");
+    assert_eq!(names(&step["objects"]), ["demo"]);
+    assert_eq!(step["commands"], json!(["kubectl --context tenon apply -f mixed.yaml"]));
+}
+
+#[test]
+fn placeholders_and_webhook_secrets_are_named_without_their_values() {
+    let secret = |name: &str, field: &str, value: &str| {
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, field: {"token": value}}).to_string()
+    };
+    for (field, value, is_placeholder) in [
+        ("stringData", "REPLACE_WITH_A_TOKEN", true),
+        ("stringData", "db://<host>/app", true),
+        ("stringData", "${TOKEN}", true),
+        ("data", "Y2hhbmdlbWU=", true),
+        ("stringData", "<settings>${env.TOKEN}</settings>", false),
+    ] {
+        let report = json_for(&[TASK, ROLE_BINDING, &secret("login", field, value)]);
+        assert_eq!(finding(&report, "placeholder-secrets").is_object(), is_placeholder, "{value}");
+        assert!(!report.to_string().contains(value), "{report}");
+    }
+
+    let reference = json!({"secretName": "hook", "secretKey": "token"});
+    let filter = "header.canonical('X-Key').compareSecret('other', 'hook')";
+    let interceptors = json!([
+        {"ref": {"name": "github"}, "params": [{"name": "secretRef", "value": reference}]},
+        {"ref": {"name": "cel"}, "params": [{"name": "filter", "value": filter}]},
+    ]);
+    let trigger = triggers("Trigger", "push", &json!({"interceptors": interceptors}));
+    let report = json_for(&[&trigger, &secret("hook", "stringData", "hunter2")]);
+    let commands = &finding(&report, "webhook-secrets")["commands"];
+    assert_eq!(*commands, json!(["tenon secrets set hook:token -n ci"]));
+    assert_eq!(finding(&report, "missing-secret-keys")["details"], json!(["hook: other"]));
+    assert_eq!(names(&report["works"]), ["push"]);
+    assert!(!report.to_string().contains("hunter2"), "{report}");
+}
+
+#[test]
+fn a_listener_needs_a_permission_for_the_tasks_of_another_namespace() {
+    let tasks = ["ci", "shared"].map(|namespace| {
+        let params =
+            json!([{"name": "name", "value": "a"}, {"name": "namespace", "value": namespace}]);
+        json!({"name": namespace, "taskRef": {"resolver": "cluster", "params": params}})
+    });
+    let template = json!({"spec": template_spec(&json!({"pipelineRef": {"name": "release"}}))});
+    let report = json_for(&[
+        &tekton("Pipeline", "release", &json!({"tasks": tasks})),
+        &triggers("EventListener", "push", &json!({"triggers": [{"template": template}]})),
+    ]);
+    let expected = json!(["tenon listeners allow push -n ci --tasks-from shared"]);
+    assert_eq!(finding(&report, "tasks-from")["commands"], expected);
 }

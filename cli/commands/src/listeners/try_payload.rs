@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use tenon_forge::Proposal;
 use tenon_reporter::pretty::{Paint, Style};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Bundle, Diagnostic, Document, Severity, Source, load, remove_objects};
@@ -18,6 +19,7 @@ use tenon_triggers::{
 use super::RunOptionParser;
 use crate::args::{ListenersTryArgs, Output, RunArgs};
 use crate::exit::{Exit, Failure};
+use crate::installation::{Start, StartCheck};
 use crate::{input, print_output, random, run, terminal};
 
 /// The result of one trigger in the output.
@@ -64,13 +66,26 @@ pub fn try_payload(
         let message = format!("{}: {}", args.payload.display(), problem.message);
         Failure::new(Exit::Validation, message)
     })?;
+    let body = serde_json::from_str::<Value>(&request.body).unwrap_or_default();
+    let is_from_fork = Proposal::find(&body).is_some_and(|proposal| proposal.from_fork);
     let secrets = find_secrets(&listener, &bundle);
     let id = args.event_id.clone().unwrap_or_else(random_uuid);
     let outcomes = listener.evaluate(&listener.assume_signed(request, &secrets), &id, &secrets);
-    let reports: Vec<_> =
+    let mut reports: Vec<_> =
         outcomes.into_iter().map(|outcome| TriggerReport::new(outcome, &flags)).collect();
+    // With --run, the engine checks the runs itself, after the options have changed them.
+    if !args.run {
+        let start_check = StartCheck::new(&sources, &flags);
+        reports.iter_mut().for_each(|report| report.check_start(&start_check));
+    }
     let has = |verdict| reports.iter().any(|report| report.result == verdict);
     let exit = if has(Verdict::Failed) { Exit::Validation } else { Exit::Success };
+    if is_from_fork && has(Verdict::Matched) {
+        terminal::note(
+            "the payload is from a fork, so a cluster only starts its runs after `tenon listeners \
+             allow --forks`, and gives them no Secrets",
+        );
+    }
 
     if !args.run {
         let value = json!({
@@ -151,7 +166,7 @@ fn find_listener(files: &TriggerFiles, args: &ListenersTryArgs) -> Result<Listen
         }
         object
     };
-    let reach = if args.all_namespaces { Reach::AllNamespaces } else { Reach::OwnNamespace };
+    let reach = if args.other_namespaces { Reach::AllNamespaces } else { Reach::OwnNamespace };
     Ok(resolve(&with_namespace(listener), &all().map(with_namespace).collect::<Vec<_>>(), reach))
 }
 
@@ -218,6 +233,26 @@ impl TriggerReport {
             report.reason = format!("the template creates an invalid object: {}", error.text());
         }
         report
+    }
+
+    /// Fails a matched trigger if one of its runs would fail before its first task.
+    fn check_start(&mut self, start_check: &StartCheck<'_>) {
+        if self.result != Verdict::Matched {
+            return;
+        }
+        for run in &self.runs {
+            match start_check.check(run, &self.companions, Some(&self.namespace)) {
+                Start::Accepted => {}
+                Start::Unknown(reason) => {
+                    self.reason = format!("not checked whether the run can start: {reason}");
+                }
+                Start::Rejected(reason) => {
+                    self.result = Verdict::Failed;
+                    self.reason = format!("the run cannot start: {reason}");
+                    return;
+                }
+            }
+        }
     }
 
     fn to_yaml(&self) -> String {

@@ -1,7 +1,7 @@
 //! Resolves remote references in pipeline files, such as a Task in a Git repository. `tenon run`
 //! needs their content before it submits the runs, and `tenon validate` checks them.
 
-mod assumed_objects;
+pub(crate) mod assumed_objects;
 pub mod cache;
 mod cached_directories;
 mod hub_tasks;
