@@ -89,6 +89,8 @@ pub struct DiskSpool {
     sizes: ReportSizes,
     /// The total size of the reports that were already removed, in bytes.
     removed: u64,
+    /// The numbers of the stored reports with results, which can contain Secrets.
+    with_results: VecDeque<u64>,
     pub(super) dropped: DroppedOutputs,
     /// The number of output bytes dropped since the last checkpoint.
     dropped_bytes: u64,
@@ -151,7 +153,7 @@ impl DiskSpool {
         let as_of = checkpoint.number;
         let (marks, mut dropped) = checkpoint.into_parts();
         found.marks = marks;
-        let mut sizes = ReportSizes::default();
+        let (mut sizes, mut with_results) = (ReportSizes::default(), VecDeque::new());
         for entry in journal.iter(recovered.first_index) {
             let (number, bytes) = entry.map_err(|error| damaged(&parent, &error))?;
             sizes.add(number, bytes.len());
@@ -159,6 +161,7 @@ impl DiskSpool {
             else {
                 return Err(damaged(&parent, &format!("record {number} is not a report")));
             };
+            with_results.extend(has_results(&report).then_some(number));
             let Some(attempt) = report.attempt else { continue };
             let has_ended = matches!(report.what, Some(report::What::Ended(_)));
             if number > as_of {
@@ -191,6 +194,7 @@ impl DiskSpool {
             waiting: VecDeque::new(),
             sizes,
             removed: 0,
+            with_results,
             dropped,
             dropped_bytes: 0,
             last_checkpoint: 0,
@@ -210,6 +214,7 @@ impl DiskSpool {
         let report = report(number);
         let attempt = report.attempt.clone().unwrap_or_default();
         let has_ended = is_after_steps(report.what.as_ref());
+        self.with_results.extend(has_results(&report).then_some(number));
         let mark = marked.as_ref().map(|marked| marked.mark.clone());
         let entry = SpoolRecord { report: Some(report), mark: mark.clone() };
         let bytes = entry.encode_to_vec();
@@ -273,7 +278,11 @@ impl DiskSpool {
     pub(crate) fn acknowledge(&mut self, number: u64) {
         self.acknowledged = self.acknowledged.max(number.min(self.last_number));
         self.sizes.forget_before(self.acknowledged);
-        if self.sizes.up_to(self.acknowledged) >= self.removed + SEGMENT_BYTES {
+        let first = self.journal.first_index();
+        while self.with_results.pop_front_if(|number| *number < first).is_some() {}
+        // Later reports can share a file with the results, so this repeats until they are deleted.
+        let has_sent_results = self.with_results.front().is_some_and(|at| *at <= self.acknowledged);
+        if has_sent_results || self.sizes.up_to(self.acknowledged) >= self.removed + SEGMENT_BYTES {
             self.removed = self.sizes.up_to(self.acknowledged);
             self.order_checkpoint();
         }
@@ -336,6 +345,15 @@ impl DiskSpool {
         }
         number
     }
+}
+
+/// Returns whether a report has texts that later tasks need without masking.
+fn has_results(report: &Report) -> bool {
+    let Some(report::What::StepEnded(step)) = &report.what else { return false };
+    !(step.task_results.is_empty()
+        && step.step_results.is_empty()
+        && step.task_artifacts.is_empty()
+        && step.step_artifacts.is_empty())
 }
 
 /// Returns whether a report is only sent for an attempt that has ended.
@@ -571,6 +589,36 @@ mod tests {
         let (spool, found) = open(dir.path());
         assert!(spool.journal.first_index() > 10, "{}", spool.journal.first_index());
         assert_eq!(found.marks[&attempt("a")][&0], mark);
+    }
+
+    #[test]
+    fn results_leave_the_disk_once_they_are_acknowledged() {
+        let dir = tempfile::tempdir().unwrap();
+        let is_stored = || {
+            let mut files = fs::read_dir(dir.path().join("spool/life")).unwrap();
+            files.any(|file| {
+                let bytes = fs::read(file.unwrap().path()).unwrap();
+                String::from_utf8_lossy(&bytes).contains("hunter2")
+            })
+        };
+        let (mut spool, _) = open(dir.path());
+        let ended = tenon_proto::agent::v1::StepEnded {
+            task_results: [("password".to_owned(), "hunter2".to_owned())].into(),
+            ..Default::default()
+        };
+        let results = push(&mut spool, "a", report::What::StepEnded(ended), None);
+        let later = push(&mut spool, "b", output(1), None);
+        until_safe(&spool, later);
+        spool.acknowledge(results);
+        drop(spool);
+        assert!(is_stored(), "the later report is in the same file");
+
+        let (mut spool, _) = open(dir.path());
+        spool.acknowledge(later);
+        drop(spool);
+        assert!(!is_stored());
+        let (mut spool, _) = open(dir.path());
+        assert_eq!(push(&mut spool, "b", output(1), None), later + 1);
     }
 
     #[test]

@@ -138,7 +138,8 @@ fn work(
                 continue;
             }
             safe.send_modify(|safe| safe.checkpoint = number);
-            if let Err(error) = journal.delete_prefix(keep_from) {
+            let deleted = journal.close_segment().and_then(|()| journal.delete_prefix(keep_from));
+            if let Err(error) = deleted {
                 tracing::warn!(%error, "cannot remove acknowledged reports");
             }
         }

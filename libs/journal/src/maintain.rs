@@ -86,6 +86,20 @@ impl Journal {
         }
     }
 
+    /// Continues in a new segment, so that [`Journal::delete_prefix`] can delete all records that
+    /// were written so far.
+    pub fn close_segment(&self) -> Result<(), Error> {
+        let shared = &self.shared;
+        let _maintenance = shared.lock_maintenance();
+        let mut writer = lock(&shared.writer);
+        let next = shared.usable_state()?.file_next;
+        if writer.active.as_ref().is_some_and(|active| active.offset > SEGMENT_HEADER_SIZE) {
+            shared.begin_segment(&mut writer, next)?;
+            shared.sync_files(&mut writer)?;
+        }
+        Ok(())
+    }
+
     /// Deletes all records and restarts the numbering at `next_index`.
     ///
     /// The reset is atomic: after a crash or a fatal error, either all old records remain or none
