@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::category::Category;
 use super::command_line::CommandLine;
 use super::objects::{Installation, Object};
-use super::report::{Finding, list_names};
+use super::report::{Finding, list_names, with_objects};
 use super::secrets::has_placeholder;
 
 /// With more files, the command reads their names from the report in JSON.
@@ -87,11 +87,7 @@ pub fn steps(installation: &Installation, files: &[String]) -> Vec<Finding> {
         "Store the objects on your Tenon cluster. Do not apply whole directories: kubectl would \
          start their runs, and read hidden files that this report has skipped.",
     );
-    let mut steps = vec![
-        step.details(details)
-            .commands([CommandLine::new("tenon cluster kubeconfig --merge")])
-            .commands((!files.is_empty()).then_some(apply)),
-    ];
+    let connect = [CommandLine::new("tenon cluster kubeconfig --merge")];
 
     let obstacles =
         objects().filter(|object| is_left_out(object) && needed.contains(&*object.file));
@@ -101,8 +97,11 @@ pub fn steps(installation: &Installation, files: &[String]) -> Vec<Finding> {
          a placeholder. Then apply the rest of the files.",
     )
     .about(obstacles);
-    if !edit.objects.is_empty() {
-        steps.push(edit.commands([apply_command(needed.intersection(&left_out).copied())]));
+    let apply_edited = [apply_command(needed.intersection(&left_out).copied())];
+    if files.is_empty() {
+        return vec![edit.details(details).commands(connect).commands(apply_edited)];
     }
+    let mut steps = vec![step.details(details).commands(connect).commands([apply])];
+    steps.extend(with_objects([edit.commands(apply_edited)]));
     steps
 }

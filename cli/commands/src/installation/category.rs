@@ -78,7 +78,8 @@ pub fn categorise(object: &Object) -> Category {
         }
         _ if belongs_to_tekton(object) => Category::TektonComponent,
         ("rbac.authorization.k8s.io" | "security.openshift.io", _) => Category::AccessControl,
-        ("", kind) if CORE_KINDS.contains(&kind) => Category::Supported,
+        // A claim without a name is a template for `tkn`, which kubectl cannot apply.
+        ("", kind) if CORE_KINDS.contains(&kind) && !name.is_empty() => Category::Supported,
         _ if served_listeners(object).next().is_some() => Category::ListenerNetwork,
         _ => Category::Other,
     }

@@ -1,4 +1,4 @@
-//! Finds the Tasks, Pipelines, Secrets and ConfigMaps that the files use but do not contain.
+//! Finds the objects that the files use but do not contain, such as Tasks, bindings and Secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 use tenon_intake::LoadedDocuments;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
-use super::category::{Category, PIPELINES_GROUP};
+use super::category::{Category, PIPELINES_GROUP, TRIGGERS_GROUP};
 use super::command_line::{CommandLine, name_or};
 use super::objects::{Installation, Object, is_literal, named, text};
 use super::report::{Finding, with_objects};
@@ -97,7 +97,40 @@ impl<'a> Missing<'a> {
 
 pub fn steps(installation: &Installation, checked: &LoadedDocuments) -> Vec<Finding> {
     let [secrets, config_maps] = data_steps(installation);
-    with_objects([definitions_step(installation, checked), secrets, config_maps])
+    let definitions = definitions_step(installation, checked);
+    with_objects([definitions, triggers_step(installation), secrets, config_maps])
+}
+
+/// Returns the kind and name of the Trigger, binding or template that a field refers to.
+fn triggers_reference<'a>(key: &str, value: &'a Value) -> Option<(&'static str, &'a str)> {
+    match (key, text(&value["kind"])) {
+        ("triggerRef", _) => Some(("Trigger", text(value)?)),
+        ("template", _) => Some(("TriggerTemplate", text(&value["ref"])?)),
+        ("bindings", Some("ClusterTriggerBinding")) => {
+            Some(("ClusterTriggerBinding", text(&value["ref"])?))
+        }
+        ("bindings", _) => Some(("TriggerBinding", text(&value["ref"])?)),
+        _ => None,
+    }
+}
+
+fn triggers_step(installation: &Installation) -> Finding {
+    let mut missing = Missing::default();
+    let supported = installation.of_category(Category::Supported);
+    for object in supported.filter(|object| object.group == TRIGGERS_GROUP) {
+        let fields = object.fields().into_iter();
+        for (kind, name) in fields.filter_map(|(key, value)| triggers_reference(key, value)) {
+            let namespace = object.namespace.as_deref().filter(|_| !kind.starts_with("Cluster"));
+            if installation.find(kind, name, namespace).is_none() {
+                missing.add(kind, namespace, name);
+                missing.users.push(object);
+            }
+        }
+    }
+    let message = "Triggers, bindings or templates are used, but are not in the files. Tenon has no \
+                   preinstalled ones, such as OpenShift's github-push, so copy them from the old \
+                   cluster.";
+    Finding::new("missing-triggers", message).commands(missing.copy_commands()).about(missing.users)
 }
 
 fn definitions_step(installation: &Installation, checked: &LoadedDocuments) -> Finding {
@@ -125,7 +158,8 @@ fn definitions_step(installation: &Installation, checked: &LoadedDocuments) -> F
         }
     }
     let message = "Tasks, Pipelines or StepActions are used, but are not in the files. Tenon has \
-                   no preinstalled ones, so copy them from the old cluster.";
+                   no preinstalled ones, so copy them from the old cluster. The runs that use them \
+                   are only checked if you add them to the files.";
     Finding::new("missing-tasks", message).commands(missing.copy_commands()).about(missing.users)
 }
 

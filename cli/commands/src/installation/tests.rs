@@ -529,3 +529,30 @@ fn a_listener_needs_a_permission_for_the_tasks_of_another_namespace() {
     let expected = json!(["tenon listeners allow push -n ci --tasks-from shared"]);
     assert_eq!(finding(&report, "tasks-from")["commands"], expected);
 }
+
+#[test]
+fn missing_triggers_bindings_and_templates_are_named() {
+    let bindings = json!([
+        {"ref": "github-push", "kind": "ClusterTriggerBinding"},
+        {"ref": "known"},
+        {"name": "inline", "value": "a"},
+    ]);
+    let listed = json!([{"bindings": bindings, "template": {"ref": "ci"}}, {"triggerRef": "tag"}]);
+    let report = json_for(&[
+        &triggers("TriggerBinding", "known", &json!({})),
+        &triggers("EventListener", "push", &json!({"triggers": listed})),
+    ]);
+    let copy = |what| {
+        format!("kubectl --context OLD get {what} -o yaml | kubectl --context tenon create -f -")
+    };
+    let expected =
+        ["clustertriggerbinding github-push", "trigger tag -n ci", "triggertemplate ci -n ci"];
+    assert_eq!(finding(&report, "missing-triggers")["commands"], json!(expected.map(copy)));
+}
+
+#[test]
+fn a_claim_without_a_name_is_not_applied() {
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, spec: {}}";
+    let files = [("claim.yaml", claim), ("rbac.yaml", ROLE_BINDING), ("task.yaml", TASK)];
+    assert_eq!(json!(report_for_files(&files))["filesToApply"], json!(["task.yaml"]));
+}
