@@ -16,6 +16,8 @@ use super::start_check::{Start, StartCheck, to_source};
 
 const PARAM_PREFIX: &str = "$(tt.params.";
 const UID: &str = "$(uid)";
+/// A small and a large number, so that a comparison with a constant fails for only one of them.
+const SAMPLES: [usize; 2] = [1, 100_000];
 
 /// A resource of a template, with and without positions.
 type Resource<'a> = (&'a Node, &'a Value);
@@ -27,7 +29,7 @@ pub fn check_templates(files: &TriggerFiles, start: &StartCheck<'_>) -> Vec<Diag
         let mut templates = Vec::new();
         find_templates((&document.root, &document.object), &mut templates);
         for resources in templates {
-            let [first, second] = [1, 2].map(|sample| check(document, &resources, sample, start));
+            let [first, second] = SAMPLES.map(|sample| check(document, &resources, sample, start));
             warnings.extend(first.into_iter().filter(|error| second.contains(error)));
         }
     }
