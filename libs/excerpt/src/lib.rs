@@ -5,6 +5,8 @@
 //! excerpt shows the first such line. Otherwise, it searches the last [`SEARCHED_LINES`] lines for
 //! the first error message of a known compiler or test runner, and then for the first line with a
 //! word such as `ERROR`. If no line looks like an error, it shows the last lines.
+//!
+//! The location of an error and the values of a failed assertion are added if they follow soon.
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +25,12 @@ pub const SEARCHED_LINES: usize = 2000;
 pub const LINES_WITH_ERROR: usize = 5;
 /// The maximum distance in lines between an error message and the line that names its location.
 const MAX_LOCATION_DISTANCE: usize = 60;
+/// The maximum distance in lines between an error message and the values of its assertion.
+const MAX_COMPARISON_DISTANCE: usize = 20;
+/// The maximum distance in lines between two values of one assertion.
+const MAX_COMPARISON_GAP: usize = 3;
+/// The length in lines from which an excerpt gets no further values of an assertion.
+const LINES_WITH_COMPARISON: usize = 9;
 /// The number of lines taken from the end of the log if no line looks like an error.
 const LAST_LINES: usize = 10;
 /// The maximum length of a line in an excerpt, in characters.
@@ -75,6 +83,8 @@ struct Candidate<L> {
     position: usize,
     /// Whether one of the selected lines names a file and a line number.
     has_location: bool,
+    /// The last position in the log at which a value of the error's assertion can follow.
+    comparison_end: usize,
 }
 
 impl<L> Default for ExcerptFinder<L> {
@@ -102,7 +112,9 @@ impl<L: Clone> ExcerptFinder<L> {
                 let error = Some(lines.len());
                 lines.push(line.clone());
                 let (excerpt, position) = (Excerpt { lines, error }, self.count);
-                self.best = Some(Candidate { excerpt, confidence, position, has_location });
+                let comparison_end = position + MAX_COMPARISON_DISTANCE;
+                self.best =
+                    Some(Candidate { excerpt, confidence, position, has_location, comparison_end });
             }
         }
         if self.recent.len() == LAST_LINES {
@@ -144,14 +156,21 @@ impl<L: Clone> ExcerptFinder<L> {
 
 impl<L: Clone> Candidate<L> {
     /// Adds a line after the error to the excerpt, if there is room or if the error's source
-    /// location is still missing.
+    /// location or the values of its assertion are still missing.
     fn extend(&mut self, kind: LineKind, line: &L, position: usize) {
         if kind.role == Role::RustLocation && position == self.position + 1 {
             self.confidence = self.confidence.max(Confidence::Diagnostic);
         }
         let is_location = matches!(kind.role, Role::Location | Role::RustLocation);
         let has_room = self.excerpt.lines.len() < LINES_WITH_ERROR && kind.role != Role::Blank;
-        if has_room || is_location && self.needs_location(position) {
+        let is_comparison = kind.role == Role::Comparison && self.needs_comparison(position);
+        if is_comparison {
+            self.comparison_end = position + MAX_COMPARISON_GAP;
+        } else if kind.confidence == Confidence::Diagnostic {
+            // Later values belong to another error.
+            self.comparison_end = 0;
+        }
+        if has_room || is_comparison || is_location && self.needs_location(position) {
             self.excerpt.lines.push(line.clone());
             self.has_location |= is_location;
         }
@@ -163,10 +182,17 @@ impl<L: Clone> Candidate<L> {
             && position - self.position <= MAX_LOCATION_DISTANCE
     }
 
+    fn needs_comparison(&self, position: usize) -> bool {
+        self.confidence == Confidence::Diagnostic
+            && self.excerpt.lines.len() < LINES_WITH_COMPARISON
+            && position <= self.comparison_end
+    }
+
     fn is_final(&self, position: usize) -> bool {
         self.confidence > Confidence::Keyword
             && self.excerpt.lines.len() >= LINES_WITH_ERROR
             && !self.needs_location(position)
+            && !self.needs_comparison(position)
     }
 }
 

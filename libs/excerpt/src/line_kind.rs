@@ -26,8 +26,10 @@ pub(crate) enum Role {
     /// Ordinary text with no special role in an error message.
     #[default]
     Text,
-    /// The line is empty, or only contains the prefix that a tool adds to all lines.
+    /// The line is empty, or only contains a tool's prefix or metadata, such as a test's duration.
     Blank,
+    /// The line shows the expected or the actual value of a failed assertion.
+    Comparison,
     /// The line names a file and a line number in the user's code.
     Location,
     /// The `-->` line in which the Rust compiler gives the location of the preceding error.
@@ -88,16 +90,19 @@ static DIAGNOSTIC: LazyLock<Regex> = LazyLock::new(|| {
         | ^ E \x20{3,} [[:graph:]]
         # Jest
         | ^ \s+ (?u:●) \x20
+        # Node.js
+        | ^ \s* AssertionError \x20 \[ERR_ASSERTION\]:
         # Maven
         | ^ \[ERROR\] \x20 [[:graph:]]+ :\[ \d+ , \d+ \] | <<< \x20 (?: FAILURE | ERROR ) !
         # RSpec, PHPUnit, and the Test Anything Protocol
-        | ^ \s* Failure/Error: | ^ Failed \x20 asserting | ^ not \x20 ok \b",
+        | ^ \s* Failure/Error: | ^ Failed \x20 asserting | ^ \s* not \x20 ok \b",
     )
 });
 
 /// Matches headings in test output that look like errors but are not.
-static HEADING: LazyLock<Regex> =
-    LazyLock::new(|| compile(r"● (?:Console|(?:Validation|Deprecation) Warning)|Tests run: "));
+static HEADING: LazyLock<Regex> = LazyLock::new(|| {
+    compile(r"● (?:Console|(?:Validation|Deprecation) Warning)|Tests run: |not ok .*# TODO")
+});
 
 static KEYWORD: LazyLock<Regex> = LazyLock::new(|| {
     compile(
@@ -147,9 +152,24 @@ static LIBRARY: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
+/// Matches the lines of a YAML block in the Test Anything Protocol that do not describe the error.
+static METADATA: LazyLock<Regex> = LazyLock::new(|| {
+    compile(r"^ +(?:---|\.\.\.|error: \|-|(?:duration_ms|failureType): .*|type: 'test')$")
+});
+
+static COMPARISON: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r"(?x-u)
+          ^ \s* (?i: expected | actual | received | left | right | got | want ) \s* : \s
+        | ^ \s* [[:graph:]]+ \x20 !==? \x20 [[:graph:]]+ $ | ' \x20 !==? \x20 '
+        # A diff. The commands that a shell traces are not indented.
+        | ^ \s+ [+-] \x20",
+    )
+});
+
 fn find_role(line: &str) -> Role {
     let text = line.trim();
-    if text.is_empty() || text == "E" {
+    if text.is_empty() || text == "E" || METADATA.is_match(line) {
         Role::Blank
     } else if text.starts_with("--> ") {
         Role::RustLocation
@@ -161,6 +181,8 @@ fn find_role(line: &str) -> Role {
         Role::PythonFrame
     } else if LOCATION.is_match(line) {
         Role::Location
+    } else if COMPARISON.is_match(line) {
+        Role::Comparison
     } else {
         Role::Text
     }
@@ -202,6 +224,7 @@ mod tests {
             "error: 0, warnings: 3",
             "Build finished with 0 errors",
             "ERROR count: no errors",
+            "not ok 4 - rounds # TODO",
             "terrors: of the deep",
             "Downloading error-chain v0.12",
         ] {
