@@ -1,4 +1,6 @@
 //! The channel through which a running attempt sends its reports to the agent's main loop.
+//!
+//! Each note that starts with `warning: ` is also reported as a warning, which is stored with the run.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

@@ -1,6 +1,9 @@
 //! Fetches the remote references of runs, if the client did not fetch them before the submission.
 //! The leader learns which runs need this ([`tenon_replica::coordinator::Output::Resolve`]), and
 //! proposes the results.
+//!
+//! Until then, the run has an encrypted [`RequestDraft`]. The leader proposes the complete submission
+//! once, so no coordinator fetches anything while it applies a command.
 
 mod requests;
 

@@ -1,8 +1,9 @@
 //! The records of cached directories, which tasks list in `tenon.dev/cache-paths`.
 //!
-//! When an attempt is placed, it gets a [`CacheGrant`] with the snapshots that it starts from. If
-//! the attempt succeeds, the grant allows its agent to save the directories once. A save only
-//! changes the caches of the attempt's own origin (invariant 15).
+//! The records map each origin, task and path to a snapshot. When an attempt is placed, it gets a
+//! [`CacheGrant`], which fixes its keys and the snapshots that it starts from. If the attempt
+//! succeeds, the grant allows its agent to save the directories once, after it has reported the end.
+//! A save only changes the caches of the attempt's own origin (invariant 15).
 //!
 //! [`CacheTable`] makes all decisions without I/O. A cluster has the table in its replicated state,
 //! and local runs share it through a file ([`LocalCaches`]). No event depends on the table.
