@@ -155,6 +155,13 @@ groups:
         annotations:
           summary: "A certificate expires in {{ $value | humanizeDuration }}: {{ $labels.certificate }}, as reported by {{ $labels.instance }}"
           description: "Certificates are normally renewed weeks earlier. The log of the coordinator or agent shows why the renewal has failed. `tenon certificates list` shows the certificates of agents."
+      - alert: TenonConnectionNeedsAttention
+        expr: max(tenon_connections_with_warnings) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The token of an organisation expires soon, or its repositories cannot be listed"
+          description: "`tenon orgs list` shows the problem, and the command that solves it."
       - alert: TenonArchiveFails
         expr: min_over_time(tenon_archive_backlog_parts[30m]) > 0
         labels: {severity: warning}

@@ -273,6 +273,14 @@ tests:
       - {expr: 'count(ALERTS{alertname="TenonCertificateExpires",alertstate="firing"})', eval_time: 65m}
       - {expr: 'count(ALERTS{alertname="TenonCertificateExpires",alertstate="firing"})', eval_time: 140m, exp_samples: *fires}
 
+  - name: the token of an organisation expires soon
+    interval: 1m
+    input_series:
+      - {series: 'tenon_connections_with_warnings{instance="c1"}', values: 1x70}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="TenonConnectionNeedsAttention",alertstate="firing"})', eval_time: 30m}
+      - {expr: 'count(ALERTS{alertname="TenonConnectionNeedsAttention",alertstate="firing"})', eval_time: 65m, exp_samples: *fires}
+
   - name: the archive stops accepting events
     interval: 1m
     input_series:

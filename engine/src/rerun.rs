@@ -18,7 +18,7 @@ use tenon_tekton::v1::{PipelineRun, TaskRun, TaskRunResult};
 use crate::claims::Claim;
 use crate::command::{RunObject, Submission};
 use crate::{Event, Kind, RunId, codes};
-pub use files::FileHistory;
+pub use files::{FileHistory, StartFiles};
 
 /// Tekton's label with the name of the PipelineTask that a TaskRun belongs to.
 const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";

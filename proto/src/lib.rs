@@ -12,6 +12,7 @@ pub mod codec;
 pub mod codes;
 mod json;
 mod results;
+pub mod run_name;
 #[cfg(feature = "grpc")]
 pub mod status;
 pub mod test_names;

@@ -73,6 +73,7 @@ mod reference;
 mod releases;
 mod remote;
 mod repositories;
+mod reproduce;
 mod resolvers;
 mod restores;
 mod reverse_proxy;

@@ -4,12 +4,15 @@
 mod checkout;
 mod checks;
 mod connect;
+mod developers;
 mod forges;
 mod gitea;
 mod gitea_server;
 mod limited_secrets;
 mod manual_start;
+mod organisations;
 mod reviews;
+mod run_names;
 mod same_names;
 mod secrets;
 mod service_accounts;

@@ -16,7 +16,7 @@ use clap_complete::engine::{
 };
 use clap_complete::env::Shells;
 use tenon_intake::{LoadedDocuments, check, task_names};
-use tenon_proto::control::v1::ListRunsRequest;
+use tenon_proto::control::v1::{ListRunsRequest, Run};
 use tenon_reporter::pretty::is_terminal_control;
 use tenon_tekton::object::Object;
 
@@ -254,6 +254,9 @@ fn newest_runs() -> Option<Vec<(String, String)>> {
     let runs = runs::open(server, &state_dir).ok()?;
     let runs = runs.list(ListRunsRequest::default(), Some(MAX_RUNS)).ok()?;
     let mut seen = std::collections::HashSet::new();
-    let runs = runs.into_iter().filter(|run| seen.insert(run.name.clone()));
-    Some(runs.map(|run| (run.name, run.status)).collect())
+    let describe = |run: Run| {
+        let name = if run.shown_name() == run.name { run.name.clone() } else { run.argument() };
+        (name, run.status)
+    };
+    Some(runs.into_iter().map(describe).filter(|(name, _)| seen.insert(name.clone())).collect())
 }

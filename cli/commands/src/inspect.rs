@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use tenon_intake::as_code::check_schedules;
 use tenon_reporter::pretty::{Paint, pad, truncate, width};
 use tenon_tekton::load::Diagnostic;
 use tenon_tekton::object::Object;
@@ -64,7 +65,9 @@ pub fn print_output(
 
 /// Executes the command `tenon validate`.
 pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> {
-    let sources = pipelines_as_code::fill_placeholders(input::read_sources(&args.files.file)?);
+    let sources = input::read_sources(&args.files.file)?;
+    let free_text = tenon_intake::as_code::find_free_text_in_code(&sources);
+    let sources = pipelines_as_code::fill_placeholders(sources);
     let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;
     let has_policies = !input::feature_flags::read_policies(&sources)?.is_empty();
     let triggers = TriggerFiles::load(&sources);
@@ -72,6 +75,8 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     let mut input = pipelines_as_code::check_files(others, &flags, &args.resolvers, state_dir)?;
     let start_check = installation::StartCheck::new(&sources, &flags);
     let template_warnings = installation::check_templates(&triggers, &start_check);
+    input.diagnostics.extend(free_text);
+    input.diagnostics.extend(check_schedules(&input.bundle.documents, tenon_schedule::check_cron));
     input.diagnostics.extend(triggers.diagnostics);
     input.diagnostics.extend(template_warnings.iter().cloned());
     let valid = !input.has_errors();

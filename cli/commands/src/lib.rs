@@ -39,6 +39,7 @@ mod login;
 mod logs;
 pub mod machine;
 pub mod notify;
+mod orgs;
 mod other_tools;
 mod pages;
 mod people;
@@ -220,6 +221,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Cache(args) => references::cache::cache(&args.command, &state_dir, server),
         Command::Images(args) => images::images(&args.command, &state_dir),
         Command::Repos(args) => repos::repos(&args.command, server).map_err(Failure::wrapped),
+        Command::Orgs(args) => orgs::orgs(&args.command, server).map_err(Failure::wrapped),
         Command::Listeners(args) => {
             let mut parse =
                 |options: &[String]| parse_run_options(options, &mut all_commands, &files);

@@ -49,7 +49,7 @@ pub fn print_logs(runs: &dyn RunSource, args: &LogsArgs) -> Result<Exit, Failure
         let filter = Filter { kinds: TASK_EVENT_KINDS.to_vec(), ..Filter::default() };
         let named = runs.events(&EventQuery { filter, ..EventQuery::of(&run) })?;
         named.each(|stored| seen.add_event(stored.header()))?;
-        seen.check_selection(&run.name, task.as_deref(), step.as_deref())?;
+        seen.check_selection(run.shown_name(), task.as_deref(), step.as_deref())?;
     }
     let since = if let LogStart::Seq(seq) = args.since { seq } else { 0 };
     let mut query = EventQuery {

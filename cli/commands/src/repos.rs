@@ -47,6 +47,9 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
             print_output(args.output, &all.repositories, || {
                 format_repositories(&all.repositories)
             })?;
+            if all.repositories.iter().any(|repository| !repository.connection.is_empty()) {
+                crate::orgs::print_all_warnings(client).await;
+            }
         }
         ReposCommand::Show(args) => {
             let name = args.name.clone();
@@ -111,6 +114,7 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         fork_token,
         allow_fork_secrets: args.allow_fork_secret.clone(),
         deny_fork_secrets: args.deny_fork_secret.clone(),
+        run_permissions: args.run_permission.clone(),
         secret: args
             .secret_file
             .as_deref()
@@ -129,6 +133,7 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             .map(|file| read_file("--app-key-file", file))
             .transpose()?,
         require_access: false,
+        change_url: args.change_url,
     };
     let known = match args.namespace.is_some() || !args.deny_fork_secret.is_empty() {
         true => client.list_repositories(ListRepositoriesRequest::default()).await?.repositories,
@@ -206,7 +211,7 @@ fn print_update_notes(before: &Repository, after: &Repository, args: &ReposAddAr
 }
 
 /// Reads a token from the file of the option `FLAG-file`, or from the variable of `FLAG-env`.
-fn read_token(
+pub fn read_token(
     flag: &str,
     file: Option<&Path>,
     variable: Option<&str>,
@@ -224,13 +229,13 @@ fn read_token(
 }
 
 /// Reads a file that the user has selected with a flag, or stdin if the path is `-`.
-fn read_file(flag: &str, file: &Path) -> Result<String, Failure> {
+pub fn read_file(flag: &str, file: &Path) -> Result<String, Failure> {
     input::read_text(file).map_err(|error| option_failure(flag, file, &error.to_string()))
 }
 
 /// Reads a secret from a file that the user has selected with a flag. The file must contain a
 /// single word.
-fn read_secret(flag: &str, file: &Path) -> Result<String, Failure> {
+pub fn read_secret(flag: &str, file: &Path) -> Result<String, Failure> {
     let text = read_file(flag, file)?.trim().to_owned();
     match text.is_empty() || text.contains(char::is_whitespace) {
         true => Err(option_failure(flag, file, "the file must contain exactly one word")),
@@ -303,12 +308,14 @@ fn format_repository(it: &Repository) -> String {
         }
     };
     line("namespace", &it.namespace);
+    line("connection", &it.connection);
     line("forge", &it.forge);
     line("api", &it.api);
     match it.app.is_empty() {
         true => line("token", if it.has_token { "yes" } else { "no" }),
         false => line("app", &it.app),
     }
+    line("runs get", &it.run_permissions.join(", "));
     line("fork token", if it.has_fork_token { "yes" } else { "" });
     line("forks get", &it.fork_secrets.join(", "));
     line("public", if it.public { "anybody can read the runs and logs" } else { "" });

@@ -8,6 +8,7 @@ use tenon_proto::control::v1::{
     Contributor, DecidePullRequestRequest, ListContributorsRequest, ListWaitingRequest,
     WaitingItem, WithdrawContributorRequest,
 };
+use tenon_proto::run_name::{RunName, run_argument};
 use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{
@@ -37,7 +38,12 @@ pub fn list_waiting(args: &WaitingArgs, server: Option<&str>) -> Result<Exit, Fa
 
 /// Formats a waiting item with the people who can decide, and the command that lets it continue.
 fn format_item(item: &WaitingItem) -> String {
-    let WaitingItem { namespace, run, run_id, task, .. } = item;
+    let WaitingItem { namespace, run, run_display_name, task, .. } = item;
+    let argument = run_argument(run_display_name, &item.run_id);
+    let name = match RunName::parse(run_display_name) {
+        Some(name) => name.to_string(),
+        None => format!("{namespace}/{run}"),
+    };
     let (subject, command) = match &item.pull_request {
         Some(request) => {
             let (repository, number) = (&request.repository, request.number);
@@ -47,11 +53,11 @@ fn format_item(item: &WaitingItem) -> String {
             )
         }
         None if task.is_empty() => {
-            (format!("pending run {namespace}/{run}"), format!("tenon runs release {run_id}"))
+            (format!("pending run {name}"), format!("tenon runs release {argument}"))
         }
         None => (
-            format!("task {task} of {namespace}/{run}"),
-            format!("tenon runs approve {run_id} --task {task}"),
+            format!("task {task} of {name}"),
+            format!("tenon runs approve {argument} --task {task}"),
         ),
     };
     let columns = terminal::size().columns;

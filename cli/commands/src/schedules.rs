@@ -116,17 +116,26 @@ fn format_schedules(all: &[Schedule]) -> String {
         return "there are no schedules yet\n".to_owned();
     }
     let row = |it: &Schedule| {
+        let file = it.file.strip_prefix(".tekton/").unwrap_or(&it.file);
         [
             it.namespace.clone(),
             it.name.clone(),
             it.cron.clone(),
             it.zone.clone(),
-            format_next_start(it),
-            escape_controls(it.message.lines().next().unwrap_or_default()).into_owned(),
+            // A cron expression has no seconds.
+            format_next_start(it).replace(":00.000Z", "Z"),
+            escape_controls(file).into_owned(),
         ]
     };
     let rows: Vec<[String; 6]> = all.iter().map(row).collect();
-    format_table(&["NAMESPACE", "NAME", "CRON", "ZONE", "NEXT", "PROBLEM"], &rows)
+    let mut text = format_table(&["NAMESPACE", "NAME", "CRON", "ZONE", "NEXT", "SOURCE"], &rows);
+    for schedule in all {
+        if let Some(problem) = schedule.message.lines().next() {
+            let Schedule { namespace, name, .. } = schedule;
+            text.push_str(&format!("\n{namespace}/{name}: {}\n", escape_controls(problem)));
+        }
+    }
+    text
 }
 
 fn format_schedule(it: &Schedule) -> String {
@@ -136,6 +145,7 @@ fn format_schedule(it: &Schedule) -> String {
         ("repository", &it.repository),
         ("branch", &it.git_ref),
         ("pipeline", &it.pipeline),
+        ("file", &it.file),
         ("listener", &it.listener),
         ("next", &format_next_start(it)),
         ("overlap", &it.overlap),
@@ -144,7 +154,7 @@ fn format_schedule(it: &Schedule) -> String {
         ("last time", &it.message),
     ] {
         if !value.is_empty() {
-            text.push_str(&format!("  {name:<11}{value}\n"));
+            text.push_str(&format!("  {name:<11}{}\n", escape_controls(value)));
         }
     }
     text

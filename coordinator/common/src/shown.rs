@@ -12,6 +12,7 @@ use tenon_history::{CommitDetails, RunStatus, Summary};
 use tenon_proto::control::v1::{
     CachedTask, Run, RunOrigin, RunTests, RunUsage, TaskCounts, TaskTests, TestCase,
 };
+use tenon_proto::run_name::RunName;
 use tenon_proto::test_names::has_passed;
 
 /// Converts the summary of a run to the type that the API returns.
@@ -31,11 +32,13 @@ pub fn summary_with_origin(
     let has_commit = origin.has_repository() || origin.starter.kind == StarterKind::Unknown;
     let commit = if has_commit { summary.commit.clone() } else { CommitDetails::default() };
     let created = i64::try_from(summary.id.0.timestamp_ms()).unwrap_or(i64::MAX);
-    Run {
+    let run = Run {
         id: summary.id.to_string(),
         namespace: summary.namespace.clone(),
         kind: summary.kind.clone(),
         name: summary.name.clone(),
+        display_name: String::new(),
+        url: None,
         pipeline: summary.pipeline.clone().unwrap_or_default(),
         status: summary.status.as_str().to_owned(),
         reason: summary.reason.clone().unwrap_or_default(),
@@ -89,7 +92,9 @@ pub fn summary_with_origin(
             io_read_bytes: used.io_read_bytes,
             io_write_bytes: used.io_write_bytes,
         }),
-    }
+    };
+    let display_name = RunName::of(&run).map_or_else(|| run.name.clone(), |name| name.to_string());
+    Run { display_name, ..run }
 }
 
 fn task_tests((task, tests): (&String, &TestSummary)) -> TaskTests {

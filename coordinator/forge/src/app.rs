@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 
 use crate::api::{ApiCall, RepositoryApi};
 use crate::json::{number, text};
+use crate::repository::Repository;
+use crate::run_permissions::TokenScope;
 
 /// The ID and private key of a GitHub App. Contains a secret, and is therefore only stored
 /// encrypted.
@@ -72,7 +74,7 @@ pub fn build_installation_call(api: &RepositoryApi<'_>) -> ApiCall {
     api.build_call("GET", format!("{}/installation", api.repository_url), None)
 }
 
-/// Builds the API request for an access token scoped to this repository.
+/// Builds the API request for an access token with the rights of `scope`.
 ///
 /// `installation` is the response to [`build_installation_call`], and `path` is that response's
 /// final URL path. If the repository was renamed, GitHub redirects to
@@ -81,17 +83,20 @@ pub fn build_access_token_call(
     api: &RepositoryApi<'_>,
     installation: &str,
     path: &str,
+    settings: &Repository,
+    scope: TokenScope,
 ) -> Option<ApiCall> {
     let installation = serde_json::from_str(installation).ok();
     let id = installation.and_then(|body: Value| number(&body, "id"))?;
     let redirected_id =
         path.rsplit_once("/repositories/").and_then(|(_, rest)| rest.split('/').next());
-    let only = match redirected_id.and_then(|repository| repository.parse::<u64>().ok()) {
+    let mut only = match redirected_id.and_then(|repository| repository.parse::<u64>().ok()) {
         Some(repository) => json!({"repository_ids": [repository]}),
         None => {
             json!({"repositories": [api.repository_url.rsplit('/').next().unwrap_or_default()]})
         }
     };
+    scope.add_rights(settings, &mut only);
     let url = format!("{}/app/installations/{id}/access_tokens", api.url);
     Some(api.build_call("POST", url, Some(only)))
 }
@@ -126,7 +131,9 @@ mod tests {
             ("/repos/o/r/installation", json!({"repositories": ["r"]})),
             ("/repositories/1296269/installation", json!({"repository_ids": [1_296_269]})),
         ] {
-            let call = build_access_token_call(&api, "{\"id\": 42}", path).unwrap();
+            let (settings, scope) = (&Repository::default(), TokenScope::Coordinator);
+            let call =
+                build_access_token_call(&api, "{\"id\": 42}", path, settings, scope).unwrap();
             assert_eq!(call.url, "https://api.github.com/app/installations/42/access_tokens");
             assert_eq!(call.body.unwrap(), only);
         }
@@ -145,6 +152,7 @@ mod tests {
             request: None,
             source_project: "",
             known: "",
+            details: None,
         };
         let call = build_status_calls(&api, &status).remove(0);
         let body = call.body.unwrap();

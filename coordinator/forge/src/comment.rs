@@ -1,7 +1,16 @@
-//! Commands in comments on pull requests and commits, such as `/retest`.
+//! Commands in comments on pull requests and commits, such as `/retest`, and the replies to them.
 
+use serde_json::json;
+
+use crate::api::{ApiCall, RepositoryApi};
+use crate::forge::Forge;
 use crate::refs::{from_branch, from_tag};
+use crate::status::truncate_text;
 
+/// The beginning of each reply, by which Tenon recognises its own comments.
+const REPLY_PREFIX: &str = "Tenon did not execute this command: ";
+/// The maximum number of characters of the reason in a reply.
+const MAX_REPLY_CHARS: usize = 1_000;
 const COMMANDS: [&str; 4] = ["/test", "/retest", "/cancel", "/ok-to-test"];
 /// The command and the argument that approve the author of a pull request as a contributor.
 const ALWAYS: (&str, &str) = ("/ok-to-test", "always");
@@ -33,6 +42,11 @@ impl CommentCommand {
             "/cancel" => CommentCommand::Cancel(name),
             _ => CommentCommand::OkToTest(name),
         })
+    }
+
+    /// Returns whether a comment is a reply of Tenon. A reply must not match `on-comment`.
+    pub fn is_reply(comment: &str) -> bool {
+        comment.starts_with(REPLY_PREFIX)
     }
 
     /// Returns whether a comment has an approval or params anywhere but at its start. They may then
@@ -85,6 +99,25 @@ impl CommentCommand {
             ("tag", name) => Some(from_tag(name)),
             _ => None,
         })
+    }
+}
+
+impl RepositoryApi<'_> {
+    /// Builds the request that says in a pull request why a command had no effect. Returns `None` if
+    /// there is no token.
+    pub fn build_reply_call(&self, number: u64, why: &str) -> Option<ApiCall> {
+        // A second line could begin with a command, and `@` would notify users.
+        let why = truncate_text(why, MAX_REPLY_CHARS).replace(char::is_control, " ");
+        let text = format!("{REPLY_PREFIX}{}", why.replace('@', "@\u{200b}"));
+        let (requests, comments, body) = match self.forge {
+            Forge::GitHub | Forge::Gitea => ("issues", "comments", json!({"body": text})),
+            Forge::GitLab => ("merge_requests", "notes", json!({"body": text})),
+            Forge::Bitbucket => ("pullrequests", "comments", json!({"content": {"raw": text}})),
+            Forge::BitbucketServer => ("pull-requests", "comments", json!({"text": text})),
+            Forge::Git => return None,
+        };
+        let url = format!("{}/{requests}/{number}/{comments}", self.repository_url);
+        self.has_token().then(|| self.build_call("POST", url, Some(body)))
     }
 }
 

@@ -54,6 +54,12 @@ impl EventRepository {
     /// Returns whether this is the stored repository. The host is ignored, because a server can have
     /// several names. The ID recognises a repository that was renamed.
     pub fn matches(&self, stored: &Repository) -> bool {
+        // Anybody in an organisation may create a repository with the name of a deleted member.
+        if stored.membership.is_some()
+            && let Some((id, known)) = self.id.zip(stored.forge_id)
+        {
+            return id == known;
+        }
         self.has_name_of(stored) || (self.id.is_some() && self.id == stored.forge_id)
     }
 

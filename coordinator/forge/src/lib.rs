@@ -5,7 +5,7 @@
 //!   for all forges.
 //! - An [`ApiCall`] is an HTTP request to a forge, for example to set a commit status. The caller
 //!   sends it.
-//! - [`Repository`] and [`Delivery`] are the records that a cluster stores.
+//! - [`Repository`], [`Connection`] and [`Delivery`] are the records that a cluster stores.
 //!
 //! This crate does no I/O, does not read the clock, and does not know what a run is.
 
@@ -15,8 +15,11 @@ mod address;
 mod admission;
 mod api;
 mod app;
+mod app_webhook;
 mod bitbucket;
+mod check_output;
 mod comment;
+mod connection;
 mod delivery;
 mod detection;
 mod duplicates;
@@ -38,8 +41,10 @@ mod refs;
 mod registration;
 mod repository;
 mod review;
+mod run_permissions;
 mod status;
 pub mod status_rights;
+mod test_location;
 #[cfg(test)]
 mod tests;
 mod webhook;
@@ -49,7 +54,13 @@ pub use address::{is_same_server, remove_credentials, split_owner_and_name, to_w
 pub use admission::{Admission, UserTrust, decide_admission};
 pub use api::{ApiCall, CallOutcome, RepositoryApi, interpret_response};
 pub use app::{App, build_access_token_call, build_installation_call, parse_access_token};
+pub use app_webhook::AppWebhook;
+pub use check_output::{FailedTest, RunDetails, TaskRow};
 pub use comment::CommentCommand;
+pub use connection::{
+    Activity, Connection, ConnectionState, ListedRepository, Membership, OrganisationApi,
+    SelectionRule,
+};
 pub use delivery::{Delivery, Stage, StatusReport, TriggerResult};
 pub use detection::{build_detection_calls, build_version_call, has_skipped_state, is_response_of};
 pub use duplicates::find_first_delivery;
@@ -63,8 +74,9 @@ pub use missed_pushes::{BranchSnapshot, has_webhook_delivery};
 pub use payload::{PushedCommit, complete_payload};
 pub use permissions::{
     Permission, build_commit_pull_requests_call, build_permission_call, build_status_probe_call,
-    build_team_members_call, build_teams_call, build_token_rights_call, find_missing_token_rights,
-    find_open_pull_request, lacks_write_access, parse_permission, parse_writing_teams,
+    build_team_members_call, build_teams_call, build_token_rights_call, find_merged_pull_request,
+    find_missing_token_rights, find_open_pull_request, lacks_write_access, parse_permission,
+    parse_writing_teams,
 };
 pub use proposal::Proposal;
 pub use pull_requests::{
@@ -76,7 +88,10 @@ pub use repository::Repository;
 pub use review::{
     Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review, hide_approver_addresses,
 };
-pub use status::{CommitState, CommitStatus, build_status_calls, parse_check_run_id};
+pub use run_permissions::{RunPermissionError, TokenScope};
+pub use status::{
+    CommitState, CommitStatus, build_annotation_calls, build_status_calls, parse_check_run_id,
+};
 pub use webhook::{WebhookContent, WebhookRequest, hash};
 pub use webhook_settings::{
     WebhookChange, WebhookPage, WebhookSettings, build_webhook_list_call, parse_webhook_id,

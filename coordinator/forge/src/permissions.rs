@@ -201,3 +201,13 @@ pub fn find_open_pull_request(body: &str, commit: &str) -> Option<Event> {
     let event_type = "pull_request".to_owned();
     Some(Event { event_type, ..found })
 }
+
+/// Returns the number of the pull request whose merge has created `commit`, if the response to
+/// [`build_commit_pull_requests_call`] contains one.
+pub fn find_merged_pull_request(body: &str, commit: &str) -> Option<u64> {
+    let body: Value = serde_json::from_str(body).ok()?;
+    let is_merged_as_commit = |request: &&Value| {
+        !text(request, "merged_at").is_empty() && text(request, "merge_commit_sha") == commit
+    };
+    number(body.as_array()?.iter().find(is_merged_as_commit)?, "number")
+}

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::address::{is_same_server, remove_credentials, to_web_url};
 use crate::api::{BITBUCKET_API, GITHUB_API, RepositoryApi};
 use crate::app::App;
+use crate::connection::Membership;
 use crate::forge::Forge;
 
 /// A repository whose events start runs. Contains secrets, and is therefore only stored encrypted.
@@ -43,6 +44,10 @@ pub struct Repository {
     pub fork_token: Option<String>,
     /// The names of the namespace's Secrets that the runs of forks get. `*` means all.
     pub fork_secrets: BTreeSet<String>,
+    /// The permissions that the App's tokens for runs have besides reading contents, with their
+    /// levels.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub run_permissions: BTreeMap<String, String>,
     /// Whether a user without a cluster-wide role has chosen `url` or `api`. The cluster then
     /// connects only to public addresses, and without the credentials of its machines.
     pub has_restricted_addresses: bool,
@@ -74,6 +79,19 @@ pub struct Repository {
     /// Whether the repository was in another namespace before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_moved: bool,
+    /// The hash of the App's key before it was last replaced. Other repositories may still use it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_app_key_hash: Option<String>,
+    /// The connection that provides the address and the credentials. See
+    /// [`crate::Connection::complete`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub membership: Option<Membership>,
+    /// The paths of the connection's repositories that runs may read. Not stored.
+    #[serde(skip)]
+    pub shared: BTreeSet<String>,
+    /// The connection's polling interval in milliseconds, if it has its own. Not stored.
+    #[serde(skip)]
+    pub listing_ms: Option<u64>,
 }
 
 /// The default prefix for the names of commit statuses. Pipelines-as-Code uses the same one, and
@@ -99,8 +117,8 @@ impl Repository {
     pub fn poll_interval(&self) -> Option<Duration> {
         let default =
             if self.awaits_webhook { POLL_INTERVAL_WITHOUT_WEBHOOK } else { DEFAULT_POLL_INTERVAL };
-        let interval = self.poll_ms.map_or(default, Duration::from_millis);
-        (!self.is_polling_off).then_some(interval)
+        let interval = self.poll_ms.or(self.listing_ms).map_or(default, Duration::from_millis);
+        (!self.is_polling_off && !self.is_replaced()).then_some(interval)
     }
 
     /// Returns whether the repository or its API has an HTTP or HTTPS address.
@@ -177,7 +195,8 @@ impl Repository {
     #[must_use]
     pub fn for_fork(&self) -> Repository {
         let token = self.fork_token.clone();
-        Repository { token, app: None, secret: String::new(), ..self.clone() }
+        let shared = BTreeSet::new();
+        Repository { token, app: None, secret: String::new(), shared, ..self.clone() }
     }
 
     /// Returns a hash that changes if the repository is added again, or gets another address or

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use crate::api::{ApiCall, RepositoryApi};
+use crate::check_output::{
+    ANNOTATIONS_PER_REQUEST, RunDetails, create_annotations, format_summary,
+};
 use crate::forge::Forge;
 use crate::gitlab::STATUS_NOTE_MARK;
 use crate::webhook::hash;
-
-/// The maximum length of a check run's summary. GitHub accepts 65,535 characters.
-const MAX_SUMMARY_CHARS: usize = 60_000;
 
 /// The state of a run, as shown in a commit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -57,6 +57,8 @@ pub struct CommitStatus<'a> {
     /// The ID of the GitHub check run to update, or empty to create a new one. See
     /// [`parse_check_run_id`].
     pub known: &'a str,
+    /// The tasks and tests of the run. Only GitHub check runs show them.
+    pub details: Option<&'a RunDetails>,
 }
 
 /// Returns the API calls that set a commit status. If the forge rejects the first one, all others
@@ -130,6 +132,8 @@ fn build_gitlab_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec
         let text = truncate_text(text, 255).replace('@', "@\u{200b}");
         // The comment has one line, so that it cannot contain a command such as `/ok-to-test`.
         let name = title(name);
+        // GitLab would turn the number in `shop/ci #4` into a link to an issue.
+        let text = text.replace(" #", " #\u{200b}");
         let body =
             json!({"body": format!("[{name}]({page}): **{state}**. {text} {STATUS_NOTE_MARK}")});
         let url = format!("{}/merge_requests/{number}/notes", api.repository_url);
@@ -152,7 +156,7 @@ fn build_check_run_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> A
     };
     // GitHub rejects an empty title.
     let title = Some(title(text)).filter(|title| !title.is_empty()).unwrap_or(name);
-    let output = json!({"title": truncate_text(title, 140), "summary": truncate_text(text, MAX_SUMMARY_CHARS)});
+    let output = json!({"title": truncate_text(title, 140), "summary": format_summary(text, status.details)});
     let mut body = json!({"name": truncate_text(name, 255), "status": state, "details_url": page, "output": output});
     if let Some(conclusion) = conclusion {
         body["conclusion"] = conclusion.into();
@@ -163,6 +167,23 @@ fn build_check_run_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> A
         return api.build_call("POST", all, Some(body));
     }
     api.build_call("PATCH", format!("{all}/{known}"), Some(body))
+}
+
+/// Builds the API requests that add the failed tests of a failed run to the check run `status.known`.
+/// They follow the request with the conclusion, which thus never depends on an annotation.
+pub fn build_annotation_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec<ApiCall> {
+    let is_annotated = status.verdict == CommitState::Failed && !status.known.is_empty();
+    let Some(details) = status.details.filter(|_| is_annotated) else { return Vec::new() };
+    let build_call = |batch: &[Value]| {
+        // GitHub replaces the other fields of the output, but appends annotations.
+        let mut call = build_check_run_call(api, status);
+        if let Some(body) = &mut call.body {
+            body["output"]["annotations"] = batch.into();
+        }
+        call
+    };
+    let annotations = create_annotations(&details.failed_tests);
+    annotations.chunks(ANNOTATIONS_PER_REQUEST).map(build_call).collect()
 }
 
 /// Returns the ID of a new check run from GitHub's response. `None` for commit statuses, which have

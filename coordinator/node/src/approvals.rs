@@ -55,7 +55,18 @@ impl PendingApproval {
             let approvers = self.conditions.describe_approvers().unwrap_or_default();
             let message =
                 format!("the answer of {name} would not count: it must come from {approvers}");
-            return Err(Fault::new(codes::DENIED_APPROVER, message));
+            // Such a name is no proof: anybody can have an address that begins with it.
+            let is_similar =
+                name.split_once('@').is_some_and(|(login, _)| self.conditions.admits(login, &[]));
+            if is_similar {
+                let message = format!(
+                    "{message}; write {name} in the task's approvers, or ask an admin to identify \
+                     people by their login with `nameClaim: preferred_username`"
+                );
+                return Err(Fault::new(codes::DENIED_APPROVER, message));
+            }
+            let hint = format!("ask {approvers} to answer, on the web page or with this command");
+            return Err(Fault::new(codes::DENIED_APPROVER, message).hint(hint));
         }
         match self.expires.filter(|expires| *expires < now) {
             Some(expires) => {

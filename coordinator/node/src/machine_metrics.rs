@@ -45,6 +45,7 @@ impl Handle {
                 disk_free: disk.map(|disk| disk.free),
                 disk_size: disk.map(|disk| disk.total),
                 archive_backlog: self.archive_backlog().await,
+                connection_warnings: self.count_connections_with_warnings().await.unwrap_or(0),
                 certificates: expiry_seconds(&self.certificate_expiries()),
                 last_backup: self.last_backup().await.unwrap_or_else(|error| {
                     tracing::debug!(%error, "cannot read the time of the last backup");

@@ -19,6 +19,8 @@ const OBJECT_BYTES: usize = 1 << 10;
 /// The estimated memory, in bytes, of a definition without its text and its labels. It covers the
 /// parsed name and the keys in the watch cache.
 const DEFINITION_BYTES: usize = 4 << 10;
+/// The default limit of a namespace for the objects of one kind, in bytes.
+pub const NAMESPACE_OBJECT_BYTES: usize = 32 << 20;
 /// The limit of the cluster, as a multiple of the limit of a namespace.
 pub const FULL_NAMESPACES: usize = 16;
 /// The limits of a namespace and of the cluster for definitions, as multiples of the limit of a

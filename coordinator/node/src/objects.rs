@@ -22,15 +22,19 @@ use crate::blocking;
 use crate::listeners::LISTENER_DELIVERY;
 use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
 use crate::repositories::StatusRejection;
+use crate::repositories::organisations::{APP_WEBHOOK, CONNECTION, CONNECTION_STATE};
 
 /// The kinds of objects that are encrypted before they are stored.
-pub(crate) const ENCRYPTED_KINDS: [&str; 12] = [
+pub(crate) const ENCRYPTED_KINDS: [&str; 15] = [
     "ConfigMap",
     "Secret",
     REPOSITORY_SECRET,
     ID_TOKEN_ISSUER,
     SINK,
     REPOSITORY,
+    CONNECTION,
+    CONNECTION_STATE,
+    APP_WEBHOOK,
     DELIVERY,
     LISTENER_DELIVERY,
     SCHEDULE,

@@ -1,5 +1,6 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
+mod reproduction;
 mod rerun_files;
 
 use serde_json::Value;
@@ -186,7 +187,6 @@ impl Handle {
         }
         let is_new = !again.workspaces.is_empty();
         let origin = if is_new {
-            secrets::check_rebinding(run, &materials)?;
             earlier.for_changed_rerun(&again.by)
         } else {
             let is_outdated = earlier.is_outdated || again.has_newer_commit;
@@ -194,6 +194,9 @@ impl Handle {
         };
         let earlier_values = materials.values_to_mask();
         let mut prepared = PreparedRun { submission, materials };
+        if is_new {
+            self.prepare_rebinding(run, &mut prepared, &again.workspaces)?;
+        }
         self.renew_credentials(&mut prepared, &origin).await?;
         let has_new_values = prepared.materials.values_to_mask() != earlier_values;
         let (handle, has_repository) = (self.clone(), origin.has_repository());

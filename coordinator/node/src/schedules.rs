@@ -3,7 +3,10 @@
 //! The idempotency key of a run contains the planned time. If a new leader repeats a start, there
 //! is no second run. A start that fails is recorded as a failed run with the same key.
 
+pub(crate) mod declarations;
+mod declared;
 pub(crate) mod failures;
+mod reconciler;
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -27,9 +30,11 @@ use tenon_tekton::load::Source;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
+pub use self::declared::ScheduledCommit;
+use self::reconciler::Reconciler;
 use super::Handle;
 use super::membership::stopping_error;
-use crate::object_keys::{SCHEDULE, repository_key, schedule_key};
+use crate::object_keys::{SCHEDULE, schedule_key};
 use crate::repositories::secrets::RunSecrets;
 use crate::repositories::{RepositoryRevision, StartRequest};
 use crate::{StartedRun, blocking, stored};
@@ -124,6 +129,13 @@ pub(crate) fn is_temporary(fault: &Fault) -> bool {
     )
 }
 
+/// Returns whether a schedule may follow the repository that has the name in its source.
+fn belongs_to(schedule: &Schedule, repository: &Repository) -> bool {
+    let declaration = schedule.declaration.as_ref();
+    schedule.namespace == repository.namespace
+        && declaration.is_none_or(|declaration| declaration.registered_ms == repository.created_ms)
+}
+
 fn shorten(message: &str) -> String {
     message.chars().take(MAX_MESSAGE_CHARS).collect()
 }
@@ -137,13 +149,17 @@ impl Handle {
         let Some(member) = self.member() else { return };
         let mut known = (0, Vec::new());
         let mut starts = BackgroundStarts::default();
+        let mut reconciler = Reconciler::default();
         while !*member.ended.borrow() {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if member.standing.raft().role != Role::Leader {
+                reconciler = Reconciler::default();
                 continue;
             }
             if let Err(error) = self.start_due(&mut known, &mut starts).await {
                 tracing::warn!(%error, "cannot start scheduled runs; will retry");
+            } else if let Err(error) = reconciler.start_updates(&self, &known).await {
+                tracing::warn!(%error, "cannot update the schedules of repositories; will retry");
             }
         }
     }
@@ -311,7 +327,7 @@ impl Handle {
         let starter = Starter::new(StarterKind::Schedule, &schedule.name);
         let params = schedule.params.clone();
         if let Some(source) = &schedule.source {
-            let revision = self.fetch_source(&schedule.namespace, source).await?;
+            let revision = self.fetch_source(schedule, source).await?;
             self.handle_overlap(schedule).await?;
             let (pipeline, is_operator) = (source.pipeline.clone(), source.is_from_operator);
             let request = StartRequest { pipeline, params, is_operator, starter, key };
@@ -333,32 +349,29 @@ impl Handle {
         self.submit_run(Box::new(run), origin, key, false, Instant::now() + CHANGE_TIMEOUT).await
     }
 
-    /// Fetches the branch that a schedule of a namespace follows.
+    /// Fetches the branch that a schedule follows.
     async fn fetch_source(
         &self,
-        namespace: &str,
+        schedule: &Schedule,
         source: &RepositorySource,
     ) -> Result<RepositoryRevision> {
-        let repository =
-            self.find_source_repository(namespace, source).await?.ok_or_else(|| {
-                let message =
-                    format!("the namespace {namespace} has no repository {}", source.repository);
-                Fault::new(codes::NOT_FOUND_REPOSITORY, message)
-                    .hint("add it, or remove the schedule")
-            })?;
+        let namespace = &schedule.namespace;
+        let repository = self.find_source_repository(schedule, source).await?.ok_or_else(|| {
+            let message =
+                format!("the namespace {namespace} has no repository {}", source.repository);
+            Fault::new(codes::NOT_FOUND_REPOSITORY, message).hint("add it, or remove the schedule")
+        })?;
         self.fetch_revision(&repository, &source.git_ref).await
     }
 
     /// Returns the repository that a schedule follows, unless it has left the schedule's namespace.
     async fn find_source_repository(
         &self,
-        namespace: &str,
+        schedule: &Schedule,
         source: &RepositorySource,
     ) -> Result<Option<Repository>> {
-        let stored =
-            stored::read::<Repository>(self.clone(), repository_key(&source.repository)).await?;
-        let repository = stored.and_then(|stored| stored.value);
-        Ok(repository.filter(|repository| repository.namespace == namespace))
+        let repository = self.read_repository(&source.repository).await?;
+        Ok(repository.filter(|repository| belongs_to(schedule, repository)))
     }
 
     /// Returns the previous run of a schedule if it is in progress.

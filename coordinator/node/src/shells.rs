@@ -1,32 +1,66 @@
 //! The configuration of a shell for a step (`tenon shell`), which is created from the stored data
 //! of its run.
+//!
+//! A shell for an ended run has copies of the workspaces, and reports nothing. It can therefore change
+//! no claim, cache or status. Submitters can download these files anyway, so only the credentials of
+//! the task itself decide whether they may open it.
 
 use tenon_common::ended_run::{EndedRun, task_runs};
 use tenon_common::rerun::StoredRunInput;
 use tenon_consensus::Role;
 use tenon_engine::RunId;
+use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
 use tenon_fault::{Fault, Result, codes};
-use tenon_intake::PreparedRun;
+use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_proto::agent::v1::{AttemptId, ShellFile, ShellOrder, TaskInvocation};
 use tenon_replica::event_log::DocumentKind;
-use tenon_tekton::pod::Pod;
+use tenon_tekton::k8s::Secret;
+use tenon_tekton::pod::{HostPermission, Pod};
+use tenon_tekton::v1::TaskRun;
 
 use super::Handle;
 use super::documents::document;
 use super::membership::stopping_error;
+use super::origins::trusted_origin;
 
 impl Handle {
     /// Returns the data that an agent needs to open a shell in the environment of an earlier
     /// attempt. The caller must fill in the agent and the placement. Blocks the thread.
     ///
     /// Fails with `unavailable/not-leader` if this coordinator is not the leader, or with
-    /// `conflict/run-active` if the run has not ended.
-    pub fn shell_environment(&self, run: RunId, attempt: &AttemptId) -> Result<ShellOrder> {
+    /// `conflict/run-active` if the run has not ended. If `is_restricted`, fails with
+    /// `denied/repository-secrets` except for a task without credentials in a pull request.
+    pub fn shell_environment(
+        &self,
+        run: RunId,
+        attempt: &AttemptId,
+        is_restricted: bool,
+    ) -> Result<ShellOrder> {
         let member = self.require_member()?;
         if member.standing.raft().role != Role::Leader {
             return Err(self.not_leader());
         }
         let (submission, materials, record) = self.submission(run)?;
+        let origin = trusted_origin(&submission, &materials, &record);
+        let deny = |why: &str| {
+            let message = format!("{why}, so only an operator can open this shell");
+            Fault::new(codes::DENIED_REPOSITORY_SECRETS, message).hint(format!(
+                "ask an operator of the namespace {}, or repeat a failed task on your machine \
+                 with `tenon runs reproduce {run}`",
+                origin.namespace
+            ))
+        };
+        if is_restricted && origin.pull_request.is_none() {
+            let why = format!(
+                "run {run} can use credentials of its repository, and is not for a pull request"
+            );
+            return Err(deny(&why));
+        }
+        if is_restricted && record.objects.is_none() {
+            return Err(deny(&format!(
+                "run {run} has not ended, and a shell could change its result"
+            )));
+        }
         if record.objects.is_none() {
             // The run is in progress. If a breakpoint holds one of its steps, the agent knows the
             // configuration.
@@ -38,6 +72,15 @@ impl Handle {
             document(&member.events, Handle::objects_of(&record)?, DocumentKind::Objects)?;
         let secrets = materials.available_secrets(&[]).into_iter();
         let secrets = secrets.map(|(name, secret)| (name.to_owned(), secret.clone())).collect();
+        // A task can have got a limited Secret after an approval, so all Secrets count as available.
+        let all_secrets = RunMaterials {
+            secrets: materials
+                .secrets
+                .keys()
+                .map(|name| (name.clone(), Secret::default()))
+                .collect(),
+            ..RunMaterials::default()
+        };
         let original =
             StoredRunInput::new(&PreparedRun { submission, materials }, |_| String::new());
         let past = EndedRun::new(original, Some(&objects), "")?;
@@ -46,13 +89,19 @@ impl Handle {
             task_runs(past.objects()).find(|it| it.metadata.name == *name).ok_or_else(|| {
                 Fault::new(codes::NOT_FOUND_ATTEMPT, format!("run {run} has no TaskRun {name:?}"))
             })?;
-        let configuration =
+        let mut configuration =
             past.attempt(task_run, (*number, 0), secrets, &[].into()).map_err(|why| {
                 let message =
                     format!("cannot create the configuration of TaskRun {name}: {}", why.message);
                 Fault::new(codes::CONFLICT_SURROUNDINGS, message)
             })?;
         let pod = Pod::from_json(&configuration.task.pod_json).map_err(Fault::internal)?;
+        if is_restricted {
+            if let Some(credentials) = find_credentials(task_run, &pod, &all_secrets)? {
+                return Err(deny(&format!("TaskRun {name} has {credentials}")));
+            }
+            configuration.task.mask.clear();
+        }
         let claims = pod
             .claims()
             .into_keys()
@@ -77,5 +126,54 @@ impl Handle {
             snapshots: saved.ok_or_else(stopping_error)?,
             request: None,
         })
+    }
+}
+
+/// Describes something with which a shell in a task could reach credentials. Secrets for pulling
+/// images do not count, because only the agent reads them.
+fn find_credentials(
+    task_run: &TaskRun,
+    pod: &Pod,
+    materials: &RunMaterials,
+) -> Result<Option<String>> {
+    let in_containers = Pod { image_pull_secrets: Vec::new(), ..pod.clone() };
+    if let Some(name) = materials.select_secret_names(&in_containers, &[]).first() {
+        return Ok(Some(format!("the Secret {name}")));
+    }
+    let projected = pod.volumes.iter().filter_map(|volume| volume.projected.as_ref());
+    let mut sources = projected.flat_map(|projected| &projected.sources);
+    if sources.any(|source| source.service_account_token.is_some()) {
+        return Ok(Some("an ID token".to_owned()));
+    }
+    if serde_json::to_string(task_run).map_err(Fault::internal)?.contains(HIDDEN_SECRET_MARK) {
+        return Ok(Some("the value of a Secret in a param or result".to_owned()));
+    }
+    let permissions = pod.required_permissions();
+    let reaches_machine = permissions.iter().any(|it| *it != HostPermission::HostNetwork);
+    Ok(reaches_machine.then(|| "special permissions on the agent's machine".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_shell_could_reach_all_credentials_but_those_for_images() {
+        let secrets = [("key".to_owned(), Secret::default())].into();
+        let materials = RunMaterials { secrets, ..RunMaterials::default() };
+        let find = |pod: Value| {
+            let pod = serde_json::from_value(pod).unwrap();
+            find_credentials(&TaskRun::default(), &pod, &materials).unwrap().unwrap_or_default()
+        };
+        assert_eq!(find(json!({"imagePullSecrets": [{"name": "key"}], "hostNetwork": true})), "");
+        assert_eq!(find(json!({"credentialSecrets": ["key"]})), "the Secret key");
+        let sidecar = json!({"envFrom": [{"secretRef": {"name": "key"}}]});
+        assert_eq!(find(json!({"sidecars": [sidecar]})), "the Secret key");
+        let token = json!({"projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}});
+        assert_eq!(find(json!({"volumes": [token]})), "an ID token");
+        let step = json!({"securityContext": {"privileged": true}});
+        assert!(find(json!({"steps": [step]})).starts_with("special permissions"));
     }
 }

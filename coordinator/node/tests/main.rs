@@ -6,6 +6,7 @@ mod api;
 mod archive;
 mod blobs;
 mod cluster;
+mod declared_schedules;
 mod executors;
 mod formats;
 mod guards;

@@ -3,6 +3,7 @@
 use tenon_engine::origin::SENDER_LABEL;
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
+use tenon_proto::run_name::RunName;
 
 /// The maximum length of a search text, in characters.
 const MAX_SEARCH_CHARS: usize = 300;
@@ -21,6 +22,8 @@ pub(crate) struct RunSearch {
     author: String,
     /// The search words, in lower case.
     words: Vec<String>,
+    /// The search text, if it has the form of a run's name.
+    name: Option<RunName>,
 }
 
 impl RunSearch {
@@ -47,6 +50,7 @@ impl RunSearch {
             commit: request.commit.to_lowercase(),
             author: request.author.to_lowercase(),
             words: request.search.split_whitespace().map(str::to_lowercase).collect(),
+            name: RunName::parse(&request.search),
         })
     }
 
@@ -58,7 +62,8 @@ impl RunSearch {
             && self.pull_request.is_none_or(|number| run.pull_request == Some(number))
             && run.commit.starts_with(&self.commit)
             && (self.author.is_empty() || has_author(run, &self.author))
-            && self.words.iter().all(|word| has_word(run, word))
+            && (self.name.as_ref().is_some_and(|name| name.matches(run))
+                || self.words.iter().all(|word| has_word(run, word)))
     }
 
     fn matches_branch(&self, run: &Run) -> bool {

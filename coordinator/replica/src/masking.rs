@@ -312,6 +312,44 @@ pub fn reveal_in_json(json: String, values: Vec<String>) -> Result<String, TooMa
     SecretValues::new(values).reveal_in_json(json)
 }
 
+/// Returns the key of each placeholder in a text, with the secret value that it stands for. The
+/// value is `None` for an encoding or a part of a value.
+pub fn placeholder_values(text: &str, values: Vec<String>) -> BTreeMap<String, Option<String>> {
+    let numbered = SecretValues::new(values).numbered;
+    let mut found = BTreeMap::new();
+    replace_placeholders(text, |key| {
+        let value = || numbered.get(key.parse::<usize>().ok()?).cloned();
+        found.entry(key.to_owned()).or_insert_with(value);
+        None
+    });
+    found
+}
+
+/// Returns the placeholder of each secret value, starting with the longest value.
+pub fn placeholders_by_value(values: Vec<String>) -> Vec<(String, String)> {
+    let numbered = SecretValues::new(values).numbered.into_iter().enumerate();
+    numbered.map(|(number, value)| (value, placeholder(&number.to_string()))).collect()
+}
+
+/// Adapts the placeholders in a JSON text to another run, which has the secret `values`. `wanted`
+/// maps the key of each placeholder to the value that it must stand for in that run.
+pub fn translate_placeholders(
+    json: &str,
+    wanted: &BTreeMap<String, String>,
+    values: Vec<String>,
+) -> String {
+    let numbered = SecretValues::new(values).numbered;
+    replace_placeholders(json, |key| {
+        let value = wanted.get(key)?;
+        if let Some(number) = numbered.iter().position(|known| known == value) {
+            return Some(placeholder(&number.to_string()));
+        }
+        // The value is too short to be masked.
+        let quoted = Value::from(value.as_str()).to_string();
+        Some(quoted[1..quoted.len() - 1].to_owned())
+    })
+}
+
 /// Restores the secret values in a JSON text that also occur in the text `public`. All other
 /// secret values keep their placeholders.
 pub fn reveal_public_values(

@@ -205,6 +205,9 @@ impl Api {
             Ok(found)
         };
         let mut run = self.read(&context, run, read).await?;
+        if self.has_pages && self.node.has_public_url() {
+            run.url = Some(format!("{}/runs/{}", self.node.public_url(), run.id));
+        }
         if context.caller.public_repository.is_some() {
             crate::runs::public::redact_run(&mut run);
         } else {

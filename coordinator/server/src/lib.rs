@@ -46,8 +46,8 @@ use axum::Router;
 use futures_util::{FutureExt, TryFutureExt, TryStreamExt};
 use tenon_fault::{Fault, Result, codes};
 use tenon_limits::{EvictingPool, EvictionOrder, Limit};
-use tenon_node::Handle;
 use tenon_node::audit::Audit;
+use tenon_node::{Handle, NAMESPACE_OBJECT_BYTES};
 use tenon_signin::SignIn;
 use tenon_trust::{PublicCertificate, SharedIdentity};
 use tokio::net::TcpListener;
@@ -122,7 +122,7 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             manifest_bytes: 16 << 20,
-            namespace_object_bytes: 32 << 20,
+            namespace_object_bytes: NAMESPACE_OBJECT_BYTES,
             probe_bytes: 1 << 20,
             max_event_streams: 10_000,
             idle_interval: Duration::from_secs(15),

@@ -206,28 +206,22 @@ impl Api {
         Ok(ListSecretsResponse { secrets })
     }
 
-    /// Fails if a shell in a run could reveal the credentials of a repository, unless the caller is
-    /// an operator and the repository is still in the run's namespace.
-    pub(super) async fn check_shell_secrets(
+    /// Returns whether the caller may only open shells in those tasks of a run that have no
+    /// credentials. Fails if the run has credentials of a repository that has left its namespace.
+    pub(super) async fn is_shell_restricted(
         &self,
         run: RunId,
         context: &RequestContext,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let node = self.node.clone();
         if !blocking(move || node.has_repository_credentials(run)).await? {
-            return Ok(());
+            return Ok(false);
         }
-        let allowed = match as_operator(&context.caller) {
-            Ok(operator) => self.check_run_visible(&operator, run).await,
-            Err(denied) => Err(denied),
-        };
-        allowed.map_err(|_| {
-            let message = format!(
-                "run {run} can use credentials of its repository, so only an operator can open a shell in it"
-            );
-            Fault::new(codes::DENIED_REPOSITORY_SECRETS, message)
-        })?;
-        self.node.check_credentials_of(run).await
+        self.node.check_credentials_of(run).await?;
+        Ok(match as_operator(&context.caller) {
+            Ok(operator) => self.check_run_visible(&operator, run).await.is_err(),
+            Err(_) => true,
+        })
     }
 
     /// Determines the namespace or repository that a request refers to. Fails if the caller has no

@@ -16,10 +16,10 @@ use tenon_steps::config::{CREDENTIALS_KEY, EVENT_REF_ANNOTATION};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, Severity, Source, Span, parse_embedded_tree};
 use tenon_tekton::object::Object;
-use tenon_tekton::v1::{PipelineRun, PipelineSpec, PipelineTask};
+use tenon_tekton::v1::{PipelineRun, PipelineSpec, PipelineTask, WhenExpression};
 
 use super::error::{Error, Result};
-use super::{GIT_SECRET_NAME, RunRequest, documents};
+use super::{GIT_SECRET_NAME, PreparedRun, RunRequest, documents};
 use crate::codes;
 
 /// The annotation of a PipelineRun that names the workspace for the commit of a Git event.
@@ -316,6 +316,29 @@ pub(super) fn add_task(request: &RunRequest, submission: &mut Submission) -> Res
         insert_first(task, spec);
     }
     Ok(())
+}
+
+impl PreparedRun {
+    /// Skips the task that would replace the files of a workspace with the commit.
+    pub fn skip_checkout(&mut self, workspace: &str) {
+        let submission = &mut self.submission;
+        let RunObject::PipelineRun(run) = &mut submission.run else { return };
+        let referenced = submission.pipelines.values_mut().map(|pipeline| &mut pipeline.spec);
+        let specs = run.spec.pipeline_spec.iter_mut().chain(referenced);
+        for task in specs.filter_map(|spec| spec.tasks.first_mut()) {
+            let annotations = task.task_spec.as_ref().map(|spec| &spec.metadata.annotations);
+            if annotations.is_some_and(|all| all.contains_key(EVENT_REF_ANNOTATION))
+                && task.workspaces.iter().any(|binding| binding.workspace == workspace)
+            {
+                task.when = vec![WhenExpression {
+                    input: "replaced files".to_owned(),
+                    operator: "in".to_owned(),
+                    values: vec!["files of the commit".to_owned()],
+                    ..WhenExpression::default()
+                }];
+            }
+        }
+    }
 }
 
 /// Adds a task that all other tasks wait for. It is renamed if its name is in use.

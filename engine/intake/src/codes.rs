@@ -5,6 +5,7 @@ pub use tenon_tekton::codes::*;
 pub const ANNOTATION_CHECKOUT: &str = "annotation/checkout"; // The annotation `tenon.dev/checkout` is invalid.
 pub const ANNOTATION_MISSING: &str = "annotation/missing"; // A Task or Pipeline that an annotation names cannot be fetched.
 pub const ANNOTATION_PIPELINES_AS_CODE: &str = "annotation/pipelines-as-code"; // An annotation of Pipelines-as-Code is invalid or unsupported.
+pub const ANNOTATION_SCHEDULE: &str = "annotation/schedule"; // The annotation `tenon.dev/schedule` is invalid.
 pub const INTERNAL_INTAKE: &str = "internal/intake"; // An internal error occurred while the run was prepared.
 pub const INVALID_AMBIGUOUS: &str = "invalid/ambiguous"; // Several Tasks or Pipelines could be run.
 pub const INVALID_CHOICE: &str = "invalid/choice"; // The documents contain no run at the selected position.

@@ -16,6 +16,7 @@ pub mod codes;
 mod complete;
 mod connections;
 mod copy_steps;
+mod default_approvers;
 mod documents;
 mod draft;
 mod error;

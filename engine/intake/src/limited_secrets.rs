@@ -15,7 +15,7 @@ use tenon_engine::{RunObject, VerifiedOrigin};
 use tenon_tekton::k8s::Secret;
 
 use crate::as_code::AnnotationPattern;
-use crate::{PreparedRun, RunMaterials};
+use crate::{PreparedRun, RunMaterials, default_approvers};
 
 /// The annotation that marks the stand-in for a limited Secret. It only restricts the run, so a user
 /// gains nothing by forging it.
@@ -196,8 +196,8 @@ impl RunMaterials {
 }
 
 impl PreparedRun {
-    /// Removes the limited Secrets that the run does not use or may not get, and keeps their effects
-    /// out of the task cache.
+    /// Removes the limited Secrets that the run does not use or may not get. Keeps the effects of
+    /// the others out of the task cache, and makes the run wait for their approvers.
     pub fn enforce_secret_limits(&mut self, origin: &VerifiedOrigin) {
         let PreparedRun { submission, materials } = self;
         if !submission.to_resolve {
@@ -210,6 +210,9 @@ impl PreparedRun {
             if submission.delegated || !limited.limits.allows_origin(origin, &meter) {
                 limited.secret = None;
             }
+        }
+        if !submission.to_resolve {
+            default_approvers::add(submission, &materials.limited);
         }
         // Other branches reuse the cached results of the main branch. A task with a Secret is only
         // cached if an annotation ignores the Secret.

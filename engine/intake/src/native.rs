@@ -12,7 +12,7 @@ use tenon_tekton::k8s::EnvVar;
 use tenon_tekton::load::{Document, Span};
 use tenon_tekton::pod::NATIVE_IMAGE;
 
-use super::{RunMaterials, checkout};
+use super::{PreparedRun, RunMaterials, checkout};
 
 /// The name of the Secret with the Git credentials of a run's repository. The placeholder
 /// `{{ git_auth_secret }}` refers to it.
@@ -93,6 +93,18 @@ pub fn offer_repository_credentials(
         let is_offered = action.spec.env.iter().any(|known| known.name == REPOSITORY_URL_VARIABLE);
         if action.spec.image == NATIVE_IMAGE && action.metadata.name == GIT_CLONE && !is_offered {
             action.spec.env.extend(variables.iter().cloned());
+        }
+    }
+}
+
+impl PreparedRun {
+    /// Removes the token of the repository, and undoes [`offer_repository_credentials`].
+    pub fn remove_repository_token(&mut self) {
+        self.materials.secrets.remove(GIT_SECRET_NAME);
+        let offered = [REPOSITORY_URL_VARIABLE, REPOSITORY_CREDENTIALS_VARIABLE];
+        let actions = self.submission.step_actions.values_mut();
+        for action in actions.filter(|action| action.spec.image == NATIVE_IMAGE) {
+            action.spec.env.retain(|variable| !offered.contains(&variable.name.as_str()));
         }
     }
 }

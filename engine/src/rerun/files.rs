@@ -4,6 +4,8 @@
 //! Parallel tasks share a directory, so a later snapshot can contain the changes of a failed task.
 //! A task is only kept if the selected snapshots contain its changes.
 
+mod start;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::Object;
@@ -13,6 +15,8 @@ use super::{Rerun, task_runs_by_task};
 use crate::claims::Claim;
 use crate::task_cache::CacheStatus;
 use crate::{Event, Kind};
+use start::FirstUses;
+pub use start::StartFiles;
 
 /// How often the selection may add tasks to a rerun. After that, all tasks run again.
 const MAX_ROUNDS: usize = 32;
@@ -44,6 +48,7 @@ struct ClaimHistory {
     /// The number of versions at the start of each TaskRun that is using the claim.
     running: BTreeMap<String, usize>,
     versions: Vec<Version>,
+    first_uses: FirstUses,
 }
 
 /// The files that an attempt has left in a claim.
@@ -51,6 +56,8 @@ struct Version {
     task: String,
     snapshot: Option<String>,
     is_from_cache: bool,
+    /// Whether the attempt has reached an agent.
+    has_run: bool,
 }
 
 impl FileHistory {
@@ -96,19 +103,25 @@ impl FileHistory {
                 Kind::TaskStart if event.agent.is_some() => {
                     claim.starts.push((user.task.clone(), claim.versions.len()));
                     claim.running.insert(task_run.clone(), claim.versions.len());
+                    claim.first_uses.record_start(task_run, *writes, claim.versions.len());
                 }
-                Kind::TaskLost => _ = claim.running.remove(task_run),
+                Kind::TaskLost => {
+                    claim.running.remove(task_run);
+                    claim.first_uses.record_loss(task_run);
+                }
                 Kind::TaskRetry | Kind::TaskEnd => {
                     let used = event.workspaces.iter().find(|used| used.claim == *name);
                     let restored = used.and_then(|used| used.restored.as_ref());
-                    claim.end_use(task_run, restored.map(|restored| &*restored.snapshot));
+                    let restored = restored.map(|restored| &*restored.snapshot);
+                    claim.end_use(task_run, restored);
+                    claim.first_uses.record_end(task_run, restored);
                     let snapshot =
                         used.and_then(|used| Some(used.saved.as_ref()?.snapshot.clone()));
                     let is_from_cache =
                         event.cache.as_ref().is_some_and(|cache| cache.status == CacheStatus::Hit);
                     if *writes || snapshot.is_some() {
-                        let task = user.task.clone();
-                        claim.versions.push(Version { task, snapshot, is_from_cache });
+                        let (task, has_run) = (user.task.clone(), event.agent.is_some());
+                        claim.versions.push(Version { task, snapshot, is_from_cache, has_run });
                     }
                 }
                 _ => {}

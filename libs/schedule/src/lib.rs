@@ -47,6 +47,10 @@ pub struct Schedule {
     /// The request that the schedule posts instead of submitting `files`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub post: Option<ListenerPost>,
+    /// The file of the repository in `source` that declares the schedule. `None` if a user has added
+    /// the schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declaration: Option<Declaration>,
     /// The names and values of the params for the runs.
     pub params: Vec<(String, String)>,
     /// The file from which the schedule was created, with its repository or machine. Empty if
@@ -83,6 +87,18 @@ pub struct RepositorySource {
     pub pipeline: String,
     /// Whether an operator has added the schedule, so that it may set params for any branch.
     pub is_from_operator: bool,
+}
+
+/// The file in the main branch of a repository that declares a schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Declaration {
+    /// The path of the file in the repository.
+    pub file: String,
+    /// The time at which the repository was added. It distinguishes repositories with the same name.
+    pub registered_ms: i64,
+    /// The error in the latest commit, because of which the schedule keeps its earlier times.
+    pub problem: String,
 }
 
 /// A request to an EventListener in the namespace of the schedule.
@@ -132,6 +148,18 @@ enum PlannedTimes {
     /// The schedule fires at specific hours in the given time zone. The crontab itself is evaluated
     /// as if local time were UTC.
     Local(Crontab, TimeZone),
+}
+
+/// The time from which [`check_cron`] searches for a match. It is the start of the leap year 2024.
+const SEARCH_START_MS: i64 = 1_704_067_200_000;
+
+/// Fails if a cron expression or its time zone is invalid, or if the expression never matches. Without
+/// a time zone, it reads nothing from the machine.
+pub fn check_cron(cron: &str, zone: &str) -> Result<(), String> {
+    let schedule = Schedule { cron: cron.to_owned(), ..Schedule::default() };
+    let first =
+        PlannedTimes::EveryHour(schedule.parse_crontab(zone)?).next_after(SEARCH_START_MS)?;
+    first.map(drop).ok_or_else(|| format!("the schedule {cron:?} never matches any time"))
 }
 
 impl Schedule {

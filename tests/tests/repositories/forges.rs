@@ -1,6 +1,8 @@
 //! Tests of GitHub Apps, GitLab, Bitbucket Cloud and Bitbucket Data Center, from a webhook delivery
 //! to the commit status.
 
+mod github_app;
+
 use std::process::Command;
 
 use base64::Engine as _;
@@ -114,6 +116,9 @@ fn an_app_of_github(world: &World) {
     let headers = format!("{headers}X-GitHub-Hook-Installation-Target-Type: integration\r\n");
     assert_eq!(world.send("app", &headers, &body)["repository"], "second");
     assert_eq!(names(&world.outcome("second", &id)), [NAME]);
+
+    github_app::runs_get_few_rights_and_detailed_checks(world, &it);
+    github_app::runs_read_shared_tasks(world, &second, &app);
 }
 
 fn comments_on_commits(world: &World) {

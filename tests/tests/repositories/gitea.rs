@@ -199,6 +199,7 @@ fn a_company_goes_from_a_private_repository_to_green_commits() {
     a_fork_needs_the_approval_of_a_member(&company);
     only_an_approved_tag_gets_the_protected_secret(&company);
     missing_scopes_of_a_token_are_reported(&company);
+    a_missing_token_for_forks_is_reported(&company);
 }
 
 fn a_member_creates_the_pipeline_with_init(company: &Company) {
@@ -251,7 +252,8 @@ fn one_command_makes_the_main_branch_green(company: &Company) {
     let reading_token = company.gitea.create_token("eve", &["read:repository"]);
     company.fleet.tenon.file("fork-token", &reading_token);
     let options = ["--webhook", "--start", "--fork-token-file", "fork-token"];
-    let added = company.add_repository(&["write:repository", "read:organization"], &options);
+    let scopes = ["write:repository", "write:issue", "read:organization"];
+    let added = company.add_repository(&scopes, &options);
     let report = added.expect(0).stderr;
     assert!(report.contains("gitea accepts the token"), "{report}");
     assert!(report.contains("the token for forks cannot push"), "{report}");
@@ -309,6 +311,15 @@ fn a_member_repeats_a_red_run_and_merges(company: &Company) {
     company.wait_for(&commit, CI, "failure");
     assert!(company.wait_for(&commit, DOCS, "skipped").starts_with("Skipped"));
 
+    company.comment("bob", &number, "/test cj");
+    let request = format!("GET /repos/acme/app/issues/{number}/comments");
+    let mut reply = Value::Null;
+    wait_until("the reply to the typo", || {
+        reply = company.gitea.call("bob", &request, &Value::Null)[1]["body"].clone();
+        reply.is_string()
+    });
+    let expected = "no PipelineRun cj; choose one of ci, docs, release";
+    assert!(reply.as_str().unwrap().ends_with(expected), "{reply}");
     company.comment("bob", &number, "/retest");
     company.wait_for(&commit, CI, "success");
     let merge = format!("POST /repos/acme/app/pulls/{number}/merge");
@@ -378,4 +389,11 @@ fn missing_scopes_of_a_token_are_reported(company: &Company) {
     {
         assert!(report.contains(problem), "{report}");
     }
+}
+
+fn a_missing_token_for_forks_is_reported(company: &Company) {
+    company.fleet.ask(&["repos", "remove", "app"]).expect(0);
+    let report = company.add_repository(&["write:repository"], &[]).expect(0).stderr;
+    assert!(report.contains("private repository has forks"), "{report}");
+    assert!(report.contains("--fork-token-file"), "{report}");
 }

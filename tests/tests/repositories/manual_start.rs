@@ -1,5 +1,7 @@
 //! Tests of runs that a person or a schedule starts from the files of a repository.
 
+use tenon_tests::wait_until;
+
 use super::git;
 use super::world::World;
 
@@ -55,6 +57,28 @@ fn a_person_starts_a_pipeline_for_a_branch_or_a_tag() {
         let refused = world.fleet.ask(&[&["repos", "start", "app"], args].concat()).stderr;
         assert!(refused.contains(problem), "{args:?}: {refused}");
     }
+}
+
+#[test]
+fn a_file_declares_a_schedule_that_validate_checks() {
+    let nightly = |cron: &str| {
+        let metadata = format!("nightly, annotations: {{tenon.dev/schedule: '{cron}'}}");
+        greeting(&metadata, "checking")
+    };
+    let world = World::start();
+    let invalid = world.fleet.tenon.file("invalid.yaml", &nightly("0 24 * * *"));
+    let error = world.fleet.tenon.tenon(&["validate", "-f", invalid.to_str().unwrap()]).stderr;
+    assert!(error.contains("invalid.yaml:3:62: error: tenon.dev/schedule"), "{error}");
+
+    let files = [(".tekton/nightly.yaml", &*nightly("0 3 29 2 *"))];
+    world.repository("app", &["--forge", "github"], &files);
+    let list = || world.fleet.ask(&["schedules", "list"]).stdout;
+    let has_row = || list().lines().any(|row| row.ends_with("T03:00Z  nightly.yaml"));
+    wait_until("the schedule of the file", has_row);
+    let started = world.fleet.json(&["schedules", "start", "app:nightly"]);
+    let id = started["id"].as_str().unwrap();
+    world.ended(id);
+    assert!(world.log(id).contains("schedule schedule"), "{}", world.log(id));
 }
 
 #[test]

@@ -184,7 +184,7 @@ fn a_run_is_listed_while_it_waits_for_its_release_and_for_an_approval() {
     let run = &wait_for_run(&world, "app", &pushed);
     let link = wait_for_status(&world, &commit, "Pending release by a submitter");
     assert!(link.ends_with(&format!("/waiting?run={run}")), "{link}");
-    assert!(tenon(&["waiting"]).contains(&format!("tenon runs release {run}")));
+    assert!(tenon(&["waiting"]).contains("tenon runs release app/deploy#1"));
     assert_eq!(tenon(&["waiting", "-n", "other"]), "nothing is waiting for a person\n");
 
     tenon(&["runs", "release", run]);

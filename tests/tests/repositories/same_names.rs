@@ -49,12 +49,14 @@ fn list(world: &World, options: &[&str]) -> Vec<String> {
     found.as_array().unwrap().iter().map(|run| run["id"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Returns the headlines of the chat messages that the mock server has received.
+/// Returns the headlines of the chat messages that the mock server has received, except for those
+/// about approvals.
 fn chat_headlines(world: &World) -> Vec<String> {
     let messages = world.forge.asked().into_iter().filter(|request| request.path == "/chat");
     let texts =
         messages.map(|it| serde_json::from_slice::<Value>(&it.body).unwrap()["text"].take());
-    texts.map(|text| text.as_str().unwrap().split('*').nth(1).unwrap().to_owned()).collect()
+    let heads = texts.map(|text| text.as_str().unwrap().split('*').nth(1).unwrap().to_owned());
+    heads.filter(|head| !head.ends_with("needs approval")).collect()
 }
 
 #[test]
@@ -104,7 +106,10 @@ fn lists_chat_messages_and_retention_keep_repositories_apart() {
     assert!(list(&world, &["--until", "2020-01-01"]).is_empty());
     world.fleet.ask(&["runs", "list", "--since", "2026-02-30"]).expect(2);
     let table = world.fleet.ask(&["runs", "list", "--pull-request", "7"]).expect(0).stdout;
-    assert!(table.contains(&format!("shop  #7 topic-7  {}  t", &commit[..7])), "{table}");
+    assert!(
+        table.contains(&format!("#7 topic-7  {}  t       shop/build #3", &commit[..7])),
+        "{table}"
+    );
 
     let rules = json!({"rules": [{"keep": 1}]}).to_string();
     let headers = "Content-Type: application/json\r\n";

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Write pipelines", "list graph steps schema trust"),
     ("Inspect results", "artifacts tests trends events badges"),
     ("Manage stored data", "cache claims images secrets retention"),
-    ("Automate runs", "repos listeners schedules waiting sinks executors"),
+    ("Automate runs", "repos orgs listeners schedules waiting sinks executors"),
     ("Operate a cluster", "dev cluster coordinator agent agents pools quotas k3d"),
     ("Control access", "login logout people tokens certificates id-tokens service-accounts audit"),
     ("Get help", "help help-config man completions version"),

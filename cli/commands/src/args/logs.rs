@@ -16,7 +16,7 @@ use tenon_tekton::duration::GoDuration;
     tenon logs latest --task test --step unit --around 4118\n  \
     tenon logs 01J9 -o json --kind task-end,run-end")]
 pub struct LogsArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(default_value = "latest")]
     pub run: String,
 
@@ -141,8 +141,8 @@ impl std::str::FromStr for LogStart {
     tenon events latest --kind task-end,run-end\n  \
     tenon events 01J9 --task test -o pretty")]
 pub struct EventsArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest` [default: all events of a
-    /// cluster, or the latest run of this machine]
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest` [default:
+    /// all events of a cluster, or the latest run of this machine]
     pub run: Option<String>,
 
     /// Continue to print new events, until the selected run ends or you press Ctrl-C

@@ -31,9 +31,11 @@ mod people;
 mod policy;
 mod pools;
 mod project;
+mod orgs;
 mod protect;
 mod quotas;
 mod repos;
+mod reproduce;
 mod resolver;
 mod retention;
 mod reviews;
@@ -86,9 +88,11 @@ pub use people::{LoginArgs, LogoutArgs, PeopleArgs, PeopleCommand, TestRulesArgs
 pub use policy::PolicyArgs;
 pub use pools::{PoolsArgs, PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
 pub use project::{InitProjectArgs, SchemaArgs, TrustProjectArgs};
+pub use orgs::{OrgsArgs, OrgsCommand, OrgsRemoveArgs, OrgsSettings};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use quotas::{QuotasArgs, QuotasCommand, QuotasSetArgs};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs, ReposStartArgs};
+pub use reproduce::{ReproductionBackend, RunsReproduceArgs};
 pub use resolver::{CacheArgs, CacheCommand, CacheLimitsArgs, CacheSelectionArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};
 pub use reviews::{
@@ -209,6 +213,7 @@ pub enum Command {
     Cache(CacheArgs),
     Images(ImagesArgs),
     Repos(ReposArgs),
+    Orgs(OrgsArgs),
     Listeners(ListenersArgs),
     Waiting(WaitingArgs),
     Secrets(SecretsArgs),

@@ -63,6 +63,10 @@ pub struct ReposAddArgs {
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
 
+    /// Give the existing repository with this name the new URL; it keeps its runs and Secrets
+    #[arg(long)]
+    pub change_url: bool,
+
     /// Namespace of the runs [default: "default", or the only namespace that the token permits]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
@@ -84,6 +88,11 @@ pub struct ReposAddArgs {
     /// File with the private key of the GitHub App, or - for stdin
     #[arg(long, value_name = "FILE")]
     pub app_key_file: Option<PathBuf>,
+
+    /// Permission of the GitHub App that runs get, e.g. pull_requests=write, or NAME=none to remove
+    /// it; can be repeated [default: only contents=read]
+    #[arg(long, value_name = "NAME=LEVEL")]
+    pub run_permission: Vec<String>,
 
     /// File with a read-only access token with which the runs of forks clone a private repository,
     /// or - for stdin [default: forks get no token]
@@ -262,7 +271,7 @@ pub struct ReposDeliveriesArgs {
 /// Remove a repository, so that its events start no more runs
 ///
 /// The Secrets and the approved contributors of the repository are removed too. Runs that it has
-/// started are not removed.
+/// started are not removed. A repository of `tenon orgs` is also excluded from its connection.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon repos remove app")]
 pub struct ReposRemoveArgs {

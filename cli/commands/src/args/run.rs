@@ -186,6 +186,10 @@ pub struct RunArgs {
     /// Which options are on the command line, and not in a variable or config file.
     #[arg(skip)]
     pub typed: CommandLineOptions,
+
+    /// Whether `tenon runs reproduce` executes a task of a cluster, on temporary workspaces.
+    #[arg(skip)]
+    pub is_reproduction: bool,
 }
 
 /// Checks a value of `--workspace`, and replaces a leading `~` in its directory by the home

@@ -41,6 +41,7 @@ pub enum RunsCommand {
     #[command(after_help = "Example:\n  tenon runs reject latest -m 'not on a Friday'")]
     Reject(RunsDecideArgs),
     Rerun(RunsRerunArgs),
+    Reproduce(Box<super::RunsReproduceArgs>),
     Release(RunsReleaseArgs),
     Explain(RunsExplainArgs),
     Compare(super::RunsCompareArgs),
@@ -150,9 +151,9 @@ pub struct RunsListArgs {
 /// With -o yaml, the command prints the final PipelineRun or TaskRun and its child objects, as
 /// Tekton would.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  tenon runs show latest -o yaml")]
+#[command(after_help = "Examples:\n  tenon runs show shop/ci#4\n  tenon runs show latest -o yaml")]
 pub struct RunsShowArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(default_value = "latest")]
     pub run: String,
 
@@ -172,7 +173,7 @@ pub struct RunsShowArgs {
     tenon runs cancel 01J9 nightly-x7k2p\n  \
     tenon runs cancel --selector team=web --status pending --dry-run")]
 pub struct RunsCancelArgs {
-    /// The runs: for each its ID, the beginning of its ID, its name, or `latest`
+    /// The runs: for each its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(value_name = "RUN", required_unless_present_any = SELECTION_OPTIONS,
           conflicts_with_all = SELECTION_OPTIONS)]
     pub run: Vec<String>,
@@ -227,7 +228,7 @@ pub struct RunsCancelArgs {
 /// The arguments of `tenon runs approve` and `tenon runs reject`.
 #[derive(Debug, Args)]
 pub struct RunsDecideArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(value_name = "RUN")]
     pub run: String,
 
@@ -269,7 +270,7 @@ pub enum CancelChoice {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon runs rerun 01J9 --from-failed")]
 pub struct RunsRerunArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(value_name = "RUN")]
     pub run: String,
 
@@ -325,7 +326,7 @@ pub struct RunsRerunArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon runs release 01J9 --server http://c1:7070")]
 pub struct RunsReleaseArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(value_name = "RUN")]
     pub run: String,
 
@@ -338,7 +339,7 @@ pub struct RunsReleaseArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon runs explain latest")]
 pub struct RunsExplainArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(default_value = "latest")]
     pub run: String,
 
@@ -362,7 +363,7 @@ pub struct RunsExplainArgs {
     tenon runs files latest source --to out\n  \
     tenon runs files latest source --only target/report.html --to out")]
 pub struct RunsFilesArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(default_value = "latest")]
     pub run: String,
 
@@ -396,7 +397,7 @@ pub struct RunsFilesArgs {
     tenon runs wait latest --timeout 10m\n  \
     tenon runs wait $(tenon run -f pipeline.yaml --detach) && ./deploy")]
 pub struct RunsWaitArgs {
-    /// The runs: for each its ID, the beginning of its ID, its name, or `latest`
+    /// The runs: for each its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(default_value = "latest", value_name = "RUN")]
     pub run: Vec<String>,
 
@@ -444,7 +445,7 @@ pub struct RunsPruneArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon runs pin 01J9 -m 'release 1.4'")]
 pub struct RunsPinArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(value_name = "RUN")]
     pub run: String,
 
@@ -456,7 +457,7 @@ pub struct RunsPinArgs {
 /// The arguments of `tenon runs unpin`.
 #[derive(Debug, Args)]
 pub struct RunsUnpinArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(value_name = "RUN")]
     pub run: String,
 }
@@ -465,7 +466,7 @@ pub struct RunsUnpinArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon runs remove 01J9 nightly-x7k2p")]
 pub struct RunsRemoveArgs {
-    /// The runs: for each its ID, the beginning of its ID, its name, or `latest`
+    /// The runs: for each its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(value_name = "RUN", required = true)]
     pub runs: Vec<String>,
 

@@ -55,7 +55,7 @@ pub struct PipelineScopeArgs {
     tenon runs compare latest\n  \
     tenon runs compare latest --baseline 01J9")]
 pub struct RunsCompareArgs {
-    /// The run: its ID, the beginning of its ID, its name, or `latest`
+    /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(default_value = "latest")]
     pub run: String,
 

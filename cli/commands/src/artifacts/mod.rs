@@ -116,18 +116,21 @@ fn select(
     names: &[String],
 ) -> Result<Vec<Artifact>, Failure> {
     let run = runs.find(run)?;
-    let request = ListArtifactsRequest { run: run.id, ..ListArtifactsRequest::default() };
+    let request = ListArtifactsRequest { run: run.id.clone(), ..ListArtifactsRequest::default() };
     let mut artifacts = source.list(request, usize::MAX)?;
     if artifacts.is_empty() {
-        return Err(Failure::new(Exit::Usage, format!("run {} has no artifacts", run.name))
-            .hint("a task saves the files that its annotation tenon.dev/artifacts names"));
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("run {} has no artifacts", run.shown_name()),
+        )
+        .hint("a task saves the files that its annotation tenon.dev/artifacts names"));
     }
     artifacts.sort_by(|one, other| one.name.cmp(&other.name));
     if let Some(unknown) = names.iter().find(|name| artifacts.iter().all(|it| it.name != **name)) {
         let known: Vec<&str> = artifacts.iter().map(|it| it.name.as_str()).collect();
         return Err(Failure::new(
             Exit::Usage,
-            format!("run {} has no artifact {unknown:?}", run.name),
+            format!("run {} has no artifact {unknown:?}", run.shown_name()),
         )
         .hint(format!("its artifacts are {}", known.join(", "))));
     }

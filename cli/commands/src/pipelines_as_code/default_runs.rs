@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use tenon_intake::as_code::{
-    TriggerKind, annotations, can_start, is_only_for_tags, is_run, run_name, waits_for,
+    TriggerKind, annotations, can_start, is_only_for_tags, is_only_scheduled, is_run, run_name,
+    waits_for,
 };
 use tenon_intake::{CHECKOUT_ANNOTATION, has_checkout};
 use tenon_tekton::flags::FeatureFlags;
@@ -52,7 +53,7 @@ pub fn keep_default_runs(
     let replaced: BTreeSet<&str> = local.filter_map(|run| pipeline_name(run)).collect();
     runs.retain(|run| triggered_pipeline(run, bundle).is_none_or(|name| !replaced.contains(name)));
 
-    let mut runs = choose_runs(args, sources, &loaded, runs)?;
+    let mut runs = choose_runs(args, sources, &loaded, omit_scheduled_runs(runs))?;
     let pipeline = common_pipeline(&runs, bundle);
     if pipeline.is_some() {
         runs.clear();
@@ -63,6 +64,25 @@ pub fn keep_default_runs(
         return Err(input::diagnostics_failure(&loaded.diagnostics));
     }
     Ok(pipeline.filter(|_| bundle.of_kind("Pipeline").count() > 1).map(str::to_owned))
+}
+
+/// Omits the runs that only a schedule starts, unless there are no others.
+fn omit_scheduled_runs(runs: Vec<&Document>) -> Vec<&Document> {
+    let (scheduled, others): (Vec<&Document>, Vec<&Document>) =
+        runs.into_iter().partition(|run| is_only_scheduled(annotations(run)));
+    if others.is_empty() {
+        return scheduled;
+    }
+    scheduled.into_iter().for_each(note_omitted_run);
+    others
+}
+
+fn note_omitted_run(run: &Document) {
+    let name = run_name(run);
+    let condition = waits_for(annotations(run)).unwrap_or_else(|| "a tag".to_owned());
+    terminal::note(&format!(
+        "{name} does not start, because it waits for {condition}; start it with --run {name}"
+    ));
 }
 
 /// Returns the runs for the current branch, or asks the user if the choice is unclear.
@@ -105,13 +125,7 @@ fn choose_runs<'d>(
         };
         return ask_user(problem, &runs);
     }
-    for run in omitted {
-        let name = run_name(run);
-        let condition = waits_for(annotations(run)).unwrap_or_else(|| "a tag".to_owned());
-        terminal::note(&format!(
-            "{name} does not start, because it waits for {condition}; start it with --run {name}"
-        ));
-    }
+    omitted.into_iter().for_each(note_omitted_run);
     Ok(kept)
 }
 

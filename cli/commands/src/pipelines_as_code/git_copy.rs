@@ -10,6 +10,7 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use tempfile::TempDir;
 use tenon_worktree::{Copier, CopyLimits, GitDirectories, check_objects, copy_references};
@@ -45,11 +46,21 @@ impl GitCopy {
 
     /// Returns the output of a Git command in the copy, or `None` if it fails.
     pub fn read(&self, args: &[&str]) -> Option<String> {
+        read_text(self.command(args))
+    }
+
+    /// Returns the path of the copy.
+    pub fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Creates a Git command that uses the copy.
+    pub fn command(&self, args: &[&str]) -> Command {
         let mut command = git_command(self.directory.path(), &["-c", "log.showSignature=false"]);
         command.args(args).env("GIT_DIR", self.directory.path());
         // With a link instead, a symbolic reference could name any file below `objects`.
         command.env("GIT_OBJECT_DIRECTORY", &self.objects);
-        read_text(command)
+        command
     }
 }
 

@@ -68,7 +68,8 @@ impl ProjectGit {
     }
 }
 
-fn find_directories(root: &Path) -> Option<GitDirectories> {
+/// Returns the Git directories of the working tree that begins at `root`.
+pub fn find_directories(root: &Path) -> Option<GitDirectories> {
     // Without this entry, Git would find the repository of a parent directory.
     root.join(".git").symlink_metadata().ok()?;
     let find = |option| root.join(read_path(root, option)?).canonicalize().ok();

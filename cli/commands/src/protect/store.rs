@@ -91,6 +91,15 @@ impl ProtectionStore {
         self.root.join("copies").join(run.to_string())
     }
 
+    /// Creates the directory for the copies of a run that is not stored yet. It is not deleted as an
+    /// orphan while the returned file is open.
+    pub fn reserve_copies(&self, run: RunId) -> Result<File, Failure> {
+        let copies = self.copies(run);
+        let directory = create_private(&copies).and_then(|()| File::open(&copies));
+        let locked = directory.and_then(|directory| directory.lock().map(|()| directory));
+        locked.map_err(|error| io_failure("create", &copies, &error))
+    }
+
     fn file(&self, run: RunId) -> PathBuf {
         self.root.join("runs").join(format!("{run}.json"))
     }
@@ -228,7 +237,11 @@ impl ProtectionStore {
 
     /// Returns whether `run` is the ID of a run that has been removed.
     fn is_orphan(&self, run: &str) -> bool {
-        run.parse().is_ok_and(|run| !self.runs.run_dir(run).exists())
+        let is_reserved = |run| {
+            File::open(self.copies(run))
+                .is_ok_and(|copies| matches!(copies.try_lock(), Err(fs::TryLockError::WouldBlock)))
+        };
+        run.parse().is_ok_and(|run| !self.runs.run_dir(run).exists() && !is_reserved(run))
     }
 
     fn delete_record(&self, run: RunId) -> Result<(), Failure> {

@@ -142,6 +142,11 @@ impl RunSource for ClusterRuns {
         Ok(runs)
     }
 
+    fn page_url(&self, run: &Run) -> Option<String> {
+        let of_coordinator = || format!("{}/runs/{}", self.remote.client.current_node(), run.id);
+        Some(run.url.clone().unwrap_or_else(of_coordinator))
+    }
+
     fn find(&self, text: &str) -> Result<Run, Failure> {
         self.ask(find_run(&self.remote.client, text))
     }
@@ -279,7 +284,7 @@ impl RunSource for ClusterRuns {
     fn release(&self, text: &str) -> Result<Run, Failure> {
         let run = self.find(text)?;
         if run.ended_at.is_some() {
-            return Err(Failure::new(Exit::Usage, format!("run {} has ended", run.id)));
+            return Err(Failure::new(Exit::Usage, format!("run {} has ended", run.name_or_id())));
         }
         self.ask(self.remote.client.release_run(ReleaseRunRequest { id: run.id }))
     }
@@ -411,7 +416,7 @@ fn find_snapshot(run: &Run, workspace: &RunWorkspace) -> Result<SnapshotId, Fail
     Err(match run.ended_at {
         None => {
             Failure::new(Exit::Usage, format!("no task has saved files in workspace {name} yet"))
-                .hint(format!("`tenon runs wait {}` waits for the end of the run", run.id))
+                .hint(format!("`tenon runs wait {}` waits for the end of the run", run.argument()))
         }
         Some(_) => Failure::new(
             Exit::Usage,

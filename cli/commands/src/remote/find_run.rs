@@ -1,8 +1,13 @@
 //! Finds a run of a cluster by its ID, the beginning of its ID, its name, or the word `latest`.
+//!
+//! All commands find the runs of a cluster here. An incomplete name such as `shop/ci` never selects
+//! a run, because it is what a shell leaves of an unquoted `shop/ci #4`.
 
 use tenon_client::Client;
 use tenon_proto::control::v1::{GetRunRequest, ListRunsRequest, Run};
+use tenon_proto::run_name::RunName;
 
+use crate::codes;
 use crate::exit::{Exit, Failure};
 
 /// The number of characters in the ID of a run.
@@ -20,6 +25,13 @@ pub async fn find_run(client: &Client, text: &str) -> Result<Run, Failure> {
             Failure::new(Exit::Usage, "the cluster has no runs yet")
                 .hint("start one with `tenon run`")
         });
+    }
+    if let Some(name) = RunName::parse(text) {
+        return find_numbered(client, &name).await;
+    }
+    // The name of an object contains neither character.
+    if text.contains(['/', '#']) {
+        return Err(incomplete_name_failure(client, text).await);
     }
     let is_id = text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if is_id && text.len() == ID_LENGTH {
@@ -45,6 +57,85 @@ pub async fn find_run(client: &Client, text: &str) -> Result<Run, Failure> {
         Failure::new(Exit::Usage, format!("no run \"{text}\""))
             .hint("`tenon runs list` shows all runs")
     })
+}
+
+/// Returns the only run with a name such as `shop/ci #4` in the namespaces that the user can access.
+async fn find_numbered(client: &Client, name: &RunName) -> Result<Run, Failure> {
+    let namespace = name.namespace.clone().unwrap_or_default();
+    let of_pipeline = pipeline_request(&namespace, &name.repository, &name.pipeline);
+    let mut request = ListRunsRequest {
+        search: name.argument(),
+        page_size: MAX_PAGE_SIZE,
+        ..of_pipeline.clone()
+    };
+    let mut found = Vec::new();
+    loop {
+        let page = client.list_runs(request.clone()).await?;
+        // The search also finds the runs whose titles mention this name.
+        found.extend(page.runs.into_iter().filter(|run| name.matches(run)));
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    if found.len() > 1 {
+        let describe = |run: &Run| {
+            let full = RunName { namespace: Some(run.namespace.clone()), ..name.clone() };
+            format!("{} ({})", full.argument(), run.id)
+        };
+        let choices: Vec<String> = found.iter().map(describe).collect();
+        return Err(Failure::new(Exit::Usage, format!("several runs have the name {name}"))
+            .code(codes::INVALID_AMBIGUOUS_RUN)
+            .hint(format!("add the namespace, or use the ID: {}", choices.join(", "))));
+    }
+    if let Some(run) = found.pop() {
+        return Ok(run);
+    }
+    let hint = match find_newest_name(client, of_pipeline).await {
+        Some(newest) => format!("the newest run of this pipeline is {newest}"),
+        None => "`tenon runs list` shows the runs that you can access".to_owned(),
+    };
+    let failure = Failure::new(Exit::Usage, format!("no run \"{name}\""));
+    Err(failure.code(codes::NOT_FOUND_RUN).hint(hint))
+}
+
+/// Creates the failure for a text that is only a part of a name such as `shop/ci #4`.
+async fn incomplete_name_failure(client: &Client, text: &str) -> Failure {
+    let request = match text.splitn(4, '/').collect::<Vec<_>>()[..] {
+        [repository, pipeline] => Some(pipeline_request("", repository, pipeline)),
+        [namespace, repository, pipeline] => {
+            Some(pipeline_request(namespace, repository, pipeline))
+        }
+        _ => None,
+    };
+    let newest = match request {
+        Some(request) => find_newest_name(client, request).await,
+        None => None,
+    };
+    let example = match newest {
+        Some(newest) => format!("{} for the newest run", newest.argument()),
+        None => "shop/ci#4".to_owned(),
+    };
+    let message = format!("{text:?} is not the complete name of a run");
+    Failure::new(Exit::Usage, message).code(codes::INVALID_RUN_NAME).hint(format!(
+        "write REPOSITORY/PIPELINE#NUMBER, such as {example}; leave out the space before `#`, \
+         because a shell treats the rest of the line as a comment"
+    ))
+}
+
+fn pipeline_request(namespace: &str, repository: &str, pipeline: &str) -> ListRunsRequest {
+    ListRunsRequest {
+        namespace: namespace.to_owned(),
+        repository: repository.to_owned(),
+        pipeline_name: pipeline.to_owned(),
+        ..ListRunsRequest::default()
+    }
+}
+
+/// Returns the name of the newest matching run for a hint, or `None` if it cannot be found.
+async fn find_newest_name(client: &Client, request: ListRunsRequest) -> Option<RunName> {
+    let runs = list_runs(client, ListRunsRequest { page_size: 1, ..request }).await.ok()?;
+    RunName::of(runs.first()?)
 }
 
 /// Returns the newest run with this name. A repository's run is preferred, so that manual runs of

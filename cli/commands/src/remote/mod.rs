@@ -32,7 +32,7 @@ pub use connection_check::check_connections;
 pub use find_run::find_run;
 pub use notice_output::NoticeOutput;
 pub use submit_run::submit_runs;
-pub use transfer::transfer;
+pub use transfer::{TransferError, transfer};
 pub use upload::ignored_files;
 
 /// The name of the file that caches the most recently responsive coordinators, so that the next

@@ -26,6 +26,7 @@ use crate::run::display::{EventFormatter, event_writer};
 use crate::run::next_commands::{NextCommands, upload_flags};
 use crate::run::prepare::{PreparedRequest, find_secrets};
 use crate::run::{RunSettings, watch, worktree};
+use crate::runs::reproduce_command;
 use crate::shell::find_shell_command;
 use crate::signals::{ShutdownMode, Signals};
 use crate::{codes, terminal};
@@ -331,7 +332,8 @@ async fn print_end(
             worktree::explain_missing_repository(&args.workspace, CLUSTER);
         }
         let flags = upload_flags(&args.workspace) + &place;
-        NextCommands::new(exit, shell, &run.id, &flags).print();
+        let reproduce = reproduce_command(run).map(|command| command + &place);
+        NextCommands::new(exit, shell, &run.id, &flags).with_reproduction(reproduce).print();
     }
     Ok(exit)
 }

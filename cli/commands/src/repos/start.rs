@@ -49,6 +49,6 @@ pub fn parse_params(texts: &[String]) -> Result<Vec<ParamValue>, Failure> {
 /// Prints the ID of a new run, and how to follow it.
 pub fn print_started_run(run: &Run, output: Output) -> Result<(), Failure> {
     print_output(output, run, || format!("{}\n", run.id))?;
-    terminal::note(&format!("follow the run with `tenon logs --follow {}`", run.id));
+    terminal::note(&format!("follow the run with `tenon logs --follow {}`", run.argument()));
     Ok(())
 }

@@ -8,7 +8,7 @@ use tenon_agent::backend::Backend;
 use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::owner::Owner;
 use tenon_agent::shell::OnFailure;
-use tenon_agent::{Agent, AgentOptions};
+use tenon_agent::{Agent, AgentOptions, detect};
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::{RunId, Submission};
 use tenon_history::TaskCounts;
@@ -74,7 +74,12 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
     }
     config.on_failure =
         failure_shells.clone().map(|failure_shells| failure_shells as Arc<dyn OnFailure>);
-    let backend = backend::open_backend(&config).await?;
+    // The user has not seen the task of a reproduction, so it never falls back to the host.
+    let backend = if settings.args.is_reproduction {
+        backend::open_backend_or(detect::BackendChoice::Isolated, &config).await?
+    } else {
+        backend::open_backend(&config).await?
+    };
     let (to_agent, inbox) = mpsc::channel(CHANNEL_CAPACITY);
     let (outbox, from_agent) = mpsc::channel(CHANNEL_CAPACITY);
     let (claims, _held) = claim_directories(&settings.state_dir)?;
@@ -299,6 +304,9 @@ impl Session<'_> {
             return Ok((exit, NextCommands::default()));
         }
         find_hints(&finished.objects).iter().for_each(|hint| terminal::note(hint));
+        if args.is_reproduction {
+            return Ok((exit, NextCommands::default()));
+        }
         // After the last run, the name `latest` selects this run.
         let name = if is_last { "latest".to_owned() } else { run_id.to_string() };
         let flags = state_dir_flag(&self.settings.state_dir);
@@ -407,7 +415,8 @@ fn backend_config<'a>(
     runs: &[PreparedRun],
 ) -> Result<BackendConfig<'a>, Failure> {
     let args = &settings.args;
-    let mut policy = create_policy(&args.policy, args.backend, "tenon run")?;
+    let command = if args.is_reproduction { "tenon runs reproduce" } else { "tenon run" };
+    let mut policy = create_policy(&args.policy, args.backend, command)?;
     for run in runs {
         let granted = granted_directories(&args.workspace, &run.submission);
         policy.grants.extend(granted.map(HostPermission::HostPath));

@@ -13,6 +13,7 @@ use crate::terminal;
 pub struct NextCommands {
     shell: Option<String>,
     rerun: Option<String>,
+    reproduce: Option<String>,
 }
 
 impl NextCommands {
@@ -24,7 +25,12 @@ impl NextCommands {
         let shell = shell.filter(|_| has_failed || !is_watched());
         let rerun = (has_failed && !is_watched())
             .then(|| format!("tenon runs rerun {run} --from-failed{flags}"));
-        NextCommands { shell, rerun }
+        NextCommands { shell, rerun, reproduce: None }
+    }
+
+    /// Adds the command that repeats the failed task of a cluster on this machine.
+    pub fn with_reproduction(self, reproduce: Option<String>) -> NextCommands {
+        NextCommands { reproduce: reproduce.filter(|_| self.rerun.is_some()), ..self }
     }
 
     /// Prints the commands to stderr.
@@ -34,6 +40,9 @@ impl NextCommands {
         }
         if let Some(command) = &self.shell {
             terminal::remark(&format!("open a shell in the failed step: {command}"));
+        }
+        if let Some(command) = &self.reproduce {
+            terminal::remark(&format!("repeat the failed task on this machine: {command}"));
         }
         if let Some(command) = &self.rerun {
             terminal::remark(&format!("run the failed tasks again: {command}"));

@@ -165,8 +165,8 @@ pub fn execute_decision(
     let run = runs.decide(&run, &decision)?;
     let done = if approved { "approved" } else { "rejected" };
     print_output(args.output, &RunOutput::new(&run), || match decision.task.as_str() {
-        "" => format!("{} is {done}\n", run.id),
-        task => format!("{task} of {} is {done}\n", run.id),
+        "" => format!("{} is {done}\n", run.name_or_id()),
+        task => format!("{task} of {} is {done}\n", run.name_or_id()),
     })?;
     Ok(Exit::Success)
 }

@@ -55,7 +55,7 @@ pub fn execute_cancel(runs: &dyn RunSource, args: &RunsCancelArgs) -> Result<Exi
         let run = runs.find(name)?;
         let run = runs.cancel(&run, CancelRequest::from_arguments(args, &run))?;
         print_output(args.output, &RunOutput::new(&run), || {
-            format!("{} is being cancelled\n", run.id)
+            format!("{} is being cancelled\n", run.name_or_id())
         })?;
         return Ok(Exit::Success);
     }
@@ -130,7 +130,7 @@ fn find_matching_runs(runs: &dyn RunSource, args: &RunsCancelArgs) -> Result<Vec
 }
 
 fn format_runs(runs: &[Run]) -> String {
-    runs.iter().map(|run| format!("{}  {}  {}\n", run.id, run.status, run.name)).collect()
+    runs.iter().map(|run| format!("{}  {}  {}\n", run.id, run.status, run.shown_name())).collect()
 }
 
 /// Asks the user for confirmation before several runs are cancelled. Returns true without asking if

@@ -71,7 +71,13 @@ fn format_comparison(comparison: &RunComparison) -> String {
     let RunComparison { baseline, run, .. } = comparison;
     let summary = |label: &str, run: &Run| {
         let duration = format_duration(run.duration_ms);
-        [label.to_owned(), run.id.clone(), run.status.clone(), duration, run.name.clone()]
+        [
+            label.to_owned(),
+            run.id.clone(),
+            run.status.clone(),
+            duration,
+            run.shown_name().to_owned(),
+        ]
     };
     let runs = [summary("before", baseline), summary("after", run)];
     let mut text = format_table(&["", "RUN", "STATUS", "DURATION", "NAME"], &runs);

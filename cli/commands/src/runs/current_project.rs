@@ -6,8 +6,10 @@
 use std::path::{Path, PathBuf};
 
 use tenon_history::{Error, Store, Summary};
+use tenon_proto::run_name::RunName;
 
 use crate::exit::{Exit, Failure};
+use crate::{codes, terminal};
 
 /// Files and directories that mark the root directory of a project.
 const ROOT_ENTRIES: [&str; 5] = [".git", ".hg", ".jj", ".tekton", "tenon.toml"];
@@ -60,6 +62,12 @@ impl Project {
 /// Finds a run of this machine by its ID, the beginning of its ID, or its name. The word `latest`
 /// selects the newest run of the current project.
 pub fn find_run(store: &Store, text: &str) -> Result<Summary, Failure> {
+    if let Some(name) = RunName::parse(text) {
+        let message = format!("{name} is a run of a cluster, but no cluster is selected");
+        return Err(Failure::new(Exit::Usage, message)
+            .code(codes::NOT_FOUND_RUN)
+            .hint("select the cluster with --server URL or TENON_SERVER"));
+    }
     let project = Project::current();
     let is_of_project = |run: &Summary| project.as_ref().is_none_or(|it| it.contains(run));
     match (store.find_preferred(text, is_of_project), &project) {
@@ -69,6 +77,20 @@ pub fn find_run(store: &Store, text: &str) -> Result<Summary, Failure> {
             Err(Failure::new(Exit::Usage, message).hint(
                 "`tenon runs list --all` lists the runs of all projects, which you can select by their ID",
             ))
+        }
+        // The text may be what a shell has left of an unquoted `shop/ci #4`.
+        (Ok(run), _) if text.contains('/') => {
+            terminal::note(&format!(
+                "{text} is run {} of this machine; for a run of a cluster, write {text}#NUMBER and \
+                 use --server",
+                run.id
+            ));
+            Ok(run)
+        }
+        (Err(error @ (Error::NotFound(_) | Error::Empty(_))), _) if text.contains('/') => {
+            Err(Failure::from(error).hint(format!(
+                "for a run of a cluster, write {text}#NUMBER without a space, and use --server"
+            )))
         }
         (found, _) => Ok(found?),
     }

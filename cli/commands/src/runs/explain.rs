@@ -38,7 +38,7 @@ pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<E
     });
     print_output(args.output, &value, || {
         let critical_path = format_critical_path(critical_path);
-        format!("{}  {}  {}\n{explained}{critical_path}", run.id, run.name, run.status)
+        format!("{}  {}  {}\n{explained}{critical_path}", run.id, run.shown_name(), run.status)
     })?;
     Ok(Exit::Success)
 }
@@ -114,7 +114,7 @@ impl fmt::Display for RunExplanation {
             f.write_str(&terminal::indent_text(&self.why, 0))?;
         }
         if self.needs_release {
-            writeln!(f, "tenon runs release {}", self.run.id)?;
+            writeln!(f, "tenon runs release {}", self.run.argument())?;
         }
         if self.tasks.is_empty() {
             return Ok(());

@@ -146,7 +146,7 @@ fn explain_missing_files(run: &Run) -> String {
             "the volumes of run {} were on its Kubernetes cluster: let a task upload the files that you need",
             run.id
         ),
-        false => format!("run {} has no workspace with stored files", run.id),
+        false => format!("run {} has no workspace with stored files", run.name_or_id()),
     }
 }
 

@@ -17,13 +17,13 @@ use crate::terminal;
 const DEFAULT_ROWS: usize = 20;
 /// The number of characters of a commit ID that the table shows.
 const SHORT_COMMIT_LENGTH: usize = 7;
-const HEADING: [&str; 12] = [
+const HEADING: [&str; 11] = [
     "ID", "STATUS", "STARTED", "TOOK", "TASKS", "PROJECT", "REPO", "BRANCH", "COMMIT", "AUTHOR",
-    "NUMBER", "NAME",
+    "NAME",
 ];
 /// The columns for the repository, branch, commit and author.
 const ORIGIN_COLUMNS: Range<usize> = 6..10;
-const NUMBER_COLUMN: usize = 10;
+const NAME_COLUMN: usize = 10;
 
 type Row = [String; HEADING.len()];
 
@@ -97,8 +97,8 @@ fn parse_time_option(option: &str, value: Option<&str>) -> Result<String, Failur
 }
 
 /// Formats the table for a terminal with a width of `columns`. If the table is too wide, the
-/// repository, branch, commit, author and number of each run move to a second line. A number alone
-/// gets no second line.
+/// repository, branch, commit and author of each run move to a second line. That line also repeats a
+/// name that does not fit, because the end of the name contains the run's number.
 fn format_rows(mut rows: Vec<Row>, columns: usize) -> String {
     let column_width = |at: usize| {
         let widest = rows.iter().map(|row| width(&row[at])).max().filter(|widest| *widest > 0);
@@ -110,20 +110,16 @@ fn format_rows(mut rows: Vec<Row>, columns: usize) -> String {
     let take_origin = |row: &mut Row| {
         let cells = row[ORIGIN_COLUMNS].iter_mut().map(std::mem::take);
         let origin = cells.filter(|cell| !cell.is_empty()).collect::<Vec<_>>().join("  ");
-        let number = std::mem::take(&mut row[NUMBER_COLUMN]);
-        if origin.is_empty() || number.is_empty() {
-            origin
-        } else {
-            format!("run {number}  {origin}")
-        }
+        (origin, row[NAME_COLUMN].clone())
     };
-    let origins: Vec<String> = rows.iter_mut().map(take_origin).collect();
+    let origins: Vec<(String, String)> = rows.iter_mut().map(take_origin).collect();
     let mut text = String::new();
     // The first line is the heading, which has no origin.
-    let origins = std::iter::once(String::new()).chain(origins);
-    for (line, origin) in format_table(&HEADING, &rows).lines().zip(origins) {
+    let origins = std::iter::once((String::new(), String::new())).chain(origins);
+    for (line, (origin, name)) in format_table(&HEADING, &rows).lines().zip(origins) {
         text.push_str(&format!("{line}\n"));
         if !origin.is_empty() {
+            let origin = if line.contains(&name) { origin } else { format!("{name}  {origin}") };
             text.push_str(&format!("  {}\n", truncate(&origin, columns.saturating_sub(2))));
         }
     }
@@ -143,12 +139,12 @@ fn format_row(run: &Run, project: Option<String>) -> Row {
         format_run_duration(run),
         format_task_counts(run.tasks.unwrap_or_default()),
         project.unwrap_or_default(),
-        run.repository.clone(),
+        // The name of a repository's run normally begins with the repository.
+        if run.shown_name() == run.name { run.repository.clone() } else { String::new() },
         branch,
         run.commit.chars().take(SHORT_COMMIT_LENGTH).collect(),
         run.author.clone(),
-        run.number.map(|number| number.to_string()).unwrap_or_default(),
-        run.name.clone(),
+        run.shown_name().to_owned(),
     ]
 }
 
@@ -208,17 +204,15 @@ mod tests {
             repository: "shop".to_owned(),
             branch: "fix/cart".to_owned(),
             pull_request: Some(7),
-            number: Some(12),
+            display_name: "shop/build #12".to_owned(),
             commit: "3f2a1bc99".to_owned(),
             author: "Ann\u{1b}Lee".to_owned(),
             ..Run::default()
         };
         let table = |columns| format_rows(vec![format_row(&run, None)], columns);
-        assert_eq!(
-            table(80).lines().nth(2),
-            Some(r"  run 12  shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee")
-        );
+        assert!(table(80).lines().nth(1).unwrap().ends_with("  shop/build #12"));
+        assert_eq!(table(80).lines().nth(2), Some(r"  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee"));
         assert_eq!(table(200).lines().count(), 2);
-        assert!(table(200).contains(r"shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee  12"));
+        assert!(table(200).contains(r"#7 fix/cart  3f2a1bc  Ann\u{1b}Lee  shop/build #12"));
     }
 }

@@ -15,6 +15,7 @@ mod list;
 mod local_logs;
 mod local_runs;
 mod removal;
+mod reproduce;
 pub mod rerun;
 mod show;
 mod wait;
@@ -47,7 +48,9 @@ pub use explain::{RunExplanation, TaskHistory, describe_end};
 pub use files::{FilesRequest, Workspace, WorkspaceFiles, read_snapshot};
 pub use kept_attempts::{find_attempts, latest_placement};
 pub use list::format_age;
+pub use local_logs::LocalLogs;
 pub use removal::{RemovableRun, RemovalResult};
+pub use reproduce::reproduce_command;
 
 /// Access to stored runs, either on this machine or on a cluster.
 pub trait RunSource {
@@ -67,6 +70,11 @@ pub trait RunSource {
 
     /// Returns the project directory in which the user started a run, or `None` if it is unknown.
     fn project(&self, _run: &Run) -> Option<String> {
+        None
+    }
+
+    /// Returns the URL of a run's web page. The runs of this machine have none.
+    fn page_url(&self, _run: &Run) -> Option<String> {
         None
     }
 
@@ -258,11 +266,12 @@ pub fn execute_runs(
         RunsCommand::Restore(_) if server.is_some() => Err(protect::requires_local_run()),
         RunsCommand::Restore(args) => protect::restore(&Store::new(state_dir), state_dir, args),
         RunsCommand::List(args) => list::execute_list(runs, args),
-        RunsCommand::Show(args) => show::execute_show(runs, args),
+        RunsCommand::Show(args) => show::execute_show(runs, args, server),
         RunsCommand::Cancel(args) => cancel::execute_cancel(runs, args),
         RunsCommand::Approve(args) => approval::execute_decision(runs, args, true),
         RunsCommand::Reject(args) => approval::execute_decision(runs, args, false),
         RunsCommand::Rerun(args) => runs.rerun(&runs.find(&args.run)?, args),
+        RunsCommand::Reproduce(args) => reproduce::execute_reproduce(args, server, state_dir),
         RunsCommand::Explain(args) => explain::execute_explain(runs, args),
         RunsCommand::Compare(args) => compare::execute_compare(runs, args),
         RunsCommand::Files(args) => files::execute_files(runs, args),
@@ -272,19 +281,19 @@ pub fn execute_runs(
         RunsCommand::Pin(args) => {
             let run = runs.find(&args.run)?;
             runs.pin(&run, Some(args.message.clone().unwrap_or_default()))?;
-            terminal::remark(&format!("{} is pinned", run.id));
+            terminal::remark(&format!("{} is pinned", run.name_or_id()));
             Ok(Exit::Success)
         }
         RunsCommand::Unpin(args) => {
             let run = runs.find(&args.run)?;
             runs.pin(&run, None)?;
-            terminal::remark(&format!("{} is no longer pinned", run.id));
+            terminal::remark(&format!("{} is no longer pinned", run.name_or_id()));
             Ok(Exit::Success)
         }
         RunsCommand::Release(args) => {
             let run = runs.release(&args.run)?;
             print_output(args.output, &RunOutput::new(&run), || {
-                format!("{} is released\n", run.id)
+                format!("{} is released\n", run.name_or_id())
             })?;
             Ok(Exit::Success)
         }

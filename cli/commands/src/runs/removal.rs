@@ -51,7 +51,7 @@ pub fn execute_remove(runs: &dyn RunSource, args: &RunsRemoveArgs) -> Result<Exi
     let found = args.runs.iter().map(|run| Ok(RemovableRun { run: runs.find(run)?, bytes: None }));
     let found = found.collect::<Result<Vec<_>, Failure>>()?;
     if let Some(RemovableRun { run, .. }) = found.iter().find(|past| is_in_progress(&past.run)) {
-        let message = format!("run {} is still in progress", run.id);
+        let message = format!("run {} is still in progress", run.name_or_id());
         return Err(Failure::new(Exit::Usage, message)
             .code(codes::CONFLICT_RUN_ACTIVE)
             .hint("wait for its end, or cancel it with `tenon runs cancel`"));
@@ -67,7 +67,7 @@ pub fn execute_remove(runs: &dyn RunSource, args: &RunsRemoveArgs) -> Result<Exi
 fn format_runs(runs: &[RemovableRun]) -> String {
     let line = |RemovableRun { run, bytes: size }: &RemovableRun| {
         let size = size.map(|size| format!("{:>8}  ", format_size(size))).unwrap_or_default();
-        let name = if run.name.is_empty() { "?" } else { &run.name };
+        let name = if run.name.is_empty() { "?" } else { run.shown_name() };
         format!("{}  {size}{name}\n", run.id)
     };
     runs.iter().map(line).collect()

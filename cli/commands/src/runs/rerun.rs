@@ -171,9 +171,9 @@ impl StoredBackend {
 
 /// The default values of all flags of `tenon run`.
 #[derive(Parser)]
-struct RunDefaults {
+pub struct RunDefaults {
     #[command(flatten)]
-    run: RunArgs,
+    pub run: RunArgs,
 }
 
 /// Parses the flags of `tenon runs rerun` that replace workspaces and Secrets of the original run.

@@ -2,8 +2,9 @@
 
 use serde::Serialize;
 use tenon_proto::control::v1::{Run, RunActivity, RunUsage};
+use tenon_query::pipeline_key;
 use tenon_reporter::follow::Screen;
-use tenon_reporter::pretty::{Options, format_size};
+use tenon_reporter::pretty::{Options, escape_controls, format_size};
 
 use super::activity::format_activity;
 use super::explain::TaskHistory;
@@ -21,8 +22,13 @@ struct RunDetails<'a> {
     activity: RunActivity,
 }
 
-pub fn execute_show(runs: &dyn RunSource, args: &RunsShowArgs) -> Result<Exit, Failure> {
-    let run = runs.find(&args.run)?;
+pub fn execute_show(
+    runs: &dyn RunSource,
+    args: &RunsShowArgs,
+    server: Option<&str>,
+) -> Result<Exit, Failure> {
+    // Lists of runs omit the link.
+    let run = runs.get(&runs.find(&args.run)?)?;
     match args.output {
         Output::Json => {
             let details = RunDetails { run: RunOutput::new(&run), activity: runs.activity(&run)? };
@@ -31,16 +37,20 @@ pub fn execute_show(runs: &dyn RunSource, args: &RunsShowArgs) -> Result<Exit, F
         Output::Yaml => {
             terminal::print_data(&runs.objects(&run)?)?;
         }
-        Output::Pretty => print_details(runs, &run)?,
+        Output::Pretty => {
+            print_details(runs, &run)?;
+            if let Some((command, server)) = super::reproduce_command(&run).zip(server) {
+                let command = format!("{command} --server {server}");
+                terminal::remark(&format!("\nrepeat the failed task on this machine: {command}"));
+            }
+        }
     }
     Ok(Exit::Success)
 }
 
 fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
-    let head = format!("{} {}/{}  {}  {}\n", run.kind, run.namespace, run.name, run.id, run.status);
-    let number =
-        run.number.map(|number| format!("run {number} of pipeline {}\n", run.pipeline_name));
-    let head = head + &number.unwrap_or_default() + &format_activity(&runs.activity(run)?);
+    let link = runs.page_url(run).unwrap_or_default();
+    let head = format_head(run, &link) + &format_activity(&runs.activity(run)?);
     let usage = format_usage(run.usage.unwrap_or_default());
     // Events do not contain the tasks that are still waiting.
     if is_in_progress(run) {
@@ -54,6 +64,41 @@ fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
     terminal::print_events(&summary)?;
     terminal::print(&(TaskHistory::load(runs, run)?.format_caches() + &usage))?;
     runs.report_changes(run)
+}
+
+/// Formats the name and the status of a run, its commit, and the link to its web page.
+fn format_head(run: &Run, link: &str) -> String {
+    let object = format!("{} {}/{}", run.kind, run.namespace, run.name);
+    let (title, object) = match run.shown_name() {
+        name if name == run.name => (object, String::new()),
+        name => (name.to_owned(), object),
+    };
+    let mut text = format!("{}  {}  {}\n", escape_controls(&title), run.id, run.status);
+    let number = run.number.filter(|_| object.is_empty());
+    if let Some(number) = number {
+        text.push_str(&format!("run {number} of pipeline {}\n", run.pipeline_name));
+    }
+    let source = match run.pull_request {
+        Some(number) => format!("pull request {number} from {}", run.branch),
+        None => pipeline_key(run).describe_branch(),
+    };
+    let commit = format!("{:.12} {}", run.commit, run.commit_title);
+    for (name, value) in [
+        ("object", object.as_str()),
+        ("repository", &run.repository),
+        ("ref", &source),
+        ("commit", commit.trim()),
+        ("author", &run.author),
+        ("link", link),
+    ] {
+        if !value.is_empty() {
+            // A line break would prevent opening the link.
+            let columns = if name == "link" { usize::MAX } else { terminal::size().columns };
+            let (start, value) = (format!("  {name:<11}"), escape_controls(value));
+            text.push_str(&terminal::wrap_after(&start, &value, start.len(), columns));
+        }
+    }
+    text
 }
 
 /// Formats in one line which resources a run has used, such as CPU time and memory. Returns an

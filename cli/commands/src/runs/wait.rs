@@ -25,7 +25,7 @@ pub fn execute_wait(runs: &dyn RunSource, args: &RunsWaitArgs) -> Result<Exit, F
         let run = if is_in_progress(&run) { wait_for_end(runs, &run, until)? } else { run };
         answers.extend(serde_json::to_value(RunOutput::new(&run)));
         if is_in_progress(&run) {
-            going_on.push(format!("{} ({})", run.id, run.name));
+            going_on.push(format!("{} ({})", run.id, run.shown_name()));
             continue;
         }
         // An interrupted run has no exit code.
@@ -81,7 +81,7 @@ fn format_result(run: &Run, end: Exit) -> String {
         run.id,
         pad(&run.status, 11),
         format_run_duration(run),
-        run.name
+        run.shown_name()
     )
 }
 

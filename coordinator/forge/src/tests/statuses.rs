@@ -15,6 +15,7 @@ fn commit_statuses_have_the_format_of_each_forge() {
         request: None,
         source_project: "",
         known: "",
+        details: None,
     };
     for (forge, url, told, state, name) in [
         (
@@ -108,6 +109,7 @@ fn gitlab_gets_the_branch_of_a_commit_status() {
             request,
             source_project,
             known: "",
+            details: None,
         };
         let calls = build_status_calls(&server, &status).into_iter();
         calls.map(|call| (call.url, call.body.unwrap())).collect()
@@ -199,6 +201,7 @@ fn a_description_has_no_emoji_and_a_concurrent_update_is_repeated() {
         request: None,
         source_project: "",
         known: "",
+        details: None,
     };
     assert_eq!(
         build_status_calls(&api, &status).remove(0).body.unwrap()["description"],

@@ -24,6 +24,7 @@ use crate::repositories::jobs::{
     CanSelectToken, ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, LoadedCommit, MatchRuns,
     ParseWebhook, SelectRuns, SuggestPipeline,
 };
+use crate::schedules::declarations::ReadDeclarations;
 use crate::secret_size::MeasureSecrets;
 use crate::settings::ParseFlags;
 
@@ -75,6 +76,7 @@ pub(super) fn serve(socket: UnixStream, is_process: bool) -> io::Result<()> {
             ParseWebhook::NAME => worker.execute::<ParseWebhook>(),
             PrepareDraft::NAME => worker.execute::<PrepareDraft>(),
             PrepareNestedRun::NAME => worker.execute::<PrepareNestedRun>(),
+            ReadDeclarations::NAME => worker.execute::<ReadDeclarations>(),
             ReadPolicies::NAME => worker.execute::<ReadPolicies>(),
             ReadSecrets::NAME => worker.execute::<ReadSecrets>(),
             ResolveListener::NAME => worker.execute::<ResolveListener>(),

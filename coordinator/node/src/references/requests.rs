@@ -2,7 +2,7 @@
 //!
 //! The user who submits a run determines which servers this machine contacts. Therefore the
 //! requests do not use the machine's own credentials. In the internal network, they can only reach
-//! servers that the operator has permitted.
+//! servers that the operator has permitted, and the shared repositories of the run's connection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +28,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{CHANGE_TIMEOUT, TURN_TIME};
 use crate::membership::to_wall_clock;
+use crate::repositories::StepError;
+use crate::repositories::shared_repositories::SharedAccess;
 use crate::{Handle, blocking};
 
 /// The backoff for retrying requests to an unresponsive server.
@@ -104,7 +106,7 @@ impl Handle {
         let secret_names: Vec<String> = secret_names.collect();
         let (handle, namespace) = (self.clone(), scope.namespace.to_owned());
         let add_secrets = move || handle.add_stored_secrets(own_secrets, &namespace, secret_names);
-        let resolver = &Resolver::new(resolve::Options {
+        let options = resolve::Options {
             settings: how.settings,
             secrets: blocking(add_secrets).await?,
             commands: BTreeMap::new(),
@@ -112,12 +114,21 @@ impl Handle {
             cache: ReferenceCache::new(&self.options().data_dir),
             login: how.login,
             of_others: Some(AllowedHosts::Only(how.inside)),
-        });
+        };
+        let shared = self.create_shared_resolver(&asked, &options, scope, &mut fetched).await;
+        let (resolver, shared) = (&Resolver::new(options), shared.as_ref());
         let start = now();
         let mut requests = FuturesUnordered::new();
         for (key, question) in asked {
             requests.push(async move {
-                let answer = self.fetch_reference(resolver, &question, scope).await;
+                let authorized = shared
+                    .and_then(|(access, resolver)| Some((resolver, access.authorize(&question)?)));
+                let answer = match authorized {
+                    Some((resolver, question)) => {
+                        self.fetch_reference(resolver, &question, scope).await
+                    }
+                    None => self.fetch_reference(resolver, &question, scope).await,
+                };
                 (key, question, answer)
             });
         }
@@ -143,6 +154,32 @@ impl Handle {
                 .insert(key, FetchedReference { what, text, source, start, duration_ms });
         }
         Ok(fetched)
+    }
+
+    /// Creates the resolver for the references to shared repositories, if the run may read any. A
+    /// temporary failure is recorded in `fetched`, so that the run tries again.
+    async fn create_shared_resolver(
+        &self,
+        asked: &[(String, resolve::Reference)],
+        options: &resolve::Options,
+        scope: &FetchScope<'_>,
+        fetched: &mut FetchedReferences,
+    ) -> Option<(SharedAccess, Resolver)> {
+        let run = scope.waiting_run?;
+        let questions: Vec<_> = asked.iter().map(|(_, question)| question).collect();
+        let access = match self.find_shared_access(run, &questions).await {
+            Ok(access) => access?,
+            Err(error) => {
+                tracing::warn!(%run, %error, "cannot get a token for the shared repositories");
+                if !matches!(error, StepError::Permanent(_)) {
+                    fetched.unavailable_reason = Some(error.to_string());
+                }
+                return None;
+            }
+        };
+        let of_others = Some(AllowedHosts::Only(access.host.iter().cloned().collect()));
+        let options = resolve::Options { secrets: access.secrets(), of_others, ..options.clone() };
+        Some((access, Resolver::new(options)))
     }
 
     /// Fetches one remote reference. For a waiting run, retries an unresponsive server, and shows

@@ -162,8 +162,13 @@ impl<'a> AnnotationFiles<'a> {
         {
             return Ok(None);
         }
-        let there = Repository { url: url.clone(), ..repository.clone() };
         let text = async {
+            let mut there = Repository { url: url.clone(), ..repository.clone() };
+            if !repository.shared.is_empty() {
+                there
+                    .token
+                    .clone_from(&self.handle.with_token_for_sharing(repository).await?.token);
+            }
             let mut checkouts = self.trigger.other_checkouts.0.lock().await;
             let key = (url.clone(), revision.clone());
             let checkout = match checkouts.remove(&key) {
@@ -184,7 +189,9 @@ impl<'a> AnnotationFiles<'a> {
             text
         };
         match text.await {
-            Err(StepError::Temporary(why)) if self.may_retry() => Err(why),
+            Err(StepError::Temporary(why) | StepError::RateLimited(why, _)) if self.may_retry() => {
+                Err(why)
+            }
             text => {
                 let source =
                     |text: String| Source { name: question.name.clone(), text: text.into() };

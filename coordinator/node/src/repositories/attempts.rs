@@ -56,6 +56,7 @@ impl RepositoryWorker {
         let start = self.start_runs(repository, &mut delivery);
         if let Err(error) = cpu_budget::scope(cpu_budget::UNAPPROVED, start).await {
             record_failure(&mut delivery, &error, now().0);
+            self.share_rate_limit(&repository.name, &error);
             tracing::warn!(repository = repository.name, delivery = delivery.id, %error, "a webhook delivery has not started its runs");
             if delivery.stage == Stage::Done && !matches!(error, StepError::MissingCommit(_)) {
                 self.report_failed_delivery(repository, &delivery).await?;

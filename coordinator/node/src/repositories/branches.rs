@@ -7,7 +7,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use tenon_backoff::Backoff;
 use tenon_checks::PollScope;
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name, to_full_ref};
+use tenon_forge::{
+    Activity, BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name, to_full_ref,
+};
 use tokio::time::{Duration, Instant};
 
 use super::deliveries::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES};
@@ -19,6 +21,9 @@ use crate::object_keys::{branches_key, delivery_key};
 const WEBHOOK_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum time to wait between attempts to read the branches of a repository after failures.
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
+/// The interval for a member of a connection whose listing shows no change. Some events, such as a
+/// push to a fork, change nothing in the listing.
+const IDLE_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
 /// The age at which the stored list of a repository's branches is rewritten even if unchanged, in
 /// milliseconds.
 const REFRESH_MS: i64 = 24 * 3_600_000;
@@ -36,6 +41,15 @@ pub struct ComparisonSchedule {
     access: String,
     /// Whether the earlier failures happened with other settings, and therefore do not count.
     has_new_access: bool,
+    /// For a member of a connection: its stamp at the last poll, and when it is polled regardless.
+    rest: Option<(String, Instant)>,
+}
+
+/// Returns a number between 0 and 1 that spreads the polls of repositories over an interval.
+fn stagger(name: &str) -> f64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    f64::from(u16::try_from(hasher.finish() >> 48).unwrap_or_default()) / 65_536.0
 }
 
 impl ComparisonSchedule {
@@ -44,13 +58,17 @@ impl ComparisonSchedule {
     /// snapshot is the baseline for detecting pushes.
     fn new(repository: &Repository, interval: Duration) -> ComparisonSchedule {
         let age_ms = u64::try_from(now().0 - repository.created_ms).unwrap_or_default();
-        let mut hasher = DefaultHasher::new();
-        repository.name.hash(&mut hasher);
-        let share = f64::from(u16::try_from(hasher.finish() >> 48).unwrap_or_default()) / 65_536.0;
         let is_new = Duration::from_millis(age_ms) < interval;
-        let wait = if is_new { Duration::ZERO } else { interval.mul_f64(share) };
+        let wait =
+            if is_new { Duration::ZERO } else { interval.mul_f64(stagger(&repository.name)) };
         let access = repository.access_digest();
-        ComparisonSchedule { interval, due: Instant::now() + wait, access, has_new_access: false }
+        ComparisonSchedule {
+            interval,
+            due: Instant::now() + wait,
+            access,
+            has_new_access: false,
+            rest: None,
+        }
     }
 
     /// Returns whether it is time to compare the branches of a repository. Creates or updates the
@@ -70,11 +88,32 @@ impl ComparisonSchedule {
                     due: Instant::now(),
                     access,
                     has_new_access,
+                    rest: None,
                 });
             }
             (Some(interval), None) => *known = Some(ComparisonSchedule::new(repository, interval)),
         }
         known.as_ref().is_some_and(|schedule| schedule.due <= Instant::now())
+    }
+
+    /// Returns whether the listing of a connection shows that a due poll would find nothing.
+    pub fn is_resting(&self, activity: Option<&Activity>) -> bool {
+        activity.zip(self.rest.as_ref()).is_some_and(|(activity, (stamp, until))| {
+            activity.stamp == *stamp
+                && activity.active_until_ms < now().0
+                && *until > Instant::now()
+        })
+    }
+
+    /// Records what the listing showed when a poll began. The first rest is staggered.
+    pub fn rest(&mut self, name: &str, activity: Option<Activity>) {
+        let now = Instant::now();
+        let until = match &self.rest {
+            None => now + IDLE_INTERVAL.mul_f64(stagger(name)),
+            Some((_, until)) if *until > now => *until,
+            Some(_) => now + IDLE_INTERVAL,
+        };
+        self.rest = activity.map(|activity| (activity.stamp, until));
     }
 
     /// Sets the time of the next comparison. The interval doubles with each consecutive failure.
@@ -156,6 +195,7 @@ impl RepositoryWorker {
         match self.compare_requests(repository, scope, has_changed).await {
             Ok(is_listed) => later.has_requests |= is_listed,
             Err(error) => {
+                self.share_rate_limit(&repository.name, &error);
                 tracing::warn!(repository = repository.name, %error, "cannot compare the open pull requests; will retry");
             }
         }
@@ -298,6 +338,17 @@ pub fn parse_ls_remote(text: &str) -> BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_of_a_connection_rests_until_its_listing_changes() {
+        let mut schedule = ComparisonSchedule::new(&Repository::default(), Duration::ZERO);
+        let idle = Activity { stamp: "a".to_owned(), ..Activity::default() };
+        assert!(!schedule.is_resting(Some(&idle)));
+        schedule.rest("app", Some(idle.clone()));
+        assert!(schedule.is_resting(Some(&idle)) && !schedule.is_resting(None));
+        assert!(!schedule.is_resting(Some(&Activity { stamp: "b".to_owned(), ..idle.clone() })));
+        assert!(!schedule.is_resting(Some(&Activity { active_until_ms: i64::MAX, ..idle })));
+    }
 
     #[test]
     fn a_new_token_ends_the_backoff() {

@@ -2,14 +2,15 @@
 
 use tenon_checks::{Check, Inbox, SendOutcome, ShownStatus, Status, StatusHost, Verdict};
 use tenon_forge::{
-    ApiCall, CallOutcome, CommitState, CommitStatus, Forge, RepositoryApi, build_status_calls,
-    hide_approver_addresses, parse_check_run_id,
+    ApiCall, CallOutcome, CommitState, CommitStatus, Forge, RepositoryApi, RunDetails,
+    build_annotation_calls, build_status_calls, hide_approver_addresses, parse_check_run_id,
 };
 use tenon_webclient::HttpResponse;
 
 use super::StepError;
+use super::check_details::read_details;
 use super::check_store::CheckStore;
-use super::forge_requests::{accepts_skipped_state, read_outcome, send_query};
+use super::forge_requests::{accepts_skipped_state, read_outcome, send_query, send_required};
 use super::run_verdicts::read_verdict;
 use super::status_queue::StatusQueue;
 use super::verified_origin::find_id;
@@ -47,10 +48,19 @@ impl StatusHost for CheckStore<'_> {
         if !self.has_credentials() {
             return SendOutcome::Rejected(NO_TOKEN.to_owned());
         }
-        if !self.worker.is_leader() || self.is_paused() {
+        let inbox = self.inbox(commit);
+        let details = if self.repository.app.is_some() {
+            read_details(&self.worker.handle, status).await
+        } else {
+            None
+        };
+        // Reading a long log takes time, in which the commit may have got further checks.
+        let is_outdated = status.verdict.is_green() && self.inbox(commit) != inbox;
+        if is_outdated || !self.worker.is_leader() || self.is_paused() {
             return SendOutcome::Postponed;
         }
-        let (label, outcome) = match self.try_to_send(commit, forge, status, previous).await {
+        let sent = self.try_to_send(commit, forge, status, previous, details.as_ref()).await;
+        let (label, outcome) = match sent {
             Ok(id) => {
                 self.with_queue(StatusQueue::end_pause);
                 ("accepted", SendOutcome::Accepted(id))
@@ -84,6 +94,7 @@ impl CheckStore<'_> {
         forge: Option<Forge>,
         status: &Status,
         previous: Option<&ShownStatus>,
+        details: Option<&RunDetails>,
     ) -> Result<String, StepError> {
         let repository = self.worker.handle.with_current_token(self.repository).await;
         let repository = repository.inspect_err(|_| self.with_queue(|queue| queue.pause(None)))?;
@@ -99,7 +110,7 @@ impl CheckStore<'_> {
         };
         // A check run that may be completed cannot become unfinished again.
         let updated = previous.filter(|previous| previous.state.is_some() || verdict.is_final());
-        let request = CommitStatus {
+        let mut request = CommitStatus {
             commit,
             name,
             verdict: verdict.state,
@@ -110,6 +121,7 @@ impl CheckStore<'_> {
             request: place.request,
             source_project: &place.source_project,
             known: updated.map_or("", |previous| &previous.id),
+            details,
         };
         let mut response = self.send_calls(build_status_calls(&api, &request)).await?;
         match response.status {
@@ -125,9 +137,11 @@ impl CheckStore<'_> {
             }
             // The forge refuses the text, or the check run belongs to another App.
             code if code == 422 || matches!(code, 403 | 404) && !request.known.is_empty() => {
-                let text = if code == 422 { PLAIN_TEXT } else { request.text };
-                let plain = CommitStatus { text, known: "", ..request };
-                response = self.send_calls(build_status_calls(&api, &plain)).await?;
+                request.known = "";
+                if code == 422 {
+                    (request.text, request.details) = (PLAIN_TEXT, None);
+                }
+                response = self.send_calls(build_status_calls(&api, &request)).await?;
             }
             _ => {}
         }
@@ -135,9 +149,22 @@ impl CheckStore<'_> {
         let is_optional = !place.source_project.is_empty()
             && response.status != 401
             && (verdict.state == CommitState::Running || request.is_skipped);
-        match read_outcome(&response) {
-            CallOutcome::Refused(why) if !is_optional => Err(StepError::Permanent(why)),
-            _ => Ok(parse_check_run_id(&api, &response.text()).unwrap_or_default()),
+        if let (CallOutcome::Refused(why), false) = (read_outcome(&response), is_optional) {
+            return Err(StepError::Permanent(why));
+        }
+        let id = parse_check_run_id(&api, &response.text()).unwrap_or_default();
+        self.send_annotations(&api, &CommitStatus { known: &id, ..request }).await;
+        Ok(id)
+    }
+
+    /// Annotates a check run that has its conclusion. A failure is only logged, because a repetition
+    /// would add the accepted annotations again.
+    async fn send_annotations(&self, api: &RepositoryApi<'_>, status: &CommitStatus<'_>) {
+        for call in build_annotation_calls(api, status) {
+            if let Err(error) = send_required(&self.worker.client, call).await {
+                tracing::warn!(repository = self.repository.name, %error, "cannot annotate the failed tests of a check");
+                return;
+            }
         }
     }
 

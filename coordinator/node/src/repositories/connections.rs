@@ -72,6 +72,13 @@ impl Handle {
         &self,
         repository: &Repository,
     ) -> Result<GitConfig, StepError> {
+        if repository.is_replaced() {
+            return Err(StepError::Permanent(format!(
+                "another repository now has this URL, and must not get the Secrets of the earlier \
+                 one; remove that with `tenon repos remove {}`",
+                repository.name
+            )));
+        }
         let mut git = create_git_config(repository);
         if repository.has_restricted_addresses {
             let restricted = git.restrict(&self.shared_hosts(), &self.checkout_dir()).await;

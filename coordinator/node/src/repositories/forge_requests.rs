@@ -4,11 +4,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use tenon_forge::{
     ApiCall, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, PullRequest, Repository,
-    RepositoryApi, build_access_token_call, build_commit_pull_requests_call,
+    RepositoryApi, TokenScope, build_access_token_call, build_commit_pull_requests_call,
     build_installation_call, build_permission_call, build_pull_request_call,
-    build_team_members_call, build_teams_call, build_version_call, find_open_pull_request,
-    has_skipped_state, interpret_response, parse_access_token, parse_permission,
-    parse_writing_teams, to_web_url,
+    build_team_members_call, build_teams_call, build_version_call, find_merged_pull_request,
+    find_open_pull_request, has_skipped_state, interpret_response, parse_access_token,
+    parse_permission, parse_writing_teams, to_web_url,
 };
 use tenon_webclient::{Client, HttpResponse, Request, Url};
 
@@ -65,19 +65,25 @@ pub fn read_outcome(answer: &HttpResponse) -> CallOutcome {
 /// Returns the configuration of the repository with an access token. If the repository has a GitHub
 /// App, the token is requested from GitHub.
 pub async fn with_token(client: &Client, repository: &Repository) -> Result<Repository, StepError> {
-    Ok(with_expiring_token(client, repository).await?.0)
+    Ok(with_expiring_token(client, repository, TokenScope::Coordinator).await?.0)
 }
 
-/// Like [`with_token`], but also returns the time at which the token expires, if GitHub states it.
+/// Like [`with_token`], with the rights of `scope`. Also returns the time at which the token expires,
+/// if GitHub states it.
 pub async fn with_expiring_token(
     client: &Client,
     repository: &Repository,
+    scope: TokenScope,
 ) -> Result<(Repository, Option<jiff::Timestamp>), StepError> {
     let Some(app) = &repository.app else { return Ok((repository.clone(), None)) };
     let with = |token: String| Repository { token: Some(token), ..repository.clone() };
+    let further = match scope {
+        TokenScope::Granted => ", and has each permission that --run-permission gives to its runs",
+        TokenScope::Coordinator | TokenScope::Read => "",
+    };
     let about = |error: StepError| match error {
         StepError::Permanent(why) => StepError::Permanent(format!(
-            "GitHub did not create a token for the App {} ({why}); check that the App is installed for this repository",
+            "GitHub did not create a token for the App {} ({why}); check that the App is installed for this repository{further}",
             app.id
         )),
         other => other,
@@ -93,9 +99,22 @@ pub async fn with_expiring_token(
     let nonsense = || {
         StepError::Temporary("cannot read GitHub's response to the request for a token".to_owned())
     };
-    let call = build_access_token_call(&api, &installation.text(), found_at.path())
-        .ok_or_else(nonsense)?;
-    let answer = send_required(client, call).await.map_err(about)?;
+    let build_call = |settings: &Repository| {
+        build_access_token_call(&api, &installation.text(), found_at.path(), settings, scope)
+            .ok_or_else(nonsense)
+    };
+    let answer = match send_required(client, build_call(repository)?).await {
+        // A shared repository that was just deleted must not stop the runs that do not need it.
+        Err(StepError::Permanent(error))
+            if scope == TokenScope::Read && !repository.shared.is_empty() =>
+        {
+            tracing::warn!(repository = repository.name, %error, "cannot get a token for the shared repositories");
+            let alone = Repository { shared: [].into(), ..repository.clone() };
+            send_required(client, build_call(&alone)?).await
+        }
+        answer => answer,
+    };
+    let answer = answer.map_err(about)?;
     let (token, expires_at) = parse_access_token(&answer.text()).ok_or_else(nonsense)?;
     Ok((with(token), expires_at.parse().ok()))
 }
@@ -251,6 +270,19 @@ pub async fn fetch_pull_request(
     let api = repository.forge_api(forge)?;
     let answer = send(client, build_commit_pull_requests_call(&api, event)?).await.ok()?;
     answer.is_success().then(|| find_open_pull_request(&answer.text(), &event.commit))?
+}
+
+/// Returns the number of the pull request whose merge has caused a push. Only GitHub is asked.
+pub async fn fetch_merged_request(
+    client: &Client,
+    repository: &Repository,
+    forge: Option<Forge>,
+    event: &Event,
+) -> Result<Option<u64>, StepError> {
+    let api = repository.forge_api(forge);
+    let call = api.and_then(|api| build_commit_pull_requests_call(&api, event));
+    let Some(call) = call else { return Ok(None) };
+    Ok(find_merged_pull_request(&send_query(client, call).await?.text(), &event.commit))
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
-//! Asks the Git server whether the token for forks can write.
+//! Asks the Git server whether forks need a token, and whether their token can write.
 //!
 //! The APIs of forges report the rights of a token's user, but not its scopes. Git's protocol shows
 //! both: a server begins a push only for credentials that may push. No commits are sent.
 
 use std::time::Duration;
 
+use serde_json::Value;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{ApiCall, CallOutcome, Forge, Repository, to_web_url};
 use tenon_proto::control::v1::RepositoryCheck;
@@ -22,6 +23,8 @@ const PUSH_ACCEPTED: &str = "application/x-git-receive-pack-advertisement";
 const CAN_WRITE: &str =
     "the token for forks can write, because the Git server accepts it for pushes";
 const NO_ANSWER: &str = "the Git server did not say whether the token for forks can push";
+const NEEDS_TOKEN: &str = "this private repository has forks, whose pull requests cannot clone it \
+    until an operator adds a token that can only read it";
 
 impl Handle {
     /// Fails unless the Git server refuses pushes with the repository's token for forks.
@@ -48,9 +51,14 @@ impl Handle {
 }
 
 /// Reports for `tenon repos test` whether the stored token for forks can push. Returns `None` if
-/// the repository has no such token.
+/// the repository neither has nor needs such a token.
 pub async fn check_fork_token(client: &Client, repository: &Repository) -> Option<RepositoryCheck> {
-    repository.fork_token.as_ref()?;
+    if repository.fork_token.is_none() {
+        return has_private_forks(client, repository).await.then(|| RepositoryCheck {
+            command: repository_command(repository, "--fork-token-file FILE"),
+            ..unchecked("forks", NEEDS_TOKEN)
+        });
+    }
     Some(match can_push(client, repository).await {
         Some(false) => check(
             "forks",
@@ -63,6 +71,18 @@ pub async fn check_fork_token(client: &Client, repository: &Repository) -> Optio
         },
         None => unchecked("forks", NO_ANSWER),
     })
+}
+
+/// Returns whether GitHub, GitLab or Gitea says that a repository is private and has forks.
+async fn has_private_forks(client: &Client, repository: &Repository) -> bool {
+    let Some(api) = repository.forge_api(None) else { return false };
+    let request = tokio::time::timeout(REQUEST_TIMEOUT, send(client, api.build_repository_call()));
+    let Ok(Ok(response)) = request.await else { return false };
+    let details: Value = serde_json::from_str(&response.text()).unwrap_or_default();
+    let is_private = details["private"] == true
+        || details["internal"] == true
+        || details["visibility"].as_str().is_some_and(|visibility| visibility != "public");
+    is_private && details["forks_count"].as_u64().is_some_and(|forks| forks > 0)
 }
 
 /// Returns whether the token for forks may push, or `None` if the server gives no clear answer.

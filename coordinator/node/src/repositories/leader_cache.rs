@@ -12,6 +12,7 @@ use super::backlog::Backlog;
 use super::branches::ComparisonSchedule;
 use super::changed_runs::KnownRuns;
 use super::deliveries::stored_size;
+use super::organisations::{CONNECTION, CONNECTION_STATE, TrackedConnection};
 use super::status_queue::StatusQueue;
 use super::{RepositoryWorker, WorkerState, change_deadline, lock};
 use crate::blocking;
@@ -22,6 +23,7 @@ pub(super) struct LeaderCache {
     /// The version of the stored objects that this cache reflects.
     seen: Option<u64>,
     pub repositories: BTreeMap<String, Arc<Repository>>,
+    pub connections: BTreeMap<String, TrackedConnection>,
     /// The waiting deliveries, by their repository and ID.
     pub open: BTreeMap<(String, String), OpenDelivery>,
     /// The repositories whose stored deliveries must be examined, even if none is waiting.
@@ -53,10 +55,12 @@ impl RepositoryWorker {
             return Ok(());
         };
         let (mut runs, mut has_changed_repository) = (BTreeSet::new(), false);
+        let mut has_new_listing = false;
         for (_, changed) in changed {
             match changed {
                 ChangedSubject::Object(key) => match (&*key.kind, deliveries_in(&key)) {
-                    (REPOSITORY, _) => has_changed_repository = true,
+                    (REPOSITORY | CONNECTION, _) => has_changed_repository = true,
+                    (CONNECTION_STATE, _) => has_new_listing = true,
                     (DELIVERY, Some(name)) => self.reload_delivery(cache, name, &key.name).await?,
                     (CommitChecks::KIND, Some(name)) => {
                         self.with_queue(name, |queue| queue.push_changed(&key.name));
@@ -70,6 +74,8 @@ impl RepositoryWorker {
         }
         if has_changed_repository {
             self.reload_repositories(cache).await?;
+        } else if has_new_listing {
+            self.reload_connections(cache).await?;
         }
         self.queue_commits_of(cache, runs).await?;
         cache.seen = Some(version);
@@ -102,8 +108,11 @@ impl RepositoryWorker {
 
     async fn reload_repositories(&self, cache: &mut LeaderCache) -> Result<()> {
         let mut all = BTreeMap::new();
-        for repository in self.all::<Repository>(REPOSITORY, None).await? {
+        self.reload_connections(cache).await?;
+        for repository in self.handle.read_repositories().await? {
             let name = repository.name.clone();
+            let pause = cache.connection_of(&repository).map(|connection| connection.pause.clone());
+            self.with_queue(&name, |queue| queue.shared_pause = pause);
             if cache.repositories.get(&name).is_none_or(|known| **known != repository) {
                 self.with_queue(&name, StatusQueue::restart);
                 cache.needs_cleanup.insert(name.clone());

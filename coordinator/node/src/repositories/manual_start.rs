@@ -35,8 +35,11 @@ use crate::{Handle, StartedRun, cpu_budget};
 const MAX_REF_BYTES: usize = 255;
 /// The time after which no further pipeline of a list is checked for the right to set its params.
 const REFUSAL_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+const PARAMS_HINT: &str = "ask an operator of the namespace to start it, or list the permitted \
+    values in the param's `enum`, from which every submitter can choose";
 
 /// A request to start a PipelineRun of a repository.
+#[derive(Clone)]
 pub struct StartRequest {
     /// The name of the PipelineRun. Can be empty if the files contain only one.
     pub pipeline: String,
@@ -62,9 +65,7 @@ impl StartRequest {
         }
         let message = "the run can use Secrets or the token of its repository, so only an \
                        operator can set its params";
-        Err(Fault::new(codes::DENIED_PARAMS, message)
-            .hint("start the pipeline without params, or push the values to the branch")
-            .field("params"))
+        Err(Fault::new(codes::DENIED_PARAMS, message).hint(PARAMS_HINT).field("params"))
     }
 }
 
@@ -88,6 +89,11 @@ impl RepositoryRevision {
     /// Returns the full name of the branch or tag.
     pub fn git_ref(&self) -> String {
         self.push.full_ref()
+    }
+
+    /// Returns the pipeline files of the commit.
+    pub(crate) fn sources(&self) -> &[Source] {
+        &self.sources
     }
 
     /// Returns the event that the run of a request sees.
@@ -132,9 +138,7 @@ impl RepositoryRevision {
             "params can reach scripts, so only an operator can set them for {}",
             self.push.target_branch
         );
-        Err(Fault::new(codes::DENIED_PARAMS, message)
-            .hint("start the pipeline without params, or choose another branch")
-            .field("params"))
+        Err(Fault::new(codes::DENIED_PARAMS, message).hint(PARAMS_HINT).field("params"))
     }
 
     /// Returns all PipelineRuns of the commit, or only those with the name `only`. Fails if there are
@@ -154,20 +158,43 @@ impl RepositoryRevision {
 
     /// Checks the pipeline and the params of a request, and returns the name of the pipeline.
     pub fn check_request(&self, request: &StartRequest) -> Result<String> {
-        if !request.params.is_empty() {
+        let pipeline = self.find_pipeline(&request.pipeline)?;
+        if !have_enums(&pipeline, &request.params) {
             self.check_may_set_params(request.is_operator)?;
         }
-        let pipelines =
-            self.list_pipelines(Some(&*request.pipeline).filter(|name| !name.is_empty()))?;
+        check_params(&pipeline, &request.params)?;
+        Ok(pipeline.name)
+    }
+
+    /// Gives a request the rights of an operator's if it only selects values that the files list.
+    fn trust_listed_values(&self, request: &StartRequest) -> Result<StartRequest> {
+        let mut request = request.clone();
+        if request.has_params_of_submitter() {
+            let pipeline = self.find_pipeline(&request.pipeline)?;
+            check_params(&pipeline, &request.params)?;
+            request.is_operator = have_enums(&pipeline, &request.params);
+        }
+        Ok(request)
+    }
+
+    /// Returns the pipeline with a name, or the only one if the name is empty.
+    fn find_pipeline(&self, name: &str) -> Result<RepositoryPipeline> {
+        let pipelines = self.list_pipelines(Some(name).filter(|name| !name.is_empty()))?;
         let [pipeline] = &pipelines[..] else {
             let message = format!("{} has several PipelineRuns", self.push.target_branch);
             return Err(Fault::new(codes::INVALID_REPOSITORY_FILES, message)
                 .hint(suggest_pipelines(&pipelines))
                 .field("pipeline"));
         };
-        check_params(pipeline, &request.params)?;
-        Ok(pipeline.name.clone())
+        Ok(pipeline.clone())
     }
+}
+
+/// Returns whether the pipeline declares an `enum` for each of the given params.
+fn have_enums(pipeline: &RepositoryPipeline, given: &[(String, String)]) -> bool {
+    let has_enum: BTreeMap<&str, bool> =
+        pipeline.params.iter().map(|param| (&*param.name, !param.choices.is_empty())).collect();
+    given.iter().all(|(name, _)| has_enum.get(name.as_str()) == Some(&true))
 }
 
 /// Fails if a param is unknown or has a value outside its `enum`, or if a required param is missing.
@@ -280,6 +307,7 @@ impl Handle {
         revision: &RepositoryRevision,
         request: &StartRequest,
     ) -> Result<StartedRun> {
+        let request = &revision.trust_listed_values(request)?;
         let (selected, parser, files) = self.expand_revision(revision, request).await?;
         let delivery = Delivery::default();
         let event = revision.to_event(request);
@@ -294,6 +322,7 @@ impl Handle {
         revision: &RepositoryRevision,
         request: &StartRequest,
     ) -> Result<()> {
+        let request = &revision.trust_listed_values(request)?;
         if request.has_params_of_submitter() {
             let (selected, parser, files) = self.expand_revision(revision, request).await?;
             let delivery = Delivery::default();
@@ -315,6 +344,9 @@ impl Handle {
         for pipeline in pipelines {
             if Instant::now() > deadline {
                 return;
+            }
+            if pipeline.params.iter().any(|param| !param.choices.is_empty()) {
+                continue;
             }
             let request = StartRequest {
                 pipeline: pipeline.name.clone(),

@@ -17,6 +17,7 @@ mod backlog;
 mod branches;
 mod changed_runs;
 mod check;
+mod check_details;
 mod check_reruns;
 mod check_store;
 mod checkout;
@@ -37,6 +38,7 @@ mod leader_cache;
 pub mod limited_secrets;
 mod manual_start;
 mod missed_events;
+pub mod organisations;
 mod outcome;
 mod outdated_runs;
 mod owners_file;
@@ -52,6 +54,7 @@ mod run_verdicts;
 mod secret_references;
 pub(crate) mod secrets;
 mod selection;
+pub(crate) mod shared_repositories;
 mod source_head;
 mod start_errors;
 mod start_runs;
@@ -130,6 +133,8 @@ enum Work {
     SendStatuses,
     CompareBranches,
     FindAwaitedRequests,
+    /// The work for a connection, under its name.
+    ListOrganisation,
 }
 
 /// The state that the background tasks share with the loop that starts them.
@@ -251,6 +256,7 @@ impl RepositoryWorker {
     /// Starts a task for all work that is due now.
     async fn start_due_work(&self, cache: &mut LeaderCache) -> Result<()> {
         self.update_cache(cache).await?;
+        self.start_due_listings(cache);
         let now_ms = now().0;
         for (name, repository) in &cache.repositories {
             let own = (name.clone(), String::new());
@@ -285,14 +291,20 @@ impl RepositoryWorker {
                     (self.for_repository(repository)?, Arc::clone(repository));
                 self.spawn(guard, async move { worker.find_awaited_requests(&repository).await });
             }
+            let connection = cache.connection_of(repository);
+            let is_paused = connection.is_some_and(|connection| connection.pause.is_active());
+            let activity = connection.and_then(|one| one.activity_of(repository)).cloned();
+            let failures = lock(&self.state).failed_comparisons.get(name).copied();
             let schedule = cache.schedules.entry(name.clone()).or_default();
             if !needs_import
+                && !is_paused
                 && ComparisonSchedule::is_due(schedule, repository)
                 && let Some(schedule) = schedule
+                && (failures.is_some() || !schedule.is_resting(activity.as_ref()))
                 && let Some(guard) = self.begin_work(name, Work::CompareBranches)
             {
-                let failures = lock(&self.state).failed_comparisons.get(name).copied();
                 schedule.advance(failures.unwrap_or_default());
+                schedule.rest(name, activity);
                 let (worker, repository) =
                     (self.for_repository(repository)?, Arc::clone(repository));
                 self.spawn(guard, async move { worker.compare_branches(&repository).await });

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use tenon_checks::Selection;
-use tenon_forge::{Event, TriggerResult};
+use tenon_forge::{CommentCommand, Event, TriggerResult};
 
 use super::StepError;
 
@@ -34,6 +34,8 @@ pub struct DeliveryOutcome {
     /// of a comment can have caused them.
     pub hides_errors: bool,
     pub message: String,
+    /// The number of a pull request, and the reason why a command in its comment had no effect.
+    pub reply: Option<(u64, String)>,
     /// The reason why at least one run could not start yet. The delivery is processed again later.
     pub waiting_reason: Option<String>,
     /// The number of runs that have exceeded their budget at their start.
@@ -54,6 +56,13 @@ impl DeliveryOutcome {
             self.message.push_str("; ");
         }
         self.message.push_str(&shorten(&format!("{}: {why}", event.what())));
+    }
+
+    /// Records why a trusted user's comment had no effect. Only commands in pull requests get a reply.
+    pub fn add_reply(&mut self, event: &Event, why: &str) {
+        if CommentCommand::parse(&event.comment).is_some() {
+            self.reply = event.number.map(|number| (number, why.to_owned()));
+        }
     }
 
     /// Counts the files of an event. Fails if the delivery has read too much.

@@ -5,6 +5,8 @@
 //! Each step can be repeated by the same leader or by the next one. The files of a commit never
 //! change, and the idempotency keys prevent a run from starting twice.
 
+mod replies;
+
 use tenon_checks::{
     CommitAge, Coverage, FILES_PIPELINE, Head, PullRequests, Selection, Store, Verdict,
     await_new_targets, close, correct_event, find_requests_to,
@@ -75,6 +77,9 @@ impl RepositoryWorker {
             }
             outcome.truncate();
         }
+        if outcome.waiting_reason.is_none() {
+            self.send_reply(repository, delivery, &mut outcome).await;
+        }
         delivery.events = events;
         delivery.message = outcome.message;
         delivery.findings = outcome.findings;
@@ -97,6 +102,10 @@ impl RepositoryWorker {
         if event.kind == EventKind::Deleted {
             outcome.add_message(event, format!("{} was deleted", event.target_branch));
             return self.end_branch(store, event).await;
+        }
+        if CommentCommand::is_reply(&event.comment) {
+            outcome.add_message(event, "this comment is a reply of Tenon");
+            return Ok(());
         }
         // A reviewer may see the commit even if it cannot be fetched.
         self.remember_commit(repository, delivery, event).await?;
@@ -125,7 +134,8 @@ impl RepositoryWorker {
         if event.title.is_empty() {
             event.title.clone_from(&checkout.title);
         }
-        let (admission, history) = self.admit(repository, delivery, event, checkout).await?;
+        let (admission, history) =
+            self.admit(repository, delivery, event, checkout, outcome).await?;
         if event.kind == EventKind::Push && event.first.is_empty() && !event.anew {
             let all = self.valid_deliveries_of(repository).await?;
             event.first = find_first_delivery(delivery, event, &all);

@@ -17,9 +17,10 @@ const START_AGAIN: &str = "start a new run from the repository, for example with
 
 impl Handle {
     /// Returns the current settings of a repository, or `None` if it does not exist.
-    pub(super) async fn read_repository(&self, name: &str) -> Result<Option<Repository>> {
+    pub(crate) async fn read_repository(&self, name: &str) -> Result<Option<Repository>> {
         let found = stored::read::<Repository>(self.clone(), repository_key(name)).await?;
-        Ok(found.and_then(|found| found.value))
+        let Some(repository) = found.and_then(|found| found.value) else { return Ok(None) };
+        self.complete_repository(repository).await.map(Some)
     }
 
     /// Returns whether a repository has neither moved nor been removed since `known` was read.

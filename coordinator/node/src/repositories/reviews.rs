@@ -18,6 +18,7 @@ use super::keys::{
     HELD_REQUEST, PULL_REQUEST_HISTORY, contributor_key, held_request_key, history_key,
     repository_scope,
 };
+use super::outcome::DeliveryOutcome;
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::{Handle, ObjectChange, stored};
 
@@ -86,6 +87,7 @@ impl RepositoryWorker {
         delivery: &Delivery,
         event: &mut Event,
         checkout: &Checkout,
+        outcome: &mut DeliveryOutcome,
     ) -> Result<(Admission, PullRequestHistory), StepError> {
         if event.is_rerun && !event.is_on_own_branch {
             let candidates = event.rerun_candidates();
@@ -99,7 +101,11 @@ impl RepositoryWorker {
         let event = &*event;
         let users = self.check_users(repository, delivery, event, checkout).await?;
         let history = self.remember_commit(repository, delivery, event).await?;
+        let is_trusted = users == UserTrust::Trusted;
         let admission = decide_admission(event, delivery.received_ms, users, &history);
+        if is_trusted && let Admission::Refused(why) = &admission {
+            outcome.add_reply(event, why);
+        }
         if let Admission::Start(_) | Admission::Rejected(_) = &admission {
             let is_admitted = matches!(admission, Admission::Start(_));
             let record = |history: &mut PullRequestHistory| {

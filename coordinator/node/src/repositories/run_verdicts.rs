@@ -7,6 +7,7 @@ use tenon_excerpt::FailureCause;
 use tenon_fault::Result;
 use tenon_forge::CommitState;
 use tenon_proto::control::v1::Run;
+use tenon_proto::run_name::RunName;
 use tokio::time::{Duration, timeout};
 
 use crate::api_types::to_api_run;
@@ -42,8 +43,7 @@ fn describe_run(handle: &Handle, id: RunId, run: Run, secret_help: &str) -> Resu
             Verdict::new(CommitState::Running, &text).with_page(format!("/waiting?run={id}"))
         );
     }
-    // A forge would turn `#12` into a link to an issue.
-    let name = run.number.map_or("the run".to_owned(), |number| format!("run {number}"));
+    let name = RunName::of(&run).map_or("the run".to_owned(), |name| name.to_string());
     let (state, text) = match &*run.status {
         "pending" | "running" => (CommitState::Running, format!("{name} is in progress")),
         "succeeded" => (CommitState::Succeeded, format!("{name} was successful")),

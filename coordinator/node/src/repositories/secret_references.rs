@@ -7,7 +7,8 @@ use tenon_intake::{GIT_SECRET_NAME, PreparedRun, find_native_secrets};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::Secret;
-use tenon_tekton::load::{Node, Source, Value, load};
+use tenon_tekton::load::{Bundle, Document, Node, Source, Value, load};
+use tenon_tekton::references::referenced_objects;
 
 use crate::parser::{Job, NoQuestion, Worker};
 
@@ -17,6 +18,8 @@ pub struct FindMissingSecrets {
     files: Vec<Source>,
     /// The keys of each stored Secret.
     keys: BTreeMap<String, BTreeSet<String>>,
+    /// The positions of the runs whose references count. `None` for all documents.
+    runs: Option<Vec<usize>>,
 }
 
 /// A place in a repository's files that requires a Secret.
@@ -36,7 +39,13 @@ impl FindMissingSecrets {
         FindMissingSecrets {
             files: files.to_vec(),
             keys: stored.iter().map(name_and_keys).collect(),
+            runs: None,
         }
+    }
+
+    /// Limits the search to the runs at these positions, and to the objects that they use.
+    pub fn only_for(self, runs: Vec<usize>) -> FindMissingSecrets {
+        FindMissingSecrets { runs: Some(runs), ..self }
     }
 }
 
@@ -76,9 +85,17 @@ fn find_unresolved_references(job: FindMissingSecrets) -> Vec<SecretReference> {
     let mut secrets = job.keys;
     let mut references = Vec::new();
     for document in &bundle.documents {
-        match &document.object {
-            Object::Secret(secret) => secrets.extend([name_and_keys(secret)]),
-            _ => collect_references(&document.root, &document.source.name, &mut references),
+        if let Object::Secret(secret) = &document.object {
+            secrets.extend([name_and_keys(secret)]);
+        }
+    }
+    let documents = match job.runs {
+        Some(runs) => find_used_documents(&bundle, &runs),
+        None => bundle.documents.iter().collect(),
+    };
+    for document in documents {
+        if !matches!(document.object, Object::Secret(_)) {
+            collect_references(&document.root, &document.source.name, &mut references);
         }
         for (name, span) in find_native_secrets(document) {
             let location = format!("{}:{}", document.source.name, span.line);
@@ -94,6 +111,19 @@ fn find_unresolved_references(job: FindMissingSecrets) -> Vec<SecretReference> {
     references.sort_by(|one, other| (&one.name, &one.key).cmp(&(&other.name, &other.key)));
     references.dedup_by(|one, other| (&one.name, &one.key) == (&other.name, &other.key));
     references
+}
+
+/// Returns the runs at these positions, and the objects that they use directly or indirectly.
+fn find_used_documents<'a>(bundle: &'a Bundle, runs: &[usize]) -> Vec<&'a Document> {
+    let mut pending: Vec<&Document> =
+        runs.iter().filter_map(|position| bundle.documents.get(*position)).collect();
+    let (mut used, mut seen) = (Vec::new(), BTreeSet::new());
+    while let Some(document) = pending.pop() {
+        let new = referenced_objects(&document.object).filter(|object| seen.insert(object.clone()));
+        pending.extend(new.filter_map(|(kind, name)| bundle.find(kind, &name)));
+        used.push(document);
+    }
+    used
 }
 
 /// Collects the references to Secrets in a part of a document. Omits optional references, and names
@@ -158,6 +188,24 @@ spec:
 
     fn secret(key: &str) -> Secret {
         serde_json::from_value(json!({"metadata": {"name": "deploy"}, "data": {key: ""}})).unwrap()
+    }
+
+    #[test]
+    fn the_secrets_of_runs_that_do_not_start_are_not_missing() {
+        let others = "apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: test}
+spec: {taskRef: {name: test}}
+---
+apiVersion: tekton.dev/v1
+kind: Task
+metadata: {name: test}
+spec: {steps: [{image: busybox, envFrom: [{secretRef: {name: npm}}]}]}
+";
+        let text = format!("{RUN}---\n{others}").into();
+        let job = FindMissingSecrets::new(&[Source { name: "run.yaml".to_owned(), text }], &[]);
+        let missing = find_unresolved_references(job.only_for(vec![1]));
+        assert_eq!(missing.iter().map(|it| &*it.name).collect::<Vec<_>>(), ["npm"]);
     }
 
     #[test]

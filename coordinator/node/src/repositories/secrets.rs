@@ -1,5 +1,6 @@
 //! Decides which Secrets the runs of a repository get.
 
+mod rebinding;
 mod renewal;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use super::keys::{REPOSITORY_SECRET, repository_scope};
 use super::limited_secrets::read_limits;
 use super::registration::repository_has_left;
 use super::secret_references::{FindMissingSecrets, SecretReference};
+use super::selection::SelectedRun;
 use crate::parser::NoQuestion;
 use crate::{Handle, stored};
 
@@ -215,12 +217,13 @@ pub fn describe_withheld_secrets(repository: &Repository, event: &Event) -> Opti
     })
 }
 
-/// Returns remarks about the credentials that a fork's files refer to, but do not get.
+/// Returns remarks about the credentials that the `runs` of a fork refer to, but do not get.
 pub fn find_withheld_credentials(
     handle: &Handle,
     repository: &Repository,
     event: &Event,
     files: &[Source],
+    runs: &[SelectedRun],
 ) -> Vec<String> {
     let mut remarks = Vec::new();
     if event.is_own_code() {
@@ -228,14 +231,15 @@ pub fn find_withheld_credentials(
     }
     let command = format!("tenon repos add {} --name {}", repository.url, repository.name);
     let access = find_secret_access(repository, event);
-    let job = FindMissingSecrets::new(files, &[]);
+    let positions = runs.iter().map(|run| run.position).collect();
+    let job = FindMissingSecrets::new(files, &[]).only_for(positions);
     let references = block_in_place(|| handle.shared.parsers.run(&job, &mut NoQuestion::answer));
     // The runs can start without the remark.
     let references = references.unwrap_or_default();
     if let Some(withheld) = references.iter().find(|reference| !access.allows(&reference.name)) {
         remarks.push(format!(
-            "{} needs the Secret {}. Forks never get the Secrets of a repository. To allow one of the \
-             namespace, run {command} --allow-fork-secret NAME",
+            "{} needs the Secret {}. Forks never get the Secrets of a repository. An operator can \
+             let all forks read one of the namespace with {command} --allow-fork-secret NAME",
             withheld.location, withheld.name
         ));
     }
@@ -245,24 +249,11 @@ pub fn find_withheld_credentials(
     let lacks_token = repository.token.is_some() && repository.fork_token.is_none();
     if needs_token && lacks_token && !repository.is_public {
         remarks.push(format!(
-            "git_auth_secret is empty for forks; if the repository is private, add a read-only \
-             token with {command} --fork-token-file FILE"
+            "git_auth_secret is empty for forks; if the repository is private, an operator must \
+             add a read-only token with {command} --fork-token-file FILE"
         ));
     }
     remarks
-}
-
-/// Fails if a rerun would pass the Secrets of a repository to files that the user has selected.
-pub fn check_rebinding(run: RunId, materials: &RunMaterials) -> Result<()> {
-    if !has_protected_secret(materials) {
-        return Ok(());
-    }
-    let message = format!(
-        "run {run} uses Secrets or the token of its repository, so a rerun cannot replace its workspaces"
-    );
-    Err(Fault::new(codes::CONFLICT_REPOSITORY_SECRETS, message)
-        .hint("rerun it without -w, or push the changed files to the repository")
-        .field("workspaces"))
 }
 
 /// Fails if a run contains the character that begins the placeholder of a secret value. With it, a

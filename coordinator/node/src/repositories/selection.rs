@@ -213,6 +213,8 @@ pub struct Selection {
     pub findings: Vec<TriggerResult>,
     /// The PipelineRuns that a pull request would start if it changed other files.
     pub skipped: Vec<String>,
+    /// The PipelineRuns that do not have the requested name.
+    pub other_names: Vec<String>,
     /// Whether the files are valid, but contain no PipelineRun that waits for an event.
     pub lacks_triggers: bool,
     /// The size in bytes of the parsed values, with the copies of aliases.
@@ -261,6 +263,12 @@ pub fn select_runs(
             selection.findings.push(create_failed_result(&found.source.name, found));
         }
     }
+    for found in as_code::check_schedules(documents, tenon_schedule::check_cron) {
+        let is_known = selection.findings.iter().any(|it| it.name == found.source.name);
+        if found.severity == Severity::Error && !is_known {
+            selection.findings.push(create_failed_result(&found.source.name, &found));
+        }
+    }
     let has_trigger = |run: &Document| is_run(run) && waits_for(annotations(run)).is_some();
     selection.lacks_triggers = selection.findings.is_empty() && !documents.iter().any(has_trigger);
     let definitions = ChangedDefinitions::find(documents, event, &str::to_owned);
@@ -278,7 +286,10 @@ pub fn select_runs(
         };
         let answer = match filter {
             RunFilter::Matching => definitions.decide(run),
-            RunFilter::Named(named) if named.trim_end_matches('-') != name => continue,
+            RunFilter::Named(named) if named.trim_end_matches('-') != name => {
+                selection.other_names.push(shorten(name));
+                continue;
+            }
             RunFilter::Named(_) | RunFilter::All => Ok(TriggerDecision::Starts),
         };
         match answer {
@@ -322,6 +333,7 @@ pub fn select_runs(
             }
         }
     }
+    selection.other_names.sort();
     selection.findings.extend(find_unknown_annotations(documents));
     selection.operations = event.budget.spent();
     Ok((selection, files))

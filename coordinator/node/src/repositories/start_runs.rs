@@ -182,10 +182,17 @@ impl RepositoryWorker {
         if view.is_decisive && !is_remark(event) {
             add_checks_without_runs(repository, &selection, outcome);
         }
-        let Selection { mut runs, findings, lacks_triggers, operations, .. } = selection;
+        let Selection { mut runs, findings, other_names, lacks_triggers, operations, .. } =
+            selection;
         outcome.operations += operations;
         if let (Some(name), true) = (&named, runs.is_empty()) {
-            outcome.add_message(event, format!("the files contain no PipelineRun {name}"));
+            let why = format!("the files contain no PipelineRun {name}");
+            let choices = match other_names.is_empty() {
+                true => String::new(),
+                false => format!("; choose one of {}", other_names.join(", ")),
+            };
+            outcome.add_reply(event, &format!("{why}{choices}"));
+            outcome.add_message(event, why);
         } else if lacks_triggers && view.is_decisive && runs.is_empty() {
             outcome.add_message(event, NO_TRIGGERS);
         }
@@ -218,7 +225,7 @@ impl RepositoryWorker {
         }
         outcome.count_runs(runs.len())?;
         runs.iter().try_for_each(|run| outcome.count_parsed_bytes(run.parsed_bytes))?;
-        for remark in find_withheld_credentials(&self.handle, repository, event, &sources) {
+        for remark in find_withheld_credentials(&self.handle, repository, event, &sources, &runs) {
             outcome.add_message(event, remark);
         }
         let _slot = match slot {

@@ -9,10 +9,12 @@ use tenon_checks::{Inbox, Rerun};
 use tenon_forge::{CommentCommand, Delivery, Event, Stage};
 use tokio::time::{Duration, Instant};
 
+use super::organisations::SharedPause;
+
 /// The pause after an error. It is short, because the error may concern only one commit.
 const ERROR_BACKOFF: Backoff = Backoff::from_millis(2_000, 30_000);
 /// The upper limit on the delay that a forge can request before the next API call.
-const MAX_REQUESTED_PAUSE: Duration = Duration::from_secs(7_200);
+pub(super) const MAX_REQUESTED_PAUSE: Duration = Duration::from_secs(7_200);
 /// The maximum number of reruns that wait for their statuses.
 const MAX_RERUNS: usize = 10_000;
 
@@ -27,6 +29,8 @@ pub(super) struct StatusQueue {
     reruns: VecDeque<(String, Rerun)>,
     /// The end of the pause for all requests, and the number of consecutive pauses.
     pause: Option<(Instant, u32)>,
+    /// The pause of the repository's connection.
+    pub shared_pause: Option<SharedPause>,
     /// Whether the stored checks were searched for unsettled commits.
     pub is_loaded: bool,
     /// Whether deliveries may contain statuses of an earlier release that are not imported yet.
@@ -147,10 +151,14 @@ impl StatusQueue {
 
     pub fn is_paused(&self) -> bool {
         self.pause.is_some_and(|(until, _)| until > Instant::now())
+            || self.shared_pause.as_ref().is_some_and(SharedPause::is_active)
     }
 
     /// Stops all requests for a time. `seconds` is the pause that the forge has requested, if any.
     pub fn pause(&mut self, seconds: Option<u64>) {
+        if let Some((shared, seconds)) = self.shared_pause.as_ref().zip(seconds) {
+            shared.extend(seconds);
+        }
         let count = self.pause.map_or(0, |(_, count)| count);
         // If the forge rejects requests again after the requested pause, the next pause is longer.
         let to_backoff = |seconds| Backoff::new(Duration::from_secs(seconds), MAX_REQUESTED_PAUSE);
@@ -173,6 +181,17 @@ impl StatusQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_rate_limit_pauses_the_other_repositories_of_a_connection() {
+        let shared = SharedPause::default();
+        let create = || StatusQueue { shared_pause: Some(shared.clone()), ..Default::default() };
+        let (mut limited, other) = (create(), create());
+        limited.pause(None);
+        assert!(!other.is_paused());
+        limited.pause(Some(60));
+        assert!(other.is_paused());
+    }
 
     #[test]
     fn a_commit_that_keeps_failing_does_not_hold_up_the_others() {

@@ -7,7 +7,7 @@ use tenon_engine::origin::DELIVERY_LABEL;
 use tenon_engine::{RunObject, VerifiedOrigin};
 use tenon_fault::{Fault, codes};
 use tenon_forge::{
-    Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name, to_web_url,
+    Delivery, Event, EventKind, Forge, Repository, TriggerResult, split_owner_and_name, to_web_url,
 };
 use tenon_history::CommitDetails;
 use tenon_intake::as_code::PlaceholderValues;
@@ -30,6 +30,7 @@ use super::comment_text::{
 };
 use super::commit_parser::CommitParser;
 use super::expansion::{ExpandRun, ExpandedFiles, ExpansionError};
+use super::forge_requests::fetch_merged_request;
 use super::manual_start::{StartRequest, to_fault};
 use super::outcome::DeliveryOutcome;
 use super::outdated_runs::NewerCommitCache;
@@ -48,6 +49,8 @@ use crate::{Handle, StartedRun, blocking, cpu_budget};
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
 /// repository. It must never change, because reusing a key with a different request is an error.
 pub(super) const IDEMPOTENCY_REQUEST: &str = "started by a repository";
+/// The template variable with the number of the pull request.
+const NUMBER_PLACEHOLDER: &str = "pull_request_number";
 
 /// The event that starts a run, with its repository, delivery and commit.
 pub struct RunTrigger<'a> {
@@ -77,6 +80,10 @@ pub(super) struct RunFiles {
     has_unsafe_text: bool,
     /// Whether the run checks out the merge of a pull request.
     requests_merge: bool,
+    /// Whether the run gets the Secret with the Git credentials of its repository.
+    needs_git_secret: bool,
+    /// Whether the files contain the template variable with the number of the pull request.
+    uses_request_number: bool,
 }
 
 impl Handle {
@@ -92,7 +99,7 @@ impl Handle {
         if let Some(timeout) = &outcome.timeout_error {
             return Err(StepError::Temporary(timeout.clone()));
         }
-        let files = match self.expand_files(trigger, selected_run, FETCH_TIMEOUT, outcome)? {
+        let files = match self.expand_files_of_event(trigger, selected_run, outcome).await? {
             Ok(files) => files,
             Err(findings) => return Ok(Err(findings)),
         };
@@ -127,6 +134,28 @@ impl Handle {
         }
     }
 
+    /// Like [`Handle::expand_files`], but a push gets the number of the pull request that it merges.
+    /// A run for both kinds of events does not, because it can use the number to tell them apart.
+    async fn expand_files_of_event(
+        &self,
+        trigger: &RunTrigger<'_>,
+        run: &SelectedRun,
+        outcome: &mut DeliveryOutcome,
+    ) -> Result<Result<RunFiles, Vec<TriggerResult>>, StepError> {
+        let RunTrigger { repository, delivery, event, .. } = *trigger;
+        let files = self.expand_files(trigger, run, FETCH_TIMEOUT, outcome)?;
+        let is_only_for_pushes = event.kind == EventKind::Push && !run.may_match_pull_request;
+        if !is_only_for_pushes || !files.as_ref().is_ok_and(|files| files.uses_request_number) {
+            return Ok(files);
+        }
+        let client = self.create_forge_client(repository)?;
+        let merged = fetch_merged_request(&client, repository, delivery.forge, event).await?;
+        if merged.is_none() {
+            return Ok(files);
+        }
+        self.expand_with_number(trigger, run, merged, FETCH_TIMEOUT, outcome)
+    }
+
     /// Submits the run in `files`.
     pub(super) async fn submit_files(
         &self,
@@ -157,9 +186,15 @@ impl Handle {
         files: &RunFiles,
     ) -> Result<(PreparedRun, VerifiedOrigin), Fault> {
         let repository = trigger.repository;
+        let mut sources = files.sources.clone();
+        if files.needs_git_secret {
+            // The token in `repository` is that of the coordinator, and can write checks.
+            let for_run = self.with_token_for_submission(repository).await;
+            let for_run = for_run.map_err(to_fault(codes::INVALID_RUN_PERMISSION))?;
+            sources.push(create_git_secret(&for_run));
+        }
         // The files only contain this run. Errors in objects that it does not use are ignored.
-        let request =
-            RunRequest { sources: files.sources.clone(), run: Some(0), ..RunRequest::default() };
+        let request = RunRequest { sources, run: Some(0), ..RunRequest::default() };
         // A repository cannot set flags. This one only lets a file restrict the values of a param.
         let flags = FeatureFlags { enable_param_enum: true, ..FeatureFlags::default() };
         let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
@@ -199,11 +234,23 @@ impl Handle {
         fetch_timeout: Duration,
         outcome: &mut DeliveryOutcome,
     ) -> Result<Result<RunFiles, Vec<TriggerResult>>, StepError> {
+        self.expand_with_number(trigger, selected_run, trigger.event.number, fetch_timeout, outcome)
+    }
+
+    fn expand_with_number(
+        &self,
+        trigger: &RunTrigger<'_>,
+        selected_run: &SelectedRun,
+        request_number: Option<u64>,
+        fetch_timeout: Duration,
+        outcome: &mut DeliveryOutcome,
+    ) -> Result<Result<RunFiles, Vec<TriggerResult>>, StepError> {
         let RunTrigger { repository, event, parser, .. } = *trigger;
         let failed = |why: String| failed_result(&selected_run.name, why);
         cpu_budget::remaining_seconds()?;
         let library = AnnotationFiles::new(self, trigger, fetch_timeout);
-        let job = ExpandRun { position: selected_run.position, values: template_values(trigger) };
+        let values = template_values(trigger, request_number);
+        let job = ExpandRun { position: selected_run.position, values };
         let expansion = match parser.run(&job, &mut |question| library.answer(question)) {
             Err(StepError::Permanent(why)) => {
                 outcome.oversized_runs += 1;
@@ -221,7 +268,7 @@ impl Handle {
         if has_params_of_comment && trigger.refuses_comment_text {
             return Ok(Err(vec![failed(NEEDS_WRITE_PERMISSION.to_owned())]));
         }
-        let ExpandedFiles { mut sources, uses_git_clone, has_unsafe_text, requests_merge } =
+        let ExpandedFiles { sources, uses_git_clone, has_unsafe_text, requests_merge } =
             match expansion.files {
                 Ok(files) => files,
                 Err(ExpansionError::Unavailable(why)) => return Err(StepError::Temporary(why)),
@@ -229,10 +276,14 @@ impl Handle {
                     return Ok(Err(reasons.into_iter().map(failed).collect()));
                 }
             };
-        if uses_git_clone || expansion.placeholders.contains("git_auth_secret") {
-            sources.push(create_git_secret(repository));
-        }
-        Ok(Ok(RunFiles { sources, has_params_of_comment, has_unsafe_text, requests_merge }))
+        Ok(Ok(RunFiles {
+            sources,
+            has_params_of_comment,
+            has_unsafe_text,
+            requests_merge,
+            needs_git_secret: uses_git_clone || expansion.placeholders.contains("git_auth_secret"),
+            uses_request_number: expansion.placeholders.contains(NUMBER_PLACEHOLDER),
+        }))
     }
 
     /// Prepares the only run of a request. Its remote references are resolved later, after the run
@@ -332,7 +383,7 @@ pub fn explain_rejection(name: &str, fault: &Fault) -> Vec<TriggerResult> {
 }
 
 /// Returns the values of the template variables that the event alone does not provide.
-fn template_values(trigger: &RunTrigger<'_>) -> PlaceholderValues {
+fn template_values(trigger: &RunTrigger<'_>, request_number: Option<u64>) -> PlaceholderValues {
     let RunTrigger { repository, event, checkout, .. } = *trigger;
     let mut values = PlaceholderValues::new();
     let (target, source) = repository_urls(repository, trigger.delivery.forge, event);
@@ -346,7 +397,7 @@ fn template_values(trigger: &RunTrigger<'_>) -> PlaceholderValues {
         ("sender", event.sender.to_lowercase()),
         ("target_namespace", repository.namespace.clone()),
         ("git_auth_secret", GIT_SECRET_NAME.to_owned()),
-        ("pull_request_number", event.number.map(|it| it.to_string()).unwrap_or_default()),
+        (NUMBER_PLACEHOLDER, request_number.map(|it| it.to_string()).unwrap_or_default()),
         (COMMENT_PLACEHOLDER, event.comment.trim().lines().collect::<Vec<_>>().join("\\n")),
     ] {
         values.insert(name.to_owned(), value);

@@ -1,16 +1,18 @@
 //! Issues and caches the access tokens of GitHub Apps. The cache is only in this node's memory.
+//!
+//! Each repository has one token for each [`TokenScope`], so that runs never get the coordinator's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_engine::RunId;
-use tenon_forge::Repository;
+use tenon_forge::{Forge, Repository, TokenScope};
 use tenon_replica::wall_clock::now;
 use tokio::time::{Instant, timeout};
 
 use super::StepError;
-use super::forge_requests::with_expiring_token;
+use super::forge_requests::{send_required, with_expiring_token};
 use crate::Handle;
 
 /// The longest lifetime of a token. It also applies if GitHub states none.
@@ -32,7 +34,7 @@ const CAPACITY: usize = 10_000;
 /// The tokens that this node has requested from GitHub or given to tasks.
 #[derive(Default)]
 pub(crate) struct TokenCache {
-    repositories: Mutex<BTreeMap<String, Arc<CacheEntry>>>,
+    repositories: Mutex<BTreeMap<(String, TokenScope), Arc<CacheEntry>>>,
     /// The tokens that tasks got instead of the token that is stored with their run.
     used: Mutex<BTreeSet<(RunId, String)>>,
 }
@@ -43,8 +45,8 @@ struct CacheEntry {
     request: tokio::sync::Mutex<()>,
     token: Mutex<Option<IssuedToken>>,
     failed_at: Mutex<Option<Instant>>,
-    /// When a token was last issued for a run. Other callers use their token before any task does.
-    issued_for_run_at: Mutex<Option<Instant>>,
+    /// When the latest token was issued that GitHub may not accept yet.
+    unconfirmed_at: Mutex<Option<Instant>>,
 }
 
 struct IssuedToken {
@@ -70,17 +72,21 @@ impl CacheEntry {
 }
 
 impl TokenCache {
-    fn entry(&self, name: &str) -> Arc<CacheEntry> {
-        let mut repositories = lock(&self.repositories);
-        if repositories.len() >= CAPACITY && !repositories.contains_key(name) {
+    fn entry(&self, name: &str, scope: TokenScope) -> Arc<CacheEntry> {
+        let (mut repositories, key) = (lock(&self.repositories), (name.to_owned(), scope));
+        if repositories.len() >= CAPACITY && !repositories.contains_key(&key) {
             repositories.pop_first();
         }
-        Arc::clone(repositories.entry(name.to_owned()).or_default())
+        Arc::clone(repositories.entry(key).or_default())
     }
 
     /// Waits until the token from [`Handle::with_token_for_run`] is old enough for a task.
     pub(super) async fn wait_for_activation(&self, repository: &Repository) {
-        let issued_at = *lock(&self.entry(&repository.name).issued_for_run_at);
+        self.wait_for_scope(repository, TokenScope::of_runs(repository)).await;
+    }
+
+    async fn wait_for_scope(&self, repository: &Repository, scope: TokenScope) {
+        let issued_at = *lock(&self.entry(&repository.name, scope).unconfirmed_at);
         if let Some(time) = issued_at.filter(|_| repository.app.is_some()) {
             tokio::time::sleep_until(time + ACTIVATION_DELAY).await;
         }
@@ -104,24 +110,74 @@ impl TokenCache {
 }
 
 impl Handle {
-    /// Returns the settings of a repository with its access token. The token of a GitHub App has
-    /// most of its lifetime left.
+    /// Returns the settings of a repository with the coordinator's access token. The token of a
+    /// GitHub App has most of its lifetime left.
     pub(super) async fn with_current_token(
         &self,
         repository: &Repository,
+    ) -> Result<Arc<Repository>, StepError> {
+        self.with_scoped_token(repository, TokenScope::Coordinator).await
+    }
+
+    /// Returns the settings of a repository with the token that is stored with a new run.
+    pub(super) async fn with_token_for_submission(
+        &self,
+        repository: &Repository,
+    ) -> Result<Arc<Repository>, StepError> {
+        self.with_tried_token(repository, TokenScope::of_runs(repository)).await
+    }
+
+    /// Returns the settings of a repository with a token that can read the shared repositories.
+    pub(super) async fn with_token_for_sharing(
+        &self,
+        repository: &Repository,
+    ) -> Result<Arc<Repository>, StepError> {
+        let current = self.with_tried_token(repository, TokenScope::Read).await?;
+        self.shared.forge_tokens.wait_for_scope(repository, TokenScope::Read).await;
+        Ok(current)
+    }
+
+    /// Sends a request with a new token, so that its users only need to wait if GitHub rejects it.
+    async fn with_tried_token(
+        &self,
+        repository: &Repository,
+        scope: TokenScope,
+    ) -> Result<Arc<Repository>, StepError> {
+        if repository.app.is_none() {
+            return Ok(Arc::new(repository.clone()));
+        }
+        let entry = self.shared.forge_tokens.entry(&repository.name, scope);
+        let is_new = entry.find(repository, REUSE_DIVISOR).is_none();
+        let current = self.with_scoped_token(repository, scope).await?;
+        if is_new {
+            *lock(&entry.unconfirmed_at) = Some(Instant::now());
+            let client = self.create_forge_client(repository)?;
+            if let Some(api) = current.forge_api(Some(Forge::GitHub))
+                && send_required(&client, api.build_repository_call()).await.is_ok()
+            {
+                *lock(&entry.unconfirmed_at) = None;
+            }
+        }
+        Ok(current)
+    }
+
+    async fn with_scoped_token(
+        &self,
+        repository: &Repository,
+        scope: TokenScope,
     ) -> Result<Arc<Repository>, StepError> {
         if repository.app.is_none() {
             self.forget_token(&repository.name);
             return Ok(Arc::new(repository.clone()));
         }
-        let entry = self.shared.forge_tokens.entry(&repository.name);
+        let entry = self.shared.forge_tokens.entry(&repository.name, scope);
         let _request = entry.request.lock().await;
         if let Some(known) = entry.find(repository, REUSE_DIVISOR) {
             return Ok(known);
         }
         let requested_at = Instant::now();
         let client = self.create_forge_client(repository)?;
-        let (issued, expires_at) = with_expiring_token(&client, repository).await?;
+        let (issued, expires_at) = with_expiring_token(&client, repository, scope).await?;
         let lifetime = expires_at.map_or(MAX_LIFETIME, |time| {
             let remaining_ms = (time.as_millisecond() - now().0).max(0);
             Duration::from_millis(remaining_ms.unsigned_abs()).min(MAX_LIFETIME)
@@ -138,19 +194,23 @@ impl Handle {
         &self,
         repository: &Repository,
     ) -> Result<Arc<Repository>, StepError> {
-        match self.shared.forge_tokens.entry(&repository.name).find(repository, 2) {
+        let entry = self.shared.forge_tokens.entry(&repository.name, TokenScope::Coordinator);
+        match entry.find(repository, 2) {
             Some(known) => Ok(known),
             None => self.with_current_token(repository).await,
         }
     }
 
-    /// Removes the cached token of a repository, for example because the forge has rejected it.
+    /// Removes the cached tokens of a repository, for example because the forge has rejected one.
     pub(super) fn forget_token(&self, name: &str) {
-        lock(&self.shared.forge_tokens.repositories).remove(name);
+        let mut repositories = lock(&self.shared.forge_tokens.repositories);
+        for scope in [TokenScope::Coordinator, TokenScope::Read, TokenScope::Granted] {
+            repositories.remove(&(name.to_owned(), scope));
+        }
     }
 
-    /// Like [`Handle::with_current_token`], with a timeout. If GitHub issues no token, returns the
-    /// previous one unless it has expired.
+    /// Returns the settings of a repository with the token for a task or a rerun. If GitHub issues
+    /// none in time, returns the previous one unless it has expired.
     pub(super) async fn with_token_for_run(
         &self,
         repository: &Repository,
@@ -158,7 +218,8 @@ impl Handle {
         if repository.app.is_none() {
             return Some(Arc::new(repository.clone()));
         }
-        let entry = self.shared.forge_tokens.entry(&repository.name);
+        let scope = TokenScope::of_runs(repository);
+        let entry = self.shared.forge_tokens.entry(&repository.name, scope);
         let has_failed =
             lock(&entry.failed_at).is_some_and(|time| time.elapsed() < FAILURE_BACKOFF);
         if has_failed {
@@ -167,17 +228,17 @@ impl Handle {
         let is_new = entry.find(repository, REUSE_DIVISOR).is_none();
         let request = async {
             for _ in 1..MAX_ATTEMPTS {
-                match self.with_current_token(repository).await {
+                match self.with_scoped_token(repository, scope).await {
                     Err(StepError::Temporary(_)) => tokio::time::sleep(RETRY_INTERVAL).await,
                     result => return result,
                 }
             }
-            self.with_current_token(repository).await
+            self.with_scoped_token(repository, scope).await
         };
         let error = match timeout(ISSUE_TIMEOUT, request).await {
             Ok(Ok(current)) => {
                 if is_new {
-                    *lock(&entry.issued_for_run_at) = Some(Instant::now());
+                    *lock(&entry.unconfirmed_at) = Some(Instant::now());
                 }
                 return Some(current);
             }

@@ -38,15 +38,7 @@ impl Handle {
             return Err(failure("the repository has no access token"));
         }
         let url = self.webhook_url(&repository.name);
-        let forge_url = repository.api.clone();
-        let forge_url = forge_url.unwrap_or_else(|| tenon_forge::to_web_url(&repository.url));
-        if !may_reach(&forge_url, &url, self.has_public_url()) {
-            return Err(failure(&format!(
-                "the forge may be unable to reach {}; set TENON_COORDINATOR_PUBLIC_URL on the \
-                 coordinators to an address that other machines can reach",
-                self.public_url()
-            )));
-        }
+        self.check_forge_may_reach(repository, &url)?;
         let client = self.create_forge_client(repository)?;
         let known_id = repository.webhook_id.as_deref();
         let settings = WebhookSettings { url: &url, secret: &repository.secret, known_id };
@@ -61,9 +53,24 @@ impl Handle {
             }
         })
     }
+
+    /// Fails if the forge of a repository cannot plausibly send requests to a webhook URL.
+    pub(super) fn check_forge_may_reach(&self, repository: &Repository, url: &str) -> Result<()> {
+        let forge_url = repository.api.clone();
+        let forge_url = forge_url.unwrap_or_else(|| tenon_forge::to_web_url(&repository.url));
+        if may_reach(&forge_url, url, self.has_public_url()) {
+            return Ok(());
+        }
+        let message = format!(
+            "the forge may be unable to reach {}; set TENON_COORDINATOR_PUBLIC_URL on the \
+             coordinators to an address that other machines can reach",
+            self.public_url()
+        );
+        Err(Fault::new(codes::UNAVAILABLE_FORGE, message))
+    }
 }
 
-async fn save_webhook(
+pub(super) async fn save_webhook(
     client: &Client,
     api: &RepositoryApi<'_>,
     settings: WebhookSettings<'_>,
@@ -112,11 +119,12 @@ fn may_reach(forge_url: &str, webhook_url: &str, is_public_url: bool) -> bool {
     if parse_address(&webhook).is_some_and(|ip| ip.is_unspecified()) {
         return false;
     }
-    if is_loopback(&webhook) {
-        return is_loopback(&forge);
+    if is_loopback(&webhook) && is_loopback(&forge) {
+        return true;
     }
+    // A forge with any host name can run on this machine, so an operator's URL is tried.
     let is_hosted = forge.host_str().is_some_and(|host| HOSTED_FORGES.contains(&host));
-    is_public_url && !(is_hosted && is_internal(&webhook))
+    is_public_url && !(is_hosted && (is_loopback(&webhook) || is_internal(&webhook)))
 }
 
 fn parse_address(url: &Url) -> Option<IpAddr> {
@@ -134,7 +142,8 @@ mod tests {
             ("https://github.com/o/r", "https://10.0.0.5", true, false),
             ("https://git.example.com/o/r", "https://10.0.0.5", true, true),
             ("https://git.example.com/o/r", "https://node-1:7400", false, false),
-            ("https://git.example.com/o/r", "http://localhost:7400", true, false),
+            ("https://git.example.com/o/r", "http://localhost:7400", true, true),
+            ("https://github.com/o/r", "http://localhost:7400", true, false),
             ("http://[::1]:3000/o/r", "http://127.0.0.1:7400", false, true),
         ] {
             assert_eq!(may_reach(forge, cluster, is_public_url), expected, "{forge} {cluster}");

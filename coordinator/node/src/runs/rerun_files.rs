@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use tenon_blobs::{ChunkId, SnapshotId, chunks_of};
+use tenon_common::ended_run::task_runs;
 use tenon_engine::rerun::{FileHistory, Rerun};
 use tenon_engine::{Claim, RunId, Submission};
 use tenon_fault::Result;
@@ -16,6 +17,7 @@ use tenon_replica::replica::RunRecord;
 use tenon_replica::wall_clock::now;
 use tenon_tekton::Object;
 
+use super::reproduction::has_failed;
 use crate::documents::document;
 use crate::trace_export::span_source::replay_run;
 use crate::{Handle, blocking};
@@ -26,7 +28,7 @@ const MAX_MISSING_SNAPSHOTS: usize = 8;
 /// The final objects of an ended run, and the history of its claims.
 pub(crate) struct EndedRunFiles {
     pub objects: Vec<Object>,
-    history: FileHistory,
+    pub history: FileHistory,
     is_expired: bool,
 }
 
@@ -83,8 +85,8 @@ impl Handle {
         }
     }
 
-    /// Returns the snapshots with which the reruns of recently failed runs would start. Unreadable
-    /// runs are skipped, because a rerun can create their files again.
+    /// Returns the snapshots with which the reruns and reproductions of recently failed runs would
+    /// start. Unreadable runs are skipped, because a rerun can create their files again.
     pub(crate) async fn find_snapshots_for_reruns(&self) -> Result<BTreeSet<SnapshotId>> {
         let handle = self.clone();
         let find = move || {
@@ -120,7 +122,13 @@ impl Handle {
     fn find_rerun_snapshots(&self, run: RunId) -> Option<BTreeSet<String>> {
         let (submission, _, record) = self.submission(run).ok()?;
         let files = self.read_run_files(&submission, &record).ok()?;
-        let rerun = Rerun::from_failed(&submission, &files.objects).ok()?;
-        Some(snapshots_of(&files.history.select_files(rerun, &files.objects, &|_| true)))
+        let EndedRunFiles { objects, history, .. } = &files;
+        let failed = task_runs(objects).filter(|task_run| has_failed(task_run));
+        let at_start = failed.flat_map(|it| history.snapshots_at_start(&it.metadata.name));
+        let mut snapshots: BTreeSet<String> = at_start.map(str::to_owned).collect();
+        if let Ok(rerun) = Rerun::from_failed(&submission, objects) {
+            snapshots.extend(snapshots_of(&history.select_files(rerun, objects, &|_| true)));
+        }
+        Some(snapshots)
     }
 }

@@ -50,8 +50,7 @@ impl Handle {
             }
             return Ok(origin);
         };
-        let Some(repository) = self.find_source_repository(&schedule.namespace, source).await?
-        else {
+        let Some(repository) = self.find_source_repository(schedule, source).await? else {
             return Ok(origin);
         };
         let path = repository_path(&repository);

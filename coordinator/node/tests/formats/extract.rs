@@ -18,13 +18,14 @@ use tenon_store::{SledStore, Store, prefix};
 pub const ENGINE_VERSION: u8 = 1;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The kinds of stored objects whose decrypted content becomes a record.
-const EXTRACTED_OBJECTS: [&str; 8] = [
+const EXTRACTED_OBJECTS: [&str; 9] = [
     "CommitChecks",
     "Delivery",
     "Head",
     "IdTokenIssuer",
     "Repository",
     "Schedule",
+    "ScheduledCommit",
     "Sink",
     "StatusRejection",
 ];

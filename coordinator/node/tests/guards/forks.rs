@@ -131,6 +131,17 @@ async fn only_an_approval_of_the_commit_starts_the_code_of_a_fork() {
         assert_eq!(project.node.post(&path, Value::Null).await.status, 200);
         assert!(started(&outcome(&project.node, "app", id).await).is_empty());
     }
+    // Each command has got one reply. The remark, a stranger and the reply itself get none.
+    let replies = || {
+        let heard = project.forge.heard.lock().unwrap();
+        let notes =
+            heard.iter().filter_map(|(_, _, body)| body["body"].as_str().map(str::to_owned));
+        notes.filter(|note| note.starts_with("Tenon did not")).collect::<Vec<_>>()
+    };
+    project.deliver("stranger", comment(&second, 7, "/ok-to-test", 6)).await;
+    let echo = project.deliver("reply", maintainer_comment(&second, &replies()[0])).await;
+    assert!(text(&echo["message"]).ends_with("a reply of Tenon"), "{echo}");
+    assert_eq!(replies().len(), comments.len() - 1, "{:#?}", replies());
     let runs = project.node.get("/v1/runs").await.json();
     assert_eq!(runs["runs"].as_array().map_or(0, Vec::len), 0, "{runs}");
 

@@ -115,6 +115,10 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.control.v1.Sinks/AddSink", "OA"),
     ("tenon.control.v1.Sinks/TestSink", "OA"),
     ("tenon.control.v1.Sinks/RemoveSink", "OA"),
+    ("tenon.control.v1.Connections/AddConnection", "OA"),
+    ("tenon.control.v1.Connections/ListConnections", "OA"),
+    ("tenon.control.v1.Connections/GetConnection", "OA"),
+    ("tenon.control.v1.Connections/RemoveConnection", "OA"),
     ("tenon.control.v1.Repositories/AddRepository", "OAd"),
     ("tenon.control.v1.Repositories/ConnectRepository", "OAd"),
     ("tenon.control.v1.Repositories/ListRepositories", "VSOAsd"),
@@ -125,6 +129,7 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.control.v1.Repositories/StartRepositoryRun", "SOAsd"),
     ("tenon.control.v1.Repositories/ListDeliveries", "VSOAsd"),
     ("tenon.control.v1.Repositories/RepeatDelivery", "SOAsd"),
+    ("tenon.control.v1.Reproductions/GetReproduction", "SOAsd"),
     ("tenon.control.v1.Reviews/ListWaiting", "VSOAsd"),
     ("tenon.control.v1.Reviews/DecidePullRequest", "SOAsd"),
     ("tenon.control.v1.Reviews/ListContributors", "VSOAsd"),
@@ -438,7 +443,10 @@ async fn each_client_can_only_call_permitted_methods() {
         let channel = secured.dial(access).await.unwrap();
         for (method, path, name, is_grpc) in &requests {
             let refusal = secured.refusal(&channel, access, method, path, *is_grpc).await;
-            if refusal.is_none() != permitted_clients(name).contains(&*single_grant_clients(*who)) {
+            // The route of a listener is open, but an unsigned request needs a submitter's token.
+            let is_delivery = name == "http/hooks" && path.starts_with("/v1/listeners/");
+            let permitted = if is_delivery { "SOAsd" } else { permitted_clients(name) };
+            if refusal.is_none() != permitted.contains(&*single_grant_clients(*who)) {
                 wrong.push(format!("{who}: {method} {path}: {refusal:?}"));
             }
         }

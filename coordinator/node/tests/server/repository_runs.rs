@@ -332,16 +332,29 @@ async fn the_origin_records_that_a_submitter_has_set_params() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_param_with_an_enum_accepts_only_its_values() {
     let shop = Shop::start().await;
-    let with_enum = RELEASE.replace("default: test", "default: test, enum: [test, production]");
+    let with_enum = RELEASE.replace(
+        "default: test",
+        "default: test, enum: [test, production]}, {name: note, default: x",
+    );
     shop.repository.commit(&[(".tekton/release.yaml", &with_enum)]);
-    let start = async |stage: &str| {
-        let request = json!({"params": [{"name": "stage", "value": stage}]});
-        shop.post('O', "/v1/repositories/app/runs", request).await
+    let start = async |client, params: &[(&str, &str)]| {
+        let params = params.iter().map(|(name, value)| json!({"name": name, "value": value}));
+        let request = json!({"params": params.collect::<Value>()});
+        shop.post(client, "/v1/repositories/app/runs", request).await
     };
-    let started = start("production").await;
-    assert_eq!(started["status"], "running", "{started}");
-    let refused = start("other").await;
-    assert_eq!(refused["code"], "invalid/param", "{refused}");
+    for client in ['O', 'S'] {
+        let started = start(client, &[("stage", "production")]).await;
+        assert_eq!(started["status"], "running", "{started}");
+        let run = started["id"].as_str().unwrap().parse().unwrap();
+        let origin = tokio::task::block_in_place(|| shop.secured.server.handle().run_origin(run));
+        assert!(!origin.unwrap().has_params_of_submitter);
+        let refused = start(client, &[("stage", "other"), ("stage", "test")]).await;
+        assert_eq!(refused["code"], "invalid/param", "{refused}");
+    }
+    let refused = start('S', &[("stage", "test"), ("note", "x; env")]).await;
+    assert_eq!(refused["code"], "denied/params", "{refused}");
+    let (_, list) = shop.get('S', "/v1/repositories/app/pipelines").await;
+    assert_eq!([&list["paramsRefusal"], &list["pipelines"][0]["paramsRefusal"]], ["", ""]);
     shop.secured.server.stop().await;
 }
 
@@ -367,7 +380,7 @@ async fn usage_does_not_count_approvals_and_is_only_visible_in_the_namespace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_approval_warns_people_who_cannot_unlock_the_secret_of_its_run() {
+async fn an_approval_waits_for_the_people_who_can_unlock_the_secret_of_its_run() {
     let shop = Shop::start().await;
     let run = RELEASE.replace("{name: approvers, value: ['role:operator']}, ", "");
     let run = format!(
@@ -382,8 +395,20 @@ async fn an_approval_warns_people_who_cannot_unlock_the_secret_of_its_run() {
     shop.post('O', "/v1/secrets", secret).await;
     let limits = json!({"repository": "app", "limits": {"approvers": ["role:operator"]}});
     shop.post('O', "/v1/secrets/deploy/limits", limits).await;
-    shop.start_run("app").await;
+    let first = shop.start_run("app").await;
     let find_item = async |client| shop.get(client, "/v1/waiting").await.1["items"].get(0).cloned();
+    let item = wait_until("the approval", async || find_item('S').await).await;
+    assert_eq!(item["approvers"], "any operator");
+    let path = format!("/v1/runs/{first}/decisions");
+    assert_eq!(shop.post('S', &path, json!({"approved": true})).await["code"], "denied/approver");
+    shop.post('O', &path, json!({"approved": false})).await;
+    shop.secured.server.wait_for_end(first.parse().unwrap()).await;
+
+    // A task that names its approvers keeps them. They get a warning.
+    let named = "{name: approvers, value: ['role:submitter']}, {name: deadline";
+    shop.repository.commit(&[(".tekton/release.yaml", &run.replace("{name: deadline", named))]);
+    shop.repository.git(&["tag", "--force", "v1"]);
+    shop.start_run("app").await;
     let item = wait_until("the approval", async || find_item('S').await).await;
     let warning = item["warning"].as_str().unwrap();
     assert!(warning.ends_with("Secret deploy, which needs an approval by any operator"), "{item}");

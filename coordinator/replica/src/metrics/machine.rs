@@ -23,6 +23,8 @@ pub struct MachineMeasurement {
     pub certificates: BTreeMap<&'static str, u64>,
     /// The Unix time of the last backup, or 0 if there was none.
     pub last_backup: u64,
+    /// The number of connections to organisations that have a warning.
+    pub connection_warnings: u64,
 }
 
 /// The results of the latest measurement, which appear in the metrics.
@@ -31,7 +33,7 @@ pub struct Machine(Arc<Mutex<MachineMeasurement>>);
 
 type GaugeDefinition = (&'static str, &'static str, fn(&MachineMeasurement) -> Option<u64>);
 
-const GAUGES: [GaugeDefinition; 4] = [
+const GAUGES: [GaugeDefinition; 5] = [
     ("tenon_disk_free_bytes", "Free space on the disk of the data directory", |it| it.disk_free),
     ("tenon_disk_size_bytes", "Total size of the disk of the data directory", |it| it.disk_size),
     (
@@ -43,6 +45,11 @@ const GAUGES: [GaugeDefinition; 4] = [
         "tenon_backup_last_timestamp_seconds",
         "Unix time of the last backup, or 0 if there was none",
         |it| Some(it.last_backup),
+    ),
+    (
+        "tenon_connections_with_warnings",
+        "Connections to organisations with a problem, such as a token that expires within 14 days",
+        |it| Some(it.connection_warnings),
     ),
 ];
 

@@ -209,12 +209,11 @@ impl Api {
         let run = fields::run_id(&attempt.run_id)?;
         self.check_run_access(context, run).await?;
         self.barrier(context).await?;
-        self.check_shell_secrets(run, context).await?;
+        let is_restricted = self.is_shell_restricted(run, context).await?;
         let node = self.node.clone();
         let wanted = attempt.clone();
-        let mut order = self
-            .before_deadline(context, blocking(move || node.shell_environment(run, &wanted)))
-            .await?;
+        let create = move || node.shell_environment(run, &wanted, is_restricted);
+        let mut order = self.before_deadline(context, blocking(create)).await?;
         let (agent, placement) = self.find_placement(run, &attempt, context).await?;
         context.caller.add_audit_detail(format!("{} on agent {agent}", attempt.task_run));
         if let Some(attempt) = order.task.as_mut().and_then(|task| task.attempt.as_mut()) {

@@ -5,6 +5,7 @@ pub(crate) mod manual_runs;
 pub(crate) mod old_page_tokens;
 pub(crate) mod public;
 pub(crate) mod queue;
+mod reproduction;
 pub(crate) mod resolved;
 pub(crate) mod run_activity;
 pub(crate) mod submission;

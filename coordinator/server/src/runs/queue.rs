@@ -45,6 +45,8 @@ pub struct WaitingView {
     pub namespace: String,
     /// The name of the run.
     pub run: String,
+    /// The `displayName` of the run, such as `shop/ci #4`.
+    pub run_display_name: String,
     /// The name of the Pipeline, if it has one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pipeline: String,
@@ -219,6 +221,7 @@ fn waiting_view(run: &Run) -> WaitingView {
         run_id: run.id.clone(),
         namespace: run.namespace.clone(),
         run: run.name.clone(),
+        run_display_name: run.display_name.clone(),
         pipeline: run.pipeline.clone(),
         ..WaitingView::default()
     }

@@ -22,6 +22,10 @@ const MAX_START_WAIT: Duration = Duration::from_secs(20);
 /// The interval at which a request checks whether the first run has started.
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The events to which a GitHub App must subscribe.
+pub(super) const APP_EVENTS: &str =
+    "pushes, pull requests, issue comments, commit comments, check runs and check suites";
+
 /// A summary of the stored deliveries of a repository.
 #[derive(Default)]
 struct Activity {
@@ -41,7 +45,9 @@ impl Api {
         let inspection = self.node.inspect_repository(&repository, options);
         let inspection = self.before_deadline(&context, inspection).await?;
         let mut checks = inspection.checks;
-        if inspection.latest_push.is_some() && !repository.is_on_plain_git_server() {
+        if repository.membership.is_some() {
+            checks.extend(self.check_connection_of(&repository).await?);
+        } else if inspection.latest_push.is_some() && !repository.is_on_plain_git_server() {
             checks.push(check_deliveries(&repository, &self.read_activity(&repository).await?));
         }
         Ok(TestRepositoryResponse { checks })
@@ -56,7 +62,7 @@ impl Api {
     ) -> Result<ConnectRepositoryResponse> {
         let found = self.find_repository_with_forge(&request.name, &context).await?;
         let activity = self.read_activity(&found).await?;
-        let has_webhooks = !found.is_on_plain_git_server();
+        let has_webhooks = !found.is_on_plain_git_server() && found.membership.is_none();
         let creates_webhook = request.create_webhook && has_webhooks;
         // This is stored first, because a forge may test a new webhook at once.
         let remember = |stored: &mut Repository| {
@@ -89,6 +95,7 @@ impl Api {
             || repository.webhook_id.is_some();
         let mut checks = inspection.checks;
         checks.extend(has_webhooks.then_some(webhook_check));
+        checks.extend(self.check_connection_of(&repository).await?);
         Ok(ConnectRepositoryResponse {
             repository: Some(self.repository_message(&repository)),
             checks,
@@ -194,7 +201,9 @@ impl Api {
         loop {
             let stored = self.read_stored::<Repository>(key.clone()).await?;
             let Some((stored, version)) = stored.filter(|(stored, _)| {
-                stored.registration() == known.registration() && stored.api == known.api
+                stored.registration() == known.registration()
+                    && (stored.membership.is_some()
+                        || (&stored.url, &stored.api) == (&known.url, &known.api))
             }) else {
                 let message = format!("repository {} was changed in the meantime", known.name);
                 return Err(Fault::new(codes::CONFLICT_OBJECT_CHANGED, message).hint("try again"));
@@ -202,11 +211,12 @@ impl Api {
             let mut changed = stored.clone();
             change(&mut changed);
             if changed == stored {
-                return Ok(changed);
+                return self.node.complete_repository(changed).await;
             }
             match self.write_stored(key.clone(), &changed, version, context).await {
                 Err(fault) if fault.code() == codes::CONFLICT_OBJECT_CHANGED => {}
-                written => return written.map(|()| changed),
+                Err(fault) => return Err(fault),
+                Ok(()) => return self.node.complete_repository(changed).await,
             }
         }
     }
@@ -341,10 +351,7 @@ fn check_deliveries(repository: &Repository, activity: &Activity) -> RepositoryC
 /// Describes the webhook that a user has to create on the forge.
 fn describe_manual_setup(repository: &Repository, url: &str) -> String {
     let (owner, events) = match (&repository.app, repository.forge) {
-        (Some(_), _) => (
-            "GitHub App, unless it has one for this cluster",
-            "pushes, pull requests, issue comments, commit comments, check runs and check suites",
-        ),
+        (Some(_), _) => ("GitHub App, unless it has one for this cluster", APP_EVENTS),
         (None, Some(forge)) => ("repository", forge.webhook_events()),
         (None, None) => ("repository", "pushes, tags, pull requests and their comments"),
     };

@@ -8,10 +8,10 @@ use prost::Message as _;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
-    CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
-    WebhookRequest, is_same_server, to_web_url,
+    AppWebhook, CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage,
+    WebhookContent, WebhookRequest, is_same_server,
 };
-use tenon_node::object_keys::{REPOSITORY, delivery_key, repository_key};
+use tenon_node::object_keys::{delivery_key, repository_key};
 use tenon_node::repositories::{ARRIVED_BEFORE_MOVE, ParsedWebhook};
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{
@@ -19,6 +19,7 @@ use tenon_proto::control::v1::{
     RepeatDeliveryRequest,
 };
 
+use super::shared_webhooks::{find_signer, not_configured};
 use crate::access::now;
 use crate::api::{Api, RequestContext};
 
@@ -98,52 +99,59 @@ impl Api {
             return Ok(Delivery { state: "done".to_owned(), ..Delivery::default() });
         }
         let known = self.find_webhook_repository(name, context).await?;
-        let (own_headers, own_body) = (headers.clone(), body.clone());
-        let verified = blocking(move || {
-            let sent = WebhookRequest { headers: &own_headers, body: &own_body };
-            Ok(known.filter(|it| sent.is_proved(&it.secret)))
-        });
-        // A wrong secret gives the same error as an unknown repository, so that strangers cannot
-        // find out which repositories exist.
-        let Some(mut repository) = verified.await? else {
-            let message = format!(
-                "repository {name:?} does not exist, or the webhook request is not signed with \
-                 its secret"
-            );
-            return Err(Fault::new(codes::NOT_FOUND_WEBHOOK, message)
-                .hint("configure the webhook with the secret of `tenon repos add`"));
+        let signer = find_signer(Vec::from_iter(known), |it| &it.secret, headers, body).await?;
+        let Some(mut repository) = signer else {
+            // A wrong secret gives the same error as an unknown repository, so that strangers cannot
+            // find out which repositories exist.
+            return self.take_kept_delivery(name, headers, body, context).await?.ok_or_else(|| {
+                let message = format!(
+                    "repository {name:?} does not exist, or the webhook request is not signed with \
+                     its secret"
+                );
+                Fault::new(codes::NOT_FOUND_WEBHOOK, message)
+                    .hint("configure the webhook with the secret of `tenon repos add`")
+            });
         };
         context.caller.set_audit_name(format!("webhook of {name}"));
         context.caller.add_audit_detail(format!("repository {name}"));
-        let (node, own_headers, own_body) = (self.node.clone(), headers.clone(), body.clone());
-        let ParsedWebhook { mut meaning, repository: named, of_app, api } =
-            blocking(move || node.parse_webhook(own_headers, &own_body)).await?;
-        if let Some((url, id)) = &of_app {
-            match self.find_app_repository(&repository, url, *id, context).await? {
-                // A namespace's operator knows a restricted secret. It must not authenticate events
-                // for another namespace, or for a repository whose secret is not restricted.
-                Some(meant)
-                    if repository.has_restricted_secret
-                        && (meant.namespace != repository.namespace
-                            || !meant.has_restricted_secret)
-                        && !sent.is_proved(&meant.secret) =>
-                {
-                    meaning = WebhookContent::Nothing(format!(
-                        "repository {url} belongs to another namespace, or has the secret of a \
-                         cluster's operator; use the webhook of a repository that an operator of \
-                         the whole cluster has added"
-                    ));
-                }
-                Some(meant) => repository = meant,
-                None => {
-                    let why = format!(
-                        "repository {url} is not configured in this cluster. To add it, use: \
-                         tenon repos add {url} --app ID"
-                    );
-                    meaning = WebhookContent::Nothing(why);
-                }
+        let mut parsed = self.parse_delivery(headers, body).await?;
+        // An App has a single webhook for all its repositories.
+        if let Some((url, _)) =
+            parsed.of_app.as_ref().filter(|(url, _)| !repository.has_page_url(url))
+        {
+            let recipient = match AppWebhook::of_repository(&repository) {
+                Some(webhook) => self.find_app_recipient(&webhook, sent, &parsed, context).await?,
+                None => match self.take_kept_delivery(name, headers, body, context).await? {
+                    Some(taken) => return Ok(taken),
+                    None => Err(not_configured(url)),
+                },
+            };
+            match recipient {
+                Ok(meant) => repository = meant,
+                Err(why) => parsed.meaning = WebhookContent::Nothing(why),
             }
         }
+        self.store_event(repository, sent, parsed, context).await
+    }
+
+    pub(super) async fn parse_delivery(
+        &self,
+        headers: &BTreeMap<String, String>,
+        body: &Bytes,
+    ) -> Result<ParsedWebhook> {
+        let (node, headers, body) = (self.node.clone(), headers.clone(), body.clone());
+        blocking(move || node.parse_webhook(headers, &body)).await
+    }
+
+    /// Stores an authenticated request as a delivery of a repository.
+    pub(super) async fn store_event(
+        &self,
+        repository: StoredRepository,
+        sent: WebhookRequest<'_>,
+        parsed: ParsedWebhook,
+        context: &RequestContext,
+    ) -> Result<Delivery> {
+        let ParsedWebhook { mut meaning, repository: named, api, .. } = parsed;
         if let Some(other) = named.as_ref().filter(|named| !named.matches(&repository))
             && matches!(meaning, WebhookContent::Events(_))
         {
@@ -177,7 +185,8 @@ impl Api {
             awaits_webhook: false,
             ..repository.clone()
         };
-        if news != repository {
+        // Only the listing of its connection changes a member.
+        if news != repository && repository.membership.is_none() {
             self.store_repository_details(&news, context).await?;
         }
         let name = &*repository.name;
@@ -222,7 +231,7 @@ impl Api {
         let key = repository_key(&news.name);
         let known = self.read_stored::<StoredRepository>(key.clone()).await?;
         let Some((known, version)) =
-            known.filter(|(it, _)| it.registration() == news.registration())
+            known.filter(|(it, _)| it.registration() == news.registration() && it.url == news.url)
         else {
             return Ok(());
         };
@@ -242,29 +251,6 @@ impl Api {
         }
     }
 
-    /// Finds the repository that a GitHub App webhook is about, by URL or ID. Returns `None` if no
-    /// repository of the same App matches.
-    ///
-    /// An App has a single webhook for all its repositories, so every delivery arrives at the
-    /// repository `receiver`.
-    async fn find_app_repository(
-        &self,
-        receiver: &StoredRepository,
-        url: &str,
-        id: Option<u64>,
-        context: &RequestContext,
-    ) -> Result<Option<StoredRepository>> {
-        if has_page_url(receiver, url) {
-            return Ok(Some(receiver.clone()));
-        }
-        if receiver.app.is_none() {
-            return Ok(None);
-        }
-        self.barrier(context).await?;
-        let all = self.read_all::<StoredRepository>(REPOSITORY, None).await?;
-        Ok(select_app_repository(all, receiver, url, id))
-    }
-
     async fn find_webhook_repository(
         &self,
         name: &str,
@@ -274,12 +260,14 @@ impl Api {
         if !key.is_sound() {
             return Ok(None);
         }
-        if let Some((found, _)) = self.read_stored(key.clone()).await? {
-            return Ok(Some(found));
+        let mut found = self.read_stored::<StoredRepository>(key.clone()).await?;
+        if found.is_none() {
+            // Another coordinator may have added the repository a moment ago.
+            self.barrier(context).await?;
+            found = self.read_stored(key).await?;
         }
-        // Another coordinator may have added the repository a moment ago.
-        self.barrier(context).await?;
-        Ok(self.read_stored(key).await?.map(|(found, _)| found))
+        let Some((found, _)) = found else { return Ok(None) };
+        self.node.complete_repository(found).await.map(Some)
     }
 }
 
@@ -309,24 +297,6 @@ pub(super) fn select_delivery<'a, T>(
     Err(fault.field("id"))
 }
 
-/// Selects the repository with this URL, or else with this ID, among those of the receiver's App.
-fn select_app_repository(
-    mut all: Vec<StoredRepository>,
-    receiver: &StoredRepository,
-    url: &str,
-    id: Option<u64>,
-) -> Option<StoredRepository> {
-    // This also compares the private key, because the ID of an App is not secret.
-    all.retain(|it| it.app == receiver.app);
-    // If a repository's secret is restricted, its namespace's operator can forge its stored ID.
-    // Such an ID is therefore ignored for events that arrive with an unrestricted secret.
-    let has_id = |it: &&StoredRepository| {
-        let is_credible = !it.has_restricted_secret || receiver.has_restricted_secret;
-        is_credible && id.is_some() && it.forge_id == id
-    };
-    all.iter().find(|it| has_page_url(it, url)).or_else(|| all.iter().find(has_id)).cloned()
-}
-
 /// Returns the deliveries of repositories, beginning with the newest. Omits the oldest if the list
 /// would exceed [`MAX_LIST_BYTES`].
 fn newest_deliveries(node: &Handle, repositories: &[String]) -> Result<Vec<Delivery>> {
@@ -346,11 +316,6 @@ fn newest_deliveries(node: &Handle, repositories: &[String]) -> Result<Vec<Deliv
         })?;
     }
     failure.map_or_else(|| Ok(newest.into_values().collect()), Err)
-}
-
-/// Returns whether `url` is the address of a repository's web page.
-fn has_page_url(repository: &StoredRepository, url: &str) -> bool {
-    to_web_url(&repository.url).eq_ignore_ascii_case(&to_web_url(url))
 }
 
 /// Converts a stored webhook delivery to a message for clients.
@@ -400,31 +365,5 @@ pub(super) fn delivery_message(repository: &str, it: &StoredDelivery) -> Deliver
                 message: report.refused.clone(),
             })
             .collect(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_id_that_a_namespace_could_forge_attracts_no_events_of_the_cluster() {
-        let repository = |name: &str, forge_id, has_restricted_secret| StoredRepository {
-            name: name.to_owned(),
-            url: format!("https://git.test/o/{name}"),
-            forge_id: Some(forge_id),
-            has_restricted_secret,
-            ..StoredRepository::default()
-        };
-        let hub = repository("hub", 1, false);
-        let all =
-            [repository("web", 9, true), repository("pay", 9, false), repository("x", 8, true)];
-        let select = |name: &str, id| {
-            let url = format!("https://git.test/o/{name}");
-            select_app_repository(all.to_vec(), &hub, &url, Some(id)).map(|found| found.name)
-        };
-        assert_eq!(select("renamed", 9).as_deref(), Some("pay"));
-        assert_eq!(select("private", 8), None);
-        assert_eq!(select("web", 7).as_deref(), Some("web"));
     }
 }

@@ -4,7 +4,8 @@ use prost::Message as _;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::repositories::StartRequest;
 use tenon_proto::control::v1::{
-    ListRepositoryPipelinesRequest, ListRepositoryPipelinesResponse, Run, StartRepositoryRunRequest,
+    ListRepositoryPipelinesRequest, ListRepositoryPipelinesResponse, RepositoryPipeline, Run,
+    StartRepositoryRunRequest,
 };
 
 use crate::api::{Api, RequestContext};
@@ -27,12 +28,20 @@ impl Api {
         if !is_operator && may_set_params.is_ok() {
             self.node.add_params_refusals(&revision, &mut pipelines).await;
         }
+        let mut params_refusal = may_set_params.err().map(|it| it.0.message).unwrap_or_default();
+        // Everybody can choose from an `enum`, so the refusal then only concerns the other pipelines.
+        if !params_refusal.is_empty() && pipelines.iter().any(has_enum) {
+            for pipeline in pipelines.iter_mut().filter(|pipeline| !has_enum(pipeline)) {
+                pipeline.params_refusal.clone_from(&params_refusal);
+            }
+            params_refusal.clear();
+        }
         Ok(ListRepositoryPipelinesResponse {
             git_ref: revision.git_ref(),
             commit: commit.to_owned(),
             commit_title: title.to_owned(),
             pipelines,
-            params_refusal: may_set_params.err().map(|fault| fault.0.message).unwrap_or_default(),
+            params_refusal,
         })
     }
 
@@ -69,4 +78,8 @@ impl Api {
         context.caller.add_audit_detail(format!("run {}", started.run.id));
         Ok(started.run)
     }
+}
+
+fn has_enum(pipeline: &RepositoryPipeline) -> bool {
+    pipeline.params.iter().any(|param| !param.choices.is_empty())
 }

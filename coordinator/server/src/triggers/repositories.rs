@@ -2,10 +2,11 @@
 
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::Repository as StoredRepository;
+use tenon_forge::{AppWebhook, Repository as StoredRepository, is_same_server};
 use tenon_id_tokens::Issuer;
 use tenon_node::ObjectChange;
-use tenon_node::object_keys::{REPOSITORY, branches_key, delivery_key, repository_key};
+use tenon_node::object_keys::{branches_key, delivery_key, repository_key};
+use tenon_node::repositories::organisations::derive_name;
 use tenon_proto::control::v1::{
     AddRepositoryRequest, AddRepositoryResponse, GetRepositoryRequest, ListRepositoriesRequest,
     ListRepositoriesResponse, RemoveRepositoryRequest, RemoveRepositoryResponse, Repository,
@@ -15,7 +16,8 @@ use tenon_tekton::names::is_subdomain;
 
 use super::connection::has_same_access;
 use super::repository_settings::{
-    apply_settings, check_credentials_are_own, check_params_are_set_again, reset_for_new_namespace,
+    apply_membership, apply_settings, check_credentials_are_own, check_params_are_set_again,
+    reset_for_new_namespace, reset_for_new_url,
 };
 use crate::access::{Caller, now};
 use crate::api::{Api, RequestContext};
@@ -47,7 +49,8 @@ fn check_is_same_repository(known: &StoredRepository, url: &str, caller: &Caller
         .hint(if code == codes::DENIED_NAMESPACE {
             "choose another name with --name; moving a repository needs a role in both namespaces"
         } else {
-            "choose another name with --name"
+            "choose another name with --name; if the repository has a new address, an operator of \
+             the whole cluster can add --change-url"
         })
         .field("name"))
 }
@@ -59,7 +62,7 @@ impl Api {
         request: AddRepositoryRequest,
         context: RequestContext,
     ) -> Result<AddRepositoryResponse> {
-        let url = check_url(&request.url)?;
+        let mut url = check_url(&request.url)?;
         let name = match &*request.name {
             "" => derive_name(&url),
             name => name.to_owned(),
@@ -80,15 +83,26 @@ impl Api {
         let version = known.as_ref().map_or(0, |(_, version)| *version);
         let mut repository = match known {
             Some((known, _)) => {
-                check_is_same_repository(&known, &url, &context.caller)?;
+                let known = self.node.complete_repository(known).await?;
+                if known.membership.is_some() && known.has_page_url(&url) {
+                    url.clone_from(&known.url);
+                }
+                if !(request.change_url && context.caller.can_access_all()) {
+                    check_is_same_repository(&known, &url, &context.caller)?;
+                }
                 known
             }
             None => StoredRepository { name, created_ms: now(), ..StoredRepository::default() },
         };
         let previous = repository.clone();
+        apply_membership(&mut repository, &url, &request)?;
         let has_new_url = repository.url != url;
+        let is_readdressed = has_new_url && version > 0 && !repository.was_renamed_to(&url);
         if has_new_url {
             (repository.url, repository.new_name) = (url, None);
+        }
+        if is_readdressed {
+            reset_for_new_url(&mut repository, &previous.url, &request)?;
         }
         if !request.namespace.is_empty() || repository.namespace.is_empty() {
             let namespace = context.caller.resolve_namespace(&request.namespace);
@@ -102,6 +116,7 @@ impl Api {
             reset_for_new_namespace(&mut repository);
         }
         apply_settings(&mut repository, &request)?;
+        repository = self.node.complete_repository(repository).await?;
         if let Some(is_public) = request.public {
             context.caller.add_audit_detail(if is_public { "public" } else { "private" });
         }
@@ -115,7 +130,8 @@ impl Api {
             check_credentials_are_own(&repository, &request)?;
         }
         let sets_secret = request.secret.as_deref().is_some_and(|secret| !secret.trim().is_empty());
-        if sets_secret || repository.secret.is_empty() {
+        let lacks_secret = repository.secret.is_empty() && repository.membership.is_none();
+        if sets_secret || lacks_secret {
             if repository.has_restricted_secret && (is_moved || !is_limited) {
                 // The ID and the name may come from an event that was forged with the earlier secret.
                 (repository.forge_id, repository.new_name) = (None, None);
@@ -134,9 +150,8 @@ impl Api {
             self.before_deadline(&context, check).await?;
         }
         let mut secret = String::new();
-        if repository.secret.is_empty() {
-            let bytes: [u8; 20] = tenon_trust::random_bytes()?;
-            secret = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        if lacks_secret {
+            secret = generate_secret()?;
             repository.secret.clone_from(&secret);
         }
         if is_new {
@@ -145,8 +160,11 @@ impl Api {
         } else if is_moved {
             self.withdraw_all_contributors(&repository.name, &context).await?;
             self.deny_id_tokens_for_forks(&repository.name, &context).await?;
+        } else if is_readdressed && !is_same_server(&repository.url, &previous.url) {
+            // On another server, the IDs of approved contributors belong to other users.
+            self.withdraw_all_contributors(&repository.name, &context).await?;
         }
-        self.write_stored(key, &repository, version, &context).await?;
+        self.write_stored(key, &repository.to_stored(), version, &context).await?;
         if repository.is_polling_off {
             self.forget_branches(&repository.name, &context).await?;
         }
@@ -156,11 +174,7 @@ impl Api {
     /// Clears a repository's stored branch list when polling is disabled. This prevents commits
     /// pushed in the meantime from starting runs if polling is re-enabled.
     async fn forget_branches(&self, name: &str, context: &RequestContext) -> Result<()> {
-        let change = ObjectChange { key: branches_key(name), content: None, expected: None };
-        match self.change_object(change, context).await {
-            Err(fault) if fault.code() != codes::NOT_FOUND_OBJECT => Err(fault),
-            _ => Ok(()),
-        }
+        self.delete_if_present(branches_key(name), context).await
     }
 
     /// Lists the Git repositories that the caller may see.
@@ -195,12 +209,24 @@ impl Api {
         context: RequestContext,
     ) -> Result<RemoveRepositoryResponse> {
         let (repository, version) = self.find_repository(&request.name, &context).await?;
-        let name = repository.name;
-        let change =
-            ObjectChange { key: repository_key(&name), content: None, expected: Some(version) };
-        self.change_object(change, &context).await?;
-        self.remove_belongings(&name, &context).await?;
+        self.exclude_member(&repository, &context).await?;
+        self.delete_repository(&repository, version, &context).await?;
+        self.delete_unused_app_webhooks(&context).await?;
         Ok(RemoveRepositoryResponse {})
+    }
+
+    /// Deletes a repository and its belongings. The webhook of its App stays for other repositories.
+    pub(super) async fn delete_repository(
+        &self,
+        repository: &StoredRepository,
+        version: u64,
+        context: &RequestContext,
+    ) -> Result<()> {
+        self.keep_app_webhook(AppWebhook::of_repository(repository), context).await?;
+        let key = repository_key(&repository.name);
+        let change = ObjectChange { key, content: None, expected: Some(version) };
+        self.change_object(change, context).await?;
+        self.remove_belongings(&repository.name, context).await
     }
 
     /// Removes everything that is stored under the name of a repository, except for its settings. A
@@ -231,9 +257,10 @@ impl Api {
         let key = repository_key(name);
         let found =
             if key.is_sound() { self.read_stored::<StoredRepository>(key).await? } else { None };
-        found
+        let (repository, version) = found
             .filter(|(it, _)| context.caller.can_access(&it.namespace))
-            .ok_or_else(|| no_such_repository(name))
+            .ok_or_else(|| no_such_repository(name))?;
+        Ok((self.node.complete_repository(repository).await?, version))
     }
 
     pub(crate) async fn visible_repositories(
@@ -241,12 +268,13 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Vec<StoredRepository>> {
         self.barrier(context).await?;
-        let mut all = self.read_all::<StoredRepository>(REPOSITORY, None).await?;
+        let mut all = self.node.read_repositories().await?;
         all.retain(|it| context.caller.can_access(&it.namespace));
         Ok(all)
     }
 
     pub(super) fn repository_message(&self, it: &StoredRepository) -> Repository {
+        let connection = it.membership.as_ref().map(|member| member.connection.clone());
         Repository {
             name: it.name.clone(),
             url: it.url.clone(),
@@ -256,11 +284,18 @@ impl Api {
             has_token: it.token.is_some() || it.app.is_some(),
             has_fork_token: it.fork_token.is_some(),
             fork_secrets: it.fork_secrets.iter().cloned().collect(),
+            run_permissions: (it.run_permissions.iter())
+                .map(|(name, level)| format!("{name}={level}"))
+                .collect(),
             public: it.is_public,
             app: it.app.as_ref().map(|app| app.id.clone()).unwrap_or_default(),
             // In the API, 0 means that the repository has no polling interval of its own.
             poll_ms: it.poll_ms.unwrap_or_default(),
-            webhook: self.node.webhook_url(&it.name),
+            webhook: match &connection {
+                Some(name) => self.node.connection_webhook_url(name),
+                None => self.node.webhook_url(&it.name),
+            },
+            connection: connection.unwrap_or_default(),
             created_at: Time(it.created_ms).to_string(),
         }
     }
@@ -268,7 +303,7 @@ impl Api {
 
 /// Checks that a URL is supported by Git and contains no password. Returns it without a slash at
 /// the end.
-fn check_url(url: &str) -> Result<String> {
+pub(super) fn check_url(url: &str) -> Result<String> {
     let wrong = |why: &str, hint: &str| {
         let message = format!("{why}: {}", tenon_forge::remove_credentials(url));
         Err(Fault::new(codes::INVALID_URL, message).hint(hint).field("url"))
@@ -297,13 +332,10 @@ fn check_url(url: &str) -> Result<String> {
     Ok(url.trim_end_matches('/').to_owned())
 }
 
-/// Derives the name of a repository from the last part of its URL.
-fn derive_name(url: &str) -> String {
-    let last = url.rsplit(['/', ':']).next().unwrap_or_default();
-    let last = last.strip_suffix(".git").unwrap_or(last).to_lowercase();
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
-    let name: String = last.chars().map(plain).collect();
-    name.trim_matches(['-', '.']).to_owned()
+/// Creates a random secret for a webhook.
+pub(super) fn generate_secret() -> Result<String> {
+    let bytes: [u8; 20] = tenon_trust::random_bytes()?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ const MAX_PARAM_CHARS: usize = 200;
 pub(super) fn reset_for_new_namespace(repository: &mut StoredRepository) {
     repository.has_moved = true;
     repository.fork_secrets.clear();
+    repository.run_permissions.clear();
     repository.is_public = false;
     // The type of the forge determines whose permissions are checked. Without `--forge`, the
     // server's API or the next event reveals it again.
@@ -36,6 +37,49 @@ pub(super) fn reset_for_new_namespace(repository: &mut StoredRepository) {
     if repository.has_restricted_addresses || repository.has_restricted_secret {
         repository.api = None;
     }
+}
+
+/// Drops what a repository has learned at its previous URL. The credentials only go to another
+/// server if the request contains them.
+pub(super) fn reset_for_new_url(
+    repository: &mut StoredRepository,
+    previous_url: &str,
+    request: &AddRepositoryRequest,
+) -> Result<()> {
+    (repository.forge_id, repository.webhook_id) = (None, None);
+    if !tenon_forge::is_same_server(&repository.url, previous_url) {
+        check_credentials_are_own(repository, request)?;
+        (repository.api, repository.forge, repository.fork_token) = (None, None, None);
+    }
+    Ok(())
+}
+
+/// Takes a member out of its connection if a request gives it its own credentials. Otherwise, fails
+/// if the request changes a setting of the connection.
+pub(super) fn apply_membership(
+    repository: &mut StoredRepository,
+    url: &str,
+    request: &AddRepositoryRequest,
+) -> Result<()> {
+    let Some(member) = &repository.membership else { return Ok(()) };
+    let has_own_credentials = request.token.is_some() || request.app_key.is_some();
+    if has_own_credentials && (!member.is_replaced || request.change_url) {
+        *repository = StoredRepository { membership: None, ..repository.to_stored() };
+        return Ok(());
+    }
+    let keeps_access = [&request.app, &request.api, &request.forge].iter().all(|it| it.is_empty());
+    if keeps_access && !has_own_credentials && request.secret.is_none() && repository.url == url {
+        return Ok(());
+    }
+    let message = format!(
+        "the repository {} gets its address, credentials and webhook from the connection {}",
+        repository.name, member.connection
+    );
+    Err(Fault::new(codes::INVALID_CONNECTION, message).hint(format!(
+        "an operator of the whole cluster can change them with `tenon orgs update {}`; with \
+         --token-file, the repository leaves the connection",
+        member.connection
+    )))
 }
 
 /// Fails unless a request that moves a repository sets each of its params again. Params can reach
@@ -83,6 +127,13 @@ pub(super) fn apply_settings(
         apply_app_settings(repository, request)?;
     }
     apply_fork_settings(repository, request)?;
+    for setting in &request.run_permissions {
+        repository.set_run_permission(setting).map_err(|error| {
+            let message = format!("runs cannot get the permission {setting:?}");
+            let fault = Fault::new(codes::INVALID_RUN_PERMISSION, message);
+            fault.hint(error.to_string()).field("runPermissions")
+        })?;
+    }
     if let Some(secret) = text(&request.secret).filter(|secret| !secret.is_empty()) {
         repository.webhook_id.take_if(|_| repository.secret != secret);
         repository.secret = secret;
@@ -194,6 +245,7 @@ fn apply_app_settings(
     request: &AddRepositoryRequest,
 ) -> Result<()> {
     let mut app = repository.app.take().unwrap_or_default();
+    let previous = app.clone();
     if !request.app.is_empty() {
         app.id.clone_from(&request.app);
     }
@@ -211,6 +263,10 @@ fn apply_app_settings(
                     with --app-key-file";
         Fault::new(codes::INVALID_APP_KEY, why).hint(hint).field("appKey")
     })?;
+    if app != previous {
+        let key_hash = tenon_forge::hash(previous.key.as_bytes());
+        repository.previous_app_key_hash = (app.id == previous.id).then_some(key_hash);
+    }
     repository.app = Some(app);
     Ok(())
 }

@@ -280,7 +280,19 @@ fn select_contributor(
 
 fn pull_request_item(repository: &Repository, held: &HeldRequest) -> WaitingItem {
     let event = &held.event;
+    let has_token = repository.token.is_some() || repository.app.is_some();
+    let may_be_private = has_token && !repository.is_public;
+    let warning = if event.is_from_fork() && may_be_private && repository.fork_token.is_none() {
+        format!(
+            "if the repository is private, the checkout fails until an operator adds a read-only \
+             token with `tenon repos add URL --name {} --fork-token-file FILE`",
+            repository.name
+        )
+    } else {
+        String::new()
+    };
     WaitingItem {
+        warning,
         kind: "pull-request".to_owned(),
         namespace: repository.namespace.clone(),
         since: Time(held.since_ms).to_string(),
@@ -321,6 +333,7 @@ fn run_item(entry: WaitingView) -> Option<WaitingItem> {
         pull_request: None,
         run_id: entry.run_id,
         run: entry.run,
+        run_display_name: entry.run_display_name,
         task: entry.task,
     })
 }

@@ -17,7 +17,8 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_replica::command::LARGEST_OBJECT;
 use tenon_schedule::{
-    ListenerPost, Overlap, RepositorySource, Schedule as StoredSchedule, ScheduleAction,
+    Declaration, ListenerPost, Overlap, RepositorySource, Schedule as StoredSchedule,
+    ScheduleAction,
 };
 use tenon_tekton::names::is_subdomain;
 
@@ -36,6 +37,25 @@ fn check_schedule_size(schedule: &StoredSchedule) -> Result<()> {
     let message = format!("the schedule has {bytes} bytes, but the limit is {MAX_SCHEDULE_BYTES}");
     Err(Fault::new(codes::TOO_LARGE_OBJECT, message)
         .hint("store large Tasks in the cluster, and refer to them by name"))
+}
+
+/// Fails if a file of a repository declares the schedule.
+fn check_is_not_declared(schedule: &StoredSchedule) -> Result<()> {
+    let StoredSchedule { name, source: Some(source), declaration: Some(declaration), .. } =
+        schedule
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "the schedule {name} is declared in {} of the repository {}",
+        declaration.file, source.repository
+    );
+    Err(Fault::new(codes::CONFLICT_SCHEDULE_DECLARED, message)
+        .hint(format!(
+            "change the annotation tenon.dev/schedule in this file on the main branch, or run \
+             `tenon schedules pause {name}`"
+        ))
+        .field("name"))
 }
 
 impl Api {
@@ -65,6 +85,10 @@ impl Api {
             (name, _) => name.to_owned(),
         };
         if !is_subdomain(&name) || name.len() > 63 {
+            // The names of declared schedules are invalid for all others, so they never collide.
+            if let Ok((known, _)) = self.find_schedule(&namespace, &name, &context).await {
+                check_is_not_declared(&known)?;
+            }
             let message = format!("{name:?} is not a valid name for a schedule");
             return Err(Fault::new(codes::INVALID_SCHEDULE, message)
                 .hint(
@@ -268,6 +292,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<RemoveScheduleResponse> {
         let (schedule, _) = self.find_schedule(&request.namespace, &request.name, &context).await?;
+        check_is_not_declared(&schedule)?;
         let key = schedule_key(&schedule.namespace, &schedule.name);
         let change = ObjectChange { key, content: None, expected: None };
         self.change_object(change, &context).await?;
@@ -371,7 +396,9 @@ fn schedule_message(it: &StoredSchedule) -> Schedule {
         Overlap::Replace => "replace",
     };
     let source = it.source.clone().unwrap_or_default();
+    let Declaration { file, problem, .. } = it.declaration.clone().unwrap_or_default();
     Schedule {
+        file,
         repository: source.repository,
         git_ref: source.git_ref,
         pipeline: source.pipeline,
@@ -385,7 +412,7 @@ fn schedule_message(it: &StoredSchedule) -> Schedule {
         paused: it.paused,
         next_at: next.map(|next| Time(next).to_string()),
         last_run: it.run.clone().unwrap_or_default(),
-        message: it.message.clone(),
+        message: if problem.is_empty() { it.message.clone() } else { problem },
         created_at: Time(it.created_ms).to_string(),
     }
 }

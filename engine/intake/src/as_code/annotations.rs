@@ -148,6 +148,9 @@ pub(super) fn parse_list(
 /// Describes for users which events start a run with these annotations. Returns `None` if no event
 /// starts it.
 pub fn waits_for(annotations: &BTreeMap<String, String>) -> Option<String> {
+    if super::is_only_scheduled(annotations) {
+        return Some("its schedule".to_owned());
+    }
     if let Some(expression) = get(annotations, "on-cel-expression") {
         return Some(expression.split_whitespace().collect::<Vec<_>>().join(" "));
     }

@@ -98,6 +98,9 @@ fn decide(
         (Some(_), Some(_)) => TriggerDecision::Starts,
         (Some(_), None) => TriggerDecision::Lacks("on-target-branch"),
         (None, Some(_)) => TriggerDecision::Lacks("on-event"),
+        (None, None) if super::is_only_scheduled(annotations) => {
+            TriggerDecision::Waits("it waits for its schedule".to_owned())
+        }
         (None, None) => TriggerDecision::Waits("no event starts it".to_owned()),
     })
 }

@@ -12,10 +12,12 @@ mod event;
 mod expression;
 mod fill;
 mod find;
+mod free_text;
 mod named;
 mod owners;
 mod pattern;
 mod payload;
+mod schedules;
 mod values;
 
 pub use annotations::{AnnotationError, check, find_unknown, key, waits_for};
@@ -31,10 +33,14 @@ pub use find::{
     AnnotationObjects, AnnotationResolver, ConflictingObjects, FetchedSource, FileProvider,
     ResolverRequest, is_explained,
 };
+pub use free_text::find_free_text_in_code;
 pub use named::{AnnotationReference, ObjectLocation, named, place};
 pub use owners::owners;
 pub(super) use pattern::AnnotationPattern;
 pub use payload::{WebhookPayload, compute};
+pub use schedules::{
+    CronCheck, CronLine, SCHEDULE_ANNOTATION, check_schedules, find_schedules, is_only_scheduled,
+};
 pub use values::{PlaceholderValues, UnsafeValue, check_value};
 
 pub use crate::checkout::{MergeTarget, requests_merge};

@@ -80,3 +80,9 @@ pub const TASK_CACHE_LIMITS: u32 = 16;
 
 /// The version of the Raft command set whose leaders process the deliveries of EventListeners.
 pub const LISTENERS: u32 = 16;
+
+/// The version of the Raft command set whose coordinators know the connections to organisations.
+pub const CONNECTIONS: u32 = 16;
+
+/// The version of the Raft command set whose leaders know the schedules in the files of repositories.
+pub const DECLARED_SCHEDULES: u32 = 16;

@@ -74,6 +74,18 @@ pub fn routes() -> &'static [Route] {
             ..POST
         },
         Route {
+            path: "/v1/hooks/connections/{name}",
+            id: "connectionHook",
+            permission: "http/hooks",
+            description: "Receives the webhook requests of a connected organisation, which must \
+                          be signed with its secret",
+            body: Some(schema::<serde_json::Map<String, serde_json::Value>>),
+            statuses: &[202],
+            response: ResponseContent::Json(schema::<Delivery>),
+            handler: handler!(repositories::receive_connection_webhook),
+            ..POST
+        },
+        Route {
             path: "/v1/listeners/{namespace}/{name}",
             id: listeners::POST_OPERATION,
             permission: "http/hooks",
