@@ -113,6 +113,9 @@ fn the_main_branch_fails_until_its_files_are_valid(world: &World, repository: &R
     repository
         .pushed("main", &[(".tekton/web.yaml", &pipeline("frontend", "event == 'push'", "true"))]);
     wait_for_health("frontend", "succeeded");
+    let broken = world.client.get("/v1/pipelines?broken=true");
+    let mut broken = broken["pipelines"].as_array().unwrap().iter();
+    assert_eq!(broken.find(|pipeline| pipeline["repository"] == "app"), None);
 }
 
 fn polling_finds_a_pull_request_without_a_webhook(world: &World, ci: &str) {

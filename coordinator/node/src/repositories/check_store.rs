@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
 use tenon_checks::{CommitChecks, Head, PullRequests, Record, Store};
 use tenon_fault::{Fault, Result};
-use tenon_forge::{Delivery, Forge, PullRequest, Repository, Stage};
+use tenon_forge::{Delivery, Event, Forge, PullRequest, Repository, Stage};
 use tenon_replica::replica::ObjectKey;
 
 use super::forge_requests::fetch_request;
@@ -125,6 +125,25 @@ impl Handle {
     /// Returns the stored state of the branch or tag with this full name.
     pub fn read_head(&self, repository: &str, git_ref: &str) -> Result<Option<Head>> {
         Ok(self.read_record(&record_key::<Head>(repository, git_ref))?.map(|(head, _)| head))
+    }
+
+    /// Returns `open`, `draft` or `closed` for a pull request that has had `commit`, or `None` if
+    /// its records were pruned or never stored.
+    pub fn read_request_state(
+        &self,
+        repository: &str,
+        number: u64,
+        commit: &str,
+    ) -> Result<Option<&'static str>> {
+        let request = Event { number: Some(number), ..Event::default() };
+        if let Some(head) = self.read_head(repository, &request.source_key())? {
+            return Ok(Some(if head.event.is_draft { "draft" } else { "open" }));
+        }
+        // Closing deletes the head and retires the suite. Pruning only deletes the head.
+        let key = record_key::<CommitChecks>(repository, commit);
+        let checks = self.read_record::<CommitChecks>(&key)?;
+        let suite = checks.as_ref().and_then(|(checks, _)| checks.suite_of(&request));
+        Ok(suite.filter(|suite| !suite.is_current).map(|_| "closed"))
     }
 
     /// Returns the reason why the forge currently rejects a commit status of a repository.

@@ -64,6 +64,7 @@ async fn a_summary_has_the_newest_runs_of_the_main_branch_and_of_other_refs() {
     let pipelines = &repositories[0]["pipelines"];
     assert_eq!(column(pipelines, "/name"), json!(["docs", "release"]));
     assert_eq!(column(pipelines, "/lastResult"), json!(["", "failed"]));
+    assert_eq!(column(&pipelines[1]["recentResults"], "/result"), json!(["failed"]));
     assert_eq!(column(pipelines, "/run/number"), json!([1, 2]));
     assert_eq!(column(pipelines, "/run/needsApproval"), json!([true, true]));
     let (_, rest) = shop.get('V', &format!("{SUMMARIES}?pageToken=app")).await;

@@ -9,13 +9,15 @@ use tenon_engine::{RunId, Time};
 use super::columns::text_number;
 use super::pipelines::to_ended_run;
 use super::results::ReservedResults;
-use super::{Index, IndexedPipeline, Row, RunResult};
+use super::{EndedRun, Index, IndexedPipeline, Row, RunResult};
 use crate::run_facts::created;
 
 /// Maximum number of a repository's newest runs that are searched for branches and pull requests.
 const MAX_RECENT_RUNS: usize = 10_000;
 /// Maximum number of runs that are searched for the latest result, or for the latest change.
 const MAX_LATEST_RUNS: usize = 100;
+/// Maximum number of recent results for each pipeline of a main branch.
+const MAX_RECENT_RESULTS: usize = 20;
 
 /// The runs of a repository.
 #[derive(Debug, Default)]
@@ -55,8 +57,8 @@ pub struct RepositoryActivity {
 pub struct MainPipeline {
     pub name: String,
     pub newest_run: RunId,
-    /// The result of the newest run that has succeeded or failed.
-    pub last_result: Option<RunResult>,
+    /// The newest runs that have succeeded or failed, newest first.
+    pub recent_results: Vec<EndedRun>,
 }
 
 /// The pipelines of a repository's newest runs, on all branches, tags and pull requests.
@@ -100,12 +102,14 @@ impl Index {
         let describe = |(newest, runs): (&Row, &BTreeSet<RunId>)| MainPipeline {
             name: self.texts.get(newest.key.name).to_owned(),
             newest_run: newest.run,
-            last_result: self
+            recent_results: self
                 .newest_in_scope(runs, scope)
                 .take(MAX_LATEST_RUNS)
                 .filter(|row| row.ended != i64::MAX)
-                .map(|row| to_ended_run(row).result)
-                .find(|result| *result != RunResult::Cancelled),
+                .map(to_ended_run)
+                .filter(|run| run.result != RunResult::Cancelled)
+                .take(MAX_RECENT_RESULTS)
+                .collect(),
         };
         let latest = self.newest_in_scope(&runs.all, scope).take(MAX_LATEST_RUNS);
         RepositoryActivity {
@@ -277,7 +281,7 @@ mod tests {
     fn state(index: &Index) -> (usize, RunId, Option<RunResult>) {
         let activity = index.repository_activity(SHOP, 10);
         let [ci] = &activity.pipelines[..] else { panic!("{activity:?}") };
-        (activity.running, ci.newest_run, ci.last_result)
+        (activity.running, ci.newest_run, ci.recent_results.first().map(|run| run.result))
     }
 
     #[test]
@@ -362,6 +366,19 @@ mod tests {
         assert_eq!(state(&index), (0, id(2), Some(RunResult::Failed)));
         assert_eq!(index.runs_of_repository("shop", None, 10), [id(2), id(1)]);
         assert_eq!(index.runs_of_repository("shop", Some(id(2)), 10), [id(1)]);
+    }
+
+    #[test]
+    fn the_recent_results_are_the_newest_successes_and_failures() {
+        let mut index = Index::default();
+        (1..=30).for_each(|number| put(&mut index, &push(number, "succeeded")));
+        for (number, status) in [(31, "timeout"), (32, "cancelled"), (33, "running")] {
+            put(&mut index, &push(number, status));
+        }
+        let results = index.repository_activity(SHOP, 10).pipelines.remove(0).recent_results;
+        let ids: Vec<RunId> = results.iter().map(|run| run.id).collect();
+        assert_eq!(ids, (12..=31).rev().map(id).collect::<Vec<_>>());
+        assert_eq!(results[0].result, RunResult::Failed);
     }
 
     #[test]

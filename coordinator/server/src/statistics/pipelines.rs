@@ -7,11 +7,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_engine::PipelineKey;
 use tenon_fault::Result;
-use tenon_node::Handle;
+use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::comparison::differ_only_in_branch;
 use tenon_query::{fields, is_unrepresentative, pipeline_key};
 
+use super::repositories::is_obsolete;
 use crate::api::{Api, RequestContext};
 
 /// Maximum number of recent runs that the response contains for each Pipeline.
@@ -89,6 +90,8 @@ impl Api {
             .await?;
         if !wanted.all_branches && wanted.run.is_empty() {
             found.retain_main_branches();
+            let node = self.node.clone();
+            found = blocking(move || found.without_obsolete(&node)).await?;
         }
         let mut view = found.finish();
         if wanted.broken {
@@ -133,6 +136,8 @@ struct CollectedPipeline {
     is_mended: bool,
     /// Whether a schedule has started one of the runs.
     is_scheduled: bool,
+    /// The newest run, if the files of a repository name the Pipeline.
+    newest_from_files: Option<Run>,
 }
 
 impl PipelineCollector {
@@ -150,6 +155,8 @@ impl PipelineCollector {
         let seen = self.seen.entry(key).or_default();
         if seen.view.runs.is_empty() {
             seen.view.main_branch = run.main_branch;
+            let is_in_files = run.origin.as_ref().is_some_and(|origin| !origin.pipeline.is_empty());
+            seen.newest_from_files = is_in_files.then(|| run.clone());
         }
         if seen.view.runs.len() < MAX_RUNS_PER_PIPELINE {
             seen.view.runs.push(Outcome {
@@ -183,6 +190,17 @@ impl PipelineCollector {
             let is_experiment = has_repositories && key.repository.is_empty() && !seen.is_scheduled;
             seen.view.main_branch && !is_experiment
         });
+    }
+
+    /// Removes the Pipelines that their main branch no longer has. Blocks the thread.
+    fn without_obsolete(mut self, node: &Handle) -> Result<PipelineCollector> {
+        for (key, seen) in std::mem::take(&mut self.seen) {
+            let newest = seen.newest_from_files.as_ref();
+            if !newest.map_or(Ok(false), |run| is_obsolete(node, &key.name, run))? {
+                self.seen.insert(key, seen);
+            }
+        }
+        Ok(self)
     }
 
     fn finish(self) -> PipelinesView {

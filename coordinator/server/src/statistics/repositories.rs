@@ -11,7 +11,7 @@ use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
-use tenon_query::index::{IndexedPipeline, RepositoryScope, RunResult};
+use tenon_query::index::{EndedRun, IndexedPipeline, RepositoryScope, RunResult};
 
 use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
@@ -77,6 +77,26 @@ pub struct PipelineSummary {
     /// The result of the newest ended run that was not cancelled: `succeeded` or `failed`. Empty if
     /// there is no such run.
     pub last_result: String,
+    /// The newest 20 ended runs that were not cancelled, newest first.
+    pub recent_results: Vec<RecentResult>,
+}
+
+/// The result and the duration of an ended run.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecentResult {
+    /// `succeeded` or `failed`.
+    pub result: String,
+    /// The time between the start and the end of the run, in milliseconds.
+    pub duration_ms: i64,
+}
+
+impl From<EndedRun> for RecentResult {
+    fn from(run: EndedRun) -> RecentResult {
+        let result = if run.result == RunResult::Succeeded { "succeeded" } else { "failed" };
+        let duration_ms = run.ended.saturating_sub(run.started).max(0);
+        RecentResult { result: result.to_owned(), duration_ms }
+    }
 }
 
 /// A repository with its recent branches, tags and pull requests.
@@ -105,6 +125,10 @@ pub struct RefSummary {
     /// The number of the pull request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_request: Option<u64>,
+    /// The latest state that the forge has reported for the pull request: `open`, `draft` or `closed`.
+    /// A merged pull request is `closed`. Missing if the state is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
     /// Whether this is the main branch of the repository.
     pub main_branch: bool,
     /// The newest run of each pipeline, newest first, without labels, tests and message.
@@ -220,6 +244,19 @@ fn is_visible(repository: &RepositoryAccess, caller: &Caller) -> bool {
     repository.is_public || caller.is_viewer_of(&repository.namespace)
 }
 
+/// Returns whether a run belongs to a pipeline that the main branch has since removed. Blocks the
+/// thread.
+pub(super) fn is_obsolete(node: &Handle, pipeline: &str, run: &Run) -> Result<bool> {
+    if !run.main_branch {
+        return Ok(false);
+    }
+    let head = node.read_head(&run.repository, &tenon_forge::to_full_ref(&run.branch))?;
+    // A rerun is as old as its commit.
+    let id = run.id.parse().ok().filter(|_| run.rerun_of.is_none());
+    let started_ms = id.map_or(0, |id| tenon_query::created(id).0);
+    Ok(head.is_some_and(|head| head.has_removed(pipeline, started_ms)))
+}
+
 /// Reads the runs of one repository as a caller may see them. The methods block the thread.
 struct RepositoryReader<'a> {
     node: &'a Handle,
@@ -259,37 +296,23 @@ impl<'a> RepositoryReader<'a> {
         Ok(Some(Run { labels: BTreeMap::new(), tests: None, message: String::new(), ..run }))
     }
 
-    /// Returns whether a run belongs to a pipeline that the main branch has since removed.
-    fn is_obsolete(&self, pipeline: &str, run: &Run) -> Result<bool> {
-        if !run.main_branch {
-            return Ok(false);
-        }
-        let head =
-            self.node.read_head(&self.repository.name, &tenon_forge::to_full_ref(&run.branch))?;
-        // A rerun is as old as its commit.
-        let id = run.id.parse().ok().filter(|_| run.rerun_of.is_none());
-        let started_ms = id.map_or(0, |id| tenon_query::created(id).0);
-        Ok(head.is_some_and(|head| head.has_removed(pipeline, started_ms)))
-    }
-
     fn summarize(&self, max_pipelines: usize) -> Result<RepositorySummary> {
         let activity =
             self.index.read(|index| index.repository_activity(self.scope(), max_pipelines));
         let mut pipelines = Vec::new();
         for pipeline in activity.pipelines {
             let Some(run) = self.read_run(pipeline.newest_run)? else { continue };
-            if self.is_obsolete(&pipeline.name, &run)? {
+            if is_obsolete(self.node, &pipeline.name, &run)? {
                 continue;
             }
-            let last_result = match pipeline.last_result {
-                Some(RunResult::Succeeded) => "succeeded",
-                Some(RunResult::Failed) => "failed",
-                Some(RunResult::Cancelled) | None => "",
-            };
+            let recent_results: Vec<RecentResult> =
+                pipeline.recent_results.into_iter().map(RecentResult::from).collect();
+            let last_result = recent_results.first().map(|last| last.result.clone());
             pipelines.push(PipelineSummary {
                 name: pipeline.name,
                 run,
-                last_result: last_result.to_owned(),
+                last_result: last_result.unwrap_or_default(),
+                recent_results,
             });
         }
         pipelines.sort_by(|one, other| one.name.cmp(&other.name));
@@ -330,7 +353,7 @@ impl<'a> RepositoryReader<'a> {
                 Some(entry) => {
                     read_runs += 1;
                     if let Some(run) = self.read_run(run)?
-                        && !self.is_obsolete(&pipeline.key.name, &run)?
+                        && !is_obsolete(self.node, &pipeline.key.name, &run)?
                     {
                         entry.runs.push(run);
                     }
@@ -344,6 +367,12 @@ impl<'a> RepositoryReader<'a> {
         let RepositoryDetails { repository, branches, tags, pull_requests, .. } = &mut details;
         for list in [&mut *branches, &mut *tags, &mut *pull_requests] {
             list.retain(|entry| !entry.runs.is_empty());
+        }
+        for entry in pull_requests.iter_mut() {
+            if let (Some(number), Some(run)) = (entry.pull_request, entry.runs.first()) {
+                let state = self.node.read_request_state(&repository.name, number, &run.commit)?;
+                entry.state = state.map(str::to_owned);
+            }
         }
         let entries = branches.iter_mut().chain(tags).chain(pull_requests);
         let main_runs = repository.pipelines.iter_mut().map(|pipeline| &mut pipeline.run);
