@@ -41,7 +41,7 @@ describe('the web page', { concurrency: false }, () => {
   browserTest('leads from the list of runs to the error line on a phone', async () => {
     // Without repositories, the first page is the list of runs.
     const page = await world.open('/', { width: 360 });
-    await page.getByRole('link', { name: /Failed.*fix basket.*broken #1.*unit failed/ }).click();
+    await page.getByRole('link', { name: /Failed broken.*fix basket.*unit failed/ }).click();
     const line = page.locator('.excerpt .is-error', { hasText: 'panicked at src/basket.rs:42' });
     await line.waitFor();
     for (const locator of [line, page.getByText('exited with code 101'), page.getByText('unit › test'), page.getByText('fix basket')]) {
@@ -61,7 +61,21 @@ describe('the web page', { concurrency: false }, () => {
     assert.match(page.url(), /\/unit\/test#L3003$/);
     await page.goBack();
     await page.goBack();
-    await page.getByRole('link', { name: /Failed.*fix basket.*broken #1.*unit failed/ }).waitFor();
+    await page.getByRole('link', { name: /Failed broken.*fix basket.*unit failed/ }).waitFor();
+  });
+
+  browserTest('offers to reproduce a failure, fills the window with its log, and fits its graph on a phone', async () => {
+    const page = await world.open(`/runs/${runs.failed}?view=graph`);
+    assert.equal(await page.locator('.reproduce .command code').innerText(), `tenon runs reproduce ${runs.failed} --task unit --server ${world.relay.url}`);
+    await page.getByRole('button', { name: 'Fill the window' }).click();
+    await page.getByRole('button', { name: 'Rerun' }).waitFor({ state: 'hidden' });
+    const { width, height } = await page.locator('.log').boundingBox();
+    assert.ok(width > 1400 && height > 750, `${width} × ${height}`);
+    await page.keyboard.press('Escape');
+    await page.getByRole('button', { name: 'Rerun' }).waitFor();
+
+    await page.setViewportSize({ width: 320, height: 640 });
+    await waitUntil(page, () => document.querySelector('.graph > svg').clientWidth <= document.querySelector('.graph').clientWidth);
   });
 
   browserTest('opens a long log at the linked line and renders only part of it', async () => {

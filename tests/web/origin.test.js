@@ -40,10 +40,10 @@ afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout:
 describe('the origin of a run', { concurrency: false }, () => {
   browserTest('is shown on a phone, with a link to the pull request', async () => {
     const page = await world.open('/runs', { width: 360 });
-    const row = page.getByRole('link', { name: `Round prices shop build #1 · fix/cart · ${shortCommit} · Ann Lee` });
-    await row.waitFor();
+    const row = page.getByRole('link', { name: 'Succeeded shop/build #1 fix/cart' });
+    await page.getByRole('listitem').filter({ has: row, hasText: 'Round prices' }).getByText(`${shortCommit} · Ann Lee`).waitFor();
     assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
-    await page.getByText('PR #8').waitFor();
+    await page.getByText('Pull request 8').waitFor();
     assert.equal(await page.locator('main img, a[href^="javascript:"]').count(), 0);
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page must not scroll horizontally');
 

@@ -35,6 +35,18 @@ after(() => world?.end(), { timeout: TIMEOUT });
 afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout: TIMEOUT });
 
 describe('an operator on a phone', { concurrency: false }, () => {
+  browserTest('learns why an organisation cannot be connected', async () => {
+    const page = await world.open('/connect', { width: 360, expected: [/status of 400/] });
+    await page.getByRole('link', { name: 'connect their organisation' }).click();
+    // The coordinator is no Git server.
+    await page.getByLabel('URL of the organisation').fill(`${world.server}/acme`);
+    await page.getByLabel('Access token').fill('unknown');
+    await page.getByLabel('Type of the Git server').selectOption('gitea');
+    await page.getByRole('button', { name: 'Connect' }).click();
+    await page.getByRole('alert').getByText('cannot list the repositories').waitFor();
+    await assertUsable(page);
+  });
+
   browserTest('adds a repository, learns why nothing starts, and opens the first run', async () => {
     const page = await world.open('/', { width: 360, expected: [/status of 400/] });
     await page.getByRole('link', { name: 'Connect a repository' }).click();
@@ -107,20 +119,27 @@ spec:
 });
 
 describe('a submitter', { concurrency: false }, () => {
-  browserTest('learns before the start that the params of the main branch are locked', async () => {
+  browserTest('can only choose listed values for the params of the main branch', async () => {
     const { server, dir, tenon } = await world.startSecuredCluster();
     const admin = readFileSync(path.join(dir, 'admin.token'), 'utf8').trim();
     await tenon(admin, 'repos', 'add', `file://${world.dir}/shop`, '--poll', '0');
     const { token } = JSON.parse(await tenon(admin, 'tokens', 'create', 'sam', '--role', 'submitter', '-o', 'json'));
-    const page = await world.open('/repositories/shop/pipelines', { base: server, expected: [/401/] });
+    const page = await world.open('/repositories/shop/pipelines', { base: server, expected: [/40[13]/] });
     await page.getByLabel('Token').fill(token);
     await page.getByRole('button', { name: 'Sign in' }).click();
     await page.getByRole('combobox', { name: 'Pipeline' }).selectOption('greet');
-    await page.getByText('You cannot change the params').waitFor();
-    assert.ok(await page.getByLabel('whom').isDisabled());
     const { entries } = JSON.parse(await tenon(admin, 'audit', '--refused', '-o', 'json'));
     const anonymous = entries.filter((entry) => entry.outcome === 'unauthenticated/missing');
     assert.equal(anonymous.length, 1, 'the signed-out page must cause only one entry in the audit log');
+
+    const original = await page.getByLabel('whom').inputValue();
+    await page.getByLabel('whom').fill('you');
+    await page.getByRole('button', { name: 'Start' }).click();
+    await page.getByRole('alert').getByText('ask an operator').waitFor();
+    await page.getByLabel('whom').fill(original);
+    await page.getByLabel('word').selectOption('hello');
+    await page.getByRole('button', { name: 'Start' }).click();
+    await page.getByText('shop/greet #1').waitFor();
   });
 });
 
@@ -156,7 +175,7 @@ spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1
     await page.locator(`[data-run="${run}"]`).waitFor();
     assert.deepEqual(await page.getByRole('navigation', { name: 'Repository' }).getByRole('link').allInnerTexts(), ['Runs', 'Branches', 'Pull requests']);
     await page.getByRole('link', { name: 'Branches' }).click();
-    await page.getByRole('link', { name: 'gate #1' }).click();
+    await page.getByRole('link', { name: '/gate #1' }).click();
     await page.getByRole('heading', { name: /Cancelled/ }).waitFor();
     await page.goto(`${server}/repositories/shop/settings`);
     await page.getByRole('heading', { name: 'Sign in to Tenon' }).waitFor();

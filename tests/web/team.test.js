@@ -48,11 +48,15 @@ describe('a developer', { concurrency: false }, () => {
     await assertUsable(page);
     await page.getByLabel('Filter by name').fill('SHO');
     await waitForRows(page, 'data-repository', ['shop']);
-    await page.getByRole('link', { name: /Failing shop.*ci failed · Improve the basket/ }).click();
+    await page.getByRole('link', { name: /Failing shop.*ci failed · Improve the basket ci 0 of 1 passed/ }).click();
     await waitForRows(page, 'data-run', [runs.request.id, runs.main.id]);
 
     await openTab(page, 'Pull requests');
-    await page.getByRole('link', { name: 'Succeeded ci #2' }).waitFor();
+    await page.getByRole('link', { name: 'Succeeded shop/ci #2' }).waitFor();
+    await page.getByText('Open', { exact: true }).waitFor();
+    await world.mergeRequest(runs.request);
+    await page.reload();
+    await page.getByText('Merged or closed').waitFor();
     await assertUsable(page);
     await page.getByRole('link', { name: HOSTILE_TITLE }).click();
     await waitForRows(page, 'data-run', [runs.request.id]);

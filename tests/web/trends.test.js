@@ -69,7 +69,7 @@ describe('trends and comparisons', { concurrency: false }, () => {
     await page.getByRole('link', { name: 'Compare' }).click();
     await page.getByRole('row', { name: /unit Succeeded .* Failed/ }).waitFor();
     await page.getByRole('cell', { name: COMMIT_TITLE }).waitFor();
-    await page.getByRole('row', { name: /ci #1 .* ci #2/ }).waitFor();
+    await page.getByRole('row', { name: /shop\/ci #1 .* shop\/ci #2/ }).waitFor();
     assert.ok(await fitsIntoWindow(page));
     assert.deepEqual(await findWcagViolations(page), []);
   });

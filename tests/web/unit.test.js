@@ -1,6 +1,7 @@
 // Tests of the web page that do not need a browser.
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
@@ -8,7 +9,8 @@ import { test } from 'node:test';
 import typescript from 'typescript';
 
 import { contrastRatio, ensureContrast, parseAnsi, stripAnsi } from '../../web/page/ansi.js';
-import { formatDuration, formatRelativeTime, formatRemainingTime, sanitize } from '../../web/page/format.js';
+import { formatDuration, formatRelativeTime, formatRemainingTime, quoteArgument, sanitize } from '../../web/page/format.js';
+import { groupByCommit } from '../../web/page/groups.js';
 import { criticalPath, layoutGraph } from '../../web/page/layout.js';
 import { PAGE_MODULES } from '../../web/page/pages.js';
 import { applyEvent, defaultStep, findFailedStep, taskStatus } from '../../web/page/tasks.js';
@@ -62,6 +64,18 @@ test('durations, relative times and untrusted names are formatted for display', 
   assert.equal(formatRelativeTime('2026-01-01T00:00:00Z', Date.parse('2026-01-01T00:04:10Z')), '4 min ago');
   assert.deepEqual([[400_000, 100_000], [90_000, 60_000], [72_000, 80_000]].map(([usual, passed]) => formatRemainingTime(usual, passed)), ['about 5 min left', 'less than a minute left', 'usually takes 1m 12s']);
   assert.equal(sanitize('ev\u202eil\nname\u0000'), 'ev\ufffdil name\ufffd');
+});
+
+test('a shell reads a quoted argument unchanged', () => {
+  for (const text of ['outer/inner', 'http://[::1]:80', "it's $HOME; `true` #4", '']) {
+    assert.equal(execFileSync('sh', ['-c', `printf '<%s>' ${quoteArgument(text)}`], { encoding: 'utf8' }), `<${text}>`);
+  }
+});
+
+test('nearby runs of a commit share a heading', () => {
+  const group = (commits) => groupByCommit([...commits].map((commit, id) => ({ id, commit: commit.trim() })));
+  assert.deepEqual(group('ab  a').map((row) => [row.run.id, row.hasHeading, row.headingsBefore]), [[0, true, 0], [4, false, 1], [1, true, 1], [2, false, 2], [3, false, 2]]);
+  assert.deepEqual(group(`a${'b'.repeat(30)}a`).filter((row) => row.hasHeading).map((row) => row.run.id), [0, 1, 31]);
 });
 
 test('an event changes only its own task', () => {

@@ -248,6 +248,13 @@ export class World {
     assert.fail(`no run has started: ${await (await this.request('/v1/deliveries')).text()}`);
   }
 
+  /** Reports that the pull request of a run was merged. */
+  async mergeRequest({ repository, pullRequest, branch, commit }) {
+    const request = { action: 'merge', state: 'merged', iid: pullRequest, source_branch: branch, target_branch: 'main', last_commit: { id: commit } };
+    const headers = { 'content-type': 'application/json', 'x-gitlab-event': 'Merge Request Hook', 'x-gitlab-token': WEBHOOK_SECRET };
+    await this.request(`/v1/hooks/${repository}`, { method: 'POST', headers, body: JSON.stringify({ user: { username: 'ann', id: 5 }, object_attributes: request }) });
+  }
+
   /** Waits until a run finishes, and returns the run. */
   async waitForRun(id) {
     await (await this.request(`/v1/runs/${id}/events?follow=true&kind=run-end`)).text();

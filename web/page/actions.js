@@ -5,7 +5,7 @@ import { post } from './api.js';
 import { activeDialog, showToast } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
 import { formatBranch } from './origin.js';
-import { runLabel } from './pipeline.js';
+import { qualifiedRunLabel } from './pipeline.js';
 import { buildPath, navigate } from './route.js';
 
 /** @typedef {import('./api.js').Run} Run */
@@ -14,15 +14,12 @@ import { buildPath, navigate } from './route.js';
 export const createIdempotencyKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
 /** @param {Run} run */
-export const qualifiedName = (run) => `${sanitize(run.repository || run.namespace)} / ${runLabel(run)}`;
-
-/** @param {Run} run */
 export function confirmRerun(run) {
   const fromFailed = { value: 'failed', label: 'Rerun from the failed tasks', description: 'Reuses the results and workspaces of the tasks that succeeded.' };
   const all = { value: 'all', label: 'Rerun all tasks' };
   const idempotencyKey = createIdempotencyKey();
   activeDialog.set({
-    title: `Rerun ${qualifiedName(run)}?`,
+    title: `Rerun ${qualifiedRunLabel(run)}?`,
     choices: run.status === 'succeeded' ? [all] : [fromFailed, all],
     confirmLabel: 'Rerun',
     onConfirm: async (choice) => {
@@ -39,7 +36,7 @@ export function confirmCancel(run) {
     { value: 'StoppedRunFinally', label: 'Let running tasks finish', description: 'Only the finally tasks start afterwards.' },
   ];
   activeDialog.set({
-    title: `Cancel ${qualifiedName(run)}?`,
+    title: `Cancel ${qualifiedRunLabel(run)}?`,
     choices: [
       ...(run.kind === 'PipelineRun' ? finallyModes : []),
       { value: 'Cancelled', label: run.kind === 'PipelineRun' ? 'Cancel running tasks and skip the finally tasks' : 'Stop gracefully' },
@@ -58,7 +55,7 @@ export function confirmCancel(run) {
 /** @param {Run} run */
 export function confirmRelease(run) {
   activeDialog.set({
-    title: `Release ${qualifiedName(run)} so that it can start?`,
+    title: `Release ${qualifiedRunLabel(run)} so that it can start?`,
     confirmLabel: 'Release',
     onConfirm: async () => {
       await post(`/v1/runs/${run.id}/release`);
@@ -73,7 +70,7 @@ export function confirmRelease(run) {
  */
 export function confirmDecision(run, task, approved, prompt, item) {
   activeDialog.set({
-    title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${qualifiedName(run)}?`,
+    title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${qualifiedRunLabel(run)}?`,
     description: html`${prompt && html`${sanitize(prompt)}<br />`}<span class="muted">${item && describeWaitingRun(item)}</span>
       ${approved && item?.warning && html`<br /><b>Warning: ${sanitize(item.warning)}.</b>`}`,
     input: 'Comment (optional)',

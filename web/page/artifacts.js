@@ -5,7 +5,7 @@ import { html, useEffect, useRef, useState } from './base.js';
 import { buildQuery, request } from './api.js';
 import { ActionButton, ErrorNotice, Loading, activeDialog, useApi } from './components.js';
 import { formatCount, formatExactTime, pluralize, sanitize } from './format.js';
-import { formatRevision, runLabel } from './pipeline.js';
+import { formatRevision, qualifiedRunLabel } from './pipeline.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
@@ -95,7 +95,7 @@ function ArtifactSource({ artifact }) {
   /** @type {Schemas['Run'] | undefined} */
   const run = useApi(buildPath('v1', 'runs', artifact.run)).data;
   const revision = run && formatRevision(run);
-  return html`<a href=${buildPath('runs', artifact.run)}>${sanitize(run?.repository || artifact.namespace)} / ${runLabel(run ?? { name: artifact.runName })}</a>
+  return html`<a href=${buildPath('runs', artifact.run)}>${qualifiedRunLabel(run ?? { name: artifact.runName, namespace: artifact.namespace })}</a>
     ${revision && html`<span>${revision}</span>`}`;
 }
 

@@ -11,6 +11,8 @@ import { StatusIcon } from './states.js';
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {import('./api.js').ApiError} ApiError */
 
+/** The maximum number of errors and other reasons that are shown for a delivery. */
+const MAX_REASONS = 5;
 /** The types of Git servers, for servers that Tenon cannot detect. */
 const FORGES = { github: 'GitHub', gitlab: 'GitLab', gitea: 'Gitea or Forgejo', bitbucket: 'Bitbucket Cloud', 'bitbucket-server': 'Bitbucket Data Center', git: 'Plain Git server' };
 
@@ -33,19 +35,25 @@ export async function askServer(name, operation, body) {
 }
 
 /**
- * Describes the runs that a delivery has started, or why it has started none.
- * @param {Schemas['Delivery']} delivery
+ * Shows the runs that a delivery has started, or why it has started none. Each error is a block of its own.
+ * @param {{ delivery: Schemas['Delivery'] }} props
  */
-export function describeDelivery(delivery) {
+export function DeliveryOutcome({ delivery }) {
   const started = [...new Set(delivery.runs.filter((entry) => entry.run).map((entry) => entry.name))].join(', ');
-  const reasons = delivery.runs.filter((entry) => entry.failed || !started).map((entry) => (entry.name === delivery.what ? entry.message : `${entry.name}: ${entry.message}`));
-  const refusal = delivery.statuses.find((status) => status.message)?.message;
   // The event is already named beside the description.
   const prefix = `${delivery.what}: `;
   const message = delivery.message.startsWith(prefix) ? delivery.message.slice(prefix.length) : delivery.message;
-  const parts = [started && `started ${started}`, message, ...reasons.slice(0, 5), refusal && `a commit status was rejected: ${refusal}`];
-  if (reasons.length > 5) parts.push(`and ${reasons.length - 5} more`);
-  return sanitize(parts.filter(Boolean).join('; ') || (delivery.state === 'waiting' ? 'not processed yet' : 'no run was started'));
+  const refusal = delivery.statuses.find((status) => status.message)?.message;
+  const reasons = [
+    ...(refusal ? [{ name: 'A commit status was rejected', message: refusal, failed: true }] : []),
+    ...delivery.runs.filter((entry) => entry.failed),
+    ...delivery.runs.filter((entry) => !entry.failed && !started),
+  ];
+  const summary = [started && `started ${started}`, message].filter(Boolean).join('; ') || (delivery.state === 'waiting' ? 'not processed yet' : 'no run was started');
+  return html`<span class="outcome"><span class="muted"><${WithCode} text=${sanitize(summary)} /></span>
+    ${reasons.slice(0, MAX_REASONS).map((reason) => html`<span class=${reason.failed ? 'problem' : 'muted'}>
+      ${reason.name !== delivery.what && !reason.message.startsWith(`${reason.name}:`) && html`<b>${sanitize(reason.name)}:</b> `}<${WithCode} text=${sanitizeLines(reason.message)} /></span>`)}
+    ${reasons.length > MAX_REASONS && html`<span class="muted">and ${reasons.length - MAX_REASONS} more</span>`}</span>`;
 }
 
 /** @param {{ checks: Schemas['RepositoryCheck'][] }} props */
@@ -96,7 +104,7 @@ function ConnectionResult({ connection, secret }) {
       : secret && !checks.some((check) => check.what === 'webhook') && html`<${NewSecret} secret=${secret} />`}
     ${suggestedPipeline && html`<p><b>The repository has no pipeline yet.</b> Run <code>tenon init</code> in a clone, and push the files that it writes.</p>
       <details class="disclosure"><summary>Show the pipeline that it would write</summary><pre>${sanitizeLines(suggestedPipeline)}</pre></details>`}
-    ${delivery && !suggestedPipeline && html`<p>${sanitize(delivery.what)}: ${describeDelivery(delivery)}${run && html`. <a href=${buildPath('runs', run)}>Open the run</a>`}</p>`}`;
+    ${delivery && !suggestedPipeline && html`<p>${sanitize(delivery.what)}: <${DeliveryOutcome} delivery=${delivery} />${run && html`<a href=${buildPath('runs', run)}>Open the run</a>`}</p>`}`;
 }
 
 /** @param {{ secret: string }} props */
@@ -114,6 +122,7 @@ export default function ConnectPage() {
     if (connection) result.current?.scrollIntoView();
   }, [connection]);
   const isDenied = Boolean(useDenialReason()('addRepository'));
+  const canConnectMany = !useDenialReason()('addConnection');
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const element = /** @type {HTMLFormElement} */ (event.target);
@@ -135,6 +144,7 @@ export default function ConnectPage() {
     setBusy(false);
   };
   return html`<h1>Connect a repository</h1>
+  ${canConnectMany && html`<p>For many repositories, <a href="/connections">connect their organisation</a> instead.</p>`}
   <form class="form" onSubmit=${submit} aria-label="Connect a repository">
     <label class="field">URL<input name="url" required placeholder="https://github.com/acme/app" ...${PLAIN_TEXT} /></label>
     <label class="field">Access token of the Git server<input name="token" type="password" autocomplete="new-password" />

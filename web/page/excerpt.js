@@ -20,7 +20,9 @@ const TAIL_LINES = 5;
 async function fetchExcerpt(view, { task, run, attempt, step }) {
   const stepQuery = { task: run.name || task.name, step: step.name, attempt: attempt.attempt };
   const marks = await getShared(`/v1/runs/${view.run.id}/logs/marks${buildQuery(stepQuery)}`);
-  const errorLine = marks.errors[0];
+  // An earlier line can look like an error too, such as the output of a test that has passed.
+  const isInExcerpt = (/** @type {{ number: number }} */ error) => marks.excerpt.some((/** @type {{ number: number }} */ line) => line.number === error.number);
+  const errorLine = marks.errors.find(isInExcerpt) ?? marks.errors[0];
   // If no line looks like an error, show the end of the log.
   const lines = errorLine ? marks.excerpt : marks.excerpt.slice(-TAIL_LINES);
   return { key: '', lineNumber: errorLine?.number ?? lines[lines.length - 1]?.number ?? 0, hasErrorLine: Boolean(errorLine), lines };
@@ -49,7 +51,7 @@ export function RunSummary({ view, failedStep }) {
         <span class=${line.number === excerpt.lineNumber && excerpt.hasErrorLine ? 'line is-error' : 'line'}><i>${line.number}</i><span>${stripAnsi(line.text) || ' '}</span></span>`)
         : Array.from({ length: TAIL_LINES }, () => html`<span class="line"><i /><span> </span></span>`)}
     </a>`}
-    ${excerpt && html`<p class="muted">${excerpt.hasErrorLine ? 'The first line that looks like an error is highlighted.' : excerpt.lines.length ? 'These are the last lines of the log.' : 'This step produced no output.'} <a href=${excerpt.lineNumber ? `${logUrl}#L${excerpt.lineNumber}` : logUrl}>Open the log</a></p>`}
+    ${excerpt && html`<p class="muted">${excerpt.hasErrorLine ? 'The most likely cause is highlighted.' : excerpt.lines.length ? 'These are the last lines of the log.' : 'This step produced no output.'} <a href=${excerpt.lineNumber ? `${logUrl}#L${excerpt.lineNumber}` : logUrl}>Open the log</a></p>`}
   </section>`;
 }
 

@@ -3,8 +3,9 @@
 import { html, useEffect, useState } from './base.js';
 import { buildQuery, isSignedOut } from './api.js';
 import { RelativeTime } from './clocks.js';
-import { Command, Pending, SearchField, currentUser, useApi, useTitle } from './components.js';
+import { Command, Pending, SearchField, WithCode, currentUser, useApi, useTitle } from './components.js';
 import { pluralize, sanitize } from './format.js';
+import { History } from './history.js';
 import { repositoryUrl, runTitle } from './pipeline.js';
 import { currentRoute, navigate } from './route.js';
 import { StatusBadge } from './states.js';
@@ -33,10 +34,10 @@ export function MainBranchHealth({ repository }) {
 const compareByUrgency = (a, b) => Math.sign(failingPipelines(b).length) - Math.sign(failingPipelines(a).length)
   || Date.parse(b.lastActivityAt ?? '1970') - Date.parse(a.lastActivityAt ?? '1970');
 
-/** Returns whether the user may connect a repository. */
-function useCanConnect() {
+/** @param {string} operation */
+function useIsPermitted(operation) {
   const user = currentUser.use();
-  return Boolean(user && !user.mayNot.addRepository);
+  return Boolean(user && !user.mayNot[operation]);
 }
 
 export function HomePage() {
@@ -44,7 +45,8 @@ export function HomePage() {
   const response = useApi(`/v1/repository-summaries${buildQuery({ pageToken })}`, { interval: POLL_INTERVAL });
   const [filter, setFilter] = useState('');
   const [showsAll, setShowsAll] = useState(false);
-  const canConnect = useCanConnect();
+  const canConnect = useIsPermitted('addRepository');
+  const seesConnections = useIsPermitted('listConnections');
   useTitle('Repositories');
   if (!response.data) return html`<${Pending} ...${response} />`;
   /** @type {import('api').components['schemas']['RepositorySummaries']} */
@@ -55,7 +57,9 @@ export function HomePage() {
   const shown = matches.slice(0, showsAll ? undefined : INITIAL_ROWS);
   const failingCount = matches.filter((repository) => failingPipelines(repository).length).length;
   return html`<div class="heading"><h1>${isSignedOut.get() ? 'Public repositories' : 'Repositories'}</h1>
-      ${canConnect && html`<a class="button" href="/connect">Connect a repository</a>`}</div>
+      ${canConnect && html`<a class="button" href="/connect">Connect a repository</a>`}
+      ${seesConnections && html`<a class="button" href="/connections">Connections</a>`}</div>
+    ${seesConnections && html`<${ConnectionWarnings} />`}
     <${SearchField} label="Filter by name or namespace" value=${filter} onInput=${setFilter} />
     <ul class="repositories">${shown.map((repository) => html`<${RepositoryRow} key=${repository.name} repository=${repository} />`)}</ul>
     <p class="muted foot" role="status">${matches.length ? pluralize(matches.length, 'repository', 'repositories') : 'No repository matches the filter'}${failingCount > 0 && `, ${failingCount} failing`}</p>
@@ -63,15 +67,26 @@ export function HomePage() {
     ${nextPageToken && html`<p class="foot"><a href="/repositories${buildQuery({ pageToken: nextPageToken })}">More repositories</a></p>`}`;
 }
 
+/** Shows the problems of connections, such as an expiring token. */
+function ConnectionWarnings() {
+  /** @type {import('api').components['schemas']['Connection'][]} */
+  const connections = useApi('/v1/connections').data?.connections ?? [];
+  return connections.flatMap(({ name, warnings }) => warnings.map((warning) => html`<p class="notice is-wait">
+    <a href="/connections">Connection ${sanitize(name)}</a>: <${WithCode} text=${sanitize(warning)} /></p>`));
+}
+
 /** @param {{ repository: Repository }} props */
 function RepositoryRow({ repository }) {
   const failing = failingPipelines(repository);
   const [latest] = (failing.length ? failing : repository.pipelines).flatMap((pipeline) => pipeline.run ?? []).sort((a, b) => (a.id < b.id ? 1 : -1));
+  // The bars belong to a failing pipeline, or else to the one with the most results.
+  const [charted] = (failing.length ? failing : repository.pipelines).toSorted((a, b) => b.recentResults.length - a.recentResults.length);
   const idleText = repository.lastActivityAt ? 'No runs on the main branch' : 'No runs yet';
   return html`<li data-repository=${repository.name}><a href=${repositoryUrl(repository.name)}>
     <${MainBranchHealth} repository=${repository} />
     <span class="name"><b>${sanitize(repository.name)}</b> <small class="muted">${sanitize(repository.namespace)}${repository.public && ' · public'}</small></span>
     <span class="name what muted">${failing.length > 0 && html`<b>${sanitize(failing.map((pipeline) => pipeline.name).join(', '))} failed</b> · `}${latest ? runTitle(latest) : idleText}</span>
+    ${charted?.lastResult && html`<${History} pipeline=${charted} />`}
     <span class="active">${repository.running > 0 && html`<${StatusBadge} status="running" label="${repository.running} in progress" />`}</span>
     <span class="when muted">${repository.lastActivityAt && html`<${RelativeTime} time=${repository.lastActivityAt} />`}</span></a></li>`;
 }
@@ -93,7 +108,7 @@ function FirstSteps() {
  * @param {{ text: string }} props
  */
 export function NextSteps({ text }) {
-  const canConnect = useCanConnect();
+  const canConnect = useIsPermitted('addRepository');
   const user = currentUser.use();
   return html`<div class="notice">
     <p><b>${text}</b> A connected repository starts its pipelines for each push and pull request.</p>

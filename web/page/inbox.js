@@ -1,12 +1,13 @@
 // The inbox: pull requests and tasks that need approval, and held runs, with buttons to decide.
 
 import { html } from './base.js';
-import { confirmDecision, confirmRelease, describeWaitingRun, qualifiedName } from './actions.js';
+import { confirmDecision, confirmRelease, describeWaitingRun } from './actions.js';
 import { post } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, Pending, activeDialog, showToast, useApi, useDenialReason, useTitle } from './components.js';
 import { sanitize } from './format.js';
 import { ExternalLink } from './origin.js';
+import { qualifiedRunLabel } from './pipeline.js';
 import { buildPath, currentRoute } from './route.js';
 import { StatusBadge } from './states.js';
 
@@ -57,8 +58,8 @@ function RunCard({ item }) {
   // Only the run itself has its number.
   const { data, error } = useApi(buildPath('v1', 'runs', item.runId));
   if (!data && !error) return null;
-  const run = data ?? { id: item.runId, name: item.run, namespace: item.namespace, repository: item.repository };
-  const heading = html`<a href=${buildPath('runs', item.runId)}>${qualifiedName(run)}${item.task && ` › ${sanitize(item.task)}`}</a>`;
+  const run = data ?? { id: item.runId, name: item.run, displayName: item.runDisplayName, namespace: item.namespace, repository: item.repository };
+  const heading = html`<a href=${buildPath('runs', item.runId)}>${qualifiedRunLabel(run)}${item.task && ` › ${sanitize(item.task)}`}</a>`;
   const facts = describeWaitingRun(item);
   const changesUrl = run.pullRequestUrl || run.commitUrl;
   if (item.kind === 'release') {

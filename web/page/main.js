@@ -59,7 +59,7 @@ function ShortcutsDialog() {
 /** The tabs of a public repository that a visitor can open without signing in. */
 const PUBLIC_TABS = ['', 'branches', 'pull-requests'];
 /** The pages without further parts in their path. */
-const TOP_PAGES = [...DESTINATIONS.map(({ page }) => page), 'compare', 'connect', 'signin'];
+const TOP_PAGES = [...DESTINATIONS.map(({ page }) => page), 'compare', 'connect', 'connections', 'signin'];
 
 /**
  * Returns the name of the page that a route shows.

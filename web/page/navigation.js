@@ -96,7 +96,7 @@ function describeUser(user) {
 export function Header({ page, showShortcuts }) {
   const badges = useBadges();
   const user = currentUser.use();
-  const current = findSection(page === 'compare' ? 'runs' : page === 'connect' ? 'repositories' : page);
+  const current = findSection(page === 'compare' ? 'runs' : page.startsWith('connect') ? 'repositories' : page);
   const renderLink = (/** @type {typeof SECTIONS[number]} */ section) => html`
     <a class=${section.isSecondary ? 'secondary' : undefined} href="/${section.pages[0].page}" aria-current=${section === current ? 'true' : undefined}>
       ${section.label}${badges[section.label] ? html` <b>${badges[section.label]}</b>` : ''}</a>`;

@@ -2,7 +2,7 @@
 
 import { html } from './base.js';
 import { sanitize } from './format.js';
-import { repositoryUrl, runLabel } from './pipeline.js';
+import { repositoryUrl, runLabel, runTitle } from './pipeline.js';
 
 /** @typedef {import('./api.js').Run} Run */
 
@@ -14,35 +14,37 @@ const SHORT_COMMIT_LENGTH = 7;
  * The labels of runs that no Git event has started, by the kind of their origin.
  * @type {Record<string, string | undefined>}
  */
-const STARTER_LABELS = { person: 'manual', token: 'manual', anonymous: 'manual', schedule: 'scheduled', listener: 'triggered', rerun: 'rerun' };
+const STARTER_LABELS = { person: 'manual', token: 'manual', anonymous: 'manual', schedule: 'scheduled', rerun: 'rerun' };
 
 /** @param {string} branch */
 export const formatBranch = (branch) => sanitize(branch.replace(/^refs\/(tags|heads)\//, (_, kind) => (kind === 'tags' ? 'tag ' : '')));
 
 /**
  * Links to a page of the Git server. Only the text is shown if the URL does not use HTTP or HTTPS.
- * @param {{ url?: string, label?: string, children: unknown }} props
+ * @param {{ url?: string, children: unknown }} props
  */
-export function ExternalLink({ url = '', label, children }) {
+export function ExternalLink({ url = '', children }) {
   if (!/^https?:\/\//.test(url)) return children;
-  return html`<a href=${url} aria-label=${label} rel="noopener noreferrer" target="_blank">${children}</a>`;
+  return html`<a href=${url} rel="noopener noreferrer" target="_blank">${children}</a>`;
 }
 
 /**
- * Shows the repository or namespace, the number, branch, commit and author in a row of the list of runs.
- * @param {{ run: Run, showsRepository: boolean }} props
+ * Describes the branch of a run and what has started it, for a row of the list of runs.
+ * @param {Run} run
  */
-export function OriginLine({ run, showsRepository }) {
-  const parts = [runLabel(run), run.repository && STARTER_LABELS[run.origin?.kind ?? ''], formatBranch(run.branch ?? ''), sanitize(run.commit?.slice(0, SHORT_COMMIT_LENGTH)), sanitize(run.author)];
-  return html`<span class="origin muted">${showsRepository && html`<b>${sanitize(run.repository || run.namespace)}</b> `}${parts.filter(Boolean).join(' · ')}</span>`;
+export function describeOrigin({ repository, namespace, branch = '', origin }) {
+  const starter = origin?.kind === 'listener' ? `listener ${origin.name}` : (repository || origin?.kind === 'schedule') && STARTER_LABELS[origin?.kind ?? ''];
+  return sanitize([!repository && namespace, formatBranch(branch), starter].filter(Boolean).join(' · '));
 }
 
 /**
- * Shows the number of a run's pull request in the list of runs, with a link to the request.
+ * The heading above the runs of a commit, with a link to its pull request.
  * @param {{ run: Run }} props
  */
-export function PullRequestLink({ run }) {
-  return html`<span class="pull-request"><${ExternalLink} url=${run.pullRequestUrl} label="Pull request ${run.pullRequest}">PR #${run.pullRequest}<//></span>`;
+export function CommitHeading({ run }) {
+  return html`<p class="commit"><span class="name">${sanitize(run.title || run.commitTitle) || 'Commit'}</span>
+    <small class="muted">${sanitize([run.commit?.slice(0, SHORT_COMMIT_LENGTH), run.author].filter(Boolean).join(' · '))}</small>
+    ${run.pullRequest ? html`<small><${ExternalLink} url=${run.pullRequestUrl}>Pull request ${run.pullRequest}<//></small>` : null}</p>`;
 }
 
 /**
@@ -62,7 +64,7 @@ export function OriginFacts({ run, annotations }) {
   const requestUrl = run.pullRequestUrl || annotation('sha-url');
   return html`
     <span>${run.repository ? html`<a href=${repositoryUrl(run.repository)}>${sanitize(run.repository)}</a>` : sanitize(run.namespace)}</span>
-    <span><b>${runLabel(run)}</b></span>
+    ${runLabel(run) !== runTitle(run) && html`<span><b>${runLabel(run)}</b></span>`}
     ${run.pullRequest ? html`<span><${ExternalLink} url=${requestUrl}>Pull request ${run.pullRequest}<//></span>` : null}
     ${run.branch && html`<span>${formatBranch(run.branch)}${targetBranch && ` into ${sanitize(targetBranch)}`}</span>`}
     ${commit && html`<span><${ExternalLink} url=${commitUrl}>${sanitize(commit)}<//></span>`}

@@ -9,13 +9,14 @@
 export const PAGE_MODULES = {
   run: [
     'run.js', 'actions.js', 'activity.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
-    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js', 'cacheuse.js',
+    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js', 'cacheuse.js', 'reproduce.js',
   ],
   repository: ['repository.js'],
   refs: ['refs.js'],
   start: ['start.js', 'actions.js', 'refs.js'],
   settings: ['settings.js', 'connect.js', 'contributors.js', 'secrets.js'],
   connect: ['connect.js'],
+  connections: ['connections.js'],
   inbox: ['inbox.js', 'actions.js'],
   trends: ['trends.js', 'chart.js'],
   compare: ['compare.js'],

@@ -1,10 +1,10 @@
 // The log pane of the run page: attempt and step selectors, the toolbar, log search and the overview bar.
 
-import { createPersistentStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
+import { createPersistentStore, createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
 import { buildQuery, toApiError } from './api.js';
 import { CacheNotes, OriginalRunLink, describeHit } from './cacheuse.js';
 import { Duration } from './clocks.js';
-import { ErrorNotice, copyToClipboard } from './components.js';
+import { ErrorNotice, WithCode, copyToClipboard } from './components.js';
 import { formatCount, pluralize, sanitize } from './format.js';
 import { useShortcuts } from './keys.js';
 import { searchLogs } from './lines.js';
@@ -19,29 +19,48 @@ import { matrixLabel, taskStatus, taskUrlName } from './tasks.js';
 
 const timestampSetting = createPersistentStore('times', 'off');
 const wrapSetting = createPersistentStore('wrap', matchMedia('(max-width: 700px)').matches ? 'on' : 'off');
+/** Whether the log fills the window. */
+const isExpanded = createStore(false);
+const toggleExpanded = () => isExpanded.set(!isExpanded.get());
 
 /** Whether the user has scrolled up in the log. If so, the run page does not advance to another step automatically. */
 export const logScrollState = { isScrolledUp: false };
 
 /** @param {{ view: RunTasks, selection: any }} props */
 export function LogPane({ view, selection }) {
+  const fillsWindow = isExpanded.use();
+  useShortcuts([{ keys: 'f', description: 'Fill the window with the log', action: () => selection && toggleExpanded() }]);
+  useEffect(() => {
+    // This listener runs before the keyboard shortcuts, for which Escape would leave the page.
+    const onKeyDown = (/** @type {KeyboardEvent} */ event) => {
+      if (event.key !== 'Escape' || event.defaultPrevented || !isExpanded.get() || document.querySelector('dialog[open], .search')) return;
+      event.preventDefault();
+      isExpanded.set(false);
+    };
+    addEventListener('keydown', onKeyDown, { capture: true });
+    return () => {
+      removeEventListener('keydown', onKeyDown, { capture: true });
+      isExpanded.set(false);
+    };
+  }, []);
   if (!selection) return html`<section class="pane is-empty"><p class="muted">No step has started yet.</p></section>`;
   const { task, run, attempt, step } = selection;
   const taskUrl = buildPath('runs', view.run.id, taskUrlName(task, run));
   const attemptNumber = attempt?.attempt ?? 1;
   const attempts = [...new Set((run?.attempts ?? []).map((/** @type {any} */ entry) => entry.attempt))];
-  return html`<section class="pane" aria-label="Log">
+  return html`<section class="pane ${fillsWindow ? 'is-expanded' : ''}" aria-label="Log">
     <div class="bar">
       <a class="back" href=${buildPath('runs', view.run.id)}>${runLabel(view.run)}</a>
       <h2>${sanitize(task.name)}${task.matrix && run ? html` <span class="muted">${sanitize(matrixLabel(run))}</span>` : ''}</h2>
       ${attempts.length > 1 && html`<span class="switch">${attempts.map((option) => html`
         <a href="${taskUrl}/${encodeURIComponent(step?.name ?? '-')}?attempt=${option}" aria-current=${option === attemptNumber ? 'true' : undefined}>Attempt ${option}</a>`)}</span>`}
       ${attempt?.agent && html`<span class="muted">on ${view.isPublic ? sanitize(attempt.agent) : html`<a href=${buildPath('agents', attempt.agent)}>${sanitize(attempt.agent)}</a>`}</span>`}
+      <button class="expand" onClick=${toggleExpanded}>${fillsWindow ? 'Show the run' : 'Fill the window'}</button>
     </div>
     ${attempt?.steps?.length > 0 && html`<ul class="steps">${attempt.steps.map((/** @type {any} */ entry) => html`<li key=${entry.name}>
       <a href="${taskUrl}/${encodeURIComponent(entry.name)}${attemptNumber < attempts.length ? `?attempt=${attemptNumber}` : ''}" aria-current=${entry === step ? 'true' : undefined}>
         <${StatusBadge} status=${entry.status} short=${true} />${sanitize(entry.name)} ${entry.startedAt && html`<small><${Duration} from=${entry.startedAt} to=${entry.endedAt} /></small>`}</a></li>`)}</ul>`}
-    ${run?.warnings && html`<ul class="caches warnings" aria-label="Warnings">${run.warnings.map((/** @type {string} */ warning) => html`<li key=${warning}>${sanitize(warning)}</li>`)}</ul>`}
+    ${run?.warnings && html`<ul class="caches warnings" aria-label="Warnings">${run.warnings.map((/** @type {string} */ warning) => html`<li key=${warning}><b>Warning:</b> <${WithCode} text=${sanitize(warning.replace(/^warning: /, ''))} /></li>`)}</ul>`}
     <${CacheNotes} attempt=${attempt} />
     ${step?.startedAt
       ? html`<${StepLog} key=${`${view.run.id} ${run.name} ${step.name} ${attemptNumber}`} view=${view} task=${task} run=${run} step=${step} attempt=${attemptNumber} />`
@@ -59,6 +78,7 @@ function StepLog({ view, task, run, step, attempt }) {
   const [isSearching, setSearching] = useState(false);
   const { hash } = currentRoute.use();
   const wrap = wrapSetting.use();
+  const fillsWindow = isExpanded.use();
   const timestampMode = timestampSetting.use();
   const id = view.run.id;
   const stepUrl = buildPath('runs', id, taskUrlName(task, run), step.name) + (attempt > 1 ? `?attempt=${attempt}` : '');
@@ -78,8 +98,12 @@ function StepLog({ view, task, run, step, attempt }) {
     };
   }, []);
   useEffect(() => { if (viewport) log.current?.selectLines(parseLineRange(hash)); }, [hash]);
+  useEffect(() => {
+    // Below a long summary, linked lines can be outside the window. Lines that the user clicks must not move.
+    if (parseLineRange(hash) && !scroller.current?.matches(':hover')) scroller.current?.scrollIntoView({ block: 'nearest' });
+  }, [hash]);
   useEffect(() => { if (viewport) log.current?.setTimestampMode(timestampMode); }, [timestampMode]);
-  useEffect(() => { if (viewport?.isFollowing) log.current?.scrollToBottom(); }, [wrap]);
+  useEffect(() => { if (viewport?.isFollowing) log.current?.scrollToBottom(); }, [wrap, fillsWindow]);
 
   const goToError = (/** @type {number} */ direction) => {
     const currentLine = log.current?.selectedLines?.[0] ?? (direction > 0 ? 0 : Infinity);

@@ -14,16 +14,22 @@ import { buildPath } from './route.js';
 export const repositoryUrl = (name, tab) => buildPath('repositories', name) + (tab ? `/${tab}` : '');
 
 /**
- * Returns the pipeline and number of a run, such as `ci #12`, or the name of a run that has no number.
- * @param {{ name: string, pipelineName?: string, number?: number | null }} run
+ * Returns the name of a run that commands also accept, such as `shop/ci #12`.
+ * @param {{ name: string, displayName?: string }} run
  */
-export const runLabel = ({ name, pipelineName, number }) => sanitize(number ? `${pipelineName} #${number}` : name);
+export const runLabel = ({ name, displayName }) => sanitize(displayName || name);
+
+/**
+ * Like `runLabel`, but adds the namespace to a name that does not contain a repository.
+ * @param {{ name: string, displayName?: string, namespace: string }} run
+ */
+export const qualifiedRunLabel = (run) => (runLabel(run).includes('/') ? '' : `${sanitize(run.namespace)} / `) + runLabel(run);
 
 /**
  * Returns the title of a run's pull request or commit, or the name of a run that has neither.
  * @param {import('./api.js').Run} run
  */
-export const runTitle = (run) => sanitize(run.title || run.commitTitle || run.name);
+export const runTitle = (run) => sanitize(run.title || run.commitTitle) || runLabel(run);
 
 /**
  * Returns the branch, tag or pull request of a pipeline for display.

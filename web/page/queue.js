@@ -4,6 +4,7 @@ import { html, useEffect } from './base.js';
 import { RelativeTime } from './clocks.js';
 import { ErrorNotice, Loading, useApi } from './components.js';
 import { formatCount, sanitize, shortenWaitReason } from './format.js';
+import { qualifiedRunLabel } from './pipeline.js';
 import { buildPath } from './route.js';
 import { StatusIcon } from './states.js';
 
@@ -50,7 +51,7 @@ function QueueRow({ item, rank }) {
   const priority = item.priority ?? DEFAULT_PRIORITY;
   return html`<li>
     <a href=${url}>${rank ? html`<span class="rank figure">${rank}</span>` : html`<${StatusIcon} status="waiting" />`}
-      <span class="name"><span class="muted">${sanitize(item.namespace)} / </span>${sanitize(item.run)}${item.task && html` › ${sanitize(item.task)}`}</span>
+      <span class="name">${qualifiedRunLabel({ name: item.run, displayName: item.runDisplayName, namespace: item.namespace })}${item.task && html` › ${sanitize(item.task)}`}</span>
       <span class="muted wide">${reason}${priority !== DEFAULT_PRIORITY && ` · priority ${priority}`}</span>
       <span class="when"><${RelativeTime} time=${item.since} /></span></a>
   </li>`;

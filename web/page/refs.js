@@ -13,6 +13,9 @@ import { StatusBadge, runStatus } from './states.js';
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {{ details: Schemas['RepositoryDetails'], repository: Schemas['RepositorySummary'], tab: string }} TabProps */
 
+/** @type {Record<string, string | undefined>} */
+const PULL_REQUEST_STATES = { open: 'Open', draft: 'Draft', closed: 'Merged or closed' };
+
 /** @param {TabProps} props */
 export default function RefsTab(props) {
   return html`<${props.tab === 'branches' ? Branches : PullRequests} ...${props} />
@@ -38,9 +41,10 @@ function PullRequests({ details: { pullRequests }, repository }) {
     <span><a class="name" href="/inbox${buildQuery({ repository: repository.name, request: pullRequest?.number })}">${sanitize(title) || 'Pull request'}</a>
       <small class="name muted">PR #${pullRequest?.number} · ${sanitize(pullRequest?.author)}</small></span>
     <${StatusBadge} status="approval" /><span class="when muted"><${RelativeTime} time=${since} /></span></li>`);
-  const rows = pullRequests.map(({ name, pullRequest, runs }) => html`
+  const openFirst = pullRequests.toSorted((a, b) => Number(a.state === 'closed') - Number(b.state === 'closed'));
+  const rows = openFirst.map(({ name, pullRequest, state, runs }) => html`
     <${RefRow} key=${pullRequest} runs=${runs} heading=${runs[0] ? runTitle(runs[0]) : name} href=${repositoryUrl(repository.name) + buildQuery({ pullRequest: pullRequest ?? undefined })}
-      facts=${html`<${ExternalLink} url=${runs[0]?.pullRequestUrl}>PR #${pullRequest}<//> · ${sanitize(name)}`} />`);
+      facts=${html`${state && html`<span class="tag is-${state}">${PULL_REQUEST_STATES[state]}</span> `}<${ExternalLink} url=${runs[0]?.pullRequestUrl}>PR #${pullRequest}<//> · ${sanitize(name)}`} />`);
   // Visitors arrive from the commit status of a waiting pull request, but cannot list such pull requests.
   const linkedNumber = Number(currentRoute.use().query.get('request'));
   const awaitsApproval = !repository.isMember && linkedNumber > 0;

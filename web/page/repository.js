@@ -4,6 +4,7 @@ import { html } from './base.js';
 import { buildQuery, isSignedOut } from './api.js';
 import { NotFound, Pending, Tabs, useApi, useDenialReason, useTitle } from './components.js';
 import { sanitize } from './format.js';
+import { History } from './history.js';
 import { MainBranchHealth } from './home.js';
 import { Page } from './loader.js';
 import { repositoryUrl } from './pipeline.js';
@@ -22,6 +23,9 @@ const TABS = [
   { path: 'schedules', label: 'Schedules', page: 'schedules' },
   { path: 'settings', label: 'Settings', page: 'settings' },
 ];
+
+/** The maximum number of pipelines whose results are shown above the runs. */
+const MAX_HISTORIES = 8;
 
 export default function RepositoryPage() {
   const [name, tabPath = ''] = currentRoute.use().parts;
@@ -49,10 +53,23 @@ export default function RepositoryPage() {
       <p>Tenon ${sanitize(repository.statusError)}.</p>
       <p>It keeps trying. You can replace the token in the <a href=${repositoryUrl(name, 'settings')}>settings</a>.</p></div>`}
     <${Tabs} label="Repository" links=${tabs.map((link) => ({ href: repositoryUrl(name, link.path), label: link.label, isCurrent: link === tab }))} />
+    ${!tab.page && repository && html`<${Histories} repository=${repository} />`}
     ${content || html`<${Pending} ...${response} />`}`;
 }
 
-/** @param {{ repository: import('api').components['schemas']['RepositorySummary'] }} props */
+/**
+ * Shows the recent results of the main branch, with the failing pipelines first.
+ * @param {{ repository: RepositoryDetails['repository'] }} props
+ */
+function Histories({ repository: { name, pipelines } }) {
+  const ended = pipelines.filter((pipeline) => pipeline.lastResult).sort((a, b) => a.lastResult.localeCompare(b.lastResult));
+  if (!ended.length) return null;
+  return html`<ul class="histories" aria-label="Recent results on the main branch">${ended.slice(0, MAX_HISTORIES).map((pipeline) => html`<li key=${pipeline.name}>
+      <a href=${repositoryUrl(name) + buildQuery({ pipeline: pipeline.name, branch: pipeline.run.branch })}><${History} pipeline=${pipeline} /></a></li>`)}
+    ${ended.length > MAX_HISTORIES && html`<li><a href=${repositoryUrl(name, 'branches')}>${ended.length - MAX_HISTORIES} more</a></li>`}</ul>`;
+}
+
+/** @param {{ repository: RepositoryDetails['repository'] }} props */
 function NoRuns({ repository: { name, namespace, isMember } }) {
   const canStart = !useDenialReason(namespace)('startRepositoryRun');
   return html`<div class="notice">

@@ -16,6 +16,7 @@ import { useShortcuts } from './keys.js';
 import { OriginFacts } from './origin.js';
 import { LogPane, logScrollState } from './pane.js';
 import { repositoryUrl, runLabel, runTitle } from './pipeline.js';
+import { ReproduceCommand } from './reproduce.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusBadge, isFinished, runStatus, statusLabel } from './states.js';
 import { TaskList } from './tasklist.js';
@@ -113,7 +114,7 @@ wideScreenQuery.addEventListener('change', () => isWideScreen.set(wideScreenQuer
  */
 function updateTab(run, status) {
   const tone = run.status === 'succeeded' ? 'good' : ['failed', 'timeout', 'infrafailed'].includes(run.status) ? 'bad' : 'idle';
-  document.title = `${statusLabel(status)}: ${runTitle(run)} · ${runLabel(run)} · Tenon`;
+  document.title = `${statusLabel(status)}: ${[...new Set([runTitle(run), runLabel(run)])].join(' · ')} · Tenon`;
   const icon = /** @type {HTMLLinkElement | null} */ (document.querySelector('link[rel=icon]'));
   const iconUrl = icon?.href.replace(/[a-z]+\.svg$/, `${tone}.svg`);
   if (icon && iconUrl && icon.href !== iconUrl) icon.href = iconUrl;
@@ -184,6 +185,7 @@ function RunLayout({ view, selection, isExplicit }) {
       ${isMember && html`<${RunActivity} view=${view} />`}
       <${RunSummary} view=${view} failedStep=${findFailedStep(view)} />
       <${FailedTests} run=${run} />
+      ${isMember && html`<${ReproduceCommand} view=${view} />`}
     </div>
     ${isMember && html`<${RunActions} run=${run} isLive=${isLive} held=${view.held} />`}
     <div class="left"><${TaskList} view=${view} selection=${displayed} />${isMember && html`<${RunArtifacts} run=${run} isLive=${isLive} />`}<${CriticalPath} segments=${view.criticalPath} /><${RunDetails} view=${view} /></div>

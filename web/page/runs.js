@@ -1,14 +1,15 @@
-// The list of all runs or of a repository's runs, newest first. Only the rows near the viewport are rendered.
+// The list of all runs or of a repository's runs, grouped by commit. Only the rows near the viewport are rendered.
 
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from './base.js';
 import { buildQuery, connection, get, getShared, isSignedOut, subscribeToEvents, toApiError } from './api.js';
 import { Duration, RelativeTime } from './clocks.js';
 import { ErrorNotice, Loading, useApi, useTitle, waitingItems } from './components.js';
 import { formatCount, pluralize, sanitize, shortenWaitReason } from './format.js';
+import { groupByCommit } from './groups.js';
 import { NextSteps } from './home.js';
 import { useShortcuts } from './keys.js';
-import { OriginLine, PullRequestLink } from './origin.js';
-import { runTitle } from './pipeline.js';
+import { CommitHeading, describeOrigin } from './origin.js';
+import { runLabel } from './pipeline.js';
 import { buildPath, currentRoute, historyState, navigate } from './route.js';
 import { StatusBadge, StatusIcon, isFinished, runStatus } from './states.js';
 
@@ -184,7 +185,7 @@ export function RunList({ repository = '', empty }) {
     <${Filters} params=${params} repository=${repository} />
     ${error && html`<${ErrorNotice} error=${error} reload=${reload} />`}
     ${!list && !error && html`<${Loading} />`}
-    ${isShown && (list.runs.length || list.next ? html`<${RunRows} key=${list.filters} list=${list} loadMore=${loadMore} showsRepository=${!repository} />` : noRuns)}`;
+    ${isShown && (list.runs.length || list.next ? html`<${RunRows} key=${list.filters} list=${list} loadMore=${loadMore} />` : noRuns)}`;
 }
 
 /**
@@ -264,26 +265,33 @@ function Filters({ params, repository }) {
   </form>`;
 }
 
-/** @param {{ list: LoadedRuns, loadMore: () => void, showsRepository: boolean }} props */
-function RunRows({ list, loadMore, showsRepository }) {
+/** @param {{ list: LoadedRuns, loadMore: () => void }} props */
+function RunRows({ list, loadMore }) {
   const listElement = useRef(/** @type {HTMLElement | null} */ (null));
-  const rowHeight = useRef(54);
+  /** The heights of a run and of a heading in pixels. The style sheet can change them. */
+  const heights = useRef([40, 40]);
   // The first render contains only the visible rows. The extra rows are added after the first paint.
-  const [range, setRange] = useState(() => [0, Math.ceil(innerHeight / rowHeight.current)]);
-  const total = list.runs.length;
-  /** The ID and index of the first visible run, which keeps its position when the list changes. */
-  const anchor = useRef({ id: '', index: 0 });
+  const [range, setRange] = useState(() => [0, Math.ceil(innerHeight / heights.current[0])]);
+  const rows = useMemo(() => groupByCommit(list.runs), [list.runs]);
+  const total = rows.length;
+  /** Returns the distance from the top of the list to a row, or to the end of the list for `total`. */
+  const offsetOf = (/** @type {number} */ index) => {
+    const headings = rows[index]?.headingsBefore ?? (total && rows[total - 1].headingsBefore + Number(rows[total - 1].hasHeading));
+    return index * heights.current[0] + headings * heights.current[1];
+  };
+  /** The ID and offset of the first visible run, which keeps its position when the list changes. */
+  const anchor = useRef({ id: '', offset: 0 });
 
   const updateRange = () => {
-    const rows = listElement.current;
-    if (!rows) return;
-    const row = rows.querySelector('li');
-    rowHeight.current = row?.offsetHeight || rowHeight.current;
-    const scrolledPixels = Math.max(0, -rows.getBoundingClientRect().top);
-    const index = Math.floor(scrolledPixels / rowHeight.current);
-    anchor.current = { id: scrolledPixels ? list.runs[index]?.id ?? '' : '', index };
+    const element = listElement.current;
+    if (!element) return;
+    const style = getComputedStyle(element);
+    heights.current = ['--row', '--commit-row'].map((name) => parseFloat(style.getPropertyValue(name)));
+    const scrolledPixels = Math.max(0, -element.getBoundingClientRect().top);
+    const index = Math.max(0, rows.findLastIndex((_, position) => offsetOf(position) <= scrolledPixels));
+    anchor.current = { id: scrolledPixels ? rows[index]?.run.id ?? '' : '', offset: offsetOf(index) };
     const from = Math.max(0, index - OVERSCAN_ROWS);
-    const to = Math.ceil((scrolledPixels + innerHeight) / rowHeight.current) + OVERSCAN_ROWS;
+    const to = index + Math.ceil(innerHeight / heights.current[0]) + OVERSCAN_ROWS;
     // Small movements do not change the range, which avoids rendering on every scroll event.
     setRange((previous) => (Math.abs(previous[0] - from) < OVERSCAN_ROWS / 2 && Math.abs(previous[1] - to) < OVERSCAN_ROWS / 2 ? previous : [from, to]));
     if (to + 50 >= total) loadMore();
@@ -298,10 +306,11 @@ function RunRows({ list, loadMore, showsRepository }) {
   }, []);
   useLayoutEffect(() => {
     // Compensate for runs that were inserted above the viewport, so that the visible rows do not move.
-    const { id, index } = anchor.current;
-    const newIndex = id ? list.runs.findIndex((run) => run.id === id) : -1;
-    if (newIndex > index) scrollBy(0, (newIndex - index) * rowHeight.current);
-    anchor.current.index = Math.max(newIndex, index);
+    const { id, offset } = anchor.current;
+    const index = id ? rows.findIndex(({ run }) => run.id === id) : -1;
+    if (index < 0 || offsetOf(index) <= offset) return;
+    scrollBy(0, offsetOf(index) - offset);
+    anchor.current.offset = offsetOf(index);
   }, [list.runs]);
   useEffect(() => {
     let isFramePending = false;
@@ -326,10 +335,10 @@ function RunRows({ list, loadMore, showsRepository }) {
 
   const waiting = new Map(waitingItems.use().map((item) => [item.runId, item]));
   const [from, to] = [Math.min(range[0], total), Math.min(range[1], total)];
-  const padding = { paddingTop: `${from * rowHeight.current}px`, paddingBottom: `${(total - to) * rowHeight.current}px` };
+  const padding = { paddingTop: `${offsetOf(from)}px`, paddingBottom: `${offsetOf(total) - offsetOf(to)}px` };
   return html`
-    <ol class="runs" ref=${listElement} style=${padding} onPointerDown=${prefetchRun} aria-label="Runs, newest first">
-      ${list.runs.slice(from, to).map((run) => html`<${RunRow} key=${run.id} run=${run} wait=${waiting.get(run.id)} showsRepository=${showsRepository} />`)}
+    <ol class="runs" ref=${listElement} style=${padding} onPointerDown=${prefetchRun} aria-label="Runs by commit, newest first">
+      ${rows.slice(from, to).map(({ run, hasHeading }) => html`<${RunRow} key=${run.id} run=${run} wait=${waiting.get(run.id)} hasHeading=${hasHeading} />`)}
     </ol>
     <p class="muted foot">${list.next ? `${formatCount(total)} runs loaded. Scroll down to load more.` : pluralize(total, 'run')}</p>`;
 }
@@ -346,8 +355,8 @@ function prefetchRun(event) {
 /** The status to display for a waiting run, by what the run is waiting for. */
 const WAIT_STATUSES = { release: 'held', agent: 'waiting', quota: 'waiting', runs: 'waiting' };
 
-/** @param {{ run: Run, wait?: import('api').components['schemas']['WaitingView'], showsRepository: boolean }} props */
-function RunRow({ run, wait, showsRepository }) {
+/** @param {{ run: Run, wait?: import('api').components['schemas']['WaitingView'], hasHeading: boolean }} props */
+function RunRow({ run, wait, hasHeading }) {
   const { succeeded = 0, failed = 0, skipped = 0, running = 0 } = run.tasks ?? {};
   // While other tasks of the run are running, the reason for a wait is only shown if the run needs an approval.
   const waitReason = wait && !isFinished(run.status) && (!running || wait.waitsFor === 'approval') ? shortenWaitReason(wait.why) : '';
@@ -355,13 +364,13 @@ function RunRow({ run, wait, showsRepository }) {
   const previous = useRef(status);
   const isChanged = previous.current !== status;
   const taskCounts = [['succeeded', succeeded], ['failed', failed], ['running', running], ['skipped', skipped]];
-  return useMemo(() => html`<li data-run=${run.id}><a href=${buildPath('runs', run.id)}>
+  return useMemo(() => html`<li data-run=${run.id} class=${run.commit ? undefined : 'is-single'}>${hasHeading && html`<${CommitHeading} run=${run} />`}<a href=${buildPath('runs', run.id)}>
     <span class=${isChanged ? 'flash is-changed' : 'flash'} key=${status}><${StatusBadge} status=${status} /></span>
-    <span class="name">${runTitle(run)}</span>
-    <${OriginLine} run=${run} showsRepository=${showsRepository} />
+    <b class="name">${runLabel(run)}</b>
+    <small class="name origin muted">${!run.commit && run.title && `${sanitize(run.title)} · `}${describeOrigin(run)}</small>
     <span class="what muted">${run.failedTask && run.failedTask !== run.name ? html`<b>${sanitize(run.failedTask)} failed</b>` : run.reason === 'CouldntGetPipeline' ? html`<b>could not start</b>` : waitReason || null}</span>
     <span class="counts">${taskCounts.filter(([, taskCount]) => taskCount).map(([taskStatus, taskCount]) => html`<span><${StatusIcon} status=${taskStatus} />${taskCount}</span>`)}</span>
     <span class="took"><${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>
     <span class="when"><${RelativeTime} time=${run.createdAt} /></span>
-  </a>${run.pullRequest ? html`<${PullRequestLink} run=${run} />` : null}</li>`, [run, status, waitReason]);
+  </a></li>`, [run, status, waitReason, hasHeading]);
 }

@@ -2,7 +2,7 @@
 
 import { html } from './base.js';
 import { SERVER_REQUEST, buildQuery, post, request } from './api.js';
-import { ActionButton, Command, DenialReasons, Pending, activeDialog, useApi, useTitle } from './components.js';
+import { ActionButton, Command, DenialReasons, Pending, WithCode, activeDialog, useApi, useTitle } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
 import { formatBranch } from './origin.js';
 import { buildPath, navigate } from './route.js';
@@ -18,13 +18,13 @@ export default function SchedulesPage({ repository }) {
   /** @type {Schemas['Schedule'][]} */
   const all = response.data.schedules;
   const schedules = all.filter((schedule) => !repository || schedule.repository === repository.name);
-  const source = repository ? `--repository ${repository.name} --pipeline NAME` : '-f nightly.yaml';
   return html`${repository ? html`<h2>Schedules</h2>` : html`<h1>Schedules</h1>`}
     ${schedules.length > 0 && html`<ul class="table">${schedules.map((schedule) => html`
       <${ScheduleRow} key="${schedule.namespace}/${schedule.name}" schedule=${schedule} reload=${response.reload} />`)}</ul>
       <${DenialReasons} namespace=${repository?.namespace} operations=${['pauseSchedule']} />`}
-    <div class="notice"><p>${!schedules.length && html`<b>No schedules yet.</b> `}This command adds a schedule that starts a run every night:</p>
-      <${Command} text=${`tenon schedules add "0 3 * * *" ${source}`} /></div>`;
+    <div class="notice"><p>${!schedules.length && html`<b>No schedules yet.</b> `}To start a pipeline every night, add this annotation to its file in <code>.tekton/</code> on the main branch:</p>
+      <${Command} text=${'tenon.dev/schedule: "0 3 * * *"'} />
+      ${!repository && html`<p>Without a repository, use this command:</p><${Command} text=${'tenon schedules add "0 3 * * *" -f nightly.yaml'} />`}</div>`;
 }
 
 /** @param {{ schedule: Schemas['Schedule'], reload: () => void }} props */
@@ -48,8 +48,9 @@ function ScheduleRow({ schedule, reload }) {
   });
   const source = schedule.listener ? ` · listener ${sanitize(schedule.listener)}` : schedule.repository && ` · ${sanitize(schedule.pipeline)} of ${sanitize(schedule.repository)}, ${formatBranch(schedule.gitRef) || 'main branch'}`;
   return html`<li><a href=${schedule.lastRun ? buildPath('runs', schedule.lastRun) : undefined}><${StatusIcon} status=${paused ? 'held' : schedule.message ? 'failed' : 'waiting'} />
-      <span class="name"><span class="muted">${sanitize(namespace)} / </span>${sanitize(name)}</span>
-      <span class="muted wide"><code>${sanitize(schedule.cron)}</code> ${sanitize(schedule.zone)}${source}${schedule.message && ` · ${sanitize(schedule.message)}`}</span>
+      <span class="name is-whole"><span class="muted">${sanitize(namespace)} / </span>${sanitize(name)}</span>
+      <span class="muted wide"><code>${sanitize(schedule.cron)}</code> ${sanitize(schedule.zone)}${source}${schedule.file && ` · declared in ${sanitize(schedule.file)}`}
+        ${schedule.message && html`<span class="outcome"><span class="problem"><${WithCode} text=${sanitize(schedule.message)} /></span></span>`}</span>
       <span class="when">${paused ? 'paused' : schedule.nextAt ? `next run ${formatClockTime(schedule.nextAt)}` : 'no next run'}</span></a>
     <span class="buttons"><${ActionButton} for="startSchedule" namespace=${namespace} onClick=${confirmStart}>Start now<//>
       <${ActionButton} for="${operation}Schedule" namespace=${namespace} onClick=${confirmToggle}>${label}<//></span></li>`;

@@ -4,7 +4,7 @@ import { html, useState } from './base.js';
 import { buildQuery, post, request, toApiError } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Pending, activeDialog, showToast, useApi } from './components.js';
-import { CheckList, WebhookInstructions, askServer, describeDelivery, needsManualWebhook, saveAccess } from './connect.js';
+import { CheckList, DeliveryOutcome, WebhookInstructions, askServer, needsManualWebhook, saveAccess } from './connect.js';
 import { Contributors } from './contributors.js';
 import { sanitize } from './format.js';
 import { ExternalLink } from './origin.js';
@@ -46,6 +46,12 @@ function describeWebhook(deliveries) {
   return html`The latest event arrived <${RelativeTime} time=${latest.receivedAt} />.`;
 }
 
+/** @param {Repository} repository */
+function describeCredential({ connection, hasToken, app }) {
+  if (connection) return html`From the connection <a href="/connections">${sanitize(connection)}</a>, which the operators of the cluster manage`;
+  return hasToken || app ? 'Stored' : 'None, so commit statuses are not reported';
+}
+
 /** @param {{ repository: Repository, deliveries: Schemas['Delivery'][], reload: () => void }} props */
 function Connection({ repository, deliveries, reload }) {
   const { name, namespace, url } = repository;
@@ -69,13 +75,13 @@ function Connection({ repository, deliveries, reload }) {
   return html`<section aria-label="Connection"><h2>Connection</h2>
     <dl class="values">
       <div><dt>URL</dt><dd><${ExternalLink} url=${url}>${sanitize(url)}<//></dd></div>
-      <div><dt>Access token</dt><dd>${repository.hasToken || repository.app ? 'Stored' : 'None, so commit statuses are not reported'}</dd></div>
+      <div><dt>Access token</dt><dd>${describeCredential(repository)}</dd></div>
       <div><dt>Webhook</dt><dd><code>${sanitize(repository.webhook)}</code><br />${describeWebhook(deliveries)}</dd></div>
     </dl>
     <p class="buttons start">
       <${ActionButton} for="testRepository" namespace=${namespace} busy=${result.isBusy} onClick=${() => ask('test')}>Check<//>
-      <${ActionButton} for="connectRepository" namespace=${namespace} busy=${result.isBusy} onClick=${() => ask('connect', { createWebhook: true })}>Set up the webhook<//>
-      <${ActionButton} for="addRepository" namespace=${namespace} onClick=${confirmToken}>Set the token<//></p>
+      ${!repository.connection && html`<${ActionButton} for="connectRepository" namespace=${namespace} busy=${result.isBusy} onClick=${() => ask('connect', { createWebhook: true })}>Set up the webhook<//>
+        <${ActionButton} for="addRepository" namespace=${namespace} onClick=${confirmToken}>Set the token<//>`}</p>
     <div role="status">${result.isBusy && html`<p class="muted">Contacting the Git server…</p>`}
       ${result.checks && html`<div class="notice"><${CheckList} checks=${result.checks} />
         ${needsManualWebhook(result) && html`<${WebhookInstructions} repository=${repository} instructions=${result.webhookInstructions} />`}</div>`}</div>
@@ -89,7 +95,7 @@ function Deliveries({ repository, deliveries, reload }) {
   const shown = deliveries.slice(0, showsAll ? undefined : INITIAL_DELIVERIES);
   return html`<section aria-label="Webhook deliveries"><h2>Webhook deliveries</h2>
     ${deliveries.length
-      ? html`<ul class="table">${shown.map((delivery) => html`<${DeliveryRow} key=${delivery.id} delivery=${delivery} namespace=${repository.namespace} reload=${reload} />`)}</ul>`
+      ? html`<ul class="table deliveries">${shown.map((delivery) => html`<${DeliveryRow} key=${delivery.id} delivery=${delivery} namespace=${repository.namespace} reload=${reload} />`)}</ul>`
       : html`<p class="muted">No deliveries yet. Push a commit to see which runs it starts, or why it starts none.</p>`}
     ${shown.length < deliveries.length && html`<p class="buttons start foot"><button onClick=${() => setShowsAll(true)}>Show all ${deliveries.length} deliveries</button></p>`}
   </section>`;
@@ -112,7 +118,7 @@ function DeliveryRow({ delivery, namespace, reload }) {
   });
   return html`<li><a href=${run ? buildPath('runs', run) : undefined}><${StatusIcon} status=${iconStatus} />
       <span class="name">${sanitize(delivery.what)}</span>
-      <span class="muted wide">${describeDelivery(delivery)}</span>
+      <span class="wide"><${DeliveryOutcome} delivery=${delivery} /></span>
       <span class="when"><${RelativeTime} time=${delivery.receivedAt} /></span></a>
     <span class="buttons"><${ActionButton} for="repeatDelivery" namespace=${namespace} onClick=${confirmRedelivery}>Redeliver<//></span></li>`;
 }

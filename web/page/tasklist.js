@@ -3,7 +3,7 @@
 import { html, useEffect, useMemo, useState } from './base.js';
 import { describeHit } from './cacheuse.js';
 import { Duration } from './clocks.js';
-import { sanitize } from './format.js';
+import { pluralize, sanitize } from './format.js';
 import { TaskGraph } from './graph.js';
 import { useShortcuts } from './keys.js';
 import { buildPath, currentRoute, navigate } from './route.js';
@@ -130,7 +130,8 @@ function TaskLink({ view, task, run, waitReason, span, isSelected }) {
   const note = attempt ? describeHit(attempt) : sanitize(waitReason);
   return html`<a class="task" href=${url} aria-current=${isSelected ? 'true' : undefined}>
     <${StatusBadge} status=${status} short=${true} />
-    <span class="name">${sanitize(run && task.matrix ? matrixLabel(run) : task.name)}${(attempt?.attempt ?? 1) > 1 && html` <span class="muted">attempt ${attempt?.attempt}</span>`}</span>
+    <span class="name">${sanitize(run && task.matrix ? matrixLabel(run) : task.name)}${(attempt?.attempt ?? 1) > 1 && html` <span class="muted">attempt ${attempt?.attempt}</span>`}
+      ${run?.warnings?.length ? html` <span class="tag">${pluralize(run.warnings.length, 'warning')}</span>` : null}</span>
     ${note ? html`<span class="muted wide" title=${note}>${note}</span>` : html`
       <${Timing} bars=${bars} from=${attempt?.startedAt} to=${attempt?.endedAt} />`}
   </a>`;

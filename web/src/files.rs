@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 67] = files![
+static EMBEDDED: [Embedded; 71] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -47,12 +47,15 @@ static EMBEDDED: [Embedded; 67] = files![
     "compare.js"
     "components.js"
     "connect.js"
+    "connections.js"
     "contributors.js"
     "criticalpath.js"
     "excerpt.js"
     "files.js"
     "format.js"
     "graph.js"
+    "groups.js"
+    "history.js"
     "home.js"
     "icons/bad.svg"
     "icons/good.svg"
@@ -77,6 +80,7 @@ static EMBEDDED: [Embedded; 67] = files![
     "quotas.js"
     "refs.js"
     "repository.js"
+    "reproduce.js"
     "route.js"
     "run.js"
     "runs.js"

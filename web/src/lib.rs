@@ -21,7 +21,7 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 28] = [
+const PAGE_ROUTES: [&str; 29] = [
     "/",
     "/agents",
     "/agents/{name}",
@@ -31,6 +31,7 @@ const PAGE_ROUTES: [&str; 28] = [
     "/cluster",
     "/compare",
     "/connect",
+    "/connections",
     "/inbox",
     "/people",
     "/queue",
