@@ -16,6 +16,7 @@ mod pipeline;
 mod project;
 mod render;
 mod repository;
+mod scheduled;
 mod shell;
 mod tool_caches;
 mod toolchain;
@@ -46,9 +47,10 @@ pub enum Origin<'a> {
 /// A new pipeline, and a description of how it was created.
 #[derive(Debug)]
 pub struct Plan {
-    /// The Pipeline as YAML. A monorepo has one document for each service.
+    /// The Pipeline as YAML. Each service of a monorepo, and each workflow that only schedules start,
+    /// has its own document.
     pub pipeline: String,
-    /// The PipelineRun that starts each Pipeline for pushes and pull requests, as YAML.
+    /// The PipelineRun that starts each Pipeline for pushes, pull requests and schedules, as YAML.
     pub triggers: String,
     pub found: Vec<TaskOrigin>,
     /// Notes about anything in the project's files that the generated pipeline omits or handles
@@ -122,6 +124,9 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     notes.sort();
     notes.dedup();
     let services = if is_detected { services::split(project, &pipeline) } else { Vec::new() };
+    let names = services.iter().filter_map(|service| service.pipeline.name.clone());
+    let names = names.chain(["ci".to_owned()]).collect();
+    let scheduled = scheduled::import_workflows(project, names, &mut notes);
     let (text, triggers) = if services.is_empty() {
         (render::render(&pipeline, &notes), triggers)
     } else {
@@ -132,7 +137,7 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     let Pipeline { found, mut programs, .. } = pipeline;
     programs.sort_unstable();
     programs.dedup();
-    Ok(Plan {
+    let mut plan = Plan {
         pipeline: text,
         triggers,
         found,
@@ -141,7 +146,11 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
         secrets,
         programs,
         image_build_options,
-    })
+    };
+    for workflow in scheduled {
+        workflow.add_to(&mut plan);
+    }
+    Ok(plan)
 }
 
 /// Returns the Pipelines and the PipelineRuns of a monorepo as YAML.

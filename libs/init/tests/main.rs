@@ -15,6 +15,7 @@ mod installers;
 mod limits;
 mod reuse;
 mod runner_tools;
+mod schedules;
 mod steps;
 mod triggers;
 

@@ -126,7 +126,7 @@ fn dropped_triggers_are_listed() {
     let text = "\
 on:
   pull_request: {types: [synchronize, labeled]}
-  schedule: [{cron: '0 3 * * *'}]
+  schedule: [{cron: '0 3 31 2 *'}]
   workflow_dispatch:
 jobs:
   test:
@@ -135,7 +135,7 @@ jobs:
     - run: make test
 ";
     let created = create(&[(".github/workflows/ci.yml", text)]);
-    for (line, part) in [(2, "labeled"), (3, "`schedule`"), (4, "`workflow_dispatch`")] {
+    for (line, part) in [(2, "labeled"), (3, "never matches"), (4, "`workflow_dispatch`")] {
         created.assert_note(&format!(".github/workflows/ci.yml:{line}:"), part);
     }
     assert!(created.plan.triggers.contains("depth: 0, submodules: false"));

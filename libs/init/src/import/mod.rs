@@ -28,6 +28,7 @@ use crate::deployment::may_be_check;
 use crate::pipeline::{Pipeline, VARIABLE_MARK};
 use crate::project::Project;
 use crate::{Note, codes};
+pub(crate) use github::is_only_scheduled;
 use jobs::{Disabled, Job};
 use limits::limit_note;
 pub(crate) use unknown_variables::JobVariables;

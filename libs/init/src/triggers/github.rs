@@ -11,7 +11,8 @@ const PULL_REQUEST_TYPES: [&str; 3] = ["opened", "synchronize", "reopened"];
 /// The condition for more changed files than GitHub compares. They bypass the path filters.
 const TOO_MANY_CHANGES: &str = "size(files.all) > 300";
 
-/// Returns the triggers of a workflow for pushes and pull requests, and adds a note for each other.
+/// Returns the triggers of a workflow for pushes and pull requests, and adds a note for each other
+/// except for schedules.
 pub fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
     let listed = root.items_of("on").into_iter().filter_map(|node| Some((node.text()?, node)));
     let configured = root.entries_of("on").iter().map(|(name, node)| (name.as_str(), node));
@@ -22,15 +23,42 @@ pub fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
             "pull_request" | "pull_request_target" => {
                 triggers.extend(translate_pull_request(node, notes));
             }
+            "schedule" if !node.items().is_empty() => {}
             _ => {
                 let message = format!(
-                    "the trigger `{name}` is dropped; only pushes and pull requests start the pipeline"
+                    "the trigger `{name}` is dropped; only pushes, pull requests and schedules start the pipeline"
                 );
                 notes.push(node.location.note(codes::INIT_EVENT, message));
             }
         }
     }
     triggers
+}
+
+/// Returns the schedules of a workflow as lines of the annotation `tenon.dev/schedule`, and adds a note
+/// for each invalid one.
+pub fn translate_schedules(root: &Node, notes: &mut Vec<Note>) -> Vec<String> {
+    let schedule = root.get("on").filter(|_| root.is_workflow()).and_then(|on| on.get("schedule"));
+    let mut lines = Vec::new();
+    for entry in schedule.map(Node::items).unwrap_or_default() {
+        let fields: Vec<&str> =
+            entry.text_of("cron").unwrap_or_default().split_whitespace().collect();
+        // GitHub also accepts the names of days and months in lower case.
+        let cron = fields.join(" ").to_ascii_uppercase();
+        let zone = entry.text_of("timezone").unwrap_or_default();
+        let is_zone = zone.chars().all(|c| c.is_ascii_alphanumeric() || "/_+-".contains(c));
+        let problem = match tenon_schedule::check_cron(&cron, "") {
+            Ok(()) if is_zone => {
+                lines.push(format!("{cron} {zone}").trim_end().to_owned());
+                continue;
+            }
+            Ok(()) => format!("{zone:?} is not a time zone"),
+            Err(problem) => problem,
+        };
+        let message = format!("the schedule is dropped: {problem}");
+        notes.push(entry.location.note(codes::INIT_EVENT, message));
+    }
+    lines
 }
 
 /// Returns whether the workflows test the merge of a pull request. On GitHub, they do so unless a

@@ -1,4 +1,4 @@
-//! Creates the PipelineRun that starts the generated Pipeline for pushes and pull requests.
+//! Creates the PipelineRun that starts the generated Pipeline for pushes, pull requests and schedules.
 //!
 //! All CI files become one Pipeline, so the run starts if any of the files would have started. A
 //! filter that cannot be translated exactly is omitted. This starts more runs, but never fewer.
@@ -6,7 +6,10 @@
 mod filter;
 mod github;
 
+use std::collections::BTreeSet;
+
 pub use filter::is_plain_name;
+pub use github::translate_schedules;
 
 use crate::detect::services::Service;
 use crate::import::yaml::{Node, Value};
@@ -81,15 +84,19 @@ pub fn create_run(
     }
     let translated: Vec<Vec<Trigger>> = roots.iter().map(|root| translate(root, notes)).collect();
     triggers.extend(translated.iter().flatten().cloned());
-    if triggers.is_empty() {
+    let schedules: Vec<Vec<String>> =
+        roots.iter().map(|root| github::translate_schedules(root, notes)).collect();
+    let all_schedules: BTreeSet<&String> = schedules.iter().flatten().collect();
+    if triggers.is_empty() && all_schedules.is_empty() {
         triggers.extend(default_triggers(project));
     }
-    for (root, own) in roots.iter().zip(&translated) {
+    for ((root, own), own_schedules) in roots.iter().zip(&translated).zip(&schedules) {
         let location = &root.get("on").unwrap_or(root).location;
         let is_covered = |other: &Trigger| {
             own.contains(other) || own.contains(&Trigger::unfiltered(other.event))
         };
-        if !triggers.iter().all(is_covered) {
+        let has_all_schedules = all_schedules.iter().all(|line| own_schedules.contains(line));
+        if !triggers.iter().all(is_covered) || !has_all_schedules {
             let message = "the jobs of this file now also run for other events, because all tasks share the condition in .tekton/triggers.yaml";
             notes.push(location.note(codes::INIT_EVENT, message));
         }
@@ -101,7 +108,7 @@ pub fn create_run(
         let message = "the filters for branches, tags and paths are ignored, because they are too long for one condition";
         notes.extend(roots.first().map(|root| root.location.note(codes::INIT_EVENT, message)));
     }
-    render(&condition, &describe_checkout(project, &roots, notes), pipeline)
+    render(&condition, &all_schedules, &describe_checkout(project, &roots, notes), pipeline)
 }
 
 /// Returns the PipelineRun for one service of a monorepo as YAML.
@@ -112,7 +119,8 @@ pub fn create_service_run(project: &Project<'_>, service: &Service) -> String {
     let filtered =
         format!("({})\n&& files.all.exists(path,{})", events.replace('\n', " "), tests.join(" &&"));
     let is_filtered = !tests.is_empty() && filtered.len() <= MAX_CONDITION_BYTES;
-    render(if is_filtered { &filtered } else { &events }, "source", &service.pipeline)
+    let condition = if is_filtered { &filtered } else { &events };
+    render(condition, &BTreeSet::new(), "source", &service.pipeline)
 }
 
 /// Returns the triggers for pushes to the main branch, and for pull requests.
@@ -260,8 +268,22 @@ fn combine(triggers: &[Trigger]) -> String {
     conditions.join("\n|| ")
 }
 
-fn render(condition: &str, checkout: &str, pipeline: &Pipeline) -> String {
-    let condition = condition.replace('\n', "\n      ");
+fn render(
+    condition: &str,
+    schedules: &BTreeSet<&String>,
+    checkout: &str,
+    pipeline: &Pipeline,
+) -> String {
+    let mut triggers = String::new();
+    if !condition.is_empty() {
+        let condition = condition.replace('\n', "\n      ");
+        triggers =
+            format!("    pipelinesascode.tekton.dev/on-cel-expression: |\n      {condition}\n");
+    }
+    if !schedules.is_empty() {
+        triggers.push_str("    tenon.dev/schedule: |\n");
+        triggers.extend(schedules.iter().flat_map(|line| ["      ", line.as_str(), "\n"]));
+    }
     let declared = pipeline.params();
     let mut params = String::new();
     if declared.contains(VARIABLES_PARAM) {
@@ -275,7 +297,7 @@ fn render(condition: &str, checkout: &str, pipeline: &Pipeline) -> String {
         params.push_str(if params.is_empty() { "  params:\n" } else { "" });
         params.extend(["  - {name: ", *name, ", value: \"", *value, "\"}\n"]);
     }
-    let comment = if pipeline.name.is_none() { COMMENT } else { "" };
+    let comment = if pipeline.name.is_none() && !condition.is_empty() { COMMENT } else { "" };
     let name = quote(pipeline.name.as_deref().unwrap_or("ci"));
     format!(
         r#"# yaml-language-server: $schema=.schema.json
@@ -284,9 +306,7 @@ kind: PipelineRun
 metadata:
   name: {name}
   annotations:
-    pipelinesascode.tekton.dev/on-cel-expression: |
-      {condition}
-    # Tenon clones the commit into the workspace `source` before the first task starts.
+{triggers}    # Tenon clones the commit into the workspace `source` before the first task starts.
     tenon.dev/checkout: {checkout}
 spec:
   pipelineRef: {{name: {name}}}

@@ -2,7 +2,7 @@
 //!
 //! If a condition cannot be evaluated, the job runs, because skipping it could hide a failure.
 //! A job that ordinary changes do not start may be a deployment. Such a job only runs if it seems
-//! to be a check.
+//! to be a check, or if it is for schedules and does not seem to publish.
 
 use std::collections::BTreeSet;
 
@@ -35,6 +35,7 @@ pub fn disable_if_false(workflow: &Workflow<'_>, job: &mut Job, node: &Node, is_
     let condition = node.text_of("if").unwrap_or("true");
     let status = workflow.needs_status(&job.id, node);
     let is_computable = matches!(context.condition(condition, status), Value::Dynamic { .. });
+    let is_scheduled = context.holds_only_for_schedule(condition, status);
     let mut may_hold =
         |event| context.condition_for(event, condition, status).truth() != Some(false);
     if may_hold(workflow.event) {
@@ -56,7 +57,7 @@ pub fn disable_if_false(workflow: &Workflow<'_>, job: &mut Job, node: &Node, is_
         Some(Disabled::Skipped("it needs a job that does not run by default".to_owned()))
     } else if events.is_empty() || publishes && (is_for_tags || !checks) {
         Some(Disabled::Skipped(workflow.false_condition_reason()))
-    } else if !publishes && (is_ordinary || checks && is_computable) {
+    } else if !publishes && (is_ordinary || (checks || is_scheduled) && is_computable) {
         job.needs_event = !is_ordinary;
         None
     } else {
@@ -89,11 +90,13 @@ pub fn add_guard(workflow: &Workflow<'_>, job: &mut Job, node: &Node, notes: &mu
     notes.extend(message.map(|message| location.note(codes::INIT_CONDITION, message)));
     let Value::Dynamic { condition, .. } = value else {
         // Other workflows also start the pipeline for events that have no target branch.
-        if matches!(workflow.real_events[..], [Event { name: "pull_request", .. }])
+        let is_real = |name: &str| workflow.real_events.iter().any(|event| event.name == name);
+        if is_real("pull_request")
+            && !is_real("push")
             && (node.mentions("BASE_REF") || node.mentions("base_ref"))
         {
-            let others = ["push", "schedule", "manual"].map(str::to_owned);
-            job.guard = Some(Guard::ExceptEvents(others.into()));
+            let others = ["push", "schedule", "manual"].into_iter().filter(|name| !is_real(name));
+            job.guard = Some(Guard::ExceptEvents(others.map(str::to_owned).collect()));
         }
         return;
     };

@@ -49,6 +49,16 @@ impl<'a> Event<'a> {
     pub fn on_feature_branch(name: &'a str) -> Event<'a> {
         Event { name, branch: BRANCH }
     }
+
+    /// Returns the event of a schedule, which always runs on the default branch.
+    pub fn of_schedule(project: &'a crate::Project<'_>) -> Event<'a> {
+        let branch = project.repository().default_branch.as_deref().unwrap_or("main");
+        Event { name: "schedule", branch }
+    }
+
+    pub fn is_schedule(&self) -> bool {
+        self.name == "schedule"
+    }
 }
 
 /// What later expressions can read of a step.
@@ -224,13 +234,23 @@ impl<'a> JobContext<'a> {
         }
     }
 
-    /// Returns whether a condition may be true for the assumed event, or for any push or pull request
-    /// that starts the workflow.
+    /// Returns whether a condition may be true for the assumed event, or for any push, pull request or
+    /// schedule that starts the workflow.
     pub fn may_hold(&mut self, condition: &str) -> bool {
         let workflow = self.workflow;
         workflow.real_events.iter().chain([&workflow.event]).any(|event| {
             self.condition_for(*event, condition, Status::Success).truth() != Some(false)
         })
+    }
+
+    /// Returns whether a schedule of the workflow meets a condition, but no push or pull request does.
+    pub fn holds_only_for_schedule(&mut self, condition: &str, status: Status) -> bool {
+        let workflow = self.workflow;
+        let events = &workflow.real_events;
+        events.iter().any(Event::is_schedule)
+            && events.iter().all(|event| {
+                self.condition_for(*event, condition, status).truth() == Some(event.is_schedule())
+            })
     }
 
     /// Adds a gap if a job or step is skipped only because the values of GitHub's `vars` are missing.

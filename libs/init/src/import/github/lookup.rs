@@ -190,10 +190,26 @@ impl JobContext<'_> {
             }
             ["pull_request", "head", "ref"] => "${GITHUB_HEAD_REF-}",
             ["pull_request", "head", "sha"] => "${GITHUB_HEAD_REF:+${TRIGGER_COMMIT:-$GITHUB_SHA}}",
+            ["schedule"] => {
+                let Some(cron) = self.only_cron() else { return Value::Unknown };
+                let is_other = "[ \"$GITHUB_EVENT_NAME\" != schedule ]";
+                return Value::dynamic_text(format!("$({is_other} || printf %s '{cron}')"));
+            }
+            ["ref"] if self.workflow.real_events.iter().any(Event::is_schedule) => {
+                "$([ \"$GITHUB_EVENT_NAME\" != push ] || printf %s \"$GITHUB_REF\")"
+            }
             ["ref"] => "$([ -n \"$GITHUB_HEAD_REF\" ] || printf %s \"$GITHUB_REF\")",
             _ => return Value::Unknown,
         };
         Value::dynamic_text(shell_code.to_owned())
+    }
+
+    /// Returns the cron expression of a workflow that has exactly one. A run does not know which of
+    /// several has started it.
+    fn only_cron(&self) -> Option<&str> {
+        let [entry] = self.workflow.root.get("on")?.get("schedule")?.items() else { return None };
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || " */,-".contains(c);
+        entry.text_of("cron").filter(|cron| cron.chars().all(is_plain))
     }
 
     /// Returns a property of an event. The assumed pull request is open, comes from the repository
@@ -203,7 +219,7 @@ impl JobContext<'_> {
         let is_assumed = event.branch == BRANCH;
         match (event.name, property) {
             ("pull_request", ["pull_request", "merged"])
-            | ("push", ["deleted"])
+            | ("push" | "schedule", ["deleted"])
             | (_, ["repository", "fork"]) => Value::Known(false.into()),
             ("pull_request", ["pull_request", "head", "sha"]) => {
                 Value::dynamic_text("${TRIGGER_COMMIT:-$GITHUB_SHA}".to_owned())
@@ -212,8 +228,13 @@ impl JobContext<'_> {
                 self.github_property(event, "head_ref")
             }
             ("push", ["ref"]) => self.github_property(event, "ref"),
-            ("pull_request", ["ref" | "head_commit" | "commits" | "label", ..])
+            ("schedule", ["schedule"]) => self.only_cron().map_or(Value::Unknown, Value::text),
+            ("pull_request" | "schedule", ["ref" | "head_commit" | "commits" | "label", ..])
             | ("push", ["pull_request" | "action" | "number" | "label", ..])
+            | (
+                "schedule",
+                ["pull_request" | "action" | "number" | "release" | "workflow_run", ..],
+            )
             | ("push" | "pull_request", ["release" | "schedule" | "workflow_run", ..]) => {
                 Value::Known(Json::Null)
             }

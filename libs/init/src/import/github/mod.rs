@@ -54,7 +54,7 @@ struct Workflow<'a> {
     root: &'a Node,
     /// The event that is assumed if no push or pull request has started the run.
     event: Event<'a>,
-    /// The pushes and pull requests that start the workflow.
+    /// The pushes, pull requests and schedules that start the workflow.
     real_events: Vec<Event<'a>>,
     /// The jobs that other jobs need.
     needed: BTreeSet<&'a str>,
@@ -143,8 +143,12 @@ pub fn translate(
     let mut workflow = Workflow {
         project,
         root,
-        event: Event::on_feature_branch(event),
-        real_events: real_events(root, &events),
+        event: if is_only_scheduled(root) {
+            Event::of_schedule(project)
+        } else {
+            Event::on_feature_branch(event)
+        },
+        real_events: real_events(project, root, &events),
         needed: nodes.iter().flat_map(|(_, node)| node.texts_of("needs")).collect(),
         skipped: BTreeSet::new(),
         after_skip: BTreeSet::new(),
@@ -231,8 +235,14 @@ fn checks_changes(root: &Node, event: &str, events: &[&str]) -> bool {
     (has_branches || !filter.has("tags")) && is_for_commits
 }
 
-/// Returns the pushes and pull requests that start a workflow with these triggers.
-fn real_events<'a>(root: &'a Node, triggers: &[&str]) -> Vec<Event<'a>> {
+/// Returns whether a workflow has a schedule, and no push or pull request starts it.
+pub fn is_only_scheduled(root: &Node) -> bool {
+    let has = |event: &str| root.get("on").is_some_and(|on| on.has(event));
+    has("schedule") && !["push", "pull_request", "pull_request_target"].into_iter().any(has)
+}
+
+/// Returns the pushes, pull requests and schedules that start a workflow with these triggers.
+fn real_events<'a>(project: &'a Project<'a>, root: &'a Node, triggers: &[&str]) -> Vec<Event<'a>> {
     let filter = root.get("on").and_then(|on| on.get("push"));
     let mut branches = filter.map(|filter| filter.texts_of("branches")).unwrap_or_default();
     if !(1..=MAX_NAMED_BRANCHES).contains(&branches.len())
@@ -244,6 +254,7 @@ fn real_events<'a>(root: &'a Node, triggers: &[&str]) -> Vec<Event<'a>> {
     let mut events: Vec<Event<'a>> =
         branches.into_iter().map(|branch| Event { name: "push", branch }).collect();
     events.push(Event { name: "pull_request", branch: ANY_BRANCH });
+    events.push(Event::of_schedule(project));
     events.retain(|event| triggers.contains(&event.name));
     events
 }
@@ -368,7 +379,7 @@ fn deployment_reason(workflow: &Workflow<'_>, id: &str, job: &Node) -> Option<Di
     } else if is_workflow_name {
         let reason = "the name of its workflow suggests that it deploys or publishes";
         Some(Disabled::Uncertain(reason.to_owned()))
-    } else if !["push", "workflow_call"].contains(&event)
+    } else if !["push", "schedule", "workflow_call"].contains(&event)
         || !checks_changes(workflow.root, event, &[event])
     {
         Some(Disabled::Skipped("its workflow does not run for ordinary changes".to_owned()))

@@ -142,7 +142,8 @@ fn translate_step<'a>(
         let stores_files = known::action_of(step).is_some_and(|(name, _)| {
             name.starts_with("actions/cache") || name == "actions/upload-artifact"
         });
-        if !is_check && !stores_files {
+        let is_scheduled = context.holds_only_for_schedule(condition, Status::Success);
+        if !is_check && !stores_files && !is_scheduled {
             return Err(Omission::gap(codes::INIT_CONDITION, ONLY_FOR_SOME_EVENTS));
         }
     }
