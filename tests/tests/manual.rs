@@ -4,6 +4,7 @@
 //! executed, and must print the lines that it shows. If a block needs something that a test does
 //! not have, write `<!-- not tested: REASON -->` above it.
 
+mod guides;
 mod pages;
 
 use std::fs;
@@ -29,7 +30,7 @@ fn repository() -> PathBuf {
 /// Returns the name and the code blocks of each page of the manual.
 fn read_pages() -> Vec<(String, Vec<Block>)> {
     let mut names = Vec::new();
-    for folder in ["start", "pipelines", "operate", "reference", "develop"] {
+    for folder in ["guides", "start", "pipelines", "operate", "reference", "develop"] {
         for entry in fs::read_dir(repository().join("docs").join(folder)).unwrap() {
             names.push(format!("docs/{folder}/{}", entry.unwrap().file_name().display()));
         }
@@ -37,18 +38,20 @@ fn read_pages() -> Vec<(String, Vec<Block>)> {
     names.retain(|name| name.ends_with(".md"));
     names.extend(["README.md".to_owned(), "deploy/README.md".to_owned()]);
     names.sort();
+    names.into_iter().map(|name| (name.clone(), read_blocks(&name))).collect()
+}
+
+/// Returns the code blocks of a page.
+fn read_blocks(name: &str) -> Vec<Block> {
     let fence =
         Regex::new(r"(?ms)(<!-- not tested: [^\n]+ -->\s+)?^ *```(\w*)\n(.*?)^ *```").unwrap();
-    let read_page = |name: String| {
-        let page = fs::read_to_string(repository().join(&name)).unwrap();
-        let blocks = fence.captures_iter(&page).map(|block| Block {
-            language: block[2].to_owned(),
-            text: block[3].replace("\\\n", " "),
-            is_tested: block.get(1).is_none(),
-        });
-        (name, blocks.collect())
-    };
-    names.into_iter().map(read_page).collect()
+    let page = fs::read_to_string(repository().join(name)).unwrap();
+    let blocks = fence.captures_iter(&page).map(|block| Block {
+        language: block[2].to_owned(),
+        text: block[3].replace("\\\n", " "),
+        is_tested: block.get(1).is_none(),
+    });
+    blocks.collect()
 }
 
 /// Returns the arguments of all `tenon` commands in a block, up to the first pipe, redirection or
@@ -95,14 +98,14 @@ fn all_commands_in_the_manual_have_valid_arguments() {
     tenon.tenon(&["run", "--no-such-option", "--help"]).expect(2);
 }
 
-/// Runs a shell script in the directory of a test, with the program `tenon` in `PATH`.
-fn run_in_shell(tenon: &Tenon, script: &str) -> CommandOutput {
+/// Runs a shell script in a directory, with the program `tenon` in `PATH`.
+fn run_in_shell(tenon: &Tenon, directory: &Path, script: &str) -> CommandOutput {
     let mut shell = Command::new("sh");
     let variables = tenon.command(&[]);
     shell.envs(variables.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let path =
         format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
-    shell.env("PATH", path).current_dir(tenon.dir().join("project"));
+    shell.env("PATH", path).current_dir(directory);
     shell.args(["-c", &format!("exec 2>&1\n{script}")]);
     finish(shell.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap())
 }
@@ -119,8 +122,9 @@ fn normalize(line: &str) -> String {
 /// the command.
 fn follow_page(page: &str, blocks: &[Block]) -> usize {
     let tenon = Tenon::docker();
-    fs::create_dir(tenon.dir().join("project")).unwrap();
-    symlink(repository().join("examples"), tenon.dir().join("project/examples")).unwrap();
+    let project = tenon.dir().join("project");
+    fs::create_dir(&project).unwrap();
+    symlink(repository().join("examples"), project.join("examples")).unwrap();
     let file_option = Regex::new(r"-f ([\w-]+\.yaml)").unwrap();
     let (mut example, mut exports, mut executed) = ("", String::new(), 0);
     for block in blocks.iter().filter(|block| block.is_tested) {
@@ -140,7 +144,7 @@ fn follow_page(page: &str, blocks: &[Block]) -> usize {
             if let Some(file) = file_option.captures(command) {
                 tenon.file(&format!("project/{}", &file[1]), example);
             }
-            let output = run_in_shell(&tenon, &format!("{exports}{command}"));
+            let output = run_in_shell(&tenon, &project, &format!("{exports}{command}"));
             let printed: Vec<String> = output.stdout.lines().map(normalize).collect();
             let context = format!("{page}: `{command}` has printed:\n{}", output.stdout);
             for line in expected.lines().filter(|line| !["", "…"].contains(line)) {

@@ -1,0 +1,173 @@
+//! Follows the guides in `docs/guides/` on a cluster, with the files and commands that they show.
+//!
+//! A block is a file if its first line is a comment with a path. The tests only add what a reader
+//! does on the forge, such as opening a pull request.
+
+use tenon_tests::{CommandOutput, wait_until};
+
+use super::{Block, read_blocks, run_in_shell};
+use crate::repositories::world::{Repository, World, runs};
+use crate::resolvers::git::run as git;
+
+const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
+/// The text that the reader types if a command asks for a value.
+const TYPED_VALUE: &str = "correct-horse";
+
+/// Someone who follows a guide in a clone of the repository `shop`.
+struct Reader<'w> {
+    world: &'w World,
+    shop: Repository<'w>,
+    blocks: Vec<Block>,
+}
+
+impl<'w> Reader<'w> {
+    fn open(world: &'w World, guide: &str) -> Reader<'w> {
+        let options = ["--forge", "github", "--poll", "0"];
+        let shop = world.repository("shop", &options, &[("README.md", "A shop")]);
+        git(&shop.work, &["config", "user.name", "Ann"]);
+        git(&shop.work, &["config", "user.email", "ann@test"]);
+        Reader { world, shop, blocks: read_blocks(&format!("docs/guides/{guide}.md")) }
+    }
+
+    /// Returns the path and the content of each file of the guide.
+    fn files(&self) -> Vec<(&str, &str)> {
+        let paths = self.blocks.iter().map(|block| block.text.lines().next()?.strip_prefix("# "));
+        let files = paths.zip(&self.blocks);
+        files.filter_map(|(path, block)| Some((path?, block.text.as_str()))).collect()
+    }
+
+    /// Executes the first block of commands that contains `text`.
+    #[track_caller]
+    fn run(&self, text: &str, exit_code: i32) -> CommandOutput {
+        let mut blocks = self.blocks.iter().filter(|block| block.language == "sh");
+        let commands = &blocks.find(|block| block.text.contains(text)).expect(text).text;
+        let server = self.world.fleet.servers();
+        let script =
+            format!("export TENON_SERVER={server}\necho {TYPED_VALUE} | (set -e\n{commands})");
+        run_in_shell(&self.world.fleet.tenon, &self.shop.work, &script).expect(exit_code)
+    }
+
+    /// Returns the block of text in the guide that contains `text`.
+    #[track_caller]
+    fn shown(&self, text: &str) -> &str {
+        let mut blocks = self.blocks.iter().filter(|block| block.language == "text");
+        blocks.find(|block| block.text.contains(text)).expect(text).text.trim()
+    }
+
+    /// Proposes the current commit in a pull request, and returns the names of the started runs.
+    fn propose(&self, number: u32, action: &str) -> Vec<String> {
+        let branch = format!("topic-{number}");
+        git(&self.shop.work, &["update-ref", &format!("refs/heads/{branch}"), "HEAD"]);
+        git(&self.shop.work, &["push", "--quiet", "origin", &branch]);
+        self.shop.requested(number, action)
+    }
+
+    /// Waits until the current commit has a status in this state.
+    fn wait_for_status(&self, name: &str, state: &str) {
+        let commit = git(&self.shop.work, &["rev-parse", "HEAD"]);
+        wait_until(&format!("{name} to be {state}"), || {
+            let last = self.shop.statuses(&commit).into_iter().rfind(|status| status.0 == name);
+            last.is_some_and(|status| status.1 == state)
+        });
+    }
+}
+
+#[track_caller]
+fn assert_prints(output: &CommandOutput, text: &str) {
+    assert!(output.stdout.contains(text), "{text:?} is missing in:\n{}", output.stdout);
+}
+
+#[test]
+fn a_monorepo_tests_the_changed_services_and_has_one_required_status() {
+    let world = World::start();
+    let reader = Reader::open(&world, "monorepo");
+    let (shop, required) = (&reader.shop, reader.shown("all checks"));
+
+    shop.commit("topic-1", &reader.files(), "Test the services");
+    let tried = reader.run("tenon run", 0);
+    assert_prints(&tried, "the total is correct");
+    assert_prints(&tried, "the page shows the shipping costs");
+    shop.commit("main", &reader.files(), "Merge the tests");
+
+    let files = reader.files();
+    let (_, pipeline) = files.iter().find(|(path, _)| path.ends_with("service.yaml")).unwrap();
+    let pipeline = format!("{pipeline}# changed\n");
+    for (number, change, started, state) in [
+        (2, ("api/test.sh", "true"), &["api"][..], "success"),
+        (3, ("shared/prices.sh", "SHIPPING=500"), &["api", "web"], "failure"),
+        (4, (".tekton/service.yaml", pipeline.as_str()), &["api", "web"], "success"),
+        (5, ("README.md", "Our shop"), &[], "success"),
+    ] {
+        shop.commit(&format!("topic-{number}"), &[change], "Change it");
+        assert_eq!(shop.requested(number, "opened"), started, "{change:?}");
+        reader.wait_for_status(required, state);
+    }
+    reader.run("tenon repos deliveries", 0);
+}
+
+#[test]
+fn a_release_gets_its_token_after_the_approval() {
+    let world = World::start();
+    let reader = Reader::open(&world, "release");
+    let shop = &reader.shop;
+    let wait_for_question = || {
+        wait_until("the approval", || {
+            world.client.get("/v1/waiting").to_string().contains("Publish v1.4.0?")
+        });
+    };
+
+    reader.run("tenon secrets set", 0);
+    assert!(shop.pushed("main", &reader.files()).is_empty());
+    reader.run("git tag", 0);
+    let commit = git(&shop.work, &["rev-parse", "v1.4.0"]);
+    let delivery = shop.tells("push", &shop.push("refs/tags/v1.4.0", NO_COMMIT, &commit));
+    let run = runs(&delivery)[0].1;
+    wait_for_question();
+    assert_prints(&reader.run("tenon waiting", 0), "shop/release #1");
+    assert!(!world.log(run).contains("publishing"));
+
+    assert_prints(&reader.run("tenon runs approve", 0), "1 file");
+    assert_eq!(world.ended(run)["status"], "succeeded");
+    let log = world.log(run);
+    assert!(log.contains("publishing shop.tar.gz as v1.4.0 with the token ***"), "{log}");
+}
+
+#[test]
+fn a_nightly_run_follows_the_schedule_in_its_file() {
+    let world = World::start();
+    let reader = Reader::open(&world, "nightly");
+
+    assert!(reader.shop.pushed("main", &reader.files()).is_empty());
+    assert_prints(&reader.run("tenon validate", 0), "checked 1000 orders");
+    wait_until("the schedule", || {
+        world.fleet.json(&["schedules", "list"]).to_string().contains("shop:nightly")
+    });
+    assert_prints(&reader.run("tenon schedules list", 0), "shop:nightly");
+    assert_prints(&reader.run("tenon schedules start", 0), "checked 1000 orders");
+    reader.run("tenon schedules pause", 0);
+}
+
+#[test]
+fn a_red_pull_request_is_reproduced_and_fixed() {
+    const STATUS: &str = "Pipelines as Code CI / all checks";
+    let world = World::start();
+    let reader = Reader::open(&world, "red-pull-request");
+    let (shop, error) = (&reader.shop, reader.shown("error:"));
+    assert_eq!(shop.pushed("main", &reader.files()), ["ci"]);
+    reader.wait_for_status(STATUS, "success");
+
+    reader.run("Simplify the tax", 0);
+    assert_eq!(reader.propose(1, "opened"), ["ci"]);
+    reader.wait_for_status(STATUS, "failure");
+    assert_prints(&reader.run("tenon logs", 0), error);
+    assert_prints(&reader.run("tenon runs reproduce", 5), error);
+
+    let fixed = reader.shown("all prices");
+    assert_prints(&reader.run("--changes", 0), fixed);
+    assert_prints(&reader.run("--event pull_request", 0), fixed);
+    assert_eq!(git(&shop.work, &["status", "--porcelain"]), "M price.sh");
+
+    reader.run("Round the tax again", 0);
+    assert_eq!(reader.propose(1, "synchronize"), ["ci"]);
+    reader.wait_for_status(STATUS, "success");
+}
