@@ -11,6 +11,8 @@ use crate::json::text;
 
 /// The API of github.com.
 pub(crate) const GITHUB_API: &str = "https://api.github.com";
+/// The end of the host names of GitHub Enterprise Cloud with data residency.
+pub(crate) const GITHUB_TENANT_SUFFIX: &str = ".ghe.com";
 /// The API of Bitbucket Cloud. It is the default for this forge, whatever the repository's URL is.
 pub(crate) const BITBUCKET_API: &str = "https://api.bitbucket.org/2.0";
 
@@ -88,6 +90,7 @@ impl<'a> RepositoryApi<'a> {
         let root = format!("{scheme}://{host}{}", parts.base);
         let usual = match forge {
             Forge::GitHub if host == "github.com" => GITHUB_API.to_owned(),
+            Forge::GitHub if host.ends_with(GITHUB_TENANT_SUFFIX) => format!("https://api.{host}"),
             Forge::GitHub => format!("{root}/api/v3"),
             Forge::GitLab => format!("{root}/api/v4"),
             Forge::Gitea => format!("{root}/api/v1"),

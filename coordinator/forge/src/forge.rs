@@ -54,6 +54,7 @@ impl Forge {
         let host = host.to_ascii_lowercase();
         let first = host.split('.').next().unwrap_or_default();
         match (&*host, first) {
+            _ if host.ends_with(crate::api::GITHUB_TENANT_SUFFIX) => Some(Forge::GitHub),
             ("github.com", _) | (_, "github") => Some(Forge::GitHub),
             ("gitlab.com", _) | (_, "gitlab") => Some(Forge::GitLab),
             ("bitbucket.org", _) => Some(Forge::Bitbucket),

@@ -27,6 +27,11 @@ pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// The text in Git's error for a redirect that it has not followed.
 const REDIRECT_ERROR: &str = "returned error: 30";
 
+/// Git's message for the HTTP status "Too Many Requests".
+const RATE_LIMIT_ERROR: &str = "returned error: 429";
+/// The pause after that status. Git does not reveal the header `Retry-After`.
+const RATE_LIMIT_SECONDS: u64 = 60;
+
 /// Returns the protocols, limits and credentials for a repository. [`Handle::configure_git`] adds
 /// the restrictions for its address.
 pub fn create_git_config(repository: &Repository) -> GitConfig {
@@ -156,6 +161,9 @@ pub fn git_error(git: &GitConfig, output: &ProgramOutput) -> StepError {
             "{message}; if the repository was renamed, run `tenon repos add` with its new URL, its \
              token and its current --name"
         )),
+        false if output.stderr.contains(RATE_LIMIT_ERROR) => {
+            StepError::RateLimited(message, RATE_LIMIT_SECONDS)
+        }
         false => StepError::Temporary(message),
     }
 }

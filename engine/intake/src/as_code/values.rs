@@ -20,9 +20,11 @@ impl TriggerEvent {
             requested @ (MANUAL_EVENT | SCHEDULE_EVENT) => requested,
             _ => self.kind.as_str(),
         };
+        // A comment without a command can only start the runs with the annotation `on-comment`.
+        let event_type = if self.comment.is_some() { "on-comment" } else { &self.event_type };
         let mut values = PlaceholderValues::from([
             ("event".to_owned(), event.to_owned()),
-            ("event_type".to_owned(), self.event_type.clone()),
+            ("event_type".to_owned(), event_type.to_owned()),
             ("git_tag".to_owned(), tag.to_owned()),
             // Pipelines-as-Code also writes a line break as the two characters `\n`.
             (

@@ -12,9 +12,9 @@ use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreScheme, R
 use tenon_webclient::MachineCertificates;
 use url::{Position, Url};
 
-/// The prefixes of the names of options with which the client encrypts objects. A presigned URL would
-/// store an object without them.
-const ENCRYPTION_OPTIONS: [&str; 2] = ["server_side_encryption", "sse_"];
+/// The prefixes of the names of options that add headers for encryption or checksums to each upload.
+/// An upload to a presigned URL would lack them.
+const HEADER_OPTIONS: [&str; 3] = ["server_side_encryption", "sse_", "checksum_algorithm"];
 
 /// The client for an object store.
 pub(super) struct Connection {
@@ -31,7 +31,7 @@ pub(super) struct Connection {
 pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<Connection> {
     let (scheme, root) = ObjectStoreScheme::parse(url)?;
     let mut names = options.iter().map(|(key, _)| key.trim_start_matches("aws_"));
-    let encrypts = names.any(|name| ENCRYPTION_OPTIONS.iter().any(|part| name.starts_with(part)));
+    let adds_headers = names.any(|name| HEADER_OPTIONS.iter().any(|part| name.starts_with(part)));
     // The builders have the same methods, but no common trait.
     macro_rules! build {
         ($builder:ty, $url:expr, $client:expr) => {{
@@ -64,7 +64,7 @@ pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<Connecti
         }
         _ => (object_store::parse_url_opts(url, options)?.0.into(), None),
     };
-    Ok(Connection { objects, signer: signer.filter(|_| !encrypts), root })
+    Ok(Connection { objects, signer: signer.filter(|_| !adds_headers), root })
 }
 
 fn with_signer<Store: ObjectStore + Signer>(
