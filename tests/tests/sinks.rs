@@ -85,9 +85,11 @@ fn sinks_hear_of_everything_whoever_leads() {
     add("tekton", &["--to", "cloudevents", "--event", "run-end"]);
     add("chat", &["--to", "slack"]);
     let url = format!("http://{elsewhere}/");
-    fleet.ask(&["sinks", "add", "elsewhere", "--url", &url]).expect(0);
+    let option = format!("--allow-sink-host {elsewhere}");
+    let added = fleet.ask(&["sinks", "add", "elsewhere", "--url", &url]).expect(0);
+    assert!(added.stderr.contains(&option), "{}", added.stderr);
     let refused = fleet.ask(&["sinks", "test", "elsewhere"]);
-    assert!(refused.stderr.contains("allow"), "{}", refused.stderr);
+    assert!(refused.stderr.contains(&option), "{}", refused.stderr);
 
     let (mut run, out) = fleet.start_run(PIPELINE, &[]);
     wait_until("the step to print", || {

@@ -30,7 +30,14 @@ async fn execute(remote: &Remote, command: &SinksCommand) -> Result<Exit, Failur
                 "" => String::new(),
                 key => format!("{key}\n"),
             })?;
-            terminal::note(&format!("sink {} now receives messages", args.name));
+            if added.warning.is_empty() {
+                terminal::note(&format!("sink {} now receives messages", args.name));
+            } else {
+                terminal::remark(&format!(
+                    "warning: sink {} is stored, but cannot receive messages yet: {}",
+                    args.name, added.warning
+                ));
+            }
             if !added.signing_key.is_empty() {
                 terminal::note("store the signing key now, because it is not shown again");
             }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
+use tenon_builtin::approval::OpenApproval;
 use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
@@ -16,8 +17,13 @@ use tenon_replica::command::{Command, Deliver, SINK};
 use tenon_replica::event_log::events_of;
 use tenon_replica::replica::{RunIndex, StoredObject};
 use tenon_replica::wall_clock::now;
-use tenon_sinks::{Delivery, Health, Request, RunLookup, Sink, SinkResponse, SinkState, Step};
-use tenon_webclient::{AllowedHosts, Client, Options, Request as WebRequest};
+use tenon_sinks::{
+    ApprovalQuestion, Delivery, Health, Progress, Request, RunDetails, RunLookup, Sink,
+    SinkResponse, SinkState, Step,
+};
+use tenon_webclient::{
+    AllowedHosts, Client, Error as WebError, Options, Request as WebRequest, Url, look_up,
+};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -31,6 +37,12 @@ use crate::run_records::find_failure_cause;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for saving an event sink's delivery progress, in milliseconds.
 const SAVE_TIMEOUT_MS: i64 = 5_000;
+/// The timeout for reading a sink's latest progress from the cluster.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for resolving the host name of a sink, to check whether it is allowed.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The option of a coordinator that allows a sink in a private network.
+const ALLOW_OPTION: &str = "--allow-sink-host";
 
 /// Sends the events of the event log to one sink.
 struct SinkReceiver {
@@ -67,7 +79,7 @@ impl Handle {
             match sinks {
                 Ok(sinks) => {
                     let is_wanted = |key: &(String, u64)| {
-                        sinks.iter().any(|(sink, _)| (&sink.uid, sink.version) == (&key.0, key.1))
+                        sinks.iter().any(|sink| (&sink.uid, sink.version) == (&key.0, key.1))
                     };
                     running.retain(|key, task| {
                         let stays = is_wanted(key) && !task.is_finished();
@@ -76,10 +88,10 @@ impl Handle {
                         }
                         stays
                     });
-                    for (sink, state) in sinks {
+                    for sink in sinks {
                         running.entry((sink.uid.clone(), sink.version)).or_insert_with(|| {
                             let (handle, member) = (self.clone(), member.clone());
-                            tasks.spawn(handle.send_to_sink(member, client.clone(), sink, state))
+                            tasks.spawn(handle.send_to_sink(member, client.clone(), sink))
                         });
                     }
                 }
@@ -90,8 +102,8 @@ impl Handle {
         }
     }
 
-    /// Returns all sinks that still accept events, with the progress of their delivery.
-    async fn active_sinks(&self) -> Result<Vec<(StoredObject, SinkState)>> {
+    /// Returns all sinks that still accept events.
+    async fn active_sinks(&self) -> Result<Vec<StoredObject>> {
         let states = self.query(|it| it.replica().meta().sinks.clone()).await;
         let states = states.ok_or_else(stopping_error)?;
         if states.is_empty() {
@@ -103,7 +115,7 @@ impl Handle {
             handle.visit_stored_objects(SINK, None, &mut |sink| {
                 let state = states.get(&sink.uid).filter(|state| state.version == sink.version);
                 let state = state.filter(|it| !matches!(it.progress.health, Health::Off { .. }));
-                sinks.extend(state.map(|state| (sink, state.clone())));
+                sinks.extend(state.map(|_| sink));
                 ControlFlow::Continue(())
             })?;
             Ok(sinks)
@@ -111,13 +123,16 @@ impl Handle {
         .await
     }
 
-    async fn send_to_sink(
-        self,
-        member: Arc<MemberNode>,
-        client: Client,
-        stored: StoredObject,
-        state: SinkState,
-    ) {
+    /// Returns the progress of a sink, including the last one that the previous leader has saved.
+    /// Returns `None` if the cluster does not respond, or if the sink has changed.
+    async fn read_progress(&self, sink: &StoredObject) -> Option<Progress> {
+        self.read_barrier(Instant::now() + READ_TIMEOUT).await.ok()?;
+        let uid = sink.uid.clone();
+        let state = self.query(move |it| it.replica().meta().sinks.get(&uid).cloned()).await??;
+        (state.version == sink.version).then_some(state.progress)
+    }
+
+    async fn send_to_sink(self, member: Arc<MemberNode>, client: Client, stored: StoredObject) {
         let Ok(sink) = serde_json::from_value::<Sink>(Value::clone(&stored.content)) else {
             // The parser's message is omitted, because it could quote the sink's URL or secret.
             tracing::error!(
@@ -129,11 +144,25 @@ impl Handle {
             // aborted when the sink or the leader changes.
             return std::future::pending().await;
         };
-        let delivery = Delivery::new(&stored.uid, sink, state.progress, &self.public_url());
+        let refusal = self.find_sink_refusal(&sink).await;
+        // The task is started again after the next check of the sinks.
+        let Some(saved) = self.read_progress(&stored).await else { return };
+        let progress = Progress { health: update_health(&saved.health, refusal), ..saved.clone() };
+        let mut delivery = Delivery::new(&stored.uid, sink, progress, &self.public_url());
+        delivery.mark_saved(saved);
         let delivery = Arc::new(Mutex::new(delivery.with_cluster(&member.identity.cluster)));
         let StoredObject { uid, version, .. } = stored;
         send_events(&member, &mut SinkReceiver { handle: self, client, uid, version, delivery })
             .await;
+    }
+
+    /// Returns the reason why this coordinator may not send requests to a sink. Returns `None` if it
+    /// may, or if the host cannot be resolved at the moment. Sends nothing to the sink.
+    pub async fn find_sink_refusal(&self, sink: &Sink) -> Option<String> {
+        let (client, url) = (self.shared.web_client.get()?, Url::parse(&sink.url).ok()?);
+        let found = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(&url, client.allowed_hosts()));
+        let error = found.await.ok()?.err()?;
+        matches!(error, WebError::NotAllowed { .. }).then(|| describe_error(&error))
     }
 
     /// Sends a test message to a sink, and returns the response.
@@ -173,7 +202,27 @@ async fn send_request(client: &Client, request: Request, within: Duration) -> Si
             status: answer.status,
             retry_after: answer.header("retry-after").map(str::to_owned),
         },
-        Err(error) => SinkResponse::None(error.to_string()),
+        Err(error) => SinkResponse::None(describe_error(&error)),
+    }
+}
+
+/// Describes a failed request. If the host is not allowed, names the option that allows it.
+fn describe_error(error: &WebError) -> String {
+    match error {
+        WebError::NotAllowed { host } => {
+            format!("{error}; to allow them, start all coordinators with {ALLOW_OPTION} {host}")
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// Returns the health of a sink after its host was checked. A chat can go without messages for days,
+/// so its state must not wait for the next one.
+fn update_health(health: &Health, refusal: Option<String>) -> Health {
+    match (health, refusal) {
+        (Health::Working, Some(why)) => Health::Failing { since: now(), why },
+        (Health::Failing { why, .. }, None) if why.contains(ALLOW_OPTION) => Health::Working,
+        _ => health.clone(),
     }
 }
 
@@ -277,6 +326,29 @@ impl RunLookup for NodeRunLookup {
             if is_overtaken { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         is_overtaken
+    }
+
+    fn details(&mut self, run: RunId) -> Option<RunDetails> {
+        let run = self.handle.get_run(run).ok()??;
+        Some(RunDetails {
+            argument: run.argument(),
+            name: run.display_name,
+            commit_title: run.commit_title,
+            author: run.author,
+        })
+    }
+
+    fn open_approval(&mut self, run: RunId, task_run: &str) -> Option<ApprovalQuestion> {
+        // The message does not need the details, so it is sent even if they are unreadable.
+        let Ok(pending) = self.handle.find_pending_approvals(run, task_run) else {
+            return Some(ApprovalQuestion::default());
+        };
+        let expires = pending.into_iter().flatten().find(|it| it.name == task_run)?.expires;
+        let found = self.handle.run_objects_as_json(run, Some("CustomRun")).ok().flatten();
+        let objects = found.map(|found| found.objects).unwrap_or_default();
+        let object = objects.iter().find(|object| object["metadata"]["name"] == task_run);
+        let open = object.and_then(OpenApproval::from_custom_run).unwrap_or_default();
+        Some(ApprovalQuestion { question: open.question, approvers: open.approvers, expires })
     }
 
     fn failure_cause(&mut self, run: RunId) -> Option<FailureCause> {

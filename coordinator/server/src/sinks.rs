@@ -78,6 +78,7 @@ impl Api {
         }
         sink.check()
             .map_err(|wrong| Fault::new(codes::INVALID_SINK, wrong.message).field(wrong.field))?;
+        let warning = self.node.find_sink_refusal(&sink).await.unwrap_or_default();
         let change = ObjectChange {
             key: key.clone(),
             content: Some(serde_json::to_value(&sink).map_err(Fault::internal)?),
@@ -86,8 +87,12 @@ impl Api {
             expected: Some(known.map_or(0, |known| known.version)),
         };
         self.change_object(change, &context).await?;
-        let sink = Some(self.get_sink_info(key, &context).await?);
-        Ok(AddSinkResponse { sink, signing_key: made })
+        let mut info = self.get_sink_info(key, &context).await?;
+        if !warning.is_empty() {
+            // The leader stores the same state within a few seconds.
+            (info.state, info.because) = ("failing".to_owned(), warning.clone());
+        }
+        Ok(AddSinkResponse { sink: Some(info), signing_key: made, warning })
     }
 
     /// Sends a test message to a sink, and returns whether the sink has accepted it.

@@ -10,11 +10,11 @@ use tenon_engine::origin::StarterKind;
 use tenon_engine::{Event, Kind, PipelineKey, RunId, Time, VerifiedOrigin, failed_start};
 use tenon_excerpt::FailureCause;
 
-use crate::chat::ChatNotice;
+use crate::chat::{ApprovalQuestion, ChatNotice, ReportedRun, RunDetails, Tone};
 use crate::message::{Message, Request, id_number};
 use crate::outbox::{Outbox, Step};
 use crate::progress::{Health, PipelineChange, Progress};
-use crate::sink::{Format, Sink};
+use crate::sink::{Format, Sink, release_tag};
 use crate::{cloud_event, webhook};
 
 /// The maximum number of events in one message.
@@ -48,6 +48,17 @@ pub trait RunLookup {
     /// then outdated. Only newer runs that have all these labels and were not cancelled count.
     fn is_overtaken(&mut self, _run: RunId, _labels: &BTreeMap<String, String>) -> bool {
         false
+    }
+
+    /// Returns the name of a run and the details of its commit. `None` if they are unknown.
+    fn details(&mut self, _run: RunId) -> Option<RunDetails> {
+        None
+    }
+
+    /// Returns what an Approval task asks, without the values of Secrets. `None` if the task does not
+    /// wait for an answer anymore.
+    fn open_approval(&mut self, _run: RunId, _task_run: &str) -> Option<ApprovalQuestion> {
+        None
     }
 
     /// Describes why a run has failed. `None` if this is unknown.
@@ -107,6 +118,9 @@ pub struct Delivery {
     rejections: u32,
     saved: Progress,
     saved_at: Time,
+    /// Whether a chat has accepted a message since the progress was last saved. Most chats cannot
+    /// recognise duplicates, so the next save does not wait for the interval.
+    has_unsaved_message: bool,
 }
 
 impl Delivery {
@@ -124,6 +138,7 @@ impl Delivery {
             batch: MAX_BATCH_EVENTS,
             rejections: 0,
             saved_at: Time(0),
+            has_unsaved_message: false,
         }
     }
 
@@ -206,7 +221,8 @@ impl Delivery {
         self.outbox.fill(read, messages);
     }
 
-    /// Creates messages for pipelines that are newly broken, and for those that work again.
+    /// Creates messages for pipelines that are newly broken or work again, for failed releases, and
+    /// for tasks that wait for approval.
     fn create_chat_messages(
         &self,
         chat: Format,
@@ -215,7 +231,15 @@ impl Delivery {
     ) -> Vec<(Outgoing, u64)> {
         let mut known = self.progress.clone();
         let mut messages = Vec::new();
-        for (index, event) in events.iter().filter(|(_, event)| event.kind == Kind::RunEnd) {
+        for (index, event) in events {
+            let id =
+                |suffix: &str| format!("msg_{}_{}{suffix}", self.uid, id_number(event, *index));
+            if event.kind != Kind::RunEnd {
+                if let Some(notice) = self.create_approval_notice(event, runs) {
+                    messages.push((Outgoing::new(notice.message(chat, id(""))), index + 1));
+                }
+                continue;
+            }
             let is_broken = match event.status {
                 Some(Status::Succeeded) => false,
                 Some(Status::Failed | Status::InfraFailed | Status::Timeout) => true,
@@ -233,16 +257,25 @@ impl Delivery {
                 [(schedule, "_schedule", *index), (pipeline, "", index + 1)]
             {
                 let Some(pipeline) = subject else { continue };
-                if known.broken.contains(&pipeline) == is_broken && !is_unstarted_push
-                    || runs.is_overtaken(run, &self.sink.labels)
-                {
+                let tag = release_tag(&origin).filter(|_| suffix.is_empty());
+                let is_known = known.broken.contains(&pipeline) == is_broken;
+                // Each failure of a release is news.
+                let is_news = is_broken && tag.is_some()
+                    || (!is_known || is_unstarted_push)
+                        && !runs.is_overtaken(run, &self.sink.labels);
+                if !is_news {
                     continue;
                 }
+                let head = match (tag, is_broken) {
+                    (Some(tag), true) => format!("Release {tag} has failed"),
+                    (Some(tag), false) => format!("Release {tag} has succeeded"),
+                    (None, true) => format!("{pipeline} is broken"),
+                    (None, false) => format!("{pipeline} works again"),
+                };
                 let cause = if is_broken { runs.failure_cause(run) } else { None };
-                let notice =
-                    ChatNotice::from_run_end(event, &pipeline, is_broken, cause, &self.base);
-                let id = format!("msg_{}_{}{suffix}", self.uid, id_number(event, *index));
-                let message = notice.message(chat, id);
+                let reported = ReportedRun::new(run, event, &origin, runs.details(run), &self.base);
+                let notice = ChatNotice::from_run_end(event, head, cause, reported);
+                let message = notice.message(chat, id(suffix));
                 let is_main_branch = origin.is_main_branch && suffix.is_empty();
                 let change = PipelineChange { pipeline, is_main_branch, is_broken };
                 known.record(change.clone());
@@ -250,6 +283,25 @@ impl Delivery {
             }
         }
         messages
+    }
+
+    /// Returns a notice if the event starts an Approval task that still waits.
+    fn create_approval_notice(
+        &self,
+        event: &Event,
+        runs: &mut dyn RunLookup,
+    ) -> Option<ChatNotice> {
+        // One answer applies to all combinations of a matrix.
+        let is_first = event.matrix.as_ref().is_none_or(|cell| cell.index == 0);
+        let is_approval = event.custom_kind.as_deref() == Some("Approval");
+        if event.kind != Kind::TaskStart || !is_approval || !is_first {
+            return None;
+        }
+        let run = event.run_id?;
+        let origin = runs.origin(run).filter(|origin| self.sink.reports_approvals(origin))?;
+        let question = runs.open_approval(run, event.task_run.as_deref()?)?;
+        let reported = ReportedRun::new(run, event, &origin, runs.details(run), &self.base);
+        Some(ChatNotice::from_approval(event.task.as_deref()?, &question, reported))
     }
 
     /// Returns the names of the schedule and the pipeline whose state the end of a run shows. Each
@@ -269,7 +321,9 @@ impl Delivery {
         let fixes_schedule = is_scheduled && end.status == Some(Status::Succeeded);
         let reports_schedule =
             fixes_schedule || (breaks_schedule && (is_selected || self.sink.branches.is_empty()));
-        let reports_pipeline = is_selected && origin.is_representative() && !breaks_schedule;
+        let fails_release = release_tag(origin).is_some() && end.status != Some(Status::Succeeded);
+        let reports_pipeline =
+            is_selected && (origin.is_representative() || fails_release) && !breaks_schedule;
         let pipeline = end.pipeline_name().unwrap_or_default();
         (
             reports_schedule
@@ -294,6 +348,7 @@ impl Delivery {
                     }
                 }
                 self.rejections = 0;
+                self.has_unsaved_message = self.sink.format.is_chat();
                 self.progress.sent = Some(now);
                 self.progress.health = Health::Working;
                 return;
@@ -368,7 +423,7 @@ impl Delivery {
         self.progress.next = self.outbox.done();
         let is_off = matches!(self.progress.health, Health::Off { .. });
         let is_fresh = self.saved_at <= now && now < self.saved_at.plus_millis(SAVE_INTERVAL_MS);
-        let is_due = is_off || !is_fresh;
+        let is_due = std::mem::take(&mut self.has_unsaved_message) || is_off || !is_fresh;
         (is_due && self.progress != self.saved).then(|| {
             self.saved_at = now;
             self.progress.clone()
@@ -406,8 +461,8 @@ impl Sink {
             Format::Webhook => webhook::create_test_message(id, now),
             Format::CloudEvents => cloud_event::create_test_message(id, now, self.structured),
             chat => {
-                let head = "Tenon can send messages here. It will report when a pipeline breaks and when it works again";
-                ChatNotice { head: head.to_owned(), is_good: true, ..ChatNotice::default() }
+                let head = "Tenon can send messages here. It will report broken pipelines, failed releases and waiting approvals";
+                ChatNotice { head: head.to_owned(), tone: Tone::Good, ..ChatNotice::default() }
                     .message(chat, id)
             }
         }

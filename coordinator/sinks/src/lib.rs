@@ -21,6 +21,7 @@ mod tests;
 mod v1beta1;
 mod webhook;
 
+pub use chat::{ApprovalQuestion, RunDetails};
 pub use delivery::{Delivery, RunLookup, SinkResponse};
 pub use message::{MIN_RESTORED_SEQ, Message, Request, new_signing_key};
 pub use outbox::{Outbox, Step};

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use tenon_engine::event::MatrixCell;
 use tenon_engine::event::Status::{self, Failed, Succeeded};
 use tenon_engine::origin::{Starter, StarterKind};
 use tenon_engine::{Event, Kind, RunId, Time, VerifiedOrigin};
 
-use crate::{Delivery, Format, Progress, RunLookup, Sink, SinkResponse};
+use crate::{ApprovalQuestion, Delivery, Format, Progress, RunLookup, Sink, SinkResponse};
 
 const FAILED_START: &str = "Error retrieving pipeline for pipelinerun web/build: resolver failed \
     to get Pipeline : error requesting remote resource: could not start: no such branch";
@@ -40,6 +41,10 @@ impl RunLookup for StoredRuns<'_> {
         self.0[usize::try_from(run.0.0).unwrap()].1.ends_with(" overtaken")
     }
 
+    fn open_approval(&mut self, _: RunId, task_run: &str) -> Option<ApprovalQuestion> {
+        (task_run != "answered").then(ApprovalQuestion::default)
+    }
+
     fn object(&mut self, _: RunId, _: &str) -> Option<Value> {
         None
     }
@@ -61,8 +66,12 @@ fn headlines(sink: Sink, runs: &[TestRun<'_>]) -> Vec<String> {
         event.message = run.1.contains(" unstarted").then(|| FAILED_START.to_owned());
         (index, event)
     };
+    deliver(sink, runs, (0..).zip(runs).map(run_end).collect())
+}
+
+/// Returns the headlines of the messages for one event of each run.
+fn deliver(sink: Sink, runs: &[TestRun<'_>], events: Vec<(u64, Event)>) -> Vec<String> {
     let mut delivery = Delivery::new("uid", sink, Progress::from(0), "http://c1:7070");
-    let events = (0..).zip(runs).map(run_end).collect();
     delivery.fill(runs.len() as u64, events, &mut StoredRuns(runs));
     let mut headlines = Vec::new();
     while let Some(request) = delivery.request(Time(0)) {
@@ -149,4 +158,43 @@ fn a_broken_pipeline_does_not_hide_a_schedule_that_cannot_start() {
         "web/build (shop, main) works again",
     ];
     assert_eq!(headlines(chat(&[]), &runs), expected);
+}
+
+#[test]
+fn each_failure_of_a_release_is_reported_by_default() {
+    let runs = [
+        ("shop", "refs/tags/v1", "", Succeeded),
+        ("shop", "refs/tags/v2", "", Failed),
+        ("shop", "refs/tags/v2 with params", "", Failed),
+        ("shop", "refs/tags/v2 with params", "", Succeeded),
+        ("shop", "refs/tags/v2", "", Succeeded),
+        ("shop", "refs/tags/v2", "", Succeeded),
+    ];
+    let expected = ["Release v2 has failed", "Release v2 has failed", "Release v2 has succeeded"];
+    assert_eq!(headlines(chat(&[]), &runs), expected);
+    assert!(headlines(chat(&["main"]), &runs).is_empty());
+}
+
+#[test]
+fn a_waiting_approval_is_reported_once_for_all_combinations_of_its_matrix() {
+    let tasks = [
+        (("shop", "main", "", Failed), "first", 0),
+        (("shop", "main", "", Failed), "second", 1),
+        (("shop", "main", "", Failed), "answered", 0),
+        (("shop", "topic", "", Failed), "branch", 0),
+        (("shop", "topic", "7", Failed), "request", 0),
+    ];
+    let start = |(position, (_, task, index)): (u64, (TestRun<'_>, &str, u32))| {
+        let mut event = Event::new(Kind::TaskStart, Time(0));
+        event.run_id = Some(RunId(ulid::Ulid(position.into())));
+        (event.task, event.task_run) = (Some(task.to_owned()), Some(task.to_owned()));
+        event.custom_kind = Some("Approval".to_owned());
+        let (parent, params) = (task.to_owned(), BTreeMap::new());
+        event.matrix = Some(MatrixCell { parent, index, of: 2, params });
+        (position, event)
+    };
+    let runs = tasks.map(|(run, ..)| run);
+    let send = |sink| deliver(sink, &runs, (0..).zip(tasks).map(start).collect());
+    assert_eq!(send(chat(&[])), ["first needs approval", "branch needs approval"]);
+    assert_eq!(send(chat(&["refs/pull/*"])), ["request needs approval"]);
 }

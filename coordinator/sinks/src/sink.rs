@@ -55,7 +55,7 @@ impl Format {
     }
 
     /// Returns whether the format is for a chat. Chats are only told when a pipeline breaks or
-    /// works again.
+    /// works again, when a release fails, and when a task waits for approval.
     pub fn is_chat(self) -> bool {
         !matches!(self, Format::Webhook | Format::CloudEvents)
     }
@@ -91,8 +91,8 @@ pub struct Sink {
     pub labels: BTreeMap<String, String>,
     /// Restricts the events to runs and tasks with these outcomes. If empty, all events are sent.
     pub outcomes: Vec<Status>,
-    /// The branches about which a chat gets messages. A final `*` matches any text. If empty, only
-    /// the main branch of each repository is reported.
+    /// The branches about which a chat gets messages. A final `*` matches any text. If empty, the
+    /// main branch and the tags of each repository are reported, and the approvals of all branches.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub branches: Vec<String>,
 }
@@ -158,7 +158,7 @@ impl Sink {
             return wrong("structured", "structured mode is only available for CloudEvents");
         }
         if is_chat && !(self.kinds.is_empty() && self.outcomes.is_empty()) {
-            let message = "a chat only gets messages when a pipeline breaks or works again, so kinds and outcomes cannot be selected";
+            let message = "a chat only gets messages about broken pipelines, failed releases and approvals, so kinds and outcomes cannot be selected";
             return wrong(if self.kinds.is_empty() { "outcomes" } else { "kinds" }, message);
         }
         if self.kinds.iter().any(|kind| matches!(kind, Kind::StepLog | Kind::SidecarLog)) {
@@ -180,7 +180,7 @@ impl Sink {
     /// Returns whether a chat gets messages about the runs with this origin.
     pub(crate) fn reports_origin(&self, origin: &VerifiedOrigin) -> bool {
         if self.branches.is_empty() {
-            return origin.is_reported_by_default();
+            return origin.is_reported_by_default() || release_tag(origin).is_some();
         }
         let request = origin.pull_request.map(|number| format!("refs/pull/{number}"));
         let branch = request.as_deref().unwrap_or(origin.branch());
@@ -188,6 +188,12 @@ impl Sink {
             Some(prefix) => branch.starts_with(prefix),
             None => branch == pattern,
         })
+    }
+
+    /// Returns whether a chat gets messages about the Approval tasks of runs with this origin. By
+    /// default, pull requests are left out, because their commit statuses ask for the approval.
+    pub(crate) fn reports_approvals(&self, origin: &VerifiedOrigin) -> bool {
+        if self.branches.is_empty() { !origin.is_proposal() } else { self.reports_origin(origin) }
     }
 
     /// Returns whether the filters of the sink select this event.
@@ -208,6 +214,11 @@ impl Sink {
         let labels = event.run_id.map(|run| runs.labels(run)).unwrap_or_default();
         self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
     }
+}
+
+/// Returns the tag if a run is a release. Nested runs are not, because they fail with their parent.
+pub(crate) fn release_tag(origin: &VerifiedOrigin) -> Option<&str> {
+    origin.git_ref.strip_prefix("refs/tags/").filter(|_| !origin.is_nested)
 }
 
 fn is_branch_pattern(pattern: &str) -> bool {

@@ -87,6 +87,19 @@ fn deliver_all(sink: Sink, events: Vec<(u64, Event)>) -> Vec<Request> {
     requests
 }
 
+#[test]
+fn the_progress_of_a_chat_is_saved_after_each_message() {
+    let now = Time(1_000_000);
+    let mut delivery = Delivery::new("uid", sink(Format::Slack), Progress::from(1), "");
+    delivery.fill(3, ends(&[Status::Failed, Status::Succeeded]), &mut TestRuns);
+    for next in [2, 3] {
+        delivery.handle_response(now, &OK);
+        assert_eq!(delivery.progress_to_save(now).unwrap().next, next);
+    }
+    delivery.fill(9, Vec::new(), &mut TestRuns);
+    assert_eq!(delivery.progress_to_save(now), None, "other progress waits for the interval");
+}
+
 fn body(request: &Request) -> Value {
     serde_json::from_str(&request.body).unwrap()
 }

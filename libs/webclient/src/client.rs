@@ -93,6 +93,11 @@ impl Client {
         Client { inside, unrestricted, restricted, special_server: None }
     }
 
+    /// Returns the internal hosts that this client may reach.
+    pub fn allowed_hosts(&self) -> &AllowedHosts {
+        &self.inside
+    }
+
     /// Sends a request and waits for the response.
     pub async fn send(&self, request: Request) -> Result<HttpResponse> {
         let deadline = Instant::now() + request.within;

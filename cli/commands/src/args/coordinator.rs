@@ -229,9 +229,9 @@ pub struct CoordinatorArgs {
     pub allow_wait_host: Vec<HostPattern>,
 
     /// Allow notifications (`tenon sinks`) to this host in a private network, e.g.
-    /// chat.example.com, *.example.com or 10.0.0.7:8080; can be repeated [default: only public
-    /// addresses]
-    #[arg(long, value_name = "HOST", help_heading = OTHER_SERVERS)]
+    /// chat.example.com, *.example.com or 10.0.0.7:8080; without a port, only 80 and 443 are
+    /// allowed; can be repeated [default: only public addresses]
+    #[arg(long, value_name = "HOST[:PORT]", help_heading = OTHER_SERVERS)]
     pub allow_sink_host: Vec<HostPattern>,
 
     /// Allow runs to fetch Tasks and Pipelines from this host in a private network, e.g.

@@ -38,15 +38,15 @@ pub enum SinkChoice {
     Webhook,
     /// Receiver of the CloudEvents that Tekton defines
     Cloudevents,
-    /// Slack message when a pipeline starts to fail, and when it succeeds again
+    /// Slack messages about broken pipelines, failed releases and approvals
     Slack,
-    /// Mattermost message when a pipeline starts to fail, and when it succeeds again
+    /// Mattermost messages about broken pipelines, failed releases and approvals
     Mattermost,
-    /// Microsoft Teams message when a pipeline starts to fail, and when it succeeds again
+    /// Microsoft Teams messages about broken pipelines, failed releases and approvals
     Teams,
-    /// Discord message when a pipeline starts to fail, and when it succeeds again
+    /// Discord messages about broken pipelines, failed releases and approvals
     Discord,
-    /// Matrix message when a pipeline starts to fail, and when it succeeds again
+    /// Matrix messages about broken pipelines, failed releases and approvals
     Matrix,
 }
 
@@ -117,7 +117,8 @@ pub struct SinksAddArgs {
     pub label: Vec<String>,
 
     /// Send chat messages about this branch, e.g. main, 'release/*', or '*' for all branches and
-    /// pull requests; can be repeated [default: the main branch of each repository]
+    /// pull requests; can be repeated [default: main branches, tags, and the approvals of all
+    /// branches]
     #[arg(long, value_name = "BRANCH")]
     pub branch: Vec<String>,
 
