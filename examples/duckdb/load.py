@@ -24,6 +24,10 @@ BATCH_EVENTS = 5000
 BATCH_SECONDS = 1
 # The cluster sends a heartbeat every 15 seconds, so a longer silence means a dead connection.
 TIMEOUT_SECONDS = 45
+TOKEN_ADVICE = (
+    "TENON_TOKEN is missing, invalid or expired; "
+    "set it to a token from `tenon tokens create duckdb --personal --role viewer`"
+)
 
 
 def connect(database: str) -> duckdb.DuckDBPyConnection:
@@ -103,7 +107,9 @@ def main() -> None:
             if not args.follow:
                 return
         except urllib.error.HTTPError as error:
-            message = f"{server}: status {error.code}: {error.read().decode(errors='replace')}"
+            # The response would suggest `tenon login`, whose session this program does not use.
+            reason = TOKEN_ADVICE if error.code == 401 else error.read().decode(errors="replace")
+            message = f"{server}: status {error.code}: {reason}"
             # A retry does not help if the token is invalid, or if the next events were deleted.
             if error.code < 500 and error.code != 429:
                 sys.exit(message)

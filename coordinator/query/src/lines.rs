@@ -8,7 +8,8 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use tenon_engine::Time;
+use tenon_engine::event::Status;
+use tenon_engine::{Event, Kind, Time};
 use tenon_excerpt::{
     Excerpt, ExcerptFinder, FailureCause, LineKind, MAX_LINE_CHARS, SEARCHED_LINES,
 };
@@ -248,6 +249,33 @@ pub fn find_failure_cause<R: Records>(
         title: format!("{} : {}{why}", failure.task, step.place.step),
         excerpt: excerpt.lines.iter().map(text).collect(),
     }))
+}
+
+/// Returns whether an event ends a step that has failed.
+pub fn ends_failed_step(event: &Event) -> bool {
+    event.kind == Kind::StepEnd && event.status == Some(Status::Failed)
+}
+
+/// Adds the exit code and the error line of the log to the message of a failed step's `step-end`,
+/// for the status of its span. `index` must include this event.
+pub fn add_error_line<R: Records>(
+    index: &Index,
+    records: &mut R,
+    end: &mut Event,
+) -> Result<(), R::Error> {
+    let which = StepSelector {
+        task: end.task_run.clone().unwrap_or_default(),
+        step: end.step.clone().unwrap_or_default(),
+        attempt: end.attempt.unwrap_or_default(),
+        placement: end.placement.unwrap_or_default(),
+    };
+    let Some(step) = index.steps(&which).find(|step| !step.place.sidecar) else { return Ok(()) };
+    let excerpt = ExcerptSource::new(index, step).read(records, &mut Vec::new())?;
+    let text = |line: &LogLine| remove_control_characters(&line.text, false).trim().to_owned();
+    let cause = end.message.take().or_else(|| Some(format!("exit code {}", end.exit_code?)));
+    let parts: Vec<String> = cause.into_iter().chain(excerpt.error_line().map(text)).collect();
+    end.message = (!parts.is_empty()).then(|| parts.join(": "));
+    Ok(())
 }
 
 /// A search for log lines that is in progress.

@@ -89,7 +89,7 @@ spec:
     - name: lint
       when: [{input: a, operator: in, values: [b]}]
       taskSpec: {steps: [{name: check, image: busybox, script: 'true'}]}
-    - {name: test, runAfter: [build], taskSpec: {steps: [{name: unit, image: busybox, script: 'false'}]}}
+    - {name: test, runAfter: [build], taskSpec: {steps: [{name: unit, image: busybox, script: 'echo ERROR: 895 is not 896; echo bye; false'}]}}
 ";
 
 #[test]
@@ -168,6 +168,8 @@ fn the_spans_of_a_push_follow_the_semantic_conventions() {
         let status = if has_error { StatusCode::Error } else { StatusCode::Unset };
         assert!(has_status(span, status), "{span:?}");
     }
+    let status = find(&spans, "unit").status.as_ref().unwrap();
+    assert_eq!(status.message, "exit code 1: ERROR: 895 is not 896");
 }
 
 const RELEASE: &str = r#"
@@ -304,4 +306,28 @@ fn a_failed_image_pull_is_an_error() {
         assert!(has_status(find(&spans, name), StatusCode::Error), "{name}");
     }
     assert_covered(&spans);
+}
+
+#[test]
+fn the_span_of_a_failed_step_contains_its_error_line_without_secrets() {
+    let (received, url, _runtime) = Received::listen();
+    let tenon = Tenon::host().with_env("OTEL_EXPORTER_OTLP_ENDPOINT", &url);
+    let yaml = "
+{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: hunter2-hunter2}}
+---
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: migrate}
+spec:
+  taskSpec:
+    steps:
+    - name: login
+      image: busybox
+      env: [{name: PASSWORD, valueFrom: {secretKeyRef: {name: db, key: password}}}]
+      script: 'echo ERROR: $PASSWORD is wrong; exit 3'
+";
+    tenon.run(yaml, &[]).expect(5);
+    let spans = received.all();
+    let status = find(&spans, "login").status.as_ref().unwrap();
+    assert_eq!(status.message, "exit code 3: ERROR: *** is wrong");
 }

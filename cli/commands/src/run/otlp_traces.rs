@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use tenon_engine::RunId;
 use tenon_history::ReadResult;
+use tenon_query::lines::ends_failed_step;
 use tenon_reporter::otlp::{Destination, Signal, SpanExporter};
 use tenon_reporter::spans::{RunTrace, Span};
 
 use super::open_store;
+use crate::runs::LocalLogs;
 use crate::terminal;
 
 /// The maximum time that an export to an OpenTelemetry backend delays the end of `tenon run`.
@@ -42,11 +44,16 @@ pub async fn export_trace(address: Option<&str>, state_dir: &Path, run: RunId) {
 }
 
 fn create_spans(state_dir: &Path, run: RunId) -> tenon_reporter::Result<Vec<Span>> {
-    let mut reader = open_store(state_dir).reader(run)?;
+    let (store, logs) = (open_store(state_dir), LocalLogs::default());
+    let mut reader = store.reader(run)?;
     let mut trace = RunTrace::new(None);
     let mut all = Vec::new();
     while let ReadResult::Event(stored) = reader.next(Duration::ZERO)? {
-        if let Ok(event) = stored.event() {
+        if let Ok(mut event) = stored.event() {
+            if ends_failed_step(&event) {
+                // The span is still useful if the log is unreadable.
+                let _ = logs.add_error_line(&store, run, &mut event);
+            }
             all.extend(trace.add(&event));
         }
     }

@@ -4,13 +4,13 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 
-use tenon_engine::RunId;
+use tenon_engine::{Event, RunId};
 use tenon_fault::Fault;
 use tenon_history::{Error, Store};
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest, SearchLogsResponse,
 };
-use tenon_query::lines::{LinePage, StepMarkers, compile_pattern, search};
+use tenon_query::lines::{LinePage, StepMarkers, add_error_line, compile_pattern, search};
 use tenon_reporter::logs::{Index, Records};
 
 use crate::exit::{Exit, Failure};
@@ -76,6 +76,18 @@ impl LocalLogs {
     pub fn mark(&self, store: &Store, request: &LogMarksRequest) -> Result<LogMarks, Failure> {
         self.with_index(store, &request.run, |index, mut records| {
             Ok(StepMarkers::find(index, request).map_err(request_failure)?.read(&mut records)?)
+        })
+    }
+
+    /// Adds the error line of a failed step to the message of its `step-end`.
+    pub fn add_error_line(
+        &self,
+        store: &Store,
+        run: RunId,
+        end: &mut Event,
+    ) -> Result<(), Failure> {
+        self.with_index(store, &run.to_string(), |index, mut records| {
+            Ok(add_error_line(index, &mut records, end)?)
         })
     }
 

@@ -10,12 +10,15 @@ use std::sync::Arc;
 
 use tenon_engine::{Event, Kind, RunId};
 use tenon_fault::Result;
+use tenon_query::lines::{add_error_line, ends_failed_step};
 use tenon_replica::event_log::is_event;
+use tenon_reporter::logs::Index;
 use tenon_reporter::spans::{RunTrace, Span};
 
 use crate::Handle;
 use crate::blocking::blocking;
 use crate::event_source::EventSource;
+use crate::run_records::RunRecords;
 
 /// The maximum size of the earlier records of a run that are read at once, in bytes.
 const MAX_READ_BYTES: u64 = 256 << 10;
@@ -26,6 +29,9 @@ const RECORD_BYTES: u64 = 1 << 10;
 #[derive(Default)]
 pub(super) struct SpanSource {
     runs: BTreeMap<RunId, RunTrace>,
+    /// The index of the log lines of the run with the latest failed step. The tasks of a matrix often
+    /// fail together.
+    lines: Option<(RunId, Index)>,
     /// The index of the record that follows the last processed one.
     next: u64,
 }
@@ -62,8 +68,13 @@ impl SpanSource {
         let mut spans = Vec::new();
         for (index, record) in records {
             self.next = index + 1;
-            let Some(event) = header_of(record).and_then(parse_event) else { continue };
+            let Some(mut event) = header_of(record).and_then(parse_event) else { continue };
             let Some(run) = event.run_id.filter(|_| event.trace_flags.is_none()) else { continue };
+            if ends_failed_step(&event)
+                && let Err(error) = self.describe_failure(log, run, &mut event)
+            {
+                tracing::debug!(%run, %error, "cannot read the error line for a step's span");
+            }
             let trace = match self.runs.entry(run) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => {
@@ -77,9 +88,21 @@ impl SpanSource {
             spans.extend(trace.add(&event));
             if event.kind == Kind::RunEnd {
                 self.runs.remove(&run);
+                self.lines.take_if(|(indexed, _)| *indexed == run);
             }
         }
         Ok(spans)
+    }
+
+    /// Adds the error line of a failed step to the message of its `step-end`.
+    fn describe_failure(&mut self, log: &EventSource, run: RunId, end: &mut Event) -> Result<()> {
+        let known = self.lines.take().filter(|(indexed, _)| *indexed == run);
+        let mut index = known.map_or_else(|| Index::new(&run.to_string(), 1), |(_, index)| index);
+        let mut records = RunRecords { source: log.clone(), run };
+        index.update(&mut records, &mut || true)?;
+        add_error_line(&index, &mut records, end)?;
+        self.lines = Some((run, index));
+        Ok(())
     }
 }
 
