@@ -118,7 +118,7 @@ fn an_app_of_github(world: &World) {
     assert_eq!(names(&world.outcome("second", &id)), [NAME]);
 
     github_app::runs_get_few_rights_and_detailed_checks(world, &it);
-    github_app::runs_read_shared_tasks(world, &second, &app);
+    github_app::runs_read_shared_tasks(world, &app);
 }
 
 fn comments_on_commits(world: &World) {

@@ -40,6 +40,7 @@ pub fn runs_get_few_rights_and_detailed_checks(world: &World, repository: &Repos
     // The token for forks differs from that of the coordinator, and the Git server accepts both.
     let token = json!({"token": FORK_TOKEN}).to_string();
     world.knows("/api/v3/app/installations/42/access_tokens", token);
+    world.knows("/api/v3/repos/o/app", "{}");
     let files = [(".tekton/run.yaml", FILE)];
     let commit = repository.commit("main", &files, "Merge it");
     let merged =
@@ -98,26 +99,30 @@ spec:
       taskRef: {resolver: git, params: [{name: url, value: "URL"}, {name: pathInRepo, value: hello.yaml}]}
 "#;
 
-/// `repository` is called `second`, and `app` contains the options for its App.
-pub fn runs_read_shared_tasks(world: &World, repository: &Repository<'_>, app: &[&str]) {
+/// `app` contains the options for a GitHub App.
+pub fn runs_read_shared_tasks(world: &World, app: &[&str]) {
+    world.knows("/api/v3/repos/o/shop", "{}");
+    world.knows("/api/v3/repos/o/shop/installation", r#"{"id": 42}"#);
+    let repository = world.repository("shop", app, &[]);
     world.repository("tasks", &[], &[("hello.yaml", SHARED_TASK)]);
     world.knows("/api/v3/orgs/o/installation", r#"{"id": 42}"#);
-    let listed = json!([{"id": 1, "full_name": "o/second"}, {"id": 2, "full_name": "o/tasks"}]);
+    let listed = json!([{"id": 11, "full_name": "o/shop"}, {"id": 12, "full_name": "o/tasks"}]);
     world.knows("/api/v3/installation/repositories", json!({"repositories": listed}).to_string());
     let url = format!("{}/o", world.forge.url);
     let add = ["orgs", "add", &url, "--forge", "github", "--no-webhook", "--join"];
-    let select = ["--select", "second=default"];
+    let select = ["--select", "shop=default"];
     world.fleet.ask(&[&add[..], &select, app].concat()).expect(0);
     let file = USES_SHARED_TASK.replace("URL", &format!("{url}/tasks.git"));
     repository.commit("main", &[(".tekton/run.yaml", &file)], "Use a shared Task");
     let start = || {
-        let started = world.fleet.json(&["repos", "start", "second", "ci"]);
+        let started = world.fleet.json(&["repos", "start", "shop", "ci"]);
         world.ended(started["id"].as_str().unwrap())
     };
     assert_eq!(start()["status"], "failed");
 
     world.fleet.ask(&["orgs", "update", "o", "--share", "task*"]).expect(0);
-    assert_eq!(start()["status"], "succeeded");
-    let reading = json!({"repositories": ["second", "tasks"], "permissions": {"contents": "read"}});
+    let run = start();
+    assert_eq!(run["status"], "succeeded", "{run:#}");
+    let reading = json!({"repositories": ["shop", "tasks"], "permissions": {"contents": "read"}});
     assert!(was_requested(world, &reading));
 }
