@@ -22,7 +22,6 @@ use super::annotation_event::AnnotationEvent;
 use super::annotation_files::FETCH_TIMEOUT;
 use super::checkout::{Checkout, Revision};
 use super::commit_parser::CommitParser;
-use super::forge_requests::with_token;
 use super::outcome::{DeliveryOutcome, shorten};
 use super::pipeline_params::{ListPipelines, create_sample_params, suggest_pipelines};
 use super::run_metadata::commit_details;
@@ -263,8 +262,8 @@ impl Handle {
         let mut names = to_full_names(name)?;
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
         let slot = self.shared.fetch_slots.acquire(&repository.namespace).await;
-        let client = self.create_forge_client(repository)?;
-        let repository = with_token(&client, repository).await.map_err(&unreadable)?;
+        let repository = self.with_current_token(repository).await.map_err(&unreadable)?;
+        let repository = Repository::clone(&repository);
         let revision = Revision::named(if name.is_empty() { "HEAD" } else { name });
         let checkout = Checkout::fetch(self, &repository, &revision, None).await;
         let checkout = checkout.map_err(to_fault(codes::INVALID_GIT_REF))?;
