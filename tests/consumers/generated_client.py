@@ -138,6 +138,25 @@ def use_schedules(api: CheckedClient) -> None:
         api(name, "default", "nightly")
 
 
+def use_listeners(api: CheckedClient) -> None:
+    template = {"spec": {"resourcetemplates": [pipeline_run("posted", [task("t", "true")])]}}
+    version = "triggers.tekton.dev/v1beta1"
+    listener = {"apiVersion": version, "kind": "EventListener", "metadata": {"name": "ci"}}
+    body = json.dumps(listener | {"spec": {"triggers": [{"template": template}]}})
+    api.cluster.request(f"/apis/{version}/namespaces/default/eventlisteners", body.encode())
+    api("setListenerPermissions", "default", "ci", body={"forks": True})
+    delivery = api("postToListener", "default", "ci", body={"ref": "main"})["eventID"]
+
+    def is_processed() -> bool:
+        [listed] = api("listListenerDeliveries", "default", "ci")["deliveries"]
+        return bool(listed["state"] == "done")
+
+    wait_until("the delivery", is_processed)
+    api("repeatListenerDelivery", "default", "ci", delivery)
+    wait_until("the repeated delivery", is_processed)
+    assert api("listListeners")["listeners"]
+
+
 def deliver(api: CheckedClient, repository: Repository, event: str, body: Any) -> Any:
     signed = json.dumps(body, ensure_ascii=False, separators=(",", ":")).encode()
     api.http.headers.update(webhook_headers(event, signed))
@@ -174,6 +193,17 @@ def use_repositories(api: CheckedClient, services: Services) -> None:
     assert api("listContributors")["contributors"]
     read_lists(api)
     api("withdrawContributor", "app", "eve")
+
+
+def use_connections(api: CheckedClient, services: Services) -> None:
+    services.documents["/orgs/acme/repos"] = []
+    settings = {"url": f"{services.url}/acme", "forge": "github", "api": services.url}
+    api("addConnection", body=settings | {"token": "t0ken", "secret": WEBHOOK_SECRET})
+    wait_until("the listing", lambda: not api("getConnection", "acme").get("discovering"))
+    assert api("listConnections")["connections"]
+    api.http.headers.update(webhook_headers("ping", b'{"zen":"a"}'))
+    api("connectionHook", "acme", body={"zen": "a"})
+    api("removeConnection", "acme")
 
 
 def use_results(api: CheckedClient, run: str) -> None:
@@ -269,7 +299,7 @@ def call_without_credentials(api: CheckedClient) -> None:
         response = api.http.request(operation["method"], path)
         api.check_response(name, response)
         security = operation.get("security", api.document["security"])
-        if {} not in security and name != "hook":
+        if {} not in security and name not in ["hook", "connectionHook"]:
             assert (response.status_code == 401) == bool(security), (name, response.text)
 
 
@@ -280,7 +310,9 @@ def call_everything(cluster: Cluster, services: Services) -> None:
     failed_run = use_runs(api)
     use_waiting_runs(api)
     use_schedules(api)
+    use_listeners(api)
     use_repositories(api, services)
+    use_connections(api, services)
     use_results(api, failed_run)
     use_sign_in(api)
     remove_everything(api)
