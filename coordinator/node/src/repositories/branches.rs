@@ -346,7 +346,7 @@ mod tests {
         assert!(!schedule.is_resting(Some(&idle)));
         schedule.rest("app", Some(idle.clone()));
         assert!(schedule.is_resting(Some(&idle)) && !schedule.is_resting(None));
-        assert!(!schedule.is_resting(Some(&Activity { stamp: "b".to_owned(), ..idle.clone() })));
+        assert!(!schedule.is_resting(Some(&Activity { stamp: "b".to_owned(), ..idle })));
         assert!(!schedule.is_resting(Some(&Activity { active_until_ms: i64::MAX, ..idle })));
     }
 
