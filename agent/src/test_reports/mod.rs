@@ -18,7 +18,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use files::TaskFiles;
 use start_time::StartTime;
-use tenon_excerpt::find_in_text;
+use tenon_excerpt::{find_in_text, locate_failure};
 use tenon_proto::agent::v1::{TestFailure, Tested, report};
 use tenon_proto::test_names::{self, INCOMPLETE_REPORT, MAX_HASHES};
 use ulid::Ulid;
@@ -106,6 +106,21 @@ fn shorten_text(text: &str, masker: &Masker) -> String {
     masker.mask(text).chars().take(MAX_TEXT_LENGTH).collect()
 }
 
+/// Masks and shortens the texts of a failed test. Its place is taken from the whole message, which
+/// names the failed assertion. Many reports have no other.
+fn summarize_failure(failure: &TestFailure, masker: &Masker) -> TestFailure {
+    let message = masker.mask(&failure.message);
+    let place = locate_failure(&failure.file, &message);
+    let file = place.filter(|_| failure.file.is_empty()).map_or(&*failure.file, |(path, _)| path);
+    TestFailure {
+        name: shorten_text(&failure.name, masker),
+        file: shorten_text(file, masker),
+        line: place.map(|(_, line)| line).or(failure.line),
+        message: shorten_message(&message),
+        flaky: failure.flaky,
+    }
+}
+
 /// Reads all test reports of a task, and returns their combined summary.
 fn read_reports(patterns: &str, files: &TaskFiles, masker: Masker) -> Tested {
     let found = files.find_reports(patterns);
@@ -189,12 +204,7 @@ impl Summary {
         let names = one.passed_names.iter().take(MAX_HASHES - all.passed_names.len());
         all.passed_names.extend(names.map(|name| shorten_text(name, masker)));
         for failure in one.failures {
-            all.list_failure(TestFailure {
-                name: shorten_text(&failure.name, masker),
-                file: shorten_text(&failure.file, masker),
-                message: shorten_message(&masker.mask(&failure.message)),
-                ..failure
-            });
+            all.list_failure(summarize_failure(&failure, masker));
         }
     }
 
@@ -237,6 +247,24 @@ mod tests {
         assert_eq!((all.failed, all.failures.len()), (60, MAX_FAILURES));
         for text in all.failures.iter().flat_map(|test| [&test.name, &test.file, &test.message]) {
             assert!(text.len() <= MAX_TEXT_LENGTH && !text.contains("hunter"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_failure_is_located_before_its_message_is_shortened() {
+        let diff = "a long difference\n".repeat(100);
+        for (attributes, frame, expected) in [
+            ("", "at f (/workspace/source/t/a.js:2:31)", ("t/a.js", Some(2))),
+            ("file='./a.py' line='3'", "a.py:9: AssertionError", ("./a.py", Some(9))),
+            ("file='a.py' line='3'", "lib/b.py:9: AssertionError", ("a.py", Some(3))),
+            ("", "t/hunter2-password.py:9: AssertionError", ("", None)),
+        ] {
+            let masker = Masker::new([&b"hunter2-password"[..]]);
+            let mut summary = Summary { masker, ..Summary::default() };
+            let report = format!("<testcase {attributes}><error>{diff}{frame}</error></testcase>");
+            summary.add_report("r.xml", &report);
+            let failure = &summary.results.failures[0];
+            assert_eq!((&*failure.file, failure.line), expected, "{frame}");
         }
     }
 

@@ -9,7 +9,6 @@ mod tests;
 use serde_json::{Value, json};
 
 use crate::status::truncate_text;
-use crate::test_location::locate_test;
 
 /// The maximum size in bytes of each part of a summary: the description, its excerpt, the tasks and
 /// the failed tests. Together, they stay below GitHub's limit of 65,535.
@@ -20,6 +19,8 @@ const MAX_LINE_CHARS: usize = 1_000;
 const MAX_ANNOTATIONS: usize = 200;
 /// The number of annotations that GitHub accepts in one request.
 pub(crate) const ANNOTATIONS_PER_REQUEST: usize = 50;
+/// The largest line number that GitHub stores.
+const MAX_LINE_NUMBER: u32 = i32::MAX.unsigned_abs();
 /// GitHub's limit for the title of an annotation.
 const MAX_TITLE_CHARS: usize = 255;
 /// The results of the tasks that come last in the table.
@@ -47,6 +48,7 @@ pub struct TaskRow {
 pub struct FailedTest {
     pub task: String,
     pub name: String,
+    /// The path of the file, relative to the root of the repository.
     pub file: Option<String>,
     pub line: Option<u32>,
     pub message: String,
@@ -126,7 +128,8 @@ fn escape(text: &str) -> String {
 /// Returns an annotation for each failed test whose place in the repository is known.
 pub(crate) fn create_annotations(tests: &[FailedTest]) -> Vec<Value> {
     let annotate = |test: &FailedTest| {
-        let (path, line) = locate_test(test)?;
+        let path = test.file.as_deref()?;
+        let line = test.line.unwrap_or(1).clamp(1, MAX_LINE_NUMBER);
         let title = truncate_text(&format!("{}: {}", test.task, test.name), MAX_TITLE_CHARS);
         // GitHub rejects an empty message.
         let message = Some(test.message.trim()).filter(|message| !message.is_empty());

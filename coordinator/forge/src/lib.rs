@@ -44,7 +44,6 @@ mod review;
 mod run_permissions;
 mod status;
 pub mod status_rights;
-mod test_location;
 #[cfg(test)]
 mod tests;
 mod webhook;

@@ -11,12 +11,14 @@
 #![forbid(unsafe_code)]
 
 mod line_kind;
+mod test_location;
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use line_kind::{Confidence, Role};
 pub use line_kind::{LineKind, remove_escape_sequences};
+pub use test_location::{locate_failure, to_repository_path};
 
 /// The number of lines at the end of a log that are searched for errors.
 pub const SEARCHED_LINES: usize = 2000;

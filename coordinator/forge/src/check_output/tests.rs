@@ -39,20 +39,11 @@ fn a_large_summary_is_cut_but_keeps_the_failed_task() {
 }
 
 #[test]
-fn a_test_is_located_by_its_message_or_its_report() {
-    let trace =
-        "at f (/workspace/src/node_modules/a/b.js:1:2)\nat file:///workspace/src/t/a.js:5:13";
-    for (file, line, message, expected) in [
-        (Some("./t/a.py"), Some(3), "", Some(("t/a.py", 3))),
-        (Some("a.py"), Some(3), "lib/b.py:7: in f\na.py:9: AssertionError", Some(("a.py", 9))),
-        (Some("/workspace/source/a.rb"), Some(0), "", Some(("a.rb", 1))),
-        (None, None, "thread 'a' panicked at src/lib.rs:10:5:", Some(("src/lib.rs", 10))),
-        (None, None, trace, Some(("t/a.js", 5))),
-        (None, None, "cannot reach db.test:5432 or http://db.test:80/a", None),
-        (Some("/usr/lib/a.py"), Some(3), "../b/c.py:4", None),
-    ] {
-        assert_eq!(locate_test(&failed_test(file, line, message)), expected, "{file:?} {message}");
-    }
+fn only_tests_with_a_file_are_annotated_and_their_lines_are_valid() {
+    let mut tests = vec![failed_test(None, Some(3), "src/a.rs:3")];
+    tests.extend([None, Some(0), Some(7), Some(u32::MAX)].map(|n| failed_test(Some("a"), n, "")));
+    let lines: Value = create_annotations(&tests).iter().map(|it| it["end_line"].clone()).collect();
+    assert_eq!(lines, json!([1, 1, 7, i32::MAX]));
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn list_failed_tests(event: &Event) -> Vec<FailedTest> {
         .map(|test| FailedTest {
             task: label(task, event.matrix.as_ref(), 0),
             name: clean(&test.name),
-            file: test.file.clone(),
+            file: test.file.as_deref().and_then(tenon_excerpt::to_repository_path).map(Into::into),
             line: test.line,
             message: clean(&test.message),
         })
