@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use tenon_intake::as_code::check_schedules;
+use tenon_intake::as_code::{check_schedules, find_misspelt_triggers};
 use tenon_reporter::pretty::{Paint, pad, truncate, width};
 use tenon_tekton::load::Diagnostic;
 use tenon_tekton::object::Object;
@@ -77,6 +77,11 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     let template_warnings = installation::check_templates(&triggers, &start_check);
     input.diagnostics.extend(free_text);
     input.diagnostics.extend(check_schedules(&input.bundle.documents, tenon_schedule::check_cron));
+    for error in find_misspelt_triggers(&input.bundle.documents) {
+        // The error replaces the warning about the unknown annotation.
+        input.diagnostics.retain(|it| it.span != error.span || it.source != error.source);
+        input.diagnostics.push(error);
+    }
     input.diagnostics.extend(triggers.diagnostics);
     input.diagnostics.extend(template_warnings.iter().cloned());
     let valid = !input.has_errors();

@@ -103,6 +103,22 @@ fn a_monorepo_tests_the_changed_services_and_has_one_required_status() {
         reader.wait_for_status(required, state);
     }
     reader.run("tenon repos deliveries", 0);
+
+    // A misspelt trigger must not hide a broken test.
+    let (path, api) = files.iter().find(|(path, _)| path.ends_with("api.yaml")).unwrap();
+    let misspelt = api.replace("on-event", "on-evnt");
+    shop.commit("topic-6", &[(*path, misspelt.as_str()), ("api/test.sh", "false")], "Break it");
+    assert!(shop.requested(6, "opened").is_empty());
+    reader.wait_for_status(required, "failure");
+    let validated =
+        run_in_shell(&world.fleet.tenon, &shop.work, "tenon validate -o json 2>/dev/null");
+    let report: serde_json::Value = serde_json::from_str(&validated.stdout).unwrap();
+    assert_eq!(report["errors"][0]["help"], "did you mean on-event?", "{report}");
+    assert_eq!(report["warnings"], serde_json::json!([]));
+    shop.commit("main", &[(*path, misspelt.as_str())], "Merge it anyway");
+    let script = format!("tenon repos test shop -o json --server {}", world.fleet.servers());
+    let tested = run_in_shell(&world.fleet.tenon, &shop.work, &script);
+    assert_prints(&tested, "without on-event the run is not triggered");
 }
 
 #[test]

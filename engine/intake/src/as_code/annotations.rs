@@ -197,20 +197,28 @@ pub fn find_unknown(documents: &[Document]) -> Vec<Diagnostic> {
 }
 
 /// The names of all Pipelines-as-Code annotations in a document, without their common prefix.
-fn annotation_names(document: &Document) -> impl Iterator<Item = &str> {
+pub(super) fn annotation_names(document: &Document) -> impl Iterator<Item = &str> {
     let metadata = document.object.metadata();
     let keys = metadata.into_iter().flat_map(|metadata| metadata.annotations.keys());
     keys.filter_map(|key| key.strip_prefix(PIPELINES_AS_CODE_PREFIX))
 }
 
-fn check_name(name: &str) -> Option<AnnotationError> {
-    if USER_ANNOTATIONS.contains(&name)
+fn is_known(name: &str) -> bool {
+    USER_ANNOTATIONS.contains(&name)
         || GENERATED_ANNOTATIONS.contains(&name)
         || named::is_task(name)
-    {
+}
+
+/// Returns the annotation that an unknown name probably means.
+pub(super) fn suggest_name(name: &str) -> Option<&'static str> {
+    if is_known(name) { None } else { nearest(name, USER_ANNOTATIONS.into_iter()) }
+}
+
+fn check_name(name: &str) -> Option<AnnotationError> {
+    if is_known(name) {
         return None;
     }
-    let help = match nearest(name, USER_ANNOTATIONS.into_iter()) {
+    let help = match suggest_name(name) {
         Some(suggestion) => format!("did you mean {suggestion}?"),
         None => format!("use one of {}", USER_ANNOTATIONS.join(", ")),
     };

@@ -13,6 +13,7 @@ mod expression;
 mod fill;
 mod find;
 mod free_text;
+mod misspelt_triggers;
 mod named;
 mod owners;
 mod pattern;
@@ -34,6 +35,7 @@ pub use find::{
     ResolverRequest, is_explained,
 };
 pub use free_text::find_free_text_in_code;
+pub use misspelt_triggers::find_misspelt_triggers;
 pub use named::{AnnotationReference, ObjectLocation, named, place};
 pub use owners::owners;
 pub(super) use pattern::AnnotationPattern;
