@@ -18,6 +18,7 @@ use tenon_tekton::load::{
     Diagnostic, Document, LoadResult, MAX_YAML_SIZE, PIPELINES_AS_CODE_PREFIX, Severity, Source,
     load,
 };
+use tenon_tekton::names::is_subdomain;
 
 use super::annotation_event::AnnotationEvent;
 use super::outcome::shorten;
@@ -213,7 +214,7 @@ pub struct Selection {
     pub findings: Vec<TriggerResult>,
     /// The PipelineRuns that a pull request would start if it changed other files.
     pub skipped: Vec<String>,
-    /// The PipelineRuns that do not have the requested name.
+    /// The valid names of the PipelineRuns that do not have the requested name.
     pub other_names: Vec<String>,
     /// Whether the files are valid, but contain no PipelineRun that waits for an event.
     pub lacks_triggers: bool,
@@ -263,10 +264,12 @@ pub fn select_runs(
             selection.findings.push(create_failed_result(&found.source.name, found));
         }
     }
-    for found in as_code::check_schedules(documents, tenon_schedule::check_cron) {
+    let misspelt = as_code::find_misspelt_triggers(documents);
+    let schedules = as_code::check_schedules(documents, tenon_schedule::check_cron);
+    for found in misspelt.iter().chain(&schedules) {
         let is_known = selection.findings.iter().any(|it| it.name == found.source.name);
         if found.severity == Severity::Error && !is_known {
-            selection.findings.push(create_failed_result(&found.source.name, &found));
+            selection.findings.push(create_failed_result(&found.source.name, found));
         }
     }
     let has_trigger = |run: &Document| is_run(run) && waits_for(annotations(run)).is_some();
@@ -287,7 +290,10 @@ pub fn select_runs(
         let answer = match filter {
             RunFilter::Matching => definitions.decide(run),
             RunFilter::Named(named) if named.trim_end_matches('-') != name => {
-                selection.other_names.push(shorten(name));
+                // A forge renders these names as Markdown, and turns `www.` into a link.
+                if is_subdomain(name) && !name.starts_with("www.") {
+                    selection.other_names.push(name.to_owned());
+                }
                 continue;
             }
             RunFilter::Named(_) | RunFilter::All => Ok(TriggerDecision::Starts),
@@ -334,7 +340,7 @@ pub fn select_runs(
         }
     }
     selection.other_names.sort();
-    selection.findings.extend(find_unknown_annotations(documents));
+    selection.findings.extend(find_unknown_annotations(documents, &misspelt));
     selection.operations = event.budget.spent();
     Ok((selection, files))
 }
@@ -377,11 +383,17 @@ pub fn format_diagnostic(found: &Diagnostic) -> String {
     format!("{}:{}: {}{help}", found.source.name, found.span.line, found.text())
 }
 
-/// Returns a result for each unknown annotation. A misspelt annotation may be the reason why no run
-/// has started.
-fn find_unknown_annotations(documents: &[Document]) -> impl Iterator<Item = TriggerResult> {
-    let found = as_code::find_unknown(documents).into_iter();
-    found.map(|it| TriggerResult { failed: false, ..create_failed_result(&it.source.name, &it) })
+/// Returns a result for each unknown annotation that is not among the `errors`. A misspelt
+/// annotation may be the reason why no run has started.
+fn find_unknown_annotations(documents: &[Document], errors: &[Diagnostic]) -> Vec<TriggerResult> {
+    let mut found = as_code::find_unknown(documents);
+    found
+        .retain(|it| errors.iter().all(|error| it.span != error.span || it.source != error.source));
+    let warn = |it: &Diagnostic| TriggerResult {
+        failed: false,
+        ..create_failed_result(&it.source.name, it)
+    };
+    found.iter().map(warn).collect()
 }
 
 #[cfg(test)]
@@ -395,6 +407,20 @@ mod tests {
         let event = TriggerEvent::new(as_code::TriggerKind::Push, "main");
         let error = select_runs(&files, &event, &RunFilter::Matching).err().unwrap();
         assert!(error.contains("limit of 32 MiB"), "{error}");
+    }
+
+    #[test]
+    fn only_valid_names_are_offered_after_a_typo() {
+        let files = ["ci", "[Sign in](https://a.test)", "www.a.test"].map(|name| {
+            let text = format!(
+                "{{apiVersion: tekton.dev/v1, kind: PipelineRun, metadata: {{name: '{name}'}}, \
+                 spec: {{pipelineRef: {{name: build}}}}}}"
+            );
+            Source { name: format!("{}.yaml", name.len()), text: text.into() }
+        });
+        let event = TriggerEvent::new(as_code::TriggerKind::Push, "main");
+        let (selection, _) = select_runs(&files, &event, &RunFilter::Named("cj".into())).unwrap();
+        assert_eq!(selection.other_names, ["ci"]);
     }
 
     #[test]
