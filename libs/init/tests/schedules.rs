@@ -53,6 +53,20 @@ jobs:
 }
 
 #[test]
+fn a_step_that_covers_its_whole_range_means_the_first_value() {
+    for (cron, expected) in [
+        ("0 */24 * * *", "0 0 * * *"),
+        ("*/60 */6 * * *", "0 */6 * * *"),
+        ("5/90 2-20/48,7 */45 * *", "5 2,7 1 * *"),
+    ] {
+        let jobs = "jobs: {build: {steps: [{run: make}]}}";
+        let text = format!("on: {{push: , schedule: [{{cron: '{cron}'}}]}}\n{jobs}");
+        let runs = describe_runs(&create(&[(CI, &text)]));
+        assert!(runs[0].ends_with(&format!("; {expected}|")), "{runs:?}");
+    }
+}
+
+#[test]
 fn a_condition_can_name_the_only_cron_expression() {
     let text = "\
 on: {push: , schedule: [{cron: '0 3 * * *'}]}

@@ -65,7 +65,9 @@ fn the_files_from_init_test_the_working_directory_here_and_the_commit_after_a_pu
     let files = [(".github/workflows/ci.yml", WORKFLOW), ("version.txt", "first")];
     let app = world.repository("app", &["--forge", "github"], &files);
     let report = run_in(&world, &app, &["init"]).expect(0).stdout;
-    assert!(report.contains("ci.yml:4: the trigger `schedule` is dropped"), "{report}");
+    assert!(!report.contains("is dropped"), "{report}");
+    let triggers = std::fs::read_to_string(app.work.join(".tekton/triggers.yaml")).unwrap();
+    assert!(triggers.contains("tenon.dev/schedule: |\n      0 3 * * *\n"), "{triggers}");
 
     std::fs::write(app.work.join("version.txt"), "uncommitted").unwrap();
     for args in [&["run", "-n", "web"][..], &["run", "--event", "pull_request"]] {

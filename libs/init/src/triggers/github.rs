@@ -10,6 +10,8 @@ const TAG_PREFIX: &str = "refs/tags/";
 const PULL_REQUEST_TYPES: [&str; 3] = ["opened", "synchronize", "reopened"];
 /// The condition for more changed files than GitHub compares. They bypass the path filters.
 const TOO_MANY_CHANGES: &str = "size(files.all) > 300";
+/// The first and the last value of each field of a cron expression.
+const CRON_RANGES: [(&str, u32); 5] = [("0", 59), ("0", 23), ("1", 31), ("1", 12), ("0", 7)];
 
 /// Returns the triggers of a workflow for pushes and pull requests, and adds a note for each other
 /// except for schedules.
@@ -41,10 +43,7 @@ pub fn translate_schedules(root: &Node, notes: &mut Vec<Note>) -> Vec<String> {
     let schedule = root.get("on").filter(|_| root.is_workflow()).and_then(|on| on.get("schedule"));
     let mut lines = Vec::new();
     for entry in schedule.map(Node::items).unwrap_or_default() {
-        let fields: Vec<&str> =
-            entry.text_of("cron").unwrap_or_default().split_whitespace().collect();
-        // GitHub also accepts the names of days and months in lower case.
-        let cron = fields.join(" ").to_ascii_uppercase();
+        let cron = translate_cron(entry.text_of("cron").unwrap_or_default());
         let zone = entry.text_of("timezone").unwrap_or_default();
         let is_zone = zone.chars().all(|c| c.is_ascii_alphanumeric() || "/_+-".contains(c));
         let problem = match tenon_schedule::check_cron(&cron, "") {
@@ -59,6 +58,28 @@ pub fn translate_schedules(root: &Node, notes: &mut Vec<Note>) -> Vec<String> {
         notes.push(entry.location.note(codes::INIT_EVENT, message));
     }
     lines
+}
+
+/// Rewrites the parts of a cron expression that only GitHub accepts: names in lower case, and steps
+/// that exceed the range of their field, which select only the first value.
+fn translate_cron(cron: &str) -> String {
+    let fields: Vec<&str> = cron.split_whitespace().collect();
+    let translate = |(position, field): (usize, &&str)| {
+        // If both fields for days are restricted, a leading `*` changes how they are combined.
+        let is_combined = matches!(position, 2 | 4) && fields.get(6 - position) != Some(&"*");
+        let Some(&(first, last)) = CRON_RANGES.get(position).filter(|_| !is_combined) else {
+            return (*field).to_owned();
+        };
+        let items = field.split(',').map(|item| match item.split_once('/') {
+            Some((range, step)) if step.parse::<u32>().is_ok_and(|step| step > last) => {
+                let start = range.split_once('-').map_or(range, |(start, _)| start);
+                if start == "*" { first } else { start }
+            }
+            _ => item,
+        });
+        items.collect::<Vec<_>>().join(",")
+    };
+    fields.iter().enumerate().map(translate).collect::<Vec<_>>().join(" ").to_ascii_uppercase()
 }
 
 /// Returns whether the workflows test the merge of a pull request. On GitHub, they do so unless a
