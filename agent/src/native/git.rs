@@ -32,7 +32,8 @@ const LFS_OBJECTS: &str = ".git/lfs/objects";
 /// The end of the error message if a server denies access.
 pub(super) const DENIED_HELP: &str = "set the param secret to the name of a Secret, or add a Secret \
     for this host to the ServiceAccount; for the pull request of a fork, an operator can add a \
-    token with tenon repos add URL --fork-token-file FILE";
+    token with tenon repos add URL --fork-token-file FILE; in a connected organisation, use \
+    tenon.dev/checkout, or ask an operator for tenon orgs update NAME --run-token-file FILE";
 
 /// Returns a path to an open directory that stays valid even if the directory is renamed or
 /// symbolic links change.

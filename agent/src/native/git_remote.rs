@@ -9,7 +9,7 @@ use std::path::Path;
 use percent_encoding::percent_decode_str;
 use tenon_resolve::git::GitConfig;
 use tenon_steps::config::{
-    CREDENTIALS_KEY, REPOSITORY_CREDENTIALS_VARIABLE, REPOSITORY_URL_VARIABLE,
+    CREDENTIALS_KEY, REPOSITORY_CREDENTIALS_VARIABLE, REPOSITORY_URL_VARIABLE, SHARED_URLS_PREFIX,
 };
 use tenon_steps::{Error, Result};
 use tenon_tekton::pod::NATIVE_SECRET;
@@ -76,11 +76,15 @@ fn holds_secret() -> bool {
         || std::fs::read_dir(PRIVATE_DIR).is_ok_and(|mut files| files.next().is_some())
 }
 
-/// Returns the user name and token of the run's own repository, if `url` refers to this repository.
+/// Returns the user name and token of the run's own repository, if `url` refers to this repository
+/// or to one that is shared with it.
 fn find_repository_login(url: &str) -> Option<(String, String)> {
     let own = std::env::var(REPOSITORY_URL_VARIABLE).ok()?;
     let credentials = std::env::var(REPOSITORY_CREDENTIALS_VARIABLE).ok()?;
-    find_login(&credentials, url).filter(|_| is_same_repository(&own, url))
+    let mut lists = std::env::vars().filter(|(name, _)| name.starts_with(SHARED_URLS_PREFIX));
+    let is_allowed = is_same_repository(&own, url)
+        || lists.any(|(_, list)| list.split(' ').any(|shared| is_same_repository(shared, url)));
+    find_login(&credentials, url).filter(|_| is_allowed)
 }
 
 /// Compares two URLs, ignoring the case and the endings `.git` and `/`.

@@ -125,7 +125,8 @@ impl Submodules<'_> {
         } else if !is_same_server {
             "add a Secret for this host to the ServiceAccount, or "
         } else if self.secret.is_empty() {
-            "set secret: '{{ git_auth_secret }}' to use the token of a connected repository, or "
+            "set secret: '{{ git_auth_secret }}' to use the token of a connected repository, ask \
+             an operator to run tenon orgs update NAME --share PATTERN, or "
         } else {
             "give the credentials in the param secret access to it, or "
         };

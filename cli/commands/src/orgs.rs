@@ -78,6 +78,11 @@ fn to_request(settings: &OrgsSettings) -> Result<AddConnectionRequest, Failure> 
             settings.token_file.as_deref(),
             settings.token_env.as_deref(),
         )?,
+        run_token: read_token(
+            "--run-token",
+            settings.run_token_file.as_deref(),
+            settings.run_token_env.as_deref(),
+        )?,
         token_expires: own(&settings.token_expires),
         app: own(&settings.app),
         app_key: key.transpose()?,
@@ -208,6 +213,7 @@ fn format_connection(connection: &Connection, secret: &str) -> String {
     line("api", &connection.api);
     line("app", &connection.app);
     line("token expires", &connection.token_expires);
+    line("run token", if connection.has_run_token { "yes" } else { "" });
     line("namespace", &connection.namespace);
     line("selects", &connection.select.join(", "));
     line("excludes", &connection.excluded.join(", "));

@@ -39,6 +39,8 @@ pub struct Connection {
     /// The URL of the forge's API, if it cannot be derived from `url`.
     pub api: Option<String>,
     pub token: Option<String>,
+    /// The token that runs get. They never get `token`.
+    pub run_token: Option<String>,
     pub app: Option<App>,
     /// The day on which `token` expires according to an operator, such as `2027-03-01`.
     pub token_expires: Option<String>,
@@ -164,6 +166,7 @@ impl Connection {
             api: self.api.clone(),
             token: self.token.clone(),
             app: self.app.clone(),
+            run_token: self.run_token.clone(),
             secret: if has_one_webhook { String::new() } else { stored.secret.clone() },
             shared: self.shared_paths.clone(),
             listing_ms: self.poll_ms,
@@ -273,7 +276,42 @@ impl Repository {
         if self.membership.is_none() {
             return self.clone();
         }
-        Repository { token: None, app: None, ..self.clone() }
+        Repository { token: None, run_token: None, app: None, ..self.clone() }
+    }
+
+    /// Returns the token that steps may read. A connection's own token is valid for all its
+    /// repositories, so a member has only the token for runs, or one that an App has issued.
+    pub fn token_for_steps(&self) -> Option<&str> {
+        let token = self.token.as_deref()?;
+        if self.membership.is_some() && self.app.is_none() {
+            return self.run_token.as_deref();
+        }
+        Some(token)
+    }
+
+    /// Returns the token with which the coordinator reads a URL that the files of a run name. A
+    /// connection's own token only serves the member itself and the shared repositories.
+    pub fn token_for_url(&self, url: &str) -> Option<&str> {
+        let page = to_web_url(url);
+        let is_named = |known: &String| to_web_url(known).eq_ignore_ascii_case(&page);
+        if is_named(&self.url) || self.shared_urls().iter().any(is_named) {
+            return self.token.as_deref();
+        }
+        self.token_for_steps()
+    }
+
+    /// Returns whether the repository has a token, but none that steps may read.
+    pub fn withholds_token(&self) -> bool {
+        self.token.is_some() && self.token_for_steps().is_none()
+    }
+
+    /// Returns the URLs of the repositories that the connection shares with this member's runs.
+    pub fn shared_urls(&self) -> Vec<String> {
+        let own = self.membership.as_ref().map(|member| format!("/{}.git", member.path));
+        let Some(owner) = own.and_then(|own| self.url.strip_suffix(&own)) else {
+            return Vec::new();
+        };
+        self.shared.iter().map(|path| format!("{owner}/{path}.git")).collect()
     }
 
     /// Returns whether the path of this member now belongs to another repository.

@@ -86,6 +86,9 @@ pub struct Repository {
     /// [`crate::Connection::complete`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
+    /// The connection's token for runs. Not stored.
+    #[serde(skip)]
+    pub run_token: Option<String>,
     /// The paths of the connection's repositories that runs may read. Not stored.
     #[serde(skip)]
     pub shared: BTreeSet<String>,
@@ -194,9 +197,9 @@ impl Repository {
     /// except the token for forks.
     #[must_use]
     pub fn for_fork(&self) -> Repository {
-        let token = self.fork_token.clone();
+        let (token, run_token) = (self.fork_token.clone(), self.fork_token.clone());
         let shared = BTreeSet::new();
-        Repository { token, app: None, secret: String::new(), shared, ..self.clone() }
+        Repository { token, run_token, app: None, secret: String::new(), shared, ..self.clone() }
     }
 
     /// Returns a hash that changes if the repository is added again, or gets another address or

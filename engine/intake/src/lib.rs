@@ -36,6 +36,7 @@ mod single_task;
 mod stored;
 mod suggest;
 mod unused;
+mod withheld_token;
 mod workspace_hints;
 mod workspaces;
 
@@ -66,6 +67,7 @@ pub use secret_access::SecretAccess;
 pub use stored::{StoredObjects, read_stored_secrets};
 pub use suggest::did_you_mean;
 pub use unused::{UnusedArgument, find_unmatched_values, unasked};
+pub use withheld_token::{WITHHELD_TOKEN_ANNOTATION, isolate_checkout, withholds_token};
 pub use workspaces::{
     COPIED, claim, copy_directories, directory, is_directory, local_directories, rebind, sent,
 };

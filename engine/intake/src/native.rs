@@ -12,12 +12,12 @@ use tenon_tekton::k8s::EnvVar;
 use tenon_tekton::load::{Document, Span};
 use tenon_tekton::pod::NATIVE_IMAGE;
 
-use super::{PreparedRun, RunMaterials, checkout};
+use super::{PreparedRun, RunMaterials, checkout, withholds_token};
 
 /// The name of the Secret with the Git credentials of a run's repository. The placeholder
 /// `{{ git_auth_secret }}` refers to it.
 pub const GIT_SECRET_NAME: &str = "pac-git-auth";
-const GIT_CLONE: &str = "git-clone";
+pub(super) const GIT_CLONE: &str = "git-clone";
 
 /// Whether a reference refers to one of Tenon's native steps.
 pub(super) fn is_native(reference: &Reference) -> bool {
@@ -76,25 +76,31 @@ pub fn offer_repository_credentials(
     materials: &RunMaterials,
     submission: &mut Submission,
 ) {
-    let values = materials.secrets.get(GIT_SECRET_NAME).map(tenon_tekton::secrets::values);
-    let has_credentials = values
+    let secret = materials.secrets.get(GIT_SECRET_NAME);
+    let has_credentials = secret
+        .map(tenon_tekton::secrets::values)
         .and_then(Result::ok)
         .is_some_and(|values| values.get(CREDENTIALS_KEY).is_some_and(|text| !text.is_empty()));
-    if !has_credentials {
+    if !has_credentials && !secret.is_some_and(withholds_token) {
         return;
     }
-    let source = json!({"secretKeyRef": {"name": GIT_SECRET_NAME, "key": CREDENTIALS_KEY}});
-    let variables = json!([
-        {"name": REPOSITORY_URL_VARIABLE, "value": url},
-        {"name": REPOSITORY_CREDENTIALS_VARIABLE, "valueFrom": source},
-    ]);
-    let Ok(variables) = serde_json::from_value::<Vec<EnvVar>>(variables) else { return };
+    let variables = repository_variables(url);
     for action in submission.step_actions.values_mut() {
         let is_offered = action.spec.env.iter().any(|known| known.name == REPOSITORY_URL_VARIABLE);
         if action.spec.image == NATIVE_IMAGE && action.metadata.name == GIT_CLONE && !is_offered {
             action.spec.env.extend(variables.iter().cloned());
         }
     }
+}
+
+/// Returns the variables that let `git-clone` use the run's Git credentials for this URL.
+pub(super) fn repository_variables(url: &str) -> Vec<EnvVar> {
+    let source = json!({"secretKeyRef": {"name": GIT_SECRET_NAME, "key": CREDENTIALS_KEY}});
+    let variables = json!([
+        {"name": REPOSITORY_URL_VARIABLE, "value": url},
+        {"name": REPOSITORY_CREDENTIALS_VARIABLE, "valueFrom": source},
+    ]);
+    serde_json::from_value(variables).unwrap_or_default()
 }
 
 impl PreparedRun {

@@ -23,6 +23,44 @@ metadata:
 spec: {pipelineSpec: {tasks: [{name: t, taskSpec: {steps: [{image: busybox, script: 'true'}]}}]}}
 ";
 
+/// A run with a checkout and a shared Task, which selects the Git Secret with a param.
+const SHARING_RUN: &str = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: ci
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[push]'
+    pipelinesascode.tekton.dev/on-target-branch: '[main]'
+    tenon.dev/checkout: code
+spec:
+  workspaces: [{name: code, volumeClaimTemplate: {spec: {}}}]
+  pipelineSpec:
+    workspaces: [{name: code}]
+    tasks:
+    - name: test
+      params: [{name: end, value: auth}, {name: expected, value: ''}]
+      workspaces: [{name: code}]
+      taskRef:
+        resolver: git
+        params:
+        - {name: url, value: 'GITEA/acme/lib.git'}
+        - {name: revision, value: main}
+        - {name: pathInRepo, value: task.yaml}
+";
+const SHARED_TASK: &str = r#"apiVersion: tekton.dev/v1
+kind: Task
+metadata: {name: test}
+spec:
+  params: [{name: end}, {name: expected}]
+  workspaces: [{name: code}]
+  steps:
+  - image: busybox
+    env:
+    - name: TOKEN
+      valueFrom: {secretKeyRef: {name: pac-git-$(params.end), key: git-provider-token}}
+    script: test "$TOKEN" = "$(params.expected)" && test -f $(workspaces.code.path)/lib/task.yaml
+"#;
+
 /// Runs a command whose arguments contain no spaces.
 fn tenon(fleet: &Fleet, command: &str) -> CommandOutput {
     fleet.ask(&command.split(' ').collect::<Vec<_>>())
@@ -58,10 +96,30 @@ impl Company {
     }
 
     fn wait_for_success(&self, name: &str, commit: &str) {
+        let status = self.wait_for_status(name, commit);
+        assert_eq!(status["state"], "success", "{status}");
+    }
+
+    /// Waits for the final status of a commit.
+    fn wait_for_status(&self, name: &str, commit: &str) -> Value {
         let request = format!("GET /repos/acme/{name}/commits/{commit}/status");
-        wait_until(&format!("a green commit of {name}"), || {
-            self.gitea.call("olga", &request, &Value::Null)["state"] == "success"
+        let read = || self.gitea.call("olga", &request, &Value::Null);
+        wait_until(&format!("the result of a commit of {name}"), || {
+            matches!(read()["state"].as_str(), Some("success" | "failure" | "error"))
         });
+        read()
+    }
+
+    /// Adds a repository as a submodule of the repository `new`.
+    fn add_submodule(&self, name: &str) {
+        let work = self.fleet.tenon.dir().join("work/new");
+        git(&work, &["clone", "--quiet", &format!("../{name}")]);
+        for (key, value) in [("path", name), ("url", &format!("../{name}.git"))] {
+            git(
+                &work,
+                &["config", "--file=.gitmodules", &format!("submodule.{name}.{key}"), value],
+            );
+        }
     }
 
     fn tenon(&self, command: &str) -> CommandOutput {
@@ -80,6 +138,8 @@ fn a_company_connects_its_organisation_on_gitea_once() {
     one_command_adds_the_repositories_with_pipelines(&company);
     an_existing_repository_joins_with_its_secret(&company);
     the_first_push_of_a_new_repository_starts_a_run(&company);
+    only_the_checkout_can_use_the_token_of_the_connection(&company);
+    an_operator_gives_runs_their_own_token(&company);
     one_command_replaces_the_token_and_the_address(&company);
     a_missed_webhook_is_noticed(&company);
     a_new_repository_does_not_inherit_the_secrets_of_a_deleted_one(&company);
@@ -123,6 +183,47 @@ fn the_first_push_of_a_new_repository_starts_a_run(company: &Company) {
     company.wait_for_success("new", &company.create("new", ".tekton/ci.yaml"));
 }
 
+fn only_the_checkout_can_use_the_token_of_the_connection(company: &Company) {
+    company.create("lib", "README.md");
+    company.fleet.tenon.file("work/lib/task.yaml", SHARED_TASK);
+    company.push("lib");
+    company.tenon("orgs update acme --share lib").expect(0);
+    let run = SHARING_RUN.replace("GITEA", &company.gitea.url);
+    company.fleet.tenon.file("work/new/.tekton/ci.yaml", &run);
+    company.add_submodule("lib");
+    company.wait_for_success("new", &company.push("new"));
+
+    company.add_submodule("notes");
+    let status = company.wait_for_status("new", &company.push("new"));
+    let link = status["statuses"][0]["target_url"].as_str().unwrap();
+    let log = company.tenon(&format!("logs {}", link.rsplit('/').next().unwrap())).stdout;
+    assert!(log.contains("the submodule notes") && log.contains("--share"), "{status}: {log}");
+}
+
+fn an_operator_gives_runs_their_own_token(company: &Company) {
+    let token = company.gitea.create_token("olga", &["read:repository"]);
+    company.fleet.tenon.file("run-token", &token);
+    let run = SHARING_RUN
+        .replace("GITEA", &company.gitea.url)
+        .replace(
+            "checkout: code",
+            r#"checkout: "{workspace: code, secret: '{{ git_auth_secret }}'}""#,
+        )
+        .replace("value: ''}", &format!("value: '{token}'}}"))
+        .replace(
+            "  pipelineSpec:",
+            "  params: [{name: git, value: '{{ git_auth_secret }}'}]\n  pipelineSpec:",
+        );
+    company.fleet.tenon.file("work/new/.tekton/ci.yaml", &run);
+    assert_ne!(company.wait_for_status("new", &company.push("new"))["state"], "success");
+    let refused = company.tenon("repos start new").stderr;
+    assert!(refused.contains("--run-token-file"), "{refused}");
+
+    company.tenon("orgs update acme --run-token-file run-token").expect(0);
+    assert_eq!(show(&company.fleet)["hasRunToken"], true);
+    company.wait_for_success("new", &company.push("new"));
+}
+
 fn one_command_replaces_the_token_and_the_address(company: &Company) {
     let token = company.gitea.create_token("olga", &["write:organization", "write:repository"]);
     company.fleet.tenon.file("token", &token);
@@ -132,6 +233,7 @@ fn one_command_replaces_the_token_and_the_address(company: &Company) {
     assert!(company.tenon(&update).stderr.contains("cannot be used for another address"));
     let update = format!("{update} --token-file token --token-expires 2020-01-01");
     company.tenon(&update).expect(0);
+    assert_eq!(show(&company.fleet)["hasRunToken"], false);
     let store = company.fleet.json(&["repos", "show", "store"]);
     assert_eq!(store["url"], format!("{url}/acme/shop.git"));
     company.wait_for_success("shop", &company.push("shop"));

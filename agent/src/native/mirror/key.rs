@@ -5,7 +5,9 @@
 
 use serde_json::json;
 use tenon_proto::agent::v1::TaskInvocation;
-use tenon_steps::config::{REPOSITORY_CREDENTIALS_VARIABLE, REPOSITORY_URL_VARIABLE};
+use tenon_steps::config::{
+    REPOSITORY_CREDENTIALS_VARIABLE, REPOSITORY_URL_VARIABLE, SHARED_URLS_PREFIX,
+};
 use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_PROGRAM, NATIVE_SECRET, Pod};
 use tenon_tekton::v1::Step;
 
@@ -78,6 +80,7 @@ fn is_workspace_path(path: &str) -> bool {
 fn is_unchanged_clone(step: &Step, container: &ContainerPlan) -> bool {
     let is_known_variable = |name: &str| {
         name.starts_with("param:")
+            || name.starts_with(SHARED_URLS_PREFIX)
             || [REPOSITORY_URL_VARIABLE, REPOSITORY_CREDENTIALS_VARIABLE].contains(&name)
     };
     let command = [NATIVE_PROGRAM, "native-step", "git-clone"].map(str::to_owned).to_vec();

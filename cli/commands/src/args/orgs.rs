@@ -105,6 +105,15 @@ pub struct OrgsSettings {
     #[arg(long, value_name = "DATE")]
     pub token_expires: Option<String>,
 
+    /// File with a second, preferably read-only token that all steps can read, or - for stdin
+    /// [default: runs get no token, except for tenon.dev/checkout]
+    #[arg(long, value_name = "FILE")]
+    pub run_token_file: Option<PathBuf>,
+
+    /// Environment variable with the token for runs; an empty value removes the token
+    #[arg(long, value_name = "VARIABLE", conflicts_with = "run_token_file")]
+    pub run_token_env: Option<String>,
+
     /// ID of a GitHub App to use instead of a token, e.g. 12345; also set --app-key-file
     #[arg(long, value_name = "ID", conflicts_with_all = ["token_file", "token_env"])]
     pub app: Option<String>,

@@ -121,3 +121,18 @@ fn a_repository_is_examined_again_after_a_change() {
     assert_eq!(record("b", 3 * hour), (false, true));
     assert_eq!(record("b", 4 * hour), (true, false));
 }
+
+#[test]
+fn the_token_of_a_connection_only_serves_the_member_and_the_shared_repositories() {
+    let tokens = |run_token: Option<&str>| {
+        let run_token = run_token.map(str::to_owned);
+        let acme = Connection { run_token, shared_paths: ["lib-a".to_owned()].into(), ..acme() };
+        let member = acme.complete(acme.admit(Repository::default(), &listed(7, "app")));
+        assert_eq!(member.for_fork().token_for_steps(), None);
+        let [own, shared, other] = ["app", "lib-a.git", "lib-a/../vault"]
+            .map(|path| member.token_for_url(&format!("{}/{path}", acme.url)));
+        [member.token_for_steps(), own, shared, other].map(|it| it.unwrap_or("none")).join(" ")
+    };
+    assert_eq!(tokens(None), "none token token none");
+    assert_eq!(tokens(Some("run")), "run token token run");
+}

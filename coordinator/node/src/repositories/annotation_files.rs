@@ -156,15 +156,14 @@ impl<'a> AnnotationFiles<'a> {
         // of this machine.
         let is_fork = !self.trigger.event.is_own_code();
         let is_http = url.starts_with("https://") || url.starts_with("http://");
-        if repository.token.is_none()
-            || !is_same_server(url, &repository.url)
-            || (is_fork && !is_http)
-        {
+        let token = repository.token_for_url(url);
+        if token.is_none() || !is_same_server(url, &repository.url) || (is_fork && !is_http) {
             return Ok(None);
         }
         let text = async {
-            let mut there = Repository { url: url.clone(), ..repository.clone() };
-            if !repository.shared.is_empty() {
+            let token = token.map(str::to_owned);
+            let mut there = Repository { url: url.clone(), token, ..repository.clone() };
+            if repository.app.is_some() && !repository.shared.is_empty() {
                 there
                     .token
                     .clone_from(&self.handle.with_token_for_sharing(repository).await?.token);

@@ -1,5 +1,6 @@
 //! Decides which Secrets the runs of a repository get.
 
+mod checkout_token;
 mod rebinding;
 mod renewal;
 
@@ -12,12 +13,16 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository, to_web_url};
 pub use tenon_intake::GIT_SECRET_NAME;
 use tenon_intake::as_code::access_to_git;
-use tenon_intake::{CHECKOUT_ANNOTATION, LimitedSecret, PreparedRun, RunMaterials, SecretAccess};
+use tenon_intake::{
+    CHECKOUT_ANNOTATION, LimitedSecret, PreparedRun, RunMaterials, SecretAccess,
+    WITHHELD_TOKEN_ANNOTATION, withholds_token,
+};
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::Source;
 use tokio::task::block_in_place;
 
+pub(super) use self::checkout_token::check_needs_no_token;
 use super::keys::{REPOSITORY_SECRET, repository_scope};
 use super::limited_secrets::read_limits;
 use super::registration::repository_has_left;
@@ -166,18 +171,34 @@ impl Handle {
     }
 }
 
-/// Returns the document of the Secret with a repository's Git credentials.
-pub(super) fn create_git_secret(repository: &Repository) -> Source {
-    let login = repository.git_credentials();
-    let login = login.as_ref().map(|(user, password)| (&**user, &**password));
-    access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login)
+/// Returns the document of the Secret with the Git credentials that steps may read.
+pub(super) fn create_git_secret(repository: &Repository) -> Result<Source> {
+    let source = git_secret_with(repository, repository.token_for_steps());
+    if !repository.withholds_token() {
+        return Ok(source);
+    }
+    let mut secret = parse_git_secret(&source)?;
+    secret.metadata.annotations.insert(WITHHELD_TOKEN_ANNOTATION.to_owned(), "true".to_owned());
+    Ok(Source { text: json!(secret).to_string().into(), ..source })
 }
 
-/// Replaces the values of a run's Secret with the Git credentials of a repository.
+fn git_secret_with(repository: &Repository, token: Option<&str>) -> Source {
+    let user = repository.git_credentials().map(|(user, _)| user);
+    access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), user.as_deref().zip(token))
+}
+
+fn parse_git_secret(source: &Source) -> Result<Secret> {
+    serde_json::from_str(&source.text)
+        .map_err(|_| Fault::internal("cannot create the Git credentials of a run"))
+}
+
+/// Replaces the values of a run's Secret with the Git credentials that steps may read.
 fn replace_git_credentials(secret: &mut Secret, repository: &Repository) -> Result<()> {
-    let current: Secret = serde_json::from_str(&create_git_secret(repository).text)
-        .map_err(|_| Fault::internal("cannot create the Git credentials of a run"))?;
-    *secret = Secret { metadata: secret.metadata.clone(), ..current };
+    let mut current = parse_git_secret(&create_git_secret(repository)?)?;
+    let mut metadata = secret.metadata.clone();
+    metadata.annotations.remove(WITHHELD_TOKEN_ANNOTATION);
+    metadata.annotations.append(&mut current.metadata.annotations);
+    *secret = Secret { metadata, ..current };
     Ok(())
 }
 
@@ -291,7 +312,7 @@ pub fn is_of_repository(secret: &Secret) -> bool {
 pub(super) fn has_protected_secret(materials: &RunMaterials) -> bool {
     let has_token = |secret: &Secret| {
         let values = tenon_tekton::secrets::values(secret).unwrap_or_default();
-        values.get(GIT_TOKEN_KEY).is_some_and(|token| !token.is_empty())
+        values.get(GIT_TOKEN_KEY).is_some_and(|token| !token.is_empty()) || withholds_token(secret)
     };
     materials.secrets.values().any(is_of_repository)
         || materials.secrets.get(GIT_SECRET_NAME).is_some_and(has_token)

@@ -39,7 +39,8 @@ use super::run_metadata::{commit_details, run_context, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secret_references::CanSelectToken;
 use super::secrets::{
-    GIT_SECRET_NAME, RunSecrets, check_no_placeholders, create_git_secret, is_of_repository,
+    GIT_SECRET_NAME, RunSecrets, check_needs_no_token, check_no_placeholders, create_git_secret,
+    is_of_repository,
 };
 use super::selection::SelectedRun;
 use super::verified_origin::verified_origin;
@@ -191,7 +192,7 @@ impl Handle {
             // The token in `repository` is that of the coordinator, and can write checks.
             let for_run = self.with_token_for_submission(repository).await;
             let for_run = for_run.map_err(to_fault(codes::INVALID_RUN_PERMISSION))?;
-            sources.push(create_git_secret(&for_run));
+            sources.push(create_git_secret(&for_run)?);
         }
         // The files only contain this run. Errors in objects that it does not use are ignored.
         let request = RunRequest { sources, run: Some(0), ..RunRequest::default() };
@@ -205,6 +206,9 @@ impl Handle {
         let mut prepared = self
             .prepare_single_run(request, &repository.namespace, secrets, BTreeSet::new())
             .await?;
+        if files.needs_git_secret {
+            check_needs_no_token(repository, &prepared)?;
+        }
         let can_select_token =
             || self.shared.parsers.run(&CanSelectToken(prepared.clone()), &mut NoQuestion::answer);
         // Remote Tasks are fetched later, and can refer to any Secret of the repository.

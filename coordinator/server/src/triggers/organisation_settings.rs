@@ -8,6 +8,7 @@ use tenon_limits::Limit;
 use tenon_proto::control::v1::{AddConnectionRequest, AddRepositoryRequest};
 use tenon_query::fields;
 
+use super::connection::check_token;
 use super::repositories::check_url;
 use super::repository_settings::{self, check_credentials_are_own};
 
@@ -32,6 +33,7 @@ pub(super) fn apply_settings(
             .hint("choose one with --name: up to 63 lower-case letters, digits and dashes"));
     }
     apply_access(&mut connection, previous, request)?;
+    apply_run_token(&mut connection, previous, request)?;
     if !request.namespace.is_empty() {
         fields::namespace(&request.namespace)?.clone_into(&mut connection.namespace);
     } else if connection.namespace.is_empty() {
@@ -137,6 +139,25 @@ fn apply_access(
     connection.poll_ms = settings.poll_ms.or(previous.poll_ms);
     (connection.token, connection.app) = (settings.token, settings.app);
     (connection.forge, connection.api) = (settings.forge, settings.api);
+    Ok(())
+}
+
+fn apply_run_token(
+    connection: &mut Connection,
+    previous: &Connection,
+    request: &AddConnectionRequest,
+) -> Result<()> {
+    check_token(request.run_token.as_deref(), "runToken")?;
+    if connection.app.is_some() || !is_same_server(&connection.url, &previous.url) {
+        connection.run_token = None;
+    }
+    if let Some(token) = request.run_token.as_deref().map(str::trim) {
+        connection.run_token = (!token.is_empty()).then(|| token.to_owned());
+    }
+    if connection.app.is_some() && connection.run_token.is_some() {
+        return Err(invalid("runToken", "a GitHub App issues the tokens of runs itself")
+            .hint("to give runs more rights, use `tenon repos add URL --run-permission`"));
+    }
     Ok(())
 }
 

@@ -405,6 +405,7 @@ impl Api {
             forge: connection.forge.map(|forge| forge.to_string()).unwrap_or_default(),
             api: connection.api.clone().unwrap_or_default(),
             app: connection.app.as_ref().map(|app| app.id.clone()).unwrap_or_default(),
+            has_run_token: connection.run_token.is_some(),
             token_expires: find_token_expiry(connection, &state).unwrap_or_default().to_owned(),
             namespace: connection.namespace.clone(),
             select: connection.rules.iter().map(format_rule).collect(),

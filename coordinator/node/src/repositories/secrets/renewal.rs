@@ -10,6 +10,7 @@ use tenon_fault::Result;
 use tenon_forge::{Repository, remove_credentials, to_web_url};
 use tenon_intake::{
     PreparedRun, RunMaterials, SecretAccess, StoredObjects, offer_repository_credentials,
+    withholds_token,
 };
 use tenon_proto::agent::v1::TaskInvocation;
 use tenon_tekton::external_secret::ExternalSecret;
@@ -145,14 +146,17 @@ impl Handle {
     }
 
     /// Replaces the token of the forge in a task that is about to start. A task without a token gets
-    /// none, because access to its run is not restricted accordingly.
+    /// none, because access to its run is not restricted accordingly. The exception is the checkout
+    /// of a run whose token is withheld.
     pub(crate) async fn renew_task_token(
         &self,
         run: RunId,
         task: &mut TaskInvocation,
     ) -> Result<()> {
+        let mut is_withheld = false;
         for text in task.secrets_json.iter_mut().filter(|text| text.contains(GIT_SECRET_NAME)) {
             let Ok(mut secret) = serde_json::from_str::<Secret>(text) else { continue };
+            is_withheld |= withholds_token(&secret);
             let Some(stored) = forge_token(&secret).filter(|token| !token.is_empty()) else {
                 continue;
             };
@@ -160,14 +164,18 @@ impl Handle {
             let origin = blocking(move || handle.read_origin_for_token(run)).await?;
             let Some(repository) = self.find_token_of(&origin).await? else { continue };
             self.shared.forge_tokens.wait_for_activation(&repository).await;
-            if repository.token.as_deref() != Some(stored) {
+            is_withheld |= repository.withholds_token();
+            if repository.token_for_steps() != Some(stored) {
                 replace_git_credentials(&mut secret, &repository)?;
                 *text = json!(secret).to_string();
-                if let Some(token) = &repository.token {
+                if let Some(token) = repository.token_for_steps() {
                     self.shared.forge_tokens.record_use(run, token);
-                    task.late_secrets.push(token.clone());
+                    task.late_secrets.push(token.to_owned());
                 }
             }
+        }
+        if is_withheld {
+            self.authorize_checkout(run, task).await?;
         }
         Ok(())
     }
@@ -183,7 +191,10 @@ impl Handle {
 
     /// Returns the repository of a run with the token that its origin may get now. Returns `None` if
     /// the repository has left the namespace or its server, or if the forge issues no token.
-    async fn find_token_of(&self, origin: &VerifiedOrigin) -> Result<Option<Arc<Repository>>> {
+    pub(super) async fn find_token_of(
+        &self,
+        origin: &VerifiedOrigin,
+    ) -> Result<Option<Arc<Repository>>> {
         if !origin.has_repository() {
             return Ok(None);
         }
