@@ -291,7 +291,15 @@ pub(super) fn add_task(request: &RunRequest, submission: &mut Submission) -> Res
     let Some(checkout) = Checkout::of_run(run)? else { return Ok(()) };
     run.metadata.annotations.remove(CHECKOUT_ANNOTATION);
     let workspace = &checkout.workspace;
+    let key = remote_key.or_else(|| Some(run.spec.pipeline_ref.as_ref()?.name.clone()));
+    let referenced = key.and_then(|key| submission.pipelines.get_mut(&key));
+    let spec = run.spec.pipeline_spec.as_mut().or(referenced.map(|pipeline| &mut pipeline.spec));
     if request.workspaces.iter().any(|(name, _)| name == workspace) {
+        if let Some(spec) = spec {
+            // Tekton rejects settings for a task that does not exist.
+            let name = choose_task_name(spec);
+            run.spec.task_run_specs.retain(|settings| settings.pipeline_task_name != name);
+        }
         return Ok(());
     }
     let Some(repository) = &request.repository else {
@@ -302,10 +310,7 @@ pub(super) fn add_task(request: &RunRequest, submission: &mut Submission) -> Res
         return Err(Error::request("workspaces", codes::INVALID_WORKSPACE, message)
             .hint(format!("provide the files with `tenon run -w {workspace}=.`")));
     };
-    let key = remote_key.or_else(|| Some(run.spec.pipeline_ref.as_ref()?.name.clone()));
-    let referenced = key.and_then(|key| submission.pipelines.get_mut(&key));
-    let embedded = run.spec.pipeline_spec.as_mut();
-    if let Some(spec) = embedded.or(referenced.map(|pipeline| &mut pipeline.spec)) {
+    if let Some(spec) = spec {
         let task = if is_for_cluster {
             checkout.create_image_task(repository)?
         } else if checkout.image.is_some() {
@@ -341,15 +346,21 @@ impl PreparedRun {
     }
 }
 
-/// Adds a task that all other tasks wait for. It is renamed if its name is in use.
-fn insert_first(mut first: PipelineTask, spec: &mut PipelineSpec) {
-    let mut number = 1;
+/// Returns the name for the added task, with a number if the Pipeline uses the usual name.
+fn choose_task_name(spec: &PipelineSpec) -> String {
+    let (mut name, mut number) = (TASK_NAME.to_owned(), 1);
     let tasks = spec.tasks.iter().chain(&spec.finally);
     let used: BTreeSet<&str> = tasks.map(|task| task.name.as_str()).collect();
-    while used.contains(first.name.as_str()) {
+    while used.contains(name.as_str()) {
         number += 1;
-        first.name = format!("{TASK_NAME}-{number}");
+        name = format!("{TASK_NAME}-{number}");
     }
+    name
+}
+
+/// Adds a task that all other tasks wait for. It is renamed if its name is in use.
+fn insert_first(mut first: PipelineTask, spec: &mut PipelineSpec) {
+    first.name = choose_task_name(spec);
     for task in spec.tasks.iter_mut().filter(|task| task.run_after.is_empty()) {
         task.run_after.push(first.name.clone());
     }
@@ -455,6 +466,33 @@ spec:
         assert_eq!(prepare_tasks(&request).unwrap_err().code(), codes::INVALID_WORKSPACE);
         request.workspaces.push(("code".to_owned(), "claim:files".to_owned()));
         assert_eq!(prepare_tasks(&request).unwrap().len(), 2);
+    }
+
+    #[test]
+    fn settings_for_the_added_task_are_dropped_with_it() {
+        let settings =
+            "  taskRunSpecs: [{pipelineTaskName: checkout}, {pipelineTaskName: checkout-2}]";
+        let files = format!("{FILES}{settings}\n").replace("VALUE", "code");
+        let renamed = files.replace("name: checkout,", "name: a,").replace("[checkout]", "[a]");
+        for (text, has_files, expected) in [
+            (&files, false, "checkout checkout-2"),
+            (&files, true, "checkout"),
+            (&renamed, true, "checkout-2"),
+        ] {
+            let files = has_files.then(|| ("code".to_owned(), "claim:files".to_owned()));
+            let request = RunRequest {
+                sources: vec![Source { name: "ci.yaml".to_owned(), text: text.clone().into() }],
+                workspaces: files.into_iter().collect(),
+                repository: Some(RunRepository::default()),
+                ..RunRequest::default()
+            };
+            let mut seed = RunSeed { now: Time(1), random: &mut || 1 };
+            let runs = prepare(&request, &mut seed, &mut drop).unwrap();
+            let RunObject::PipelineRun(run) = &runs[0].submission.run else { panic!() };
+            let settings = run.spec.task_run_specs.iter();
+            let names: Vec<&str> = settings.map(|it| it.pipeline_task_name.as_str()).collect();
+            assert_eq!(names.join(" "), expected);
+        }
     }
 
     #[test]
