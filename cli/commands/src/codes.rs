@@ -15,6 +15,7 @@ pub const PROJECT_LINK: &str = "project/link"; // The path is a symbolic link, w
 pub const PROJECT_OUTSIDE: &str = "project/outside"; // The path leads out of the project.
 pub const PROJECT_STATE: &str = "project/state"; // A Git repository tracks files in the state directory.
 pub const REPRODUCE_CHANGES: &str = "reproduce/changes"; // The changes in the checkout cannot be applied to the task's workspace.
+pub const REPRODUCE_IMAGE: &str = "reproduce/image"; // The task of a fork names an image for which the agent has recorded no digest.
 pub const REPRODUCE_SECRET: &str = "reproduce/secret"; // The task needs a Secret that `--secret` does not provide.
 pub const REPRODUCE_WORKSPACE: &str = "reproduce/workspace"; // A workspace of the task cannot be created on this machine.
 pub const SHELL_LOST: &str = "shell/lost"; // The shell ended unexpectedly.

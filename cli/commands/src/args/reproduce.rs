@@ -12,7 +12,7 @@ use super::{Output, PolicyArgs, SecretArgs};
 /// it started on the cluster. Earlier tasks do not run again. The files are downloaded to a
 /// temporary directory, so your checkout does not change.
 ///
-/// Secrets never leave the cluster. The command names those that the task needs, and takes your own
+/// The cluster sends no Secrets. The command names those that the task needs, and takes your own
 /// values from --secret. It also prints everything else that differs from the cluster.
 ///
 /// The exit codes are those of `tenon run`: 5 if the task fails, and 0 if it succeeds.
@@ -50,7 +50,7 @@ pub struct RunsReproduceArgs {
     pub secrets: SecretArgs,
 
     /// Select images by their names in the task instead of the recorded digests, for example if only
-    /// the agent has an image
+    /// the agent has an image; the task of a fork can then read your private images
     #[arg(long)]
     pub image_tags: bool,
 

@@ -12,6 +12,7 @@ use std::process::Command;
 use tenon_confined::ConfinedDir;
 use tenon_worktree::GitDirectories;
 
+use super::checkout_settings::{CheckoutSettings, LineEnds};
 use super::git_copy::{GitCopy, create_temporary_directory};
 use super::git_process::{git_command, read_output};
 use super::project_git::{find_directories, find_working_tree};
@@ -23,6 +24,8 @@ use crate::input::ResolvedPath;
 const MAX_INDEX_BYTES: u64 = 512 << 20;
 /// The mode of a submodule in the output of `git diff --raw`.
 const SUBMODULE_MODE: &str = "160000";
+/// The number of paths in the arguments of one Git command.
+const PATHS_PER_COMMAND: usize = 256;
 
 /// The differences between a commit and a working tree, without the files that Git ignores.
 pub struct CheckoutChanges {
@@ -31,6 +34,8 @@ pub struct CheckoutChanges {
     pub files: BTreeMap<PathBuf, ChangedFile>,
     /// The submodules with another commit, and the untracked repositories.
     pub repositories: Vec<PathBuf>,
+    /// Whether the commit is `HEAD` or one of its ancestors.
+    pub contains_commit: bool,
 }
 
 /// A file or link that differs from the commit.
@@ -39,6 +44,17 @@ pub struct ChangedFile {
     /// The content in the commit. `None` if the file is new, or if a partial clone lacks it.
     pub original: Option<Vec<u8>>,
     pub is_deleted: bool,
+    /// The mode that Git would store for a regular file. `None` if its permissions decide.
+    pub mode: Option<FileMode>,
+    pub line_ends: LineEnds,
+}
+
+/// The mode of a file in a commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FileMode {
+    Plain,
+    Executable,
+    Link,
 }
 
 fn failure(message: String) -> Failure {
@@ -68,17 +84,23 @@ impl CheckoutChanges {
 
 fn compare(original: &GitDirectories, copy: &GitCopy, commit: &str) -> io::Result<CheckoutChanges> {
     copy_index(original, copy.path())?;
+    let settings = CheckoutSettings::read(&original.root);
     let in_checkout = |args: &[&str]| {
-        let settings = ["-c", "core.fsmonitor=false", "-c", "diff.autoRefreshIndex=true"];
-        let mut command = copy.command(&settings);
-        command.arg("-C").arg(&original.root).args(args).env("GIT_WORK_TREE", &original.root);
-        output_of(command)
+        let fixed = ["-c", "core.fsmonitor=false", "-c", "diff.autoRefreshIndex=true"];
+        let mut command = copy.command(&fixed);
+        command.args(&settings.options).args(["--literal-pathspecs", "-C"]).arg(&original.root);
+        command.args(args).env("GIT_WORK_TREE", &original.root);
+        command
     };
-    let root = original.root.clone();
-    let mut changes = CheckoutChanges { root, files: BTreeMap::new(), repositories: Vec::new() };
+    let mut changes = CheckoutChanges {
+        root: original.root.clone(),
+        files: BTreeMap::new(),
+        repositories: Vec::new(),
+        contains_commit: copy.read(&["merge-base", "--is-ancestor", commit, "HEAD"]).is_some(),
+    };
     // To find changed files in a submodule, Git would use the configuration of that submodule.
     let options = ["--raw", "-z", "--no-abbrev", "--no-renames", "--ignore-submodules=dirty"];
-    let listed = in_checkout(&[&["diff"], &options[..], &[commit, "--"]].concat())?;
+    let listed = output_of(in_checkout(&[&["diff"], &options[..], &[commit, "--"]].concat()))?;
     let mut fields = listed.split(|byte| *byte == 0);
     let mut blobs = Vec::new();
     while let (Some(head), Some(path)) = (fields.next(), fields.next()) {
@@ -94,20 +116,44 @@ fn compare(original: &GitDirectories, copy: &GitCopy, commit: &str) -> io::Resul
         if status != "A" {
             blobs.push((path.clone(), old_blob.to_owned()));
         }
-        changes.files.insert(path, ChangedFile { original: None, is_deleted: status == "D" });
+        let mode = match new_mode {
+            "100644" => Some(FileMode::Plain),
+            "100755" => Some(FileMode::Executable),
+            "120000" => Some(FileMode::Link),
+            _ => None,
+        };
+        let is_deleted = status == "D";
+        changes.files.insert(path, ChangedFile { is_deleted, mode, ..ChangedFile::default() });
     }
-    let untracked = in_checkout(&["ls-files", "-z", "--others", "--exclude-standard"])?;
+    let untracked = output_of(in_checkout(&["ls-files", "-z", "--others", "--exclude-standard"]))?;
     for name in untracked.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
         let path = PathBuf::from(OsStr::from_bytes(name));
         if name.ends_with(b"/") {
             changes.repositories.push(path);
         } else {
-            changes.files.entry(path).or_default().is_deleted = false;
+            let mode = (!settings.has_file_modes).then_some(FileMode::Plain);
+            changes.files.insert(path, ChangedFile { mode, ..ChangedFile::default() });
+        }
+    }
+    let paths: Vec<PathBuf> = changes.files.keys().cloned().collect();
+    for paths in paths.chunks(PATHS_PER_COMMAND) {
+        let mut command = in_checkout(&["ls-files", "-z", "--eol", "--cached", "--others", "--"]);
+        command.args(paths);
+        for entry in output_of(command)?.split(|byte| *byte == 0) {
+            let mut parts = entry.splitn(2, |byte| *byte == b'\t');
+            if let (Some(description), Some(path)) = (parts.next(), parts.next())
+                && let Some(file) = changes.files.get_mut(Path::new(OsStr::from_bytes(path)))
+            {
+                file.line_ends = settings.line_ends(&String::from_utf8_lossy(description));
+            }
         }
     }
     let contents = read_blobs(copy, blobs.iter().map(|(_, id)| id.as_str()))?;
     for ((path, _), content) in blobs.into_iter().zip(contents) {
-        changes.files.entry(path).or_default().original = content;
+        let file = changes.files.entry(path).or_default();
+        // A clone converts the committed file in the same way.
+        let line_ends = Some(file.line_ends).filter(|it| *it == LineEnds::CrLf).unwrap_or_default();
+        file.original = content.map(|content| line_ends.convert(content));
     }
     Ok(changes)
 }

@@ -8,6 +8,7 @@
 mod assumed_payload;
 mod checkout;
 mod checkout_changes;
+mod checkout_settings;
 mod ci_environment;
 mod default_runs;
 pub mod git_copy;
@@ -22,7 +23,7 @@ use std::path::Path;
 
 use assumed_payload::UNKNOWN_NUMBER;
 use checkout::{Checkout, PULL_REQUEST_NUMBER};
-pub use checkout_changes::{ChangedFile, CheckoutChanges, merge_versions};
+pub use checkout_changes::{ChangedFile, CheckoutChanges, FileMode, merge_versions};
 use local_library::LocalLibrary;
 use select_runs::{SelectedRuns, select_runs};
 use tenon_intake::as_code::{

@@ -14,7 +14,7 @@ use tenon_confined::{ConfinedDir, descriptor_path};
 use super::note;
 use crate::codes;
 use crate::exit::{Exit, Failure};
-use crate::pipelines_as_code::{ChangedFile, CheckoutChanges, merge_versions};
+use crate::pipelines_as_code::{ChangedFile, CheckoutChanges, FileMode, merge_versions};
 
 /// The maximum size of a changed file.
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -55,6 +55,13 @@ pub fn apply_changes(
         count => format!("applied your changes to {count} files: {}", list(&all)),
     });
     let mut differences = Vec::new();
+    if !changes.contains_commit {
+        differences.push(
+            "your HEAD does not contain the run's commit, so your files can undo the change that \
+             the run has tested"
+                .to_owned(),
+        );
+    }
     if !conflicts.is_empty() {
         differences.push(format!(
             "the merge or an earlier task had also changed {}; your version replaces theirs",
@@ -93,7 +100,7 @@ fn apply_change(
     let present_bytes = present.as_ref().map(|content| &content.bytes);
     let mut is_exact = present_bytes == change.original.as_ref();
     let new = if change.is_deleted { None } else { read(checkout, path)? };
-    let Some(mut new) = new else {
+    let Some(mut new) = new.map(|content| as_pushed(content, change)) else {
         if present.is_some() {
             target.remove_tree(path)?;
             remove_empty_parents(target, path);
@@ -120,6 +127,17 @@ fn apply_change(
         symlink(OsStr::from_bytes(&new.bytes), descriptor_path(&parent).join(name))?;
     }
     Ok(is_exact)
+}
+
+/// Returns what a clone would contain after a push of the file.
+fn as_pushed(content: Content, change: &ChangedFile) -> Content {
+    let mode = match (content.mode, change.mode) {
+        (None, _) | (_, Some(FileMode::Link)) => return Content { mode: None, ..content },
+        (_, Some(FileMode::Plain)) => 0o644,
+        (_, Some(FileMode::Executable)) => 0o755,
+        (Some(mode), None) => mode,
+    };
+    Content { bytes: change.line_ends.convert(content.bytes), mode: Some(mode) }
 }
 
 /// Reads a file or a link. Returns `None` if there is none.
@@ -203,6 +221,40 @@ mod tests {
         assert_eq!(ConfinedDir::open(&path.join("mine")).unwrap().fingerprint(), before);
         assert!(!path.join("marker").exists());
         assert!(apply(path, &"1".repeat(40)).unwrap_err().hint.unwrap().contains("git fetch"));
+    }
+
+    #[test]
+    fn the_settings_of_the_checkout_decide_what_a_push_would_have() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let more = r"ln -s edited link; chmod +x script; printf 'a\r\n' | tee dos >x.bat
+            echo '*.bat text eol=crlf' >.gitattributes; git add .";
+        let commit = shell(path, &CREATE.replace("git add .", more));
+        shell(
+            path,
+            r"cd mine; git config core.fileMode false; git config core.symlinks false
+             git config core.autocrlf true; echo .env >../rules; git config core.excludesFile ../rules
+             git config filter.own.clean 'touch ../marker'; echo 'edited filter=own' >>.gitattributes
+             printf 'b\r\n' | tee edited new dos >script; echo b >x.bat; printf '\0\r\n' >binary
+             printf 'first\r\n' >conflict; chmod +x edited new merged; chmod -x script
+             rm link; printf merged >link; echo secret >.env",
+        );
+
+        assert_eq!(apply(path, &commit).unwrap(), [""; 0]);
+
+        let list = "cd workspace; grep -l \"$(printf '\\r')\" * -s || true
+            find * -type f -perm -100; readlink link; cat edited; test ! -e .env -a ! -e ../marker";
+        assert_eq!(shell(path, list).replace('\n', " "), "binary dos x.bat script merged b");
+    }
+
+    #[test]
+    fn a_checkout_without_the_tested_commit_is_a_difference() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let commit = shell(path, CREATE);
+        shell(path, "cd mine; git -c user.name=t -c user.email=t@example.test commit --amend -m 2");
+
+        assert!(apply(path, &commit).unwrap()[0].contains("does not contain the run's commit"));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use tenon_tekton::v1::{Task, TaskRef, TaskRun};
 
 use super::secrets::GivenSecrets;
 use crate::args::{ReproductionBackend, RunsReproduceArgs};
+use crate::codes;
 use crate::exit::{Exit, Failure};
 
 /// A reproduced task, whose claims are not bound to directories yet.
@@ -37,10 +38,12 @@ fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Failure> {
 }
 
 impl LocalRun {
-    /// Fails if the task needs a Secret that the user has not given.
+    /// Fails if the task needs a Secret that the user has not given, or if a fork could choose an
+    /// image that only the user can read.
     pub fn new(
         id: RunId,
         reproduction: &Reproduction,
+        is_of_fork: bool,
         args: &RunsReproduceArgs,
     ) -> Result<LocalRun, Failure> {
         let mut differences = reproduction.differences.clone();
@@ -51,7 +54,11 @@ impl LocalRun {
         } else if args.image_tags {
             differences.push("images are selected by their names, not by digests".to_owned());
         } else {
-            for image in pin_images(&mut task_run, &reproduction.images) {
+            let unknown = pin_images(&mut task_run, &reproduction.images);
+            if let Some(image) = unknown.first().filter(|_| is_of_fork) {
+                return Err(unknown_image_of_fork(image));
+            }
+            for image in unknown.iter().filter(|image| !image.contains('@')) {
                 differences.push(format!("the agent has recorded no digest of the image {image}"));
             }
         }
@@ -121,6 +128,16 @@ impl LocalRun {
     }
 }
 
+fn unknown_image_of_fork(image: &str) -> Failure {
+    let message = format!(
+        "the task is from a fork, and the agent has recorded no digest of its image {image:?}; the \
+         task could read a private image of yours with this name"
+    );
+    Failure::new(Exit::Usage, message)
+        .code(codes::REPRODUCE_IMAGE)
+        .hint("if the author may read all images that the task names, add --image-tags")
+}
+
 /// Makes the steps and sidecars use the images in `pinned`. Returns the images that it lacks.
 fn pin_images(task_run: &mut TaskRun, pinned: &BTreeMap<String, String>) -> BTreeSet<String> {
     let mut unknown = BTreeSet::new();
@@ -133,9 +150,44 @@ fn pin_images(task_run: &mut TaskRun, pinned: &BTreeMap<String, String>) -> BTre
             let can_be_pulled = reference.contains('@');
             (if can_be_pulled { "IfNotPresent" } else { "Never" }).clone_into(policy);
             image.clone_from(reference);
-        } else if image != NATIVE_IMAGE && !image.contains('@') {
+        } else if image != NATIVE_IMAGE {
             unknown.insert(image.clone());
         }
     }
     unknown
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: RunsReproduceArgs,
+    }
+
+    #[test]
+    fn a_fork_only_gets_the_images_that_the_agent_had() {
+        let refusal = |image: &str, is_of_fork: bool, more: &[&str]| {
+            let task_run = json!({"spec": {"taskSpec": {"steps": [{"image": image}]}}});
+            let reproduction = Reproduction {
+                task_run_json: task_run.to_string(),
+                flags_json: serde_json::to_string(&FeatureFlags::default()).unwrap(),
+                images: [("public".to_owned(), "public@sha256:1".to_owned())].into(),
+                ..Reproduction::default()
+            };
+            let args = Line::parse_from([&["reproduce", "latest"], more].concat()).args;
+            LocalRun::new(RunId::default(), &reproduction, is_of_fork, &args).err()
+        };
+        for image in ["private", "private@sha256:2"] {
+            assert!(refusal(image, true, &[]).unwrap().hint.unwrap().contains("--image-tags"));
+            assert!(refusal(image, true, &["--image-tags"]).is_none());
+            assert!(refusal(image, false, &[]).is_none());
+        }
+        assert!(refusal("public", true, &[]).is_none());
+    }
 }

@@ -57,7 +57,8 @@ pub fn execute_reproduce(
         let reproduction = describe(&remote, &run, args).await?;
         print_introduction(&run, &reproduction, args);
         // Everything that can be refused is checked before the download.
-        let mut local = LocalRun::new(id, &reproduction, args)?;
+        let is_of_fork = run.origin.as_ref().is_some_and(|origin| origin.from_fork);
+        let mut local = LocalRun::new(id, &reproduction, is_of_fork, args)?;
         let changes = args.changes.as_deref().map(|path| find_changes(path, &run)).transpose()?;
         let workspaces = Workspaces::create(state_dir, id, &reproduction, &mut local.task_run)?;
         workspaces.download(&remote, args.quiet).await?;
