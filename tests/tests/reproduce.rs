@@ -111,17 +111,18 @@ fn a_red_pull_request_is_reproduced_examined_and_fixed_in_the_checkout() {
     assert_eq!(fs::read_dir(copies).unwrap().count(), 0);
 }
 
-/// The second row of `test` fails. It gets a Secret directly, in a result and in a param.
+/// The second row of `test` fails. It gets a Secret directly, in a result, in a param and in a
+/// propagated param.
 const WITH_SECRETS: &str = "apiVersion: v1
 kind: Secret
 metadata: {name: npm}
-stringData: {token: token-of-the-cluster, login: login-of-the-cluster, key: key-of-the-cluster}
+stringData: {token: token-of-the-cluster, login: login-of-the-cluster, key: key-of-the-cluster, pin: pin-of-the-cluster}
 ---
 apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: ci}
 spec:
-  params: [{name: key, value: key-of-the-cluster}]
+  params: [{name: key, value: key-of-the-cluster}, {name: pin, value: pin-of-the-cluster}]
   workspaces: [{name: source, volumeClaimTemplate: {spec: {}}}]
   pipelineSpec:
     params: [{name: key}]
@@ -148,6 +149,7 @@ spec:
           env: [{name: TOKEN, valueFrom: {secretKeyRef: {name: npm, key: token}}}]
           script: |
             echo $TOKEN $(params.login) $(params.key) $(cat /workspace/source/state) | tr a-z- A-Z_
+            echo $(params.pin) | tr a-z- A-Z_
             exit $(params.code)
     finally:
     - name: clean
@@ -177,7 +179,7 @@ fn a_submitter_reproduces_a_row_of_a_matrix_with_their_own_secrets() {
     let reproduce = |token: &str, more: &[&str]| {
         let mut command = cluster.command(&["runs", "reproduce", &id]);
         command.args(more).env("TENON_TOKEN", token);
-        command.envs([("A", "my-token"), ("B", "my-login"), ("C", "my-long-key")]);
+        command.envs([("A", "my-token"), ("B", "my-login"), ("C", "my-long-key"), ("D", "my-pin")]);
         finish(command.spawn().unwrap())
     };
     reproduce(&create_token("viewer", "shop"), &[]).expect(3);
@@ -185,13 +187,18 @@ fn a_submitter_reproduces_a_row_of_a_matrix_with_their_own_secrets() {
 
     let developer = create_token("submitter", "shop");
     let refused = reproduce(&developer, &[]).expect(2).stderr;
-    let hint = "--secret npm:key=VARIABLE --secret npm:login=VARIABLE --secret npm:token=VARIABLE";
+    let hint = "--secret npm:login=VARIABLE --secret npm:pin=VARIABLE --secret npm:token=VARIABLE";
     assert!(refused.contains("task test (ci-test-1) needs") && refused.contains(hint), "{refused}");
 
-    let secrets = ["--secret=npm:token=A", "--secret=npm:login=B", "--secret=npm:key=C"];
+    let secrets = [
+        "--secret=npm:token=A",
+        "--secret=npm:login=B",
+        "--secret=npm:key=C",
+        "--secret=npm:pin=D",
+    ];
     let again = reproduce(&developer, &secrets).expect(5).stdout;
     assert!(again.contains("MY_TOKEN MY_LOGIN MY_LONG_KEY BEFORE"), "{again}");
-    assert!(again.contains("exit code 3"), "{again}");
+    assert!(again.contains("MY_PIN") && again.contains("exit code 3"), "{again}");
     let mut search = Command::new("grep");
     search.args(["-rlE", "my-login|my-long-key|of-the-cluster"]);
     let found = search.arg(cluster.tenon.state_dir().join("runs")).output().unwrap();

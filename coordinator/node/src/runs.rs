@@ -2,6 +2,7 @@
 
 mod reproduction;
 mod rerun_files;
+pub(crate) mod written_credentials;
 
 use serde_json::Value;
 use tenon_common::rerun::tasks_with_secret_results;

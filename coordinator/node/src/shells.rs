@@ -2,8 +2,10 @@
 //! of its run.
 //!
 //! A shell for an ended run has copies of the workspaces, and reports nothing. It can therefore change
-//! no claim, cache or status. Submitters can download these files anyway, so only the credentials of
-//! the task itself decide whether they may open it.
+//! no claim, cache or status. Submitters may open it unless the task or its files can contain
+//! credentials.
+
+use std::collections::BTreeMap;
 
 use tenon_common::ended_run::{EndedRun, task_runs};
 use tenon_common::rerun::StoredRunInput;
@@ -22,6 +24,7 @@ use super::Handle;
 use super::documents::document;
 use super::membership::stopping_error;
 use super::origins::trusted_origin;
+use super::runs::written_credentials::has_id_token;
 
 impl Handle {
     /// Returns the data that an agent needs to open a shell in the environment of an earlier
@@ -45,8 +48,8 @@ impl Handle {
         let deny = |why: &str| {
             let message = format!("{why}, so only an operator can open this shell");
             Fault::new(codes::DENIED_REPOSITORY_SECRETS, message).hint(format!(
-                "ask an operator of the namespace {}, or repeat a failed task on your machine \
-                 with `tenon runs reproduce {run}`",
+                "ask an operator of the namespace {}; unless a task with credentials could write \
+                 to its files, you can repeat a task with `tenon runs reproduce {run}`",
                 origin.namespace
             ))
         };
@@ -118,12 +121,16 @@ impl Handle {
             });
             claims.collect()
         });
+        let snapshots: BTreeMap<String, String> = saved.ok_or_else(stopping_error)?;
+        if is_restricted && let Some(why) = self.find_written_credentials(run, snapshots.clone())? {
+            return Err(deny(&why));
+        }
         let left =
             configuration.left.into_iter().map(|(path, content)| ShellFile { path, content });
         Ok(ShellOrder {
             task: Some(configuration.task),
             left: left.collect(),
-            snapshots: saved.ok_or_else(stopping_error)?,
+            snapshots: snapshots.into_iter().collect(),
             request: None,
         })
     }
@@ -140,9 +147,7 @@ fn find_credentials(
     if let Some(name) = materials.select_secret_names(&in_containers, &[]).first() {
         return Ok(Some(format!("the Secret {name}")));
     }
-    let projected = pod.volumes.iter().filter_map(|volume| volume.projected.as_ref());
-    let mut sources = projected.flat_map(|projected| &projected.sources);
-    if sources.any(|source| source.service_account_token.is_some()) {
+    if has_id_token(pod) {
         return Ok(Some("an ID token".to_owned()));
     }
     if serde_json::to_string(task_run).map_err(Fault::internal)?.contains(HIDDEN_SECRET_MARK) {

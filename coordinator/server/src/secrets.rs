@@ -218,10 +218,15 @@ impl Api {
             return Ok(false);
         }
         self.node.check_credentials_of(run).await?;
-        Ok(match as_operator(&context.caller) {
-            Ok(operator) => self.check_run_visible(&operator, run).await.is_err(),
-            Err(_) => true,
-        })
+        Ok(!self.is_operator_of(run, context).await)
+    }
+
+    /// Returns whether the caller is an operator in the namespace of a run.
+    pub(super) async fn is_operator_of(&self, run: RunId, context: &RequestContext) -> bool {
+        match as_operator(&context.caller) {
+            Ok(operator) => self.check_run_visible(&operator, run).await.is_ok(),
+            Err(_) => false,
+        }
     }
 
     /// Determines the namespace or repository that a request refers to. Fails if the caller has no

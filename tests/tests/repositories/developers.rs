@@ -41,6 +41,26 @@ const WITH_SECRET: &str = "      runAfter: [announce]
       params: [{name: url, value: $(tasks.publish.results.url)}]
       taskSpec: {params: [{name: url}], steps: [{name: s, image: busybox, script: 'true'}]}
 ";
+/// The Secret is in the workspace between the tasks `login` and `logout`.
+const WITH_LOGIN: &str = "    - name: login
+      runAfter: [test]
+      workspaces: [{name: source}]
+      taskSpec:
+        workspaces: [{name: source}]
+        steps: [{image: busybox, envFrom: [{secretRef: {name: deploy}}], script: echo $token >$(workspaces.source.path)/key}]
+    - name: deploy
+      runAfter: [login]
+      workspaces: [{name: source}]
+      taskSpec:
+        workspaces: [{name: source}]
+        steps: [{image: busybox, script: cat $(workspaces.source.path)/key; false}]
+    finally:
+    - name: logout
+      workspaces: [{name: source}]
+      taskSpec:
+        workspaces: [{name: source}]
+        steps: [{image: busybox, script: rm $(workspaces.source.path)/key}]
+";
 
 /// Sends a webhook to the test's own coordinator, whose certificate is from the cluster's CA.
 fn deliver(url: &str, app: &Repository<'_>, event: &str, body: &Value) {
@@ -127,4 +147,20 @@ fn a_developer_debugs_the_tasks_of_a_pull_request_that_have_no_credentials() {
     let commit = app.commit("main", &[("state", "broken\n")], "Break it");
     deliver(&node.url, &app, "push", &app.push("main", &"0".repeat(40), &commit));
     assert_refused(&format!("shell {} test -- true", wait_for_red(&commit)), "operator");
+
+    let file = format!("{RUN}{WITH_LOGIN}");
+    let files = [(".tekton/ci.yaml", file.as_str()), ("state", "fixed\n")];
+    let next = app.commit("main", &files, "Deploy it");
+    deliver(&node.url, &app, "push", &app.push("main", &commit, &next));
+    let reproduce =
+        |run: &str, task: &str| format!("runs reproduce {run} --backend host --task {task}");
+    let run = wait_for_red(&next);
+    ask(&developer, &reproduce(&run, "test")).expect(0);
+    assert_refused(&reproduce(&run, "deploy"), "login had the Secret deploy");
+    assert!(ask(&admin, &reproduce(&run, "deploy")).expect(5).stdout.contains("production-token"));
+    // A rerun keeps the files of `login` without running it.
+    ask(&admin, &format!("runs rerun {run} --from-failed"));
+    let rerun = wait_for_red(&next);
+    assert_ne!(rerun, run);
+    assert_refused(&reproduce(&rerun, "deploy"), "login had the Secret deploy");
 }

@@ -19,6 +19,13 @@ impl Api {
         self.check_run_visible(&context.caller, run).await?;
         let describe = self.node.describe_reproduction(run, request.task);
         let reproduction = self.before_deadline(&context, describe).await?;
+        let find = self.node.find_reproduction_refusal(run, &reproduction);
+        if let Some(refusal) = self.before_deadline(&context, find).await? {
+            if !self.is_operator_of(run, &context).await {
+                return Err(refusal);
+            }
+            self.node.check_credentials_of(run).await?;
+        }
         // The state only assigns the final snapshots of a run to its namespace.
         if let Some(holder) = restricted_holder(&context.caller) {
             for id in parse_snapshots(reproduction.claims.iter().map(|claim| &claim.snapshot)) {

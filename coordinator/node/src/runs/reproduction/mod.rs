@@ -25,6 +25,7 @@ use crate::{Handle, blocking};
 pub(super) use select_task::has_failed;
 use select_task::select_task;
 use task_run::FirstAttempt;
+pub(super) use task_run::plan_pod;
 
 /// The run of a reproduced task.
 struct ReproducedRun {
@@ -54,6 +55,26 @@ impl Handle {
             }
         }
         Ok(reproduction)
+    }
+
+    /// Returns the error for a submitter if only operators may get the files of a reproduction.
+    pub async fn find_reproduction_refusal(
+        &self,
+        run: RunId,
+        reproduction: &Reproduction,
+    ) -> Result<Option<Fault>> {
+        let saved = reproduction.claims.iter().filter(|claim| !claim.snapshot.is_empty());
+        let snapshots = saved.map(|claim| (claim.name.clone(), claim.snapshot.clone())).collect();
+        let handle = self.clone();
+        let why = blocking(move || handle.find_written_credentials(run, snapshots)).await?;
+        Ok(why.map(|why| {
+            let message =
+                format!("only an operator can reproduce task {}: {why}", reproduction.task);
+            Fault::new(codes::DENIED_REPOSITORY_SECRETS, message).hint(
+                "ask an operator of the run's namespace, or check out the commit and use \
+                 `tenon run --server ''`",
+            )
+        }))
     }
 
     fn read_reproduction(&self, id: RunId, wanted: &str) -> Result<Reproduction> {
@@ -86,7 +107,8 @@ impl Handle {
         for name in attempt.pod.claims().into_keys().filter(|name| !is_restored(name)) {
             differences.push(format!("claim {name} is not a workspace, and starts empty"));
         }
-        let task_run_json = secrets::to_json_without_secrets(&local, &materials)?;
+        let task_run_json =
+            secrets::to_json_without_secrets(&local, &run.submission.run, &materials)?;
         let placeholders = secrets::describe_placeholders(&task, &task_run_json, &materials)?;
         let account = attempt.service_account.map(serde_json::to_string).transpose();
         Ok(Reproduction {

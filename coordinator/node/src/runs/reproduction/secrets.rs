@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use tenon_engine::RunObject;
 use tenon_fault::{Fault, Result};
 use tenon_intake::RunMaterials;
 use tenon_proto::control::v1::{ReproductionPlaceholder, ReproductionSecret};
@@ -107,14 +108,19 @@ fn keys_of(secret: &Secret) -> Vec<String> {
     keys.cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Serializes a TaskRun. The secret values in its params, which a submitter has passed as text,
-/// become placeholders like those in results.
+/// Serializes a TaskRun. The secret values in its params and in those that its run propagates,
+/// which a submitter has passed as text, become placeholders like those in results.
 pub(super) fn to_json_without_secrets(
     task_run: &TaskRun,
+    run: &RunObject,
     materials: &RunMaterials,
 ) -> Result<String> {
     let mut json = serde_json::to_value(task_run).map_err(Fault::internal)?;
-    let params = task_run.spec.params.iter().flat_map(|param| match &param.value {
+    let of_run = match run {
+        RunObject::PipelineRun(run) => &run.spec.params,
+        RunObject::TaskRun(run) => &run.spec.params,
+    };
+    let params = task_run.spec.params.iter().chain(of_run).flat_map(|param| match &param.value {
         ParamValue::String(text) => vec![text],
         ParamValue::Array(items) => items.iter().collect(),
         ParamValue::Object(entries) => entries.values().collect(),

@@ -16,6 +16,7 @@ use tenon_tekton::pod::{NATIVE_IMAGE, PlanInput, Pod, claim_templates, plan};
 use tenon_tekton::v1::{TaskRun, TaskRunSpec, TaskRunStatus, TaskSpec};
 
 use super::not_reproducible;
+use crate::runs::written_credentials::has_id_token;
 
 /// The prefixes of the labels and annotations that only concern the run on the cluster.
 const CLUSTER_KEYS: [&str; 7] = [
@@ -41,6 +42,34 @@ pub(super) struct FirstAttempt<'a> {
     pub pod: Pod,
 }
 
+fn find_service_account<'a>(
+    task_run: &TaskRun,
+    submission: &'a Submission,
+) -> Option<&'a ServiceAccount> {
+    let name = task_run.spec.service_account_name.as_str();
+    submission.service_accounts.get(if name.is_empty() { "default" } else { name })
+}
+
+/// Creates the Pod of a TaskRun from the Task in its status, or says why this is not possible.
+pub(crate) fn plan_pod(
+    task_run: &TaskRun,
+    task_spec: &TaskSpec,
+    submission: &Submission,
+) -> std::result::Result<Pod, String> {
+    let planned = plan(&PlanInput {
+        task_run,
+        task_spec,
+        task_name: &task_run.metadata.name,
+        step_actions: &BTreeMap::new(),
+        service_account: find_service_account(task_run, submission),
+        retry_count: 0,
+        run_uid: &task_run.metadata.uid,
+        flags: &submission.flags,
+        budget: &Budget::new(),
+    });
+    planned.map(|planned| planned.pod).map_err(|why| why.message)
+}
+
 impl<'a> FirstAttempt<'a> {
     /// Fails unless an agent has received the attempt.
     pub fn new(
@@ -54,23 +83,9 @@ impl<'a> FirstAttempt<'a> {
             let hint = format!("`tenon runs explain {}` shows the reason", submission.run_id);
             return Err(not_reproducible(task, "no agent has executed it").hint(hint));
         };
-        let account = match task_run.spec.service_account_name.as_str() {
-            "" => "default",
-            name => name,
-        };
-        let service_account = submission.service_accounts.get(account);
-        let planned = plan(&PlanInput {
-            task_run,
-            task_spec: spec,
-            task_name: &task_run.metadata.name,
-            step_actions: &BTreeMap::new(),
-            service_account,
-            retry_count: 0,
-            run_uid: &task_run.metadata.uid,
-            flags: &submission.flags,
-            budget: &Budget::new(),
-        });
-        let pod = planned.map_err(|why| not_reproducible(task, &why.message))?.pod;
+        let service_account = find_service_account(task_run, submission);
+        let pod =
+            plan_pod(task_run, spec, submission).map_err(|why| not_reproducible(task, &why))?;
         Ok(FirstAttempt { task_run, status, spec, service_account, pod })
     }
 
@@ -129,9 +144,7 @@ impl<'a> FirstAttempt<'a> {
                 differences.push("the task selects its agents by their labels".to_owned());
             }
         }
-        let projected = self.pod.volumes.iter().filter_map(|volume| volume.projected.as_ref());
-        let mut sources = projected.flat_map(|projected| &projected.sources);
-        if sources.any(|source| source.service_account_token.is_some()) {
+        if has_id_token(&self.pod) {
             differences.push("the task gets no ID token of the cluster".to_owned());
         }
         let metadata = self.to_local_metadata(submission, &mut differences);
