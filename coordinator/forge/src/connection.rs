@@ -128,6 +128,21 @@ impl Connection {
         (!matches_any(&self.excluded, path)).then_some(namespace)
     }
 
+    /// Returns why a selected repository is not added automatically. The pipelines of a mirror or
+    /// fork may be a stranger's, so an operator must name it.
+    pub fn find_obstacle_to_add(&self, listed: &ListedRepository) -> Option<String> {
+        let kind = if listed.is_mirror { "mirror" } else { listed.is_fork.then_some("fork")? };
+        // A path contains no `*`.
+        let is_named = self.rules.iter().any(|rule| listed.has_path(&rule.pattern));
+        (!is_named).then(|| {
+            format!(
+                "it is a {kind}, so its pipelines come from another repository; if you trust \
+                 that, add --select '{}' to the connection's patterns",
+                listed.path
+            )
+        })
+    }
+
     /// Returns a repository that has the server and the credentials of the connection, for
     /// functions that need nothing else.
     pub fn to_placeholder(&self) -> Repository {
@@ -176,7 +191,7 @@ impl Connection {
 
     /// Makes a repository a member, and drops its own credentials. It keeps its name, namespace and
     /// time of creation, to which its runs and Secrets refer.
-    pub fn admit(&self, repository: Repository, listed: &ListedRepository) -> Repository {
+    pub fn admit(&self, mut repository: Repository, listed: &ListedRepository) -> Repository {
         let membership = Membership {
             connection: self.name.clone(),
             connection_created_ms: self.created_ms,
@@ -185,6 +200,10 @@ impl Connection {
             address: self.url.clone(),
             is_replaced: false,
         };
+        // The operator of a namespace may have granted them, but only for another App.
+        if self.membership_of(&repository).is_none() && repository.app != self.app {
+            repository.run_permissions.clear();
+        }
         Repository {
             url: self.repository_url(&listed.path),
             forge: self.forge,

@@ -275,17 +275,22 @@ impl Handle {
         schedule.message.clear();
         let key =
             IdempotencyKey { key: schedule.key(planned), request: IDEMPOTENCY_REQUEST.to_owned() };
-        let mut started = self.start_schedule(schedule, Some(key.clone())).await;
+        let mut started = self.start_unless_archived(schedule, key.clone()).await;
         let is_unreadable = |fault: &Fault| fault.code() == codes::UNAVAILABLE_REPOSITORY;
         for retry in 0..MAX_FETCH_RETRIES {
             if !started.as_ref().is_err_and(is_unreadable) {
                 break;
             }
             tokio::time::sleep(FETCH_BACKOFF.delay(retry)).await;
-            started = self.start_schedule(schedule, Some(key.clone())).await;
+            started = self.start_unless_archived(schedule, key.clone()).await;
         }
         let run = match started {
-            Ok(started) => started.run,
+            Ok(Some(started)) => started.run,
+            Ok(None) => {
+                "the repository is archived or marked for deletion"
+                    .clone_into(&mut schedule.message);
+                return Ok(());
+            }
             Err(fault)
                 if [codes::CONFLICT_RUN_ACTIVE, codes::DEADLINE_DELIVERY]
                     .contains(&fault.code()) =>
@@ -317,6 +322,23 @@ impl Handle {
         Ok(())
     }
 
+    /// Like [`Handle::start_schedule`], but skips a schedule that an archived repository declares.
+    /// Nobody can remove it from the files.
+    async fn start_unless_archived(
+        &self,
+        schedule: &Schedule,
+        key: IdempotencyKey,
+    ) -> Result<Option<StartedRun>> {
+        let Some(source) = &schedule.source else {
+            return self.start_schedule(schedule, Some(key)).await.map(Some);
+        };
+        let revision = self.fetch_source(schedule, source).await?;
+        if revision.is_archived && schedule.declaration.is_some() {
+            return Ok(None);
+        }
+        self.start_source(schedule, source, &revision, Some(key)).await.map(Some)
+    }
+
     /// Starts a run of a schedule, according to its policy for overlapping runs. The caller must store
     /// the run in the schedule.
     pub async fn start_schedule(
@@ -324,15 +346,12 @@ impl Handle {
         schedule: &Schedule,
         key: Option<IdempotencyKey>,
     ) -> Result<StartedRun> {
-        let starter = Starter::new(StarterKind::Schedule, &schedule.name);
-        let params = schedule.params.clone();
         if let Some(source) = &schedule.source {
             let revision = self.fetch_source(schedule, source).await?;
-            self.handle_overlap(schedule).await?;
-            let (pipeline, is_operator) = (source.pipeline.clone(), source.is_from_operator);
-            let request = StartRequest { pipeline, params, is_operator, starter, key };
-            return self.start_revision(&revision, &request).await;
+            return self.start_source(schedule, source, &revision, key).await;
         }
+        let starter = Starter::new(StarterKind::Schedule, &schedule.name);
+        let params = schedule.params.clone();
         self.handle_overlap(schedule).await?;
         if let Some(post) = &schedule.post {
             return self.post_schedule(schedule, post, key.map(|key| key.key)).await;
@@ -347,6 +366,25 @@ impl Handle {
         let run = self.prepare_single_run(request, &schedule.namespace, secrets, [].into()).await?;
         let origin = VerifiedOrigin::manual(&schedule.namespace, starter);
         self.submit_run(Box::new(run), origin, key, false, Instant::now() + CHANGE_TIMEOUT).await
+    }
+
+    /// Starts a run from the fetched branch that a schedule follows.
+    async fn start_source(
+        &self,
+        schedule: &Schedule,
+        source: &RepositorySource,
+        revision: &RepositoryRevision,
+        key: Option<IdempotencyKey>,
+    ) -> Result<StartedRun> {
+        self.handle_overlap(schedule).await?;
+        let request = StartRequest {
+            pipeline: source.pipeline.clone(),
+            params: schedule.params.clone(),
+            is_operator: source.is_from_operator,
+            starter: Starter::new(StarterKind::Schedule, &schedule.name),
+            key,
+        };
+        self.start_revision(revision, &request).await
     }
 
     /// Fetches the branch that a schedule follows.

@@ -43,6 +43,8 @@ PASSWORD_HASH_ALGO = pbkdf2$2$50
 [webhook]
 ALLOWED_HOST_LIST = loopback
 DELIVER_TIMEOUT = 60
+[migrations]
+ALLOW_LOCALNETWORKS = true
 [queue]
 TYPE = channel
 [indexer]

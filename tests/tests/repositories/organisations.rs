@@ -138,6 +138,8 @@ fn a_company_connects_its_organisation_on_gitea_once() {
     one_command_adds_the_repositories_with_pipelines(&company);
     an_existing_repository_joins_with_its_secret(&company);
     the_first_push_of_a_new_repository_starts_a_run(&company);
+    a_mirror_or_fork_is_not_added(&company);
+    annotations_only_read_shared_repositories(&company);
     only_the_checkout_can_use_the_token_of_the_connection(&company);
     an_operator_gives_runs_their_own_token(&company);
     one_command_replaces_the_token_and_the_address(&company);
@@ -160,6 +162,8 @@ fn one_command_adds_the_repositories_with_pipelines(company: &Company) {
 
     let refused = company.tenon("orgs add GITEA/acme --token-file wrong").stderr;
     assert!(refused.contains("status 401"), "{refused}");
+    let refused = company.tenon("orgs add GITEA/olga --token-file token").stderr;
+    assert!(refused.contains("personal accounts are not supported"), "{refused}");
     assert_eq!(company.fleet.json(&["orgs", "list"]), json!([]));
 
     company.tenon("orgs add GITEA/acme --token-file token --select web-*=web --select *").expect(0);
@@ -224,6 +228,43 @@ fn an_operator_gives_runs_their_own_token(company: &Company) {
     company.wait_for_success("new", &company.push("new"));
 }
 
+fn a_mirror_or_fork_is_not_added(company: &Company) {
+    let Company { gitea, fleet } = company;
+    gitea.call("olga", "POST /user/repos", &json!({"name": "tool", "default_branch": "main"}));
+    let work = fleet.tenon.dir().join("work/new");
+    git(&work, &["push", "--quiet", &gitea.push_url("olga", "olga/tool"), "main"]);
+    let source = format!("{}/olga/tool.git", gitea.url);
+    let mirror =
+        json!({"clone_addr": source, "repo_name": "copy", "repo_owner": "acme", "mirror": true});
+    gitea.call("olga", "POST /repos/migrate", &mirror);
+    gitea.call("olga", "POST /repos/olga/tool/forks", &json!({"organization": "acme"}));
+    git(&work, &["push", "--quiet", &gitea.push_url("olga", "acme/tool"), "main:other"]);
+    // Gitea sends this webhook after that of the fork.
+    company.wait_for_success("new", &company.push("new"));
+    company.tenon("orgs update acme").expect(0);
+    let skipped = show(fleet)["skipped"].to_string();
+    assert!(skipped.contains("is a mirror") && skipped.contains("is a fork"), "{skipped}");
+    gitea.call("olga", "DELETE /repos/acme/tool", &Value::Null);
+}
+
+fn annotations_only_read_shared_repositories(company: &Company) {
+    let task = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: t}, \
+        spec: {steps: [{image: busybox, script: 'true'}]}}";
+    company.fleet.tenon.file("work/notes/task.yaml", task);
+    company.push("notes");
+    let url = format!("{}/acme/notes/src/branch/main/task.yaml", company.gitea.url);
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun",
+        "metadata": {"name": "peek", "annotations": {"pipelinesascode.tekton.dev/task": url}},
+        "spec": {"pipelineSpec": {"tasks": [{"name": "t", "taskRef": {"name": "t"}}]}}});
+    company.fleet.tenon.file("work/web-app/.tekton/peek.yaml", &run.to_string());
+    company.push("web-app");
+    let refused = company.tenon("repos start web-app peek").stderr;
+    assert!(refused.contains("invalid/repository-files"), "{refused}");
+    company.tenon("orgs update acme --share notes").expect(0);
+    company.tenon("repos start web-app peek").expect(0);
+    company.tenon("orgs update acme --unshare notes").expect(0);
+}
+
 fn one_command_replaces_the_token_and_the_address(company: &Company) {
     let token = company.gitea.create_token("olga", &["write:organization", "write:repository"]);
     company.fleet.tenon.file("token", &token);
@@ -254,9 +295,12 @@ fn a_missed_webhook_is_noticed(company: &Company) {
 }
 
 fn a_new_repository_does_not_inherit_the_secrets_of_a_deleted_one(company: &Company) {
+    company.tenon("orgs update acme --poll 5m").expect(0);
     company.gitea.call("olga", "DELETE /repos/acme/shop", &Value::Null);
     company.create("shop", ".tekton/ci.yaml");
-    let report = company.tenon("orgs update acme --join --poll 5m").expect(0).stdout;
+    let before_listing = company.tenon("repos start store").stderr;
+    assert!(before_listing.contains("leads to another repository"), "{before_listing}");
+    let report = company.tenon("orgs update acme --join").expect(0).stdout;
     assert!(report.contains("belong to an earlier repository"), "{report}");
     assert!(company.tenon("repos start store").stderr.contains("must not get the Secrets"));
     assert!(company.has_secret());
@@ -307,6 +351,7 @@ fn the_webhook_of_a_github_app_outlives_its_repository_and_finds_new_ones() {
     let change = world.forge.asked().into_iter().rfind(|sent| sent.path.ends_with("/hook/config"));
     assert!(String::from_utf8_lossy(&change.unwrap().body).contains("/v1/hooks/connections/o"));
     world.knows("/api/v3/repos/o/new/contents/.tekton", "[{}]");
+    world.knows("/api/v3/repos/o/new", r#"{"id": 2, "full_name": "o/new"}"#);
     assert_eq!(push(&app, 1, "connections/o"), ["ci"]);
     assert_eq!(push(&new, 2, "connections/o"), ["ci"]);
 }
@@ -340,6 +385,12 @@ fn an_idle_gitlab_group_is_only_listed_and_a_failed_listing_removes_nothing() {
             "/api/v4/personal_access_tokens/self" => reply(200, r#"{"expires_at": "2999-01-01"}"#),
             "/api/v4/groups/acme/hooks" => reply(403, "{}"),
             path if path.ends_with("/repository/tree") => reply(200, "[{}]"),
+            path if path.ends_with("app") => {
+                reply(200, r#"{"id": 1, "path_with_namespace": "acme/app"}"#)
+            }
+            path if path.ends_with("api") => {
+                reply(200, r#"{"id": 2, "path_with_namespace": "acme/team/api"}"#)
+            }
             path if path.starts_with("/api/") => reply(200, "[]"),
             _ => crate::resolvers::server::git(&served, sent),
         }

@@ -22,7 +22,11 @@ pub struct ListedRepository {
     pub id: u64,
     /// The path, relative to the organisation.
     pub path: String,
+    /// Whether the repository is archived, or marked for deletion.
     pub is_archived: bool,
+    /// Whether the forge pulls its commits from another repository.
+    pub is_mirror: bool,
+    pub is_fork: bool,
     /// A value that changes with pushes, and with the number of open pull requests.
     pub stamp: String,
     /// The time of the latest activity in RFC 3339 format, for GitLab only.
@@ -42,6 +46,13 @@ struct Item {
     #[serde(alias = "path_with_namespace")]
     full_name: String,
     archived: Option<bool>,
+    marked_for_deletion_on: Option<IgnoredAny>,
+    /// The same in earlier releases of GitLab.
+    marked_for_deletion_at: Option<IgnoredAny>,
+    mirror: Option<bool>,
+    mirror_url: Option<String>,
+    fork: Option<bool>,
+    forked_from_project: Option<IgnoredAny>,
     empty: Option<bool>,
     pushed_at: Option<String>,
     updated_at: Option<String>,
@@ -111,28 +122,55 @@ impl<'a> OrganisationApi<'a> {
         } else {
             serde_json::from_slice(body).ok()?
         };
-        let convert = |item: Item| {
-            let times = [&item.pushed_at, &item.updated_at, &item.last_activity_at];
-            let state = json!([times, item.empty, item.open_pr_counter, item.open_issues_count]);
-            Some(ListedRepository {
-                id: item.id,
-                path: self.relative_path(&item.full_name)?,
-                is_archived: item.archived == Some(true),
-                stamp: hash(state.to_string().as_bytes()).chars().take(12).collect(),
-                last_activity: item.last_activity_at,
-            })
-        };
-        Some(items.into_iter().filter_map(convert).collect())
+        Some(items.into_iter().filter_map(|item| self.convert(item)).collect())
+    }
+
+    /// Builds the request that describes the repository at a path.
+    pub fn build_repository_call(&self, path: &str) -> ApiCall {
+        self.get(self.repository_url(path))
+    }
+
+    /// Parses the response to [`Self::build_repository_call`]. Returns `None` for a repository of
+    /// another owner, to which the forge redirects after a transfer.
+    pub fn parse_repository(&self, body: &[u8]) -> serde_json::Result<Option<ListedRepository>> {
+        Ok(self.convert(serde_json::from_slice(body)?))
+    }
+
+    fn convert(&self, item: Item) -> Option<ListedRepository> {
+        let is_mirror =
+            item.mirror == Some(true) || item.mirror_url.is_some_and(|url| !url.is_empty());
+        let is_fork = item.fork == Some(true) || item.forked_from_project.is_some();
+        let times = [&item.pushed_at, &item.updated_at, &item.last_activity_at];
+        let counts = [item.open_pr_counter, item.open_issues_count];
+        let state = json!([times, item.empty, counts, is_mirror, is_fork]);
+        Some(ListedRepository {
+            id: item.id,
+            path: self.relative_path(&item.full_name)?,
+            is_archived: item.archived == Some(true)
+                || item.marked_for_deletion_on.or(item.marked_for_deletion_at).is_some(),
+            is_mirror,
+            is_fork,
+            stamp: hash(state.to_string().as_bytes()).chars().take(12).collect(),
+            last_activity: item.last_activity_at,
+        })
+    }
+
+    fn repository_url(&self, path: &str) -> String {
+        let (url, full_name) = (&self.api.url, format!("{}/{path}", self.owner));
+        if self.api.forge == Forge::GitLab {
+            format!("{url}/projects/{}", utf8_percent_encode(&full_name, NON_ALPHANUMERIC))
+        } else {
+            format!("{url}/repos/{full_name}")
+        }
     }
 
     /// Builds the request for the directory `.tekton` in a commit, or else on the main branch.
     pub fn build_pipeline_files_call(&self, path: &str, commit: Option<&str>) -> ApiCall {
-        let (url, full_name) = (&self.api.url, format!("{}/{path}", self.owner));
+        let url = self.repository_url(path);
         let (start, separator) = if self.api.forge == Forge::GitLab {
-            let project = utf8_percent_encode(&full_name, NON_ALPHANUMERIC);
-            (format!("{url}/projects/{project}/repository/tree?path=.tekton&per_page=1"), '&')
+            (format!("{url}/repository/tree?path=.tekton&per_page=1"), '&')
         } else {
-            (format!("{url}/repos/{full_name}/contents/.tekton"), '?')
+            (format!("{url}/contents/.tekton"), '?')
         };
         self.get(match commit {
             Some(id) => {

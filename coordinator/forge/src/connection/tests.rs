@@ -136,3 +136,39 @@ fn the_token_of_a_connection_only_serves_the_member_and_the_shared_repositories(
     assert_eq!(tokens(None), "none token token none");
     assert_eq!(tokens(Some("run")), "run token token run");
 }
+
+#[test]
+fn a_mirror_or_fork_is_only_added_if_a_pattern_names_it() {
+    let mut naming = acme();
+    naming.rules.push(SelectionRule { pattern: "Lib".to_owned(), namespace: None });
+    let placeholder = naming.to_placeholder();
+    let api = OrganisationApi::new(&placeholder).unwrap();
+    for (fields, kind, is_archived) in [
+        (r#""mirror": true"#, Some("mirror"), false),
+        (r#""mirror_url": "https://other.test/lib""#, Some("mirror"), false),
+        (r#""fork": true"#, Some("fork"), false),
+        (r#""forked_from_project": {"id": 1}"#, Some("fork"), false),
+        (r#""fork": false, "mirror_url": null, "marked_for_deletion_on": null"#, None, false),
+        (r#""archived": true"#, None, true),
+        (r#""marked_for_deletion_on": "2027-01-01""#, None, true),
+    ] {
+        let body = format!(r#"{{"id": 7, "full_name": "acme/lib", {fields}}}"#);
+        let listed = api.parse_repository(body.as_bytes()).unwrap().unwrap();
+        let obstacle = acme().find_obstacle_to_add(&listed);
+        assert_eq!(obstacle.as_ref().and_then(|why| why.split([' ', ',']).nth(3)), kind, "{body}");
+        assert_eq!((naming.find_obstacle_to_add(&listed), listed.is_archived), (None, is_archived));
+    }
+    assert_eq!(api.parse_repository(br#"{"id": 7, "full_name": "eve/lib"}"#).unwrap(), None);
+}
+
+#[test]
+fn permissions_for_another_app_end_when_a_repository_joins() {
+    let app = |key: &str| Some(App { key: key.to_owned(), ..App::default() });
+    let connection = Connection { app: app("real"), ..acme() };
+    for (key, count) in [("real", 1), ("other", 0)] {
+        let mut own = Repository { app: app(key), ..Repository::default() };
+        own.set_run_permission("contents=write").unwrap();
+        let joined = connection.admit(own, &listed(7, "app"));
+        assert_eq!(connection.admit(joined, &listed(7, "shop")).run_permissions.len(), count);
+    }
+}

@@ -186,6 +186,7 @@ impl RepositoryWorker {
         if !is_usable {
             self.compare_heads(repository, &later.branches, PollScope::Baseline).await?;
         } else if has_changed {
+            self.handle.confirm_member(repository).await?;
             self.report_missed_pushes(repository, &earlier, &later, version).await?;
         } else {
             self.compare_heads(repository, &later.branches, PollScope::All).await?;

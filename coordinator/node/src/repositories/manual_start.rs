@@ -80,6 +80,8 @@ pub struct RepositoryRevision {
     sources: Vec<Source>,
     /// Whether only operators may set params.
     is_protected: bool,
+    /// Whether the repository is a member of a connection, and archived or marked for deletion.
+    pub(crate) is_archived: bool,
     /// The slot is kept while the files are parsed, which limits the memory for them.
     _slot: Permit,
 }
@@ -282,6 +284,8 @@ impl Handle {
             Fault::new(codes::INVALID_GIT_REF, message).field("gitRef")
         })?;
         let sources = checkout.read_pipeline_files().await.map_err(&unreadable)?;
+        let member = self.confirm_member(&repository).await;
+        let member = member.map_err(to_fault(codes::INVALID_REPOSITORY_ACCESS))?;
         let git_ref = push.full_ref();
         let limits = self.read_secret_limits(&repository.name).await?;
         let limits = limits.iter().map(|(_, limits)| limits);
@@ -296,6 +300,7 @@ impl Handle {
             main_branch,
             sources,
             is_protected,
+            is_archived: member.is_some_and(|member| member.is_archived),
             _slot: slot,
         })
     }

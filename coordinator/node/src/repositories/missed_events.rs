@@ -117,6 +117,9 @@ impl RepositoryWorker {
         missed: Vec<Delivery>,
     ) -> Result<(), StepError> {
         let name = &repository.name;
+        if !missed.is_empty() {
+            self.handle.confirm_member(repository).await?;
+        }
         let mut stored = 0;
         for mut delivery in missed {
             let is_reported = self.with_queue(name, |queue| {

@@ -178,6 +178,8 @@ impl RepositoryWorker {
         if event.commit.is_empty() || event.target_branch.is_empty() {
             let current =
                 fetch_request(&self.client, store.repository, store.forge, number).await?;
+            // The webhook has proved the repository of the comment, but not that of this commit.
+            self.handle.confirm_member(store.repository).await?;
             return Ok(current.inspect(|current| current.complete_comment(event)));
         }
         let lacks_fields = delivery.payload.is_none()

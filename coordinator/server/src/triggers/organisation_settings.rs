@@ -58,7 +58,7 @@ fn apply_address(connection: &mut Connection, request: &AddConnectionRequest) ->
     if request.url.is_empty() && !connection.url.is_empty() {
         return Ok(());
     }
-    let url = check_url(&request.url)?;
+    let url = remove_page_prefix(check_url(&request.url)?);
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
     if !rest.is_some_and(|rest| rest.contains('/') && !rest.contains(['?', '#'])) {
         return Err(Fault::new(codes::INVALID_URL, format!("{url} names no organisation"))
@@ -80,6 +80,14 @@ fn apply_address(connection: &mut Connection, request: &AddConnectionRequest) ->
     }
     connection.url = url;
     Ok(())
+}
+
+/// Removes the `/orgs` of GitHub or the `/groups` of GitLab, which the URLs of repositories lack.
+fn remove_page_prefix(url: String) -> String {
+    match url.splitn(5, '/').collect::<Vec<_>>()[..] {
+        [scheme, "", host, "orgs" | "groups", path] => format!("{scheme}//{host}/{path}"),
+        _ => url,
+    }
 }
 
 /// Applies the settings that a connection has in common with a repository.
@@ -229,6 +237,8 @@ mod tests {
             ("https://b.test/acme", None, true, Some("denied/credentials")),
             ("https://b.test/acme", Some("t"), true, None),
             ("https://a.test/renamed", None, true, None),
+            ("https://a.test/orgs/acme", None, false, None),
+            ("https://a.test/groups/acme/", None, false, None),
             ("https://a.test", None, true, Some("invalid/url")),
             ("", Some(""), true, Some("invalid/connection")),
         ] {

@@ -16,8 +16,8 @@ use tenon_tekton::names::is_subdomain;
 
 use super::connection::has_same_access;
 use super::repository_settings::{
-    apply_membership, apply_settings, check_credentials_are_own, check_params_are_set_again,
-    reset_for_new_namespace, reset_for_new_url,
+    apply_membership, apply_settings, check_credentials_are_own, check_grants_no_shared_rights,
+    check_params_are_set_again, reset_for_new_namespace, reset_for_new_url,
 };
 use crate::access::{Caller, now};
 use crate::api::{Api, RequestContext};
@@ -115,12 +115,15 @@ impl Api {
             check_params_are_set_again(&repository, &request)?;
             reset_for_new_namespace(&mut repository);
         }
+        let is_limited = !context.caller.can_access_all();
+        if is_limited {
+            check_grants_no_shared_rights(&repository, &request)?;
+        }
         apply_settings(&mut repository, &request)?;
         repository = self.node.complete_repository(repository).await?;
         if let Some(is_public) = request.public {
             context.caller.add_audit_detail(if is_public { "public" } else { "private" });
         }
-        let is_limited = !context.caller.can_access_all();
         let has_new_api = repository.api.is_some() && repository.api != previous.api;
         if is_limited && (has_new_url || has_new_api) {
             self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;

@@ -82,6 +82,24 @@ pub(super) fn apply_membership(
     )))
 }
 
+/// Fails if a request gives the runs of a member rights of the connection's App. The operator of a
+/// single namespace does not own that App, and may only remove them.
+pub(super) fn check_grants_no_shared_rights(
+    repository: &StoredRepository,
+    request: &AddRepositoryRequest,
+) -> Result<()> {
+    let grants = request.run_permissions.iter().any(|setting| !setting.ends_with("=none"));
+    let Some(member) = repository.membership.as_ref().filter(|_| grants) else { return Ok(()) };
+    let message = format!(
+        "the repository {} uses the credentials of the connection {}, so permissions for its runs \
+         require the role operator for the whole cluster",
+        repository.name, member.connection
+    );
+    Err(Fault::new(codes::DENIED_NAMESPACE, message)
+        .hint("ask such an operator; you can remove a permission with the level none")
+        .field("runPermissions"))
+}
+
 /// Fails unless a request that moves a repository sets each of its params again. Params can reach
 /// scripts or replace `repo_url`, so a value from the former namespace could run code with the
 /// Secrets of the new one.
@@ -283,6 +301,20 @@ mod tests {
         assert_eq!(refused.unwrap_err().code(), "denied/credentials");
         let request = AddRepositoryRequest { token, ..AddRepositoryRequest::default() };
         check_credentials_are_own(&repository, &request).unwrap();
+    }
+
+    #[test]
+    fn a_namespace_can_only_remove_the_permissions_of_a_member() {
+        let member =
+            StoredRepository { membership: Some(Default::default()), ..Default::default() };
+        let is_allowed = |repository: &StoredRepository, setting: &str| {
+            let run_permissions = vec!["issues=none".to_owned(), setting.to_owned()];
+            let request = AddRepositoryRequest { run_permissions, ..Default::default() };
+            check_grants_no_shared_rights(repository, &request).is_ok()
+        };
+        let settings = ["contents=write", "issues=read", "contents=none"];
+        assert_eq!(settings.map(|setting| is_allowed(&member, setting)), [false, false, true]);
+        assert!(is_allowed(&StoredRepository::default(), "contents=write"));
     }
 
     #[test]

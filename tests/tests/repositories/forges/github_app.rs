@@ -101,7 +101,7 @@ spec:
 
 /// `app` contains the options for a GitHub App.
 pub fn runs_read_shared_tasks(world: &World, app: &[&str]) {
-    world.knows("/api/v3/repos/o/shop", "{}");
+    world.knows("/api/v3/repos/o/shop", r#"{"id": 11, "full_name": "o/shop"}"#);
     world.knows("/api/v3/repos/o/shop/installation", r#"{"id": 42}"#);
     let repository = world.repository("shop", app, &[]);
     world.repository("tasks", &[], &[("hello.yaml", SHARED_TASK)]);

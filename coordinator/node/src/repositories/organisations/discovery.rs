@@ -80,7 +80,12 @@ impl Handle {
             if !session.has_pipeline_files(&listed.path, commit).await? {
                 return Err(StepError::Permanent("the commit has no `.tekton/`".to_owned()));
             }
-            self.add_listed_repository(connection, listed, &mut all).await
+            // Not every forge says in its events whether a repository is a mirror or fork.
+            let described = session.describe(&listed.path).await?;
+            let described = described
+                .filter(|it| it.id == listed.id && it.path.eq_ignore_ascii_case(&listed.path))
+                .ok_or_else(|| StepError::Permanent("it was renamed or replaced".to_owned()))?;
+            self.add_listed_repository(connection, &described, &mut all).await
         };
         match added.await {
             Ok(member) => Ok(Ok(member)),
@@ -99,6 +104,9 @@ impl Handle {
         listed: &ListedRepository,
         all: &mut Vec<Repository>,
     ) -> Result<Repository, StepError> {
+        if let Some(why) = connection.find_obstacle_to_add(listed) {
+            return Err(StepError::Permanent(why));
+        }
         let namespace = connection.select(&listed.path).unwrap_or(&connection.namespace);
         let long_name = format!("{}-{}", connection.name, listed.path.replace('/', "-"));
         let names = [derive_name(&listed.path), derive_name(&long_name)];

@@ -14,6 +14,8 @@ use crate::repositories::forge_requests::{read_outcome, send_query, send_require
 
 const MAX_PAGES: Limit = Limit::count("an organisation", 100, "pages of 50 repositories")
     .with_advice("connect subgroups, or give the credentials access to fewer repositories");
+const NO_SUCH_ORGANISATION: &str = "the forge shows the token no such organisation (status 404); \
+    personal accounts are not supported, so add their repositories with `tenon repos add`";
 
 /// All repositories of an organisation that the credentials can see.
 pub struct Listing {
@@ -58,12 +60,35 @@ impl Session {
         Ok(Session { client, placeholder })
     }
 
+    /// Uses the access token that a member already has.
+    pub(super) fn with_token_of(
+        handle: &Handle,
+        connection: &Connection,
+        member: &Repository,
+    ) -> Result<Self, StepError> {
+        let placeholder = Repository { token: member.token.clone(), ..connection.to_placeholder() };
+        Ok(Session { client: handle.create_forge_client(&placeholder)?, placeholder })
+    }
+
+    /// Describes the repository to which a path leads. Returns `None` if it has another owner.
+    pub(super) async fn describe(&self, path: &str) -> Result<Option<ListedRepository>, StepError> {
+        let api = organisation_api(&self.placeholder)?;
+        let response = send_required(&self.client, api.build_repository_call(path)).await?;
+        api.parse_repository(&response.body).map_err(|_| unexpected_response())
+    }
+
     /// Reads all pages. Fails if any of them is missing.
     pub(super) async fn list(&self) -> Result<Listing, StepError> {
         let api = organisation_api(&self.placeholder)?;
         let mut repositories = Vec::new();
         for page in 1..=MAX_PAGES.as_usize() {
-            let response = send_required(&self.client, api.build_list_call(page)).await?;
+            let response = send_query(&self.client, api.build_list_call(page)).await?;
+            if let CallOutcome::Refused(why) = read_outcome(&response) {
+                return Err(StepError::Permanent(match response.status {
+                    404 => NO_SUCH_ORGANISATION.to_owned(),
+                    _ => why,
+                }));
+            }
             repositories.extend(api.parse_page(&response.body).ok_or_else(unexpected_response)?);
             if response.header("link").is_some_and(|links| links.contains("\"next\"")) {
                 continue;

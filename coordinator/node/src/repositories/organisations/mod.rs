@@ -5,6 +5,7 @@
 //! polls only the members that have changed. Nothing here removes a repository.
 
 mod discovery;
+mod identity;
 mod listing;
 mod tracking;
 mod warnings;

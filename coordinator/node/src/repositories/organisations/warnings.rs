@@ -20,7 +20,7 @@ pub fn find_token_expiry<'a>(
     state: &'a ConnectionState,
 ) -> Option<&'a str> {
     let stated = state.token_expires.as_deref().filter(|_| state.is_current(connection));
-    stated.or(connection.token_expires.as_deref())
+    connection.token_expires.as_deref().or(stated)
 }
 
 /// Returns a message for each problem of a connection.
