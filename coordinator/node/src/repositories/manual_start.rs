@@ -161,10 +161,22 @@ impl RepositoryRevision {
     pub fn check_request(&self, request: &StartRequest) -> Result<String> {
         let pipeline = self.find_pipeline(&request.pipeline)?;
         if !have_enums(&pipeline, &request.params) {
-            self.check_may_set_params(request.is_operator)?;
+            self.check_may_set_params(request.is_operator)
+                .map_err(|fault| self.name_refused_param(fault, request))?;
         }
         check_params(&pipeline, &request.params)?;
         Ok(pipeline.name)
+    }
+
+    /// Adds the first param of a request that has no `enum` to a refusal of its params.
+    fn name_refused_param(&self, mut fault: Fault, request: &StartRequest) -> Fault {
+        if fault.0.code == codes::DENIED_PARAMS
+            && let Ok(pipeline) = self.find_pipeline(&request.pipeline)
+            && let Some(name) = find_free_param(&pipeline, &request.params)
+        {
+            fault.0.message += &format!("; the param {:?} has no `enum`", shorten(name));
+        }
+        fault
     }
 
     /// Gives a request the rights of an operator's if it only selects values that the files list.
@@ -193,9 +205,17 @@ impl RepositoryRevision {
 
 /// Returns whether the pipeline declares an `enum` for each of the given params.
 fn have_enums(pipeline: &RepositoryPipeline, given: &[(String, String)]) -> bool {
+    find_free_param(pipeline, given).is_none()
+}
+
+/// Returns the first of the given params for which the pipeline declares no `enum`.
+fn find_free_param<'a>(
+    pipeline: &RepositoryPipeline,
+    given: &'a [(String, String)],
+) -> Option<&'a str> {
     let has_enum: BTreeMap<&str, bool> =
         pipeline.params.iter().map(|param| (&*param.name, !param.choices.is_empty())).collect();
-    given.iter().all(|(name, _)| has_enum.get(name.as_str()) == Some(&true))
+    given.iter().map(|(name, _)| name.as_str()).find(|name| has_enum.get(name) != Some(&true))
 }
 
 /// Fails if a param is unknown or has a value outside its `enum`, or if a required param is missing.
@@ -317,7 +337,8 @@ impl Handle {
         let event = revision.to_event(request);
         let trigger = revision.to_trigger(&event, &delivery, &parser, request);
         let details = commit_details(&revision.checkout, &event);
-        self.submit_files(&trigger, &selected, &files, details).await
+        let started = self.submit_files(&trigger, &selected, &files, details).await;
+        started.map_err(|fault| revision.name_refused_param(fault, request))
     }
 
     /// Fails if the starter may not set the params of a request. Starts no run.

@@ -353,6 +353,7 @@ async fn a_param_with_an_enum_accepts_only_its_values() {
     }
     let refused = start('S', &[("stage", "test"), ("note", "x; env")]).await;
     assert_eq!(refused["code"], "denied/params", "{refused}");
+    assert!(refused["message"].as_str().unwrap().contains("\"note\" has no `enum`"), "{refused}");
     let (_, list) = shop.get('S', "/v1/repositories/app/pipelines").await;
     assert_eq!([&list["paramsRefusal"], &list["pipelines"][0]["paramsRefusal"]], ["", ""]);
     shop.secured.server.stop().await;
