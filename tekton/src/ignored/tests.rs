@@ -1,3 +1,5 @@
+//! Tests the warnings about settings that have no effect.
+
 use serde_json::{Value, json};
 
 use super::*;

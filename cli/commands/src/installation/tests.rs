@@ -1,3 +1,5 @@
+//! Tests the report about an installation.
+
 use std::process::Command;
 
 use serde_json::{Value, json};

@@ -1,3 +1,5 @@
+//! Tests which of a run's Secrets are copied, renamed and masked.
+
 use serde_json::json;
 
 use super::super::private_secrets::{NOTE_KEY, PrivateSecrets};
