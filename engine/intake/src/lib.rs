@@ -36,8 +36,8 @@ mod single_task;
 mod stored;
 mod suggest;
 mod unused;
-mod workspace_hints;
 mod withheld_token;
+mod workspace_hints;
 mod workspaces;
 
 use std::collections::BTreeMap;
@@ -65,9 +65,9 @@ pub use request_origin::RequestOrigin;
 pub use resolved::{FetchedReference, FetchedReferencesByKey, prepare_with};
 pub use secret_access::SecretAccess;
 pub use stored::{StoredObjects, read_stored_secrets};
-pub use withheld_token::{WITHHELD_TOKEN_ANNOTATION, isolate_checkout, withholds_token};
 pub use suggest::did_you_mean;
 pub use unused::{UnusedArgument, find_unmatched_values, unasked};
+pub use withheld_token::{WITHHELD_TOKEN_ANNOTATION, isolate_checkout, withholds_token};
 pub use workspaces::{
     COPIED, claim, copy_directories, directory, is_directory, local_directories, rebind, sent,
 };

@@ -138,6 +138,7 @@ fn a_company_connects_its_organisation_on_gitea_once() {
     one_command_adds_the_repositories_with_pipelines(&company);
     an_existing_repository_joins_with_its_secret(&company);
     the_first_push_of_a_new_repository_starts_a_run(&company);
+    a_push_after_a_rename_updates_the_address(&company);
     a_mirror_or_fork_is_not_added(&company);
     annotations_only_read_shared_repositories(&company);
     only_the_checkout_can_use_the_token_of_the_connection(&company);
@@ -185,6 +186,17 @@ fn an_existing_repository_joins_with_its_secret(company: &Company) {
 
 fn the_first_push_of_a_new_repository_starts_a_run(company: &Company) {
     company.wait_for_success("new", &company.create("new", ".tekton/ci.yaml"));
+}
+
+fn a_push_after_a_rename_updates_the_address(company: &Company) {
+    let work = company.fleet.tenon.dir().join("work");
+    for (old, new) in [("web-app", "web-site"), ("web-site", "web-app")] {
+        company.gitea.call("olga", &format!("PATCH /repos/acme/{old}"), &json!({"name": new}));
+        std::fs::rename(work.join(old), work.join(new)).unwrap();
+        company.wait_for_success(new, &company.push(new));
+        let shown = company.fleet.json(&["repos", "show", "web-app"]);
+        assert_eq!(shown["url"], format!("{}/acme/{new}.git", company.gitea.url));
+    }
 }
 
 fn only_the_checkout_can_use_the_token_of_the_connection(company: &Company) {

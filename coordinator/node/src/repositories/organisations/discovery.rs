@@ -66,8 +66,12 @@ impl Handle {
         commit: Option<&str>,
     ) -> Result<Result<Repository, String>> {
         let mut all = self.read_repositories().await?;
-        if let Some(known) = find_known(connection, listed, &all) {
-            return Ok(known.cloned());
+        match find_known(connection, listed, &all) {
+            Some(Ok(member)) => {
+                return Ok(Ok(self.follow_rename(connection, member, listed).await));
+            }
+            Some(Err(why)) => return Ok(Err(why)),
+            None => {}
         }
         if connection.select(&listed.path).is_none() {
             return Ok(Err(format!("the connection {} does not select it", connection.name)));

@@ -3,13 +3,54 @@
 //! Git only knows the path. Until the next listing, a repository that has taken the path of a deleted
 //! or renamed member would get its Secrets, unless a webhook proves the ID.
 
-use tenon_forge::{ListedRepository, Repository};
+use tenon_forge::{Connection, ListedRepository, Repository};
 
 use super::listing::Session;
-use crate::Handle;
-use crate::repositories::StepError;
+use crate::object_keys::repository_key;
+use crate::repositories::{StepError, change_deadline};
+use crate::{Handle, stored};
 
 impl Handle {
+    /// Returns a member with its new path, if an event names one. After a failure, the member stays
+    /// as it is until the next listing.
+    pub(super) async fn follow_rename(
+        &self,
+        connection: &Connection,
+        known: &Repository,
+        of_event: &ListedRepository,
+    ) -> Repository {
+        let is_renamed = known.membership.as_ref().is_some_and(|member| {
+            member.id == of_event.id && !member.path.eq_ignore_ascii_case(&of_event.path)
+        });
+        if !is_renamed {
+            return known.clone();
+        }
+        let renamed = self.store_current_path(connection, &known.name, of_event).await;
+        let renamed = renamed.inspect_err(|error| {
+            tracing::info!(repository = known.name, %error, "cannot follow a rename yet");
+        });
+        renamed.ok().flatten().unwrap_or_else(|| known.clone())
+    }
+
+    /// Asks the forge for the path, because an event can be older than the latest rename.
+    async fn store_current_path(
+        &self,
+        connection: &Connection,
+        name: &str,
+        of_event: &ListedRepository,
+    ) -> Result<Option<Repository>, StepError> {
+        let key = repository_key(name);
+        let found = stored::read::<Repository>(self.clone(), key.clone()).await?;
+        let Some(stored::StoredValue { value: Some(known), version }) = found else {
+            return Ok(None);
+        };
+        let described = Session::open(self, connection).await?.describe(&of_event.path).await?;
+        let Some(listed) = described.filter(|it| it.id == of_event.id) else { return Ok(None) };
+        let updated = connection.update_member(known, &[listed]);
+        self.change_object(stored::change(key, &updated, version)?, change_deadline()).await?;
+        Ok(Some(connection.complete(updated)))
+    }
+
     /// Asks the forge for a member, and fails unless it has the known ID. Returns `None` for other
     /// repositories. Call this after Git's requests, so that it also detects a change during them.
     pub(in crate::repositories) async fn confirm_member(
