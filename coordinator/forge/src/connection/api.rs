@@ -47,7 +47,7 @@ struct Item {
     full_name: String,
     archived: Option<bool>,
     marked_for_deletion_on: Option<IgnoredAny>,
-    /// The same in earlier releases of GitLab.
+    /// The name of `marked_for_deletion_on` in earlier releases of GitLab.
     marked_for_deletion_at: Option<IgnoredAny>,
     mirror: Option<bool>,
     mirror_url: Option<String>,

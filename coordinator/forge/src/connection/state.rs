@@ -13,7 +13,7 @@ use crate::forge::Forge;
 /// How long a repository is examined after a change, in milliseconds. A further push in the same
 /// second changes no time in the listing.
 const ACTIVE_MS: i64 = 10 * 60_000;
-/// The same for GitLab, which updates the time of the last activity only once per hour.
+/// Replaces [`ACTIVE_MS`] for GitLab, which updates the time of the last activity only once per hour.
 const GITLAB_ACTIVE_MS: i64 = 70 * 60_000;
 
 /// What the leader has last learned about the repositories of a connection.

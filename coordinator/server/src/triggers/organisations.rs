@@ -414,7 +414,7 @@ impl Api {
             poll_ms: connection.listing_interval().as_millis().try_into().unwrap_or(u64::MAX),
             webhook: self.node.connection_webhook_url(&connection.name),
             created_at: Time(connection.created_ms).to_string(),
-            listed_at: listed_at.unwrap_or_default(),
+            listed_at,
             discovering: !state.is_current(connection),
             repositories: member_names(connection, all),
             warnings: describe_warnings(connection, &state),
