@@ -135,11 +135,11 @@ fn operation(route: &Route, generators: &mut Generators) -> Value {
         "summary": route.description,
         "responses": responses::describe_responses(route, &mut generators.responses),
     });
-    if is_open_method(route.permission) {
-        operation["security"] = json!([]);
-    } else if is_public_route(route.id) {
-        // The runs of public repositories need no credentials.
+    if is_public_route(route.id) || route.id == super::listeners::POST_OPERATION {
+        // The runs of public repositories and signed requests to listeners need no credentials.
         operation["security"] = json!([{"token": []}, {"session": []}, {}]);
+    } else if is_open_method(route.permission) {
+        operation["security"] = json!([]);
     }
     if !route.details.is_empty() {
         operation["description"] = route.details.into();
