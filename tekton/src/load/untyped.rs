@@ -14,7 +14,7 @@ pub struct UntypedDocument {
     pub source: Arc<Source>,
     /// The YAML tree of the object.
     pub root: Node,
-    /// The same tree without positions.
+    /// The object as JSON, without the positions of its values.
     pub object: serde_json::Value,
 }
 

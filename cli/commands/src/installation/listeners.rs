@@ -50,7 +50,7 @@ impl<'a> Trigger<'a> {
         texts.any(|text| PULL_REQUEST_MARKERS.iter().any(|marker| text.contains(marker)))
     }
 
-    /// Returns values that include the runs of the trigger's template.
+    /// Returns the parts of the trigger's template in which to search for the fields of its runs.
     fn template_values(&self, installation: &'a Installation) -> Vec<&'a Value> {
         let template = &self.spec["template"];
         let name = text(&template["ref"]).or(text(&template["name"]));
