@@ -23,6 +23,17 @@ const MOVE_TIMEOUT_MS: i64 = 5_000;
 /// unknown until this node learns that it has joined.
 const MAX_UNKNOWN_MEMBERS: u64 = 16;
 
+impl MemberNode {
+    /// Returns whether an unknown ID may belong to a member that this node has not heard of yet.
+    ///
+    /// Member IDs are assigned in ascending order. An unknown ID in the range assigned so far
+    /// belongs to a node that was removed or never added.
+    pub(crate) fn may_have_joined(&self, id: u64) -> bool {
+        let next = self.standing.state().next_node;
+        (next..=next + MAX_UNKNOWN_MEMBERS).contains(&id)
+    }
+}
+
 impl Handle {
     pub(crate) fn check_header(&self, header: &Header) -> Result<Header> {
         let member = self.require_member().inspect_err(|_| {
@@ -75,25 +86,17 @@ impl Handle {
     }
 
     /// Checks that the sender of a message is a member of the cluster.
-    ///
-    /// Member IDs are assigned in ascending order. An unknown ID in the range assigned so far
-    /// belongs to a node that was removed or never added. A higher ID may belong to a new member
-    /// that this node has not heard of yet.
     fn check_member(&self, member: &MemberNode, header: &Header) -> Result<()> {
         let known = member.members.borrow().get(&header.from).cloned();
         if let Some(known) = known {
             self.announce_move(member, header, &known);
             return Ok(());
         }
-        let next = member.standing.state().next_node;
-        if header.from < next || header.from > next + MAX_UNKNOWN_MEMBERS {
+        if !member.may_have_joined(header.from) {
             let why = format!("node {} is not a member of this cluster", header.from);
             return Err(Fault::new(codes::PEER_STRANGER, why));
         }
-        let new = Member { name: String::new(), url: header.from_url.clone() };
-        self.shared.members.send_modify(|members| {
-            members.insert(header.from, new);
-        });
+        self.update_address(member, header);
         member.raft.send(RaftInput::Vouch(header.from)).map_err(|_| stopping_error())
     }
 
@@ -116,14 +119,17 @@ impl Handle {
     /// header of this coordinator for the response. The codes of its errors begin with `peer/`.
     pub fn check_peer(&self, header: &Header) -> Result<Header> {
         let own = self.check_header(header)?;
-        self.update_address(header);
+        self.update_address(&*self.require_member()?, header);
         Ok(own)
     }
 
     /// Accepts Raft messages from another coordinator. Its header must have passed
     /// [`Handle::check_peer`] before. Waits while the queue for incoming messages is full.
-    pub async fn receive_raft_messages(&self, from: u64, messages: Vec<Bytes>) -> Result<()> {
+    pub async fn receive_raft_messages(&self, header: &Header, messages: Vec<Bytes>) -> Result<()> {
         let member = self.require_member()?;
-        member.raft.send(RaftInput::Messages(from, messages)).map_err(|_| stopping_error())
+        // A node that catches up applies old lists of members, which can lack the sender or its
+        // current URL. It would never get the newer lists if it could not answer the leader.
+        self.update_address(&member, header);
+        member.raft.send(RaftInput::Messages(header.from, messages)).map_err(|_| stopping_error())
     }
 }

@@ -10,11 +10,12 @@ use tenon_journal::disk;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::raft::v1::Header;
 use tenon_replica::command::Command;
+use tenon_replica::replica::Member;
 use tenon_replica::wall_clock::now;
 use tenon_trust::{SharedIdentity, files};
 
 use crate::identity::Identity;
-use crate::{Handle, Node, NodeOptions, TLS_DIR, transport};
+use crate::{Handle, MemberNode, Node, NodeOptions, TLS_DIR, transport};
 
 /// The name of the file in the data directory that records the URL the node used when it last
 /// started.
@@ -79,13 +80,17 @@ impl Handle {
             .map_err(|error| tenon_replica::Error::io("write", &path)(error).into())
     }
 
-    /// Switches to another member's new URL immediately. Waiting for the leader to announce the URL
-    /// could deadlock, because electing a leader may require that member's vote.
-    pub(crate) fn update_address(&self, header: &Header) {
+    /// Switches to the URL that another member states in its header. Waiting for the leader to
+    /// announce the URL could deadlock, because electing a leader may require that member's vote.
+    pub(crate) fn update_address(&self, member: &MemberNode, header: &Header) {
         let Header { from, from_url, .. } = header;
         self.shared.members.send_if_modified(|members| match members.get_mut(from) {
             Some(known) if !from_url.is_empty() && known.url != *from_url => {
                 known.url.clone_from(from_url);
+                true
+            }
+            None if member.may_have_joined(*from) => {
+                members.insert(*from, Member { name: String::new(), url: from_url.clone() });
                 true
             }
             _ => false,

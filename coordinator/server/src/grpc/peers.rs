@@ -19,7 +19,8 @@ use crate::fault::to_status;
 struct RaftStream {
     service: Service,
     inbound: Streaming<PeerMessage>,
-    from: u64,
+    /// The handshake header of the other coordinator.
+    sender: Header,
     /// This coordinator's handshake header, to be sent as the first response. `None` once it has
     /// been sent.
     own: Option<Header>,
@@ -49,7 +50,7 @@ impl RaftStream {
                 Err(status) => return Some(Err(status)),
             };
             if let Err(fault) =
-                self.service.api.node.receive_raft_messages(self.from, batch.messages).await
+                self.service.api.node.receive_raft_messages(&self.sender, batch.messages).await
             {
                 return Some(Err(to_status(fault)));
             }
@@ -72,14 +73,14 @@ impl Peers for Service {
             match inbound.message().await {
                 Ok(Some(PeerMessage { message: Some(peer_message::Message::Header(header)) })) => {
                     caller.check_coordinator_id(header.from)?;
-                    Ok((header.from, self.api.node.check_peer(&header)?))
+                    Ok((self.api.node.check_peer(&header)?, header))
                 }
                 Ok(_) => Err(malformed_stream_error()),
                 Err(status) => Err(Fault::new(codes::PEER_MALFORMED, status.message())),
             }
         };
-        let (from, own) = self.with_metrics("peer_exchange", greet).await?;
-        let exchange = RaftStream { service: self.clone(), inbound, from, own: Some(own) };
+        let (own, sender) = self.with_metrics("peer_exchange", greet).await?;
+        let exchange = RaftStream { service: self.clone(), inbound, sender, own: Some(own) };
         let replies = stream::unfold(Some(exchange), |exchange| async {
             let mut exchange = exchange?;
             let reply = exchange.next().await?;
