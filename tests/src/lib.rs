@@ -16,7 +16,7 @@ pub mod terminal;
 
 use std::ffi::OsStr;
 use std::io::{Read as _, Write};
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -33,6 +33,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Runs the program `tenon` for a test, with a working directory and a state directory of its own.
 pub struct Tenon {
+    /// The file system of the state directory. It must be dropped before `dir`.
+    state_disk: Option<mount::Tmpfs>,
     dir: TempDir,
     backend: &'static str,
     env: Vec<(String, String)>,
@@ -102,6 +104,7 @@ impl Tenon {
     fn with_backend(backend: &'static str) -> Tenon {
         let dir = TempDir::new().unwrap();
         Tenon {
+            state_disk: None,
             dir,
             backend,
             env: Vec::new(),
@@ -134,6 +137,19 @@ impl Tenon {
         tenon.dir = TempDir::new_in(base).unwrap();
         tenon.network_of = Some(daemon.pid());
         tenon.with_env("DOCKER_HOST", "tcp://127.0.0.1:2375")
+    }
+
+    /// Puts the state directory on an empty file system. Tests that expect an agent to keep a
+    /// cached directory or a Git mirror need this, because agents evict them if the machine's disk
+    /// is nearly full. Requires root.
+    pub fn with_empty_disk(mut self) -> Tenon {
+        let dir = self.state_dir();
+        std::fs::create_dir_all(&dir).unwrap();
+        // The unused space takes no memory.
+        self.state_disk = Some(mount::Tmpfs::on(&dir, "8g"));
+        chown(&dir, self.user, self.user).unwrap();
+        std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o755)).unwrap();
+        self
     }
 
     /// Sets an environment variable for all commands.

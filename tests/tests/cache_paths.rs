@@ -121,13 +121,13 @@ fn only_successful_tasks_change_a_cache(tenon: &Tenon) {
 
 #[test]
 fn only_successful_tasks_change_a_cache_in_docker() {
-    only_successful_tasks_change_a_cache(&Tenon::docker());
+    only_successful_tasks_change_a_cache(&Tenon::docker().with_empty_disk());
 }
 
 #[test]
 fn only_successful_tasks_change_a_cache_in_containers() {
     for mode in Mode::ALL {
-        only_successful_tasks_change_a_cache(&Tenon::containers_as(mode));
+        only_successful_tasks_change_a_cache(&Tenon::containers_as(mode).with_empty_disk());
     }
 }
 
@@ -177,7 +177,7 @@ fn a_damaged_or_unsupported_cache_does_not_fail_the_task() {
 
 #[test]
 fn cached_files_that_were_changed_on_the_machine_are_repaired() {
-    let tenon = Tenon::containers();
+    let tenon = Tenon::containers().with_empty_disk();
     run(&tenon, task("t", "/cache", "mkdir /cache/d; echo 1 > /cache/d/a; echo 2 > /cache/d/b"), 0);
     let damages: [fn(&Path); 2] = [
         |dir| fs::write(dir.join("a"), "0\n").unwrap(),
@@ -322,7 +322,8 @@ fn only_a_build_cache_starts_empty_if_a_tag_stands_for_another_image() {
 
 #[test]
 fn parallel_tasks_on_several_agents_get_private_copies_of_a_cache() {
-    let mut fleet = Fleet::start_on(Tenon::containers().allowing_its_directory(), 1, &[]);
+    let mut fleet =
+        Fleet::start_on(Tenon::containers().with_empty_disk().allowing_its_directory(), 1, &[]);
     fleet.agent.take().unwrap().end(Signal::TERM);
     let agents = ["a2", "a3"].map(|name| fleet.agent_with(name, &["--slots", "2"]));
     agents.iter().for_each(|agent| fleet.until_up(&agent.name));

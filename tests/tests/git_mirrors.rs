@@ -40,6 +40,7 @@ struct Checkout {
 
 impl Project {
     fn create(tenon: Tenon) -> Project {
+        let tenon = tenon.with_empty_disk();
         let noise = (0..LARGE_BYTES / 32).flat_map(|number| Sha256::digest(number.to_le_bytes()));
         let large = STANDARD.encode(noise.collect::<Vec<u8>>());
         tenon.file("served/app/large.txt", &large);

@@ -55,7 +55,7 @@ fn pooled(tenon: &Tenon) -> Vec<PathBuf> {
 
 #[test]
 fn an_artifact_cannot_pose_as_the_cache_of_another_pipeline() {
-    let tenon = Tenon::containers();
+    let tenon = Tenon::containers().with_empty_disk();
     tenon.file("project/saved/files/a", "planted\n");
     let honest =
         task("t", &cached(), "busybox", "[ -e /cache/a ] || echo own > /cache/a; cat /cache/a");
@@ -90,7 +90,7 @@ fn a_directory_of_a_project_cannot_pose_as_a_cache() {
 
 #[test]
 fn a_task_that_holds_a_cached_directory_open_cannot_change_another_cache() {
-    let tenon = Tenon::containers();
+    let tenon = Tenon::containers().with_empty_disk();
     let tasks = [task("give", &cached(), "python", GIVE), task("hold", &json!({}), "python", HOLD)];
     tenon.file("project/README", "");
     tenon.file("first.yaml", &pipeline("ci", &tasks));
@@ -107,7 +107,7 @@ fn a_task_that_holds_a_cached_directory_open_cannot_change_another_cache() {
 
 #[test]
 fn a_cached_directory_that_a_shell_can_have_mounted_is_not_reused() {
-    let tenon = Tenon::containers();
+    let tenon = Tenon::containers().with_empty_disk();
     let run = |debug: Value| {
         let steps = json!([{"image": "busybox", "script": "ls /cache; touch /cache/base"}]);
         let mut spec = json!({"taskSpec": {"steps": steps}});
