@@ -283,7 +283,8 @@ fn a_second_command_keeps_one_webhook(company: &Company) {
 fn a_push_and_a_tag_become_green(company: &Company) {
     let commit = company.push("ann", "acme/app", "main");
     company.wait_for(&commit, CI, "success");
-    assert_eq!(company.combined_status(&commit)["state"], "success");
+    // The summary status follows the status of the run.
+    wait_until("the commit to be green", || company.combined_status(&commit)["state"] == "success");
     let log = company.fleet.ask(&["logs", "latest"]).expect(0).stdout;
     assert!(log.contains("the greeting is correct"), "{log}");
     let url = company.gitea.push_url("ann", "acme/app");
