@@ -282,8 +282,10 @@ export const disablePrefetch = (context) => context.addInitScript(() => {
 
 /** Opens a URL. Chromium aborts requests when the network of this machine changes, so this may reload the page. */
 export async function loadPage(page, url) {
-  const goTo = (retries) => page.goto(url).catch((error) => {
+  const goTo = (retries) => page.goto(url).catch(async (error) => {
     if (retries === 0 || !error.message.includes('ERR_NETWORK_CHANGED')) throw error;
+    // Chromium then opens its error page, which would interrupt the next attempt.
+    await page.waitForFunction(() => location.protocol === 'chrome-error:');
     return goTo(retries - 1);
   });
   let hasFailedRequest = false;
