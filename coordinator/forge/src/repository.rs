@@ -86,13 +86,15 @@ pub struct Repository {
     /// [`crate::Connection::complete`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
-    /// The connection's token for runs. Not stored.
+    /// The token that the steps of runs may read. It is stored with the connection, and copied here
+    /// whenever the repository is read.
     #[serde(skip)]
     pub run_token: Option<String>,
-    /// The paths of the connection's repositories that runs may read. Not stored.
+    /// The paths of the other repositories that runs may read. Copied from the connection.
     #[serde(skip)]
     pub shared: BTreeSet<String>,
-    /// The connection's polling interval in milliseconds, if it has its own. Not stored.
+    /// The polling interval in milliseconds, if the connection sets one. Copied from the
+    /// connection.
     #[serde(skip)]
     pub listing_ms: Option<u64>,
 }

@@ -37,7 +37,7 @@ pub struct RunDetails {
     pub author: String,
 }
 
-/// What an Approval task asks, and of whom.
+/// The question, approvers and deadline of a waiting Approval task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApprovalQuestion {
     /// The question that the approvers see. Empty if the task has none.
@@ -140,7 +140,7 @@ pub struct ChatNotice {
     pub link: Option<(String, String)>,
     /// Additional text after the link.
     pub rest: String,
-    /// Further lines of text, such as that about the commit.
+    /// The lines below the headline, such as the commit's title and author.
     pub lines: Vec<String>,
     /// The lines of the log that contain the error, or a suggested command.
     pub excerpt: String,

@@ -13,7 +13,7 @@ const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
 /// The text that the reader types if a command asks for a value.
 const TYPED_VALUE: &str = "correct-horse";
 
-/// Someone who follows a guide in a clone of the repository `shop`.
+/// Executes the code blocks of a guide in a clone of the test repository `shop`.
 struct Reader<'w> {
     world: &'w World,
     shop: Repository<'w>,

@@ -205,7 +205,8 @@ impl Api {
         Ok(())
     }
 
-    /// Lets the selected repositories join that were added on their own. Returns their names.
+    /// Moves individually added repositories into the connection if its patterns select them.
+    /// Returns their names.
     async fn join_repositories(
         &self,
         connection: &StoredConnection,

@@ -39,8 +39,8 @@ pub(super) fn reset_for_new_namespace(repository: &mut StoredRepository) {
     }
 }
 
-/// Drops what a repository has learned at its previous URL. The credentials only go to another
-/// server if the request contains them.
+/// Resets the fields of a repository that depend on its previous URL. Stored credentials are never
+/// sent to another server, so the request must supply them again.
 pub(super) fn reset_for_new_url(
     repository: &mut StoredRepository,
     previous_url: &str,

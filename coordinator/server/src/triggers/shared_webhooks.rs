@@ -86,8 +86,10 @@ impl Api {
         self.deliver_to(recipient, sent, parsed, context).await
     }
 
-    /// Accepts a delivery at an App's webhook whose repository or connection was removed. Returns
-    /// `None` if there is no such webhook with the secret of the request.
+    /// Accepts a delivery for a *kept webhook*. A GitHub App has one webhook for all its
+    /// repositories, so its URL must keep working after the repository or connection that it names
+    /// is removed. Returns `None` unless the request is signed with the secret of a kept webhook at
+    /// `path`.
     pub(super) async fn take_kept_delivery(
         &self,
         path: &str,
@@ -109,7 +111,8 @@ impl Api {
         self.deliver_to(recipient, sent, parsed, context).await.map(Some)
     }
 
-    /// Stores an event for its repository. Without one, only the response contains the reason.
+    /// Stores an event for its repository. If no repository matches, nothing is stored, and the
+    /// response states the reason.
     async fn deliver_to(
         &self,
         recipient: Recipient,
@@ -214,7 +217,8 @@ impl Api {
             tracing::warn!(webhook = webhook.path, %error, "cannot keep the webhook of a GitHub App");
             return Ok(());
         }
-        // Another user with the same key shows that the key is real, unless a namespace has added it.
+        // The App's key counts as verified if another repository or connection has the same key,
+        // unless the operator of a single namespace has added it.
         webhook.is_verified |=
             users.iter().any(|user| !user.has_restricted_addresses && webhook.serves(user));
         let key = app_webhook_key(&webhook);

@@ -129,7 +129,7 @@ fn apply_change(
     Ok(is_exact)
 }
 
-/// Returns what a clone would contain after a push of the file.
+/// Converts a file's mode and line endings to those that a clone would have after a push.
 fn as_pushed(content: Content, change: &ChangedFile) -> Content {
     let mode = match (content.mode, change.mode) {
         (None, _) | (_, Some(FileMode::Link)) => return Content { mode: None, ..content },

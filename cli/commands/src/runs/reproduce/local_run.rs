@@ -66,7 +66,7 @@ impl LocalRun {
             differences.push("--image-map can replace the images".to_owned());
         }
         if args.shell && !reproduction.timed_out {
-            // The time in the shell would count.
+            // Time spent in the shell would count towards the timeout.
             task_run.spec.timeout = Some(GoDuration(0));
         }
         let json =

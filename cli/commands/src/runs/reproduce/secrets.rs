@@ -82,7 +82,8 @@ impl GivenSecrets {
         options.collect::<Vec<_>>().join(" ")
     }
 
-    /// Makes the placeholders in a TaskRun stand for the user's values, which are thus not stored.
+    /// Replaces the cluster's placeholders for Secrets in the JSON of a TaskRun with placeholders
+    /// for the user's values, so that these values are not stored with the run.
     pub fn fill_placeholders(&self, json: &str, reproduction: &Reproduction) -> String {
         let wanted = reproduction.placeholders.iter().filter_map(|placeholder| {
             let value = self.value(&placeholder.secret, &placeholder.key)?;

@@ -1,4 +1,5 @@
-//! Adds the selected repositories that have pipeline files, and keeps members up to date.
+//! Discovers the repositories of a connected organisation. A repository becomes a member of the
+//! connection if it matches the connection's patterns and has pipeline files.
 //!
 //! Anybody who can create a repository in the organisation chooses its name. A new member therefore
 //! never gets a name that is in use, or under which Secrets or permissions are still stored.
@@ -33,8 +34,8 @@ pub fn derive_name(url: &str) -> String {
     name.trim_matches(['-', '.']).to_owned()
 }
 
-/// Returns the member that a listed repository already is, or the reason why it cannot become one.
-/// Returns `None` if the cluster does not know the repository.
+/// Looks up a listed repository among the stored ones. Returns `Ok` if it is a member of the
+/// connection, `Err` with the reason if it is stored but not a member, and otherwise `None`.
 fn find_known<'a>(
     connection: &Connection,
     listed: &ListedRepository,
@@ -204,7 +205,8 @@ impl RepositoryWorker {
         Ok(self.is_unchanged(connection).await? && self.write(key, state, version).await?)
     }
 
-    /// Lists the repositories and acts on them. After an error, `state` contains the progress.
+    /// Lists the organisation's repositories, updates the connected ones, and adds new ones. If
+    /// this fails, `state` still records which repositories were already examined.
     async fn discover(
         &self,
         connection: &Connection,

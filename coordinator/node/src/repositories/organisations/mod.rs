@@ -1,8 +1,9 @@
 //! Connections: organisations whose repositories share one credential and one webhook.
 //!
-//! Members are stored without credentials, so code that contacts a forge must read repositories
-//! through this module. The leader lists each organisation regularly. It adds new repositories, and
-//! polls only the members that have changed. Nothing here removes a repository.
+//! The repositories of a connection are its *members*. They are stored without credentials, so code
+//! that contacts a forge must read them through this module. The leader regularly asks the forge
+//! for all repositories of the organisation, which is called a *listing*. It then adds new
+//! repositories, and polls only the members that have changed. It never removes a repository.
 
 mod discovery;
 mod identity;

@@ -54,7 +54,8 @@ impl LeaderCache {
 }
 
 impl TrackedConnection {
-    /// Returns what the latest listing says about a member, unless it has its own polling interval.
+    /// Returns a repository's activity according to the latest listing. Returns `None` if the
+    /// repository is not listed, or has its own polling interval.
     pub fn activity_of(&self, repository: &Repository) -> Option<&Activity> {
         self.state.repositories.get(&repository.forge_id?).filter(|_| repository.poll_ms.is_none())
     }

@@ -9,7 +9,7 @@ use crate::repositories::StepError;
 use crate::repositories::forge_requests::send_required;
 use crate::repositories::webhook_setup::save_webhook;
 
-/// Stands for the ID of an App's webhook, which has none.
+/// The ID that Tenon stores for the webhook of a GitHub App, because GitHub assigns none.
 const APP_WEBHOOK_ID: &str = "app";
 
 impl Handle {

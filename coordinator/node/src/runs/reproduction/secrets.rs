@@ -68,7 +68,8 @@ impl<'a> SecretUses<'a> {
     }
 }
 
-/// Describes the Secrets of the run that a task uses, directly or through results.
+/// Describes the Secrets of the run that a task uses, directly or through results. Omits Secrets
+/// that the run did not have.
 pub(super) fn describe_secrets(
     pod: &Pod,
     materials: &RunMaterials,
