@@ -152,6 +152,12 @@ class Cluster:
             events = (json.loads(line) for line in connection.getresponse() if line.strip())
             assert any(event.get("task") == task for event in events), self.get_run(run)
 
+    def get_events(self, run, kind):
+        connection = http.client.HTTPConnection(self.address, timeout=TIMEOUT_SECONDS)
+        with contextlib.closing(connection):
+            connection.request("GET", f"/v1/runs/{run}/events?kind={kind}")
+            return [json.loads(line) for line in connection.getresponse() if line.strip()]
+
     def approve(self, run):
         """Approves the task `gate` as soon as it has started."""
         self.wait_for_event(run, "task-start", "gate")

@@ -7,7 +7,17 @@ import itertools
 
 import documents
 from cluster import RefusedError
-from documents import NO_AGENT, gate, numbers, params, pipeline, pipeline_run, run_task, task
+from documents import (
+    NO_AGENT,
+    custom_task,
+    gate,
+    numbers,
+    params,
+    pipeline,
+    pipeline_run,
+    run_task,
+    task,
+)
 
 FLAGS = {
     "enable-api-fields": "alpha",
@@ -17,6 +27,8 @@ FLAGS = {
 }
 # Each run gets another name of the same length, so that its size and its number are constant.
 RUN_NAMES = (f"budget-{number:04}" for number in itertools.count())
+# A result with this number of entries almost reaches the size limit of a run.
+LARGE_ENTRIES = 160_000
 
 
 def large_result(entries, padding, **fields):
@@ -46,9 +58,61 @@ def exceeds_size(cluster, entries, padding):
 
 
 def exceeds_shared_size(cluster, entries, padding):
-    run = pipeline_run(next(RUN_NAMES), large_result(entries, padding))
-    ended = cluster.wait(cluster.submit(run, flags=FLAGS, namespace="full"))
+    """Lets runs grow after their start, because further runs would wait at half of the limit."""
+    hold = custom_task("hold", "Approval", runAfter=["large"])
+    growing = [[large_result(LARGE_ENTRIES, 0, runAfter=["gate"]), hold]] * 4
+    growing.append([large_result(entries, padding, runAfter=["gate"])])
+    *others, last = [submit_to(cluster, "full", gate(), *tasks) for tasks in growing]
+    for run in others:
+        cluster.approve(run)
+        cluster.wait_for_event(run, "task-start", "hold")
+    cluster.approve(last)
+    ended = cluster.wait(last)
+    for run in others:
+        cluster.cancel(run)
     return has_exceeded(ended, "common size limit")
+
+
+def exceeds_memory_share(cluster, entries, padding):
+    """Returns whether a run makes the next one wait. It also reserves memory for a later task."""
+    later = [task("later", runAfter=["gate"])]
+    large = start_large_run(cluster, "full", entries, padding, later)
+    small = submit_to(cluster, "full", task("small"))
+    waits = has_waited(cluster, small)
+    cluster.cancel(large)
+    cluster.wait(small, "succeeded")
+    return waits
+
+
+def exceeds_small_submission(cluster, count, padding):
+    """Returns whether a run counts as large, so that it waits for the backlog of its namespace."""
+    wide = task("wide", "#" + "x" * padding, spec={"volumes": empty_volumes(count)})
+    run = submit_to(cluster, "full", wide, taskRunTemplate=NO_AGENT)
+    waits = has_waited(cluster, run)
+    cluster.cancel(run)
+    return waits
+
+
+def empty_volumes(count):
+    return [{"name": f"v{number}", "emptyDir": {}} for number in range(count)]
+
+
+def submit_to(cluster, namespace, *tasks, **fields):
+    run = pipeline_run(next(RUN_NAMES), *tasks, **fields)
+    return cluster.submit(run, flags=FLAGS, namespace=namespace)
+
+
+def start_large_run(cluster, namespace, entries=LARGE_ENTRIES, padding=0, later=()):
+    """Starts a run that keeps a large result until it is cancelled."""
+    tasks = [large_result(entries, padding), gate(runAfter=["large"]), *later]
+    run = submit_to(cluster, namespace, *tasks)
+    cluster.wait_for_event(run, "task-start", "gate")
+    return run
+
+
+def has_waited(cluster, run):
+    queued = cluster.get_events(run, "run-queued")
+    return any(event["reason"] == "CoordinatorMemoryLimit" for event in queued)
 
 
 def exceeds_operations(cluster, workspaces, padding):
@@ -72,12 +136,8 @@ def has_exceeded(run, limit):
 
 @contextlib.contextmanager
 def fill_namespace(cluster):
-    """Keeps runs active that use most of the common size limit of the namespace `full`."""
-    runs = []
-    for _ in range(4):
-        run = pipeline_run(next(RUN_NAMES), large_result(160_000, 0), gate(runAfter=["large"]))
-        runs.append(cluster.submit(run, flags=FLAGS, namespace="full"))
-        cluster.wait_for_event(runs[-1], "task-start", "gate")
+    """Keeps runs active that use most of the memory share of the namespace `full`."""
+    runs = [start_large_run(cluster, "full") for _ in range(4)]
     yield
     for run in runs:
         cluster.cancel(run)
@@ -95,7 +155,9 @@ def find_budget_boundaries(cluster):
     with fill_namespace(cluster):
         for exceeds, *ranges in [
             (exceeds_size, 200_000, 500),
-            (exceeds_shared_size, 100_000, 500),
+            (exceeds_shared_size, LARGE_ENTRIES, 500),
+            (exceeds_memory_share, 100_000, 500),
+            (exceeds_small_submission, 500, 5_000),
             (exceeds_operations, 2_000, 250_000),
         ]:
             boundaries[exceeds] = find_boundary(functools.partial(exceeds, cluster), *ranges)
@@ -115,6 +177,32 @@ def budget_limits(cluster, boundaries):
             while not exceeds(cluster, count, padding + 1):
                 padding += 1
                 assert padding in nearby, exceeds.__name__
+
+
+def cluster_memory(cluster):
+    """Fills half of the cluster's memory. Then only namespaces with little memory can start runs."""
+    large = [start_large_run(cluster, f"crowded-{number}") for number in range(17)]
+    for has_room in [True, False]:
+        runs = [submit_to(cluster, name, task("small")) for name in ["crowded-0", "empty"]]
+        assert [has_waited(cluster, run) for run in runs] == [not has_room, False]
+        if has_room:
+            large.append(start_large_run(cluster, "crowded-17"))
+    for run in large:
+        cluster.cancel(run)
+    for run in runs:
+        cluster.wait(run, "succeeded")
+
+
+def waiting_pods(cluster):
+    """Submits a matrix of large Pods, of which only a part is created while no agent takes them."""
+    count = 64
+    spec = {"volumes": empty_volumes(200)}
+    rows = task("rows", spec=spec, matrix={"params": params(n=numbers(count))})
+    run = submit_to(cluster, "default", rows, taskRunTemplate=NO_AGENT)
+    cluster.wait_for_event(run, "task-queued", "rows")
+    cluster.cancel(run)
+    waiting = len(cluster.get_events(run, "task-queued"))
+    assert 0 < waiting < count, waiting
 
 
 def matrix_combinations(count):

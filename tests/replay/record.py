@@ -7,7 +7,9 @@ import struct
 import subprocess
 from pathlib import Path
 
+import caching
 import limits
+import listeners
 import origins
 import scenarios
 from cluster import start_cluster
@@ -21,11 +23,18 @@ SCENARIOS = [
     scenarios.reruns,
     scenarios.concurrency_groups,
     scenarios.quotas,
-    scenarios.artifacts_and_reports,
+    scenarios.artifacts,
+    scenarios.test_reports,
     limits.fixed_limits,
+    limits.waiting_pods,
+    limits.cluster_memory,
     scenarios.lost_agent,
     scenarios.caches,
+    caching.build_caches,
+    caching.task_keys,
     origins.pushes_and_pull_requests,
+    listeners.deliveries,
+    caching.task_limits,
 ]
 
 SEGMENT_HEADER_BYTES = 32

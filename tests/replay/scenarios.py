@@ -123,22 +123,52 @@ def quotas(cluster):
         raise AssertionError("the quota has not refused the sixth run")
 
 
-def artifacts_and_reports(cluster):
-    def save(size):
-        script = f"head -c {size} /dev/zero > out"
+def artifacts(cluster):
+    def save(size, status="succeeded", namespace="files"):
+        # Equal files only have the same snapshot if their times are equal too.
+        script = f"head -c {size} /dev/zero > out; touch -t 202601020304 out"
         build = task("build", script, {"tenon.dev/artifacts": "out"}, workspaces=WORKSPACES)
         run = pipeline_run("artifact", build, workspaces=documents.CLAIM_TEMPLATE)
-        return cluster.run(run, namespace="files", status=None)
+        return cluster.run(run, namespace=namespace, status=status)
 
     cluster.tenon("artifacts", "limits", "--per-artifact", "2000", "--per-namespace", "3000")
-    runs = [save(size) for size in [2000, 2001, 1000, 1]]
-    cluster.tenon("artifacts", "remove", runs[2], "--all")
-    save(500)
+    save(2000)
+    save(2001, "failed")
+    # Equal files count once.
+    copies = [save(500), save(500)]
+    save(501, "failed")
+    for run in copies:
+        cluster.tenon("artifacts", "remove", run, "--all")
+    save(1000)
+    save(1, "failed")
 
+    # A namespace can use an equal part of the cluster's limit, although the other one exceeds its part.
+    cluster.tenon("artifacts", "limits", "--per-cluster", "3000")
+    save(1501, "failed", namespace="other")
+    save(1500, namespace="other")
+    cluster.tenon("artifacts", "limits", "--per-cluster", "1GB")
+
+
+def test_reports(cluster):
+    def run(script, status, of_task=None, of_run=None):
+        test = task("test", script, of_task, workspaces=WORKSPACES)
+        spec = {"workspaces": documents.CLAIM_TEMPLATE, "params": params(report="out.tap")}
+        cluster.run(pipeline_run("report", test, annotations=of_run, **spec), status=status)
+
+    reports = {"tenon.dev/test-reports": "*.tap"}
+    complete = "{ echo 1..1; echo ok 1 good; } > out.tap"
+    cut_off = "{ echo 1..2; echo ok 1 good; } > out.tap"
     # A summary lists 50 failed tests.
-    script = "{ echo 1..52; echo ok 1 good; seq 2 52 | sed 's/.*/not ok & bad-&/'; } > out.tap"
-    test = task("test", script, {"tenon.dev/test-reports": "*.tap"}, workspaces=WORKSPACES)
-    cluster.run(pipeline_run("report", test, workspaces=documents.CLAIM_TEMPLATE))
+    many = "{ echo 1..52; echo ok 1 good; seq 2 52 | sed 's/.*/not ok & bad-&/'; } > out.tap"
+    run(many, "succeeded", of_task=reports)
+    run(complete, "succeeded", of_task={"tenon.dev/test-reports": "$(params.report)"})
+    run(complete, "succeeded", of_task=reports, of_run={"tenon.dev/test-reports": "*.xml"})
+    for script in ["true", cut_off]:
+        run(script, "failed", of_task=reports)
+        run(script, "succeeded", of_task=reports | {"tenon.dev/incomplete-test-reports": "warn"})
+    # A task that only inherits the annotation needs no report.
+    run("true", "succeeded", of_run=reports)
+    run(cut_off, "failed", of_run=reports)
 
 
 def lost_agent(cluster):
