@@ -135,7 +135,10 @@ impl Records {
             self.add("materials", &key.open_bytes(run, bytes).unwrap());
         } else if EXTRACTED_OBJECTS.contains(&kind) {
             let name = format!("object/{kind}/{}/{}", part("namespace"), part("name"));
-            self.add(&format!("object-{kind}"), &key.open_bytes(&name, bytes).unwrap());
+            let is_sealed = command["ChangeObject"]["change"]["Put"]["sealed"] == true;
+            let content =
+                if is_sealed { key.open_bytes(&name, bytes).unwrap() } else { bytes.to_vec() };
+            self.add(&format!("object-{kind}"), &content);
         }
     }
 
