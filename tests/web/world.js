@@ -241,8 +241,9 @@ export class World {
       ? ['Merge Request Hook', { user: { username: 'ann', id: 5 }, object_attributes: request }]
       : ['Push Hook', { ref: `refs/heads/${branch}`, after: commit, checkout_sha: commit, user_username: 'ann' }];
     await post(`/v1/hooks/${repository}`, event, { 'x-gitlab-event': kind, 'x-gitlab-token': WEBHOOK_SECRET });
+    // Two repositories have the same commit if the test creates both within a second.
     for (const deadline = Date.now() + TIMEOUT; Date.now() < deadline; await sleep(50)) {
-      const { runs = [] } = await (await this.request(`/v1/runs?commit=${commit}`)).json();
+      const { runs = [] } = await (await this.request(`/v1/runs?repository=${repository}&commit=${commit}`)).json();
       if (runs.length) return this.waitForRun(runs[0].id);
     }
     assert.fail(`no run has started: ${await (await this.request('/v1/deliveries')).text()}`);
