@@ -66,11 +66,13 @@ fn build(out: &Path) -> Result<PathBuf, Error> {
     let manifest = Path::new(&variable("CARGO_MANIFEST_DIR")?).join("entrypoint/Cargo.toml");
     let triple = variable("TARGET")?;
     let target_dir = out.join("target");
-    // Release builds are optimised, because every step container starts this program. Other builds
-    // are optimised for a short build time.
+    // Release builds are optimised, because every step container starts this program. The tests start
+    // it thousands of times. For `cargo tenon`, only the build time counts.
+    let is_for_tests = env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some();
     let (lto, units, level) = match &*variable("PROFILE")? {
         "release" => ("fat", "1", "3"),
-        _ => ("off", "16", "1"),
+        _ if is_for_tests => ("off", "16", "1"),
+        _ => ("off", "16", "0"),
     };
     let mut cargo = Command::new(variable("CARGO")?);
     cargo

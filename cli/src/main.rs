@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|first| first == PARSER_COMMAND) {
         return run_parser();
     }
-    tenon_commands::main(Some(&CoordinatorCommands {
+    tenon_commands::main(&CoordinatorCommands {
         run: coordinator::coordinator,
         init: cluster_init::init,
         backup: backups::backup,
@@ -36,5 +36,5 @@ fn main() -> ExitCode {
         restore: recovery::restore,
         recover: recovery::recover,
         reset_admin: recovery::reset_admin,
-    }))
+    })
 }

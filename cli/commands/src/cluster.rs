@@ -14,7 +14,7 @@ use tenon_proto::control::v1::{
 
 use crate::agents::format_labels;
 use crate::args::{ClusterCommand, Output};
-use crate::coordinators::{CoordinatorCommands, unavailable};
+use crate::coordinators::CoordinatorCommands;
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::kubeconfig::kubeconfig;
@@ -34,19 +34,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 pub fn cluster(
     command: &ClusterCommand,
     server: Option<&str>,
-    coordinators: Option<&CoordinatorCommands>,
+    coordinators: &CoordinatorCommands,
 ) -> Result<Exit, Failure> {
-    let coordinators = || coordinators.ok_or_else(unavailable);
     match command {
-        ClusterCommand::Restore(args) => return (coordinators()?.restore)(args),
-        ClusterCommand::ListBackups(args) => return (coordinators()?.list_backups)(args),
-        ClusterCommand::VerifyBackup(args) => return (coordinators()?.verify_backup)(args),
-        ClusterCommand::Recover(args) => return (coordinators()?.recover)(args),
+        ClusterCommand::Restore(args) => return (coordinators.restore)(args),
+        ClusterCommand::ListBackups(args) => return (coordinators.list_backups)(args),
+        ClusterCommand::VerifyBackup(args) => return (coordinators.verify_backup)(args),
+        ClusterCommand::Recover(args) => return (coordinators.recover)(args),
         ClusterCommand::ResetAdmin(args) => {
-            return (coordinators()?.reset_admin)(&args.data_dir);
+            return (coordinators.reset_admin)(&args.data_dir);
         }
         ClusterCommand::Init(args) if args.data_dir.is_some() => {
-            return (coordinators()?.init)(args);
+            return (coordinators.init)(args);
         }
         _ => {}
     }
@@ -54,7 +53,7 @@ pub fn cluster(
     if let ClusterCommand::Backup(args) = command
         && let Some(to) = &args.to
     {
-        return (coordinators()?.backup)(args, to, server);
+        return (coordinators.backup)(args, to, server);
     }
     remote::with_cluster(server, async |remote| match command {
         ClusterCommand::Kubeconfig(args) => kubeconfig(&remote, server, args).await,

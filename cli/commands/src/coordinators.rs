@@ -1,5 +1,4 @@
-//! The commands that need the code of a coordinator. The program `tenon` can also be built without
-//! this code.
+//! The commands that need the code of a coordinator.
 
 use std::path::Path;
 
@@ -10,7 +9,7 @@ use crate::args::{
 use crate::exit::{Exit, Failure};
 
 /// The handlers of the commands that need the coordinator implementation. The main program injects
-/// them, so that `tenon` can be built without coordinator support.
+/// them, so that this crate and the coordinator's crates compile in parallel.
 pub struct CoordinatorCommands {
     /// Executes `tenon coordinator`. The parameters are its arguments, the value of `--server`, and
     /// the state directory.
@@ -31,10 +30,4 @@ pub struct CoordinatorCommands {
     /// Executes `tenon cluster reset-admin`. The parameter is the data directory of the
     /// coordinator.
     pub reset_admin: fn(&Path) -> Result<Exit, Failure>,
-}
-
-/// Returns the error for a coordinator command in a build without coordinator support.
-pub fn unavailable() -> Failure {
-    Failure::new(Exit::Usage, "this build of tenon cannot run coordinators")
-        .hint("`cargo install --path cli` builds the complete program")
 }

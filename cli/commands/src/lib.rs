@@ -85,9 +85,8 @@ pub use coordinators::CoordinatorCommands;
 pub use inspect::{format_table, print_output};
 
 /// Executes the command that the user has typed, and returns the exit code of the process.
-/// `coordinators` contains the commands that need the code of a coordinator. Without it, these
-/// commands fail.
-pub fn main(coordinators: Option<&CoordinatorCommands>) -> ExitCode {
+/// `coordinators` contains the commands that need the code of a coordinator.
+pub fn main(coordinators: &CoordinatorCommands) -> ExitCode {
     let exit = match execute(coordinators) {
         Ok(exit) => exit,
         Err(failure) => {
@@ -98,7 +97,7 @@ pub fn main(coordinators: Option<&CoordinatorCommands>) -> ExitCode {
     ExitCode::from(exit as u8)
 }
 
-fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> {
+fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
     complete::complete_if_requested();
     // `tenon guard` is hidden, because only agents use it.
     let mut arguments = std::env::args_os().skip(1);
@@ -200,10 +199,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Badges(args) => badges::badges(&args.command, server),
         Command::Shell(args) => shell::execute_shell(&args, server, &state_dir),
         Command::Events(args) => events::print_events(&*runs::open(server, &state_dir)?, &args),
-        Command::Coordinator(args) => {
-            let coordinators = coordinators.ok_or_else(coordinators::unavailable)?;
-            (coordinators.run)(&args, server, &state_dir)
-        }
+        Command::Coordinator(args) => (coordinators.run)(&args, server, &state_dir),
         Command::Agent(args) if args.print_config => {
             terminal::print_data(&config::describe_options(&command, &matches, "agent", &files))
                 .map(|_| Exit::Success)
@@ -240,7 +236,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Certificates(args) => trust::certificates(&args.command, server),
         Command::Audit(args) => audit::audit(&args, server),
         Command::Cluster(args) => cluster::cluster(&args.command, server, coordinators),
-        Command::Dev(args) => dev::dev(&args.command, &state_dir, coordinators),
+        Command::Dev(args) => dev::dev(&args.command, &state_dir),
         Command::K3d(args) => k3d::k3d(&args.command, &state_dir),
         Command::Doctor(args) => doctor::doctor(&args, server, &state_dir),
         Command::Schema(args) => project::schema(&args),

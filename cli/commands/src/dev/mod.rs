@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use tenon_client::{Client, Options};
 
 use crate::args::{DevCommand, DevDownArgs, DevStatusArgs};
-use crate::coordinators::{CoordinatorCommands, unavailable};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::runtime;
@@ -26,17 +25,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Executes a subcommand of `tenon dev`.
-pub fn dev(
-    command: &DevCommand,
-    state_dir: &Path,
-    coordinators: Option<&CoordinatorCommands>,
-) -> Result<Exit, Failure> {
+pub fn dev(command: &DevCommand, state_dir: &Path) -> Result<Exit, Failure> {
     let directory = |dir: &Option<PathBuf>| {
         let dir = dir.clone().unwrap_or_else(|| state_dir.join("dev"));
         FleetDirectory(std::path::absolute(&dir).unwrap_or(dir))
     };
     match command {
-        DevCommand::Up(_) if coordinators.is_none() => Err(unavailable()),
         DevCommand::Up(args) => runtime()?.block_on(up::up(args, &directory(&args.dir))),
         DevCommand::Down(args) => down(args, &directory(&args.dir)),
         DevCommand::Status(args) => status(args, &directory(&args.dir)),
