@@ -51,6 +51,7 @@ pub const INFRA_IMAGE_GONE: &str = "infra/image-gone"; // The image was deleted 
 pub const INFRA_IMAGE_STORE: &str = "infra/image-store"; // The agent's image store failed.
 pub const INFRA_LEASE_OVER: &str = "infra/lease-over"; // The agent killed the attempt after its lease had expired.
 pub const INFRA_RUN_REMOVED: &str = "infra/run-removed"; // Somebody removed the run from the Kubernetes cluster.
+pub const INFRA_STEP_STOPPED: &str = "infra/step-stopped"; // Something other than the agent stopped a step or sidecar, such as a shutdown of the machine.
 
 pub const SHELL_REFUSED: &str = "shell/refused"; // A shell cannot be opened for this step.
 pub const SHELL_STOPPED: &str = "shell/stopped"; // The shell was stopped.

@@ -147,6 +147,10 @@ pub trait Containers: Send + Sync {
     fn wait_for_failure(&self) -> impl Future<Output = Failure> + Send {
         pending()
     }
+    /// Checks immediately whether the backend has failed, and returns the failure if so.
+    fn check_for_failure(&self) -> impl Future<Output = Option<Failure>> + Send {
+        ready(None)
+    }
     /// Returns an object through which probes and lifecycle hooks can access a running sidecar.
     fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>>;
     /// Returns details about an exited container for reporting, such as its ID.

@@ -67,6 +67,19 @@ impl Failure {
         )
     }
 
+    /// Returns the failure of an attempt in which something other than the agent has stopped
+    /// `container`.
+    pub fn stopped_from_outside(container: &str) -> Failure {
+        Failure::Infra {
+            reason: codes::INFRA_STEP_STOPPED,
+            message: format!(
+                "something other than Tenon stopped the container {container}, so its result does \
+                 not count. Check whether the machine was shut down, or whether a user or another \
+                 program stops containers"
+            ),
+        }
+    }
+
     /// Returns the failure of an attempt whose output no longer fits on the disk.
     pub fn disk_full() -> Failure {
         Failure::Files(std::io::ErrorKind::StorageFull.into())

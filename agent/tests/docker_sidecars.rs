@@ -93,7 +93,7 @@ async fn large_output_is_complete() {
 }
 
 #[tokio::test]
-async fn killed_container_fails_its_step() {
+async fn killed_container_loses_its_attempt() {
     let machine = Machine::new().await;
     let (ran, ()) = tokio::join!(
         machine.run(json!({"steps": [{"script": "sleep 100"}, {"script": "echo never"}]})),
@@ -119,9 +119,8 @@ async fn killed_container_fails_its_step() {
             panic!("it never ran");
         }
     );
-    assert_eq!(ran.ending("s0"), (137, Ending::Error));
-    assert_eq!(ran.ending("s1"), (1, Ending::Skipped));
-    assert!(matches!(ran.outcome, Outcome::Ran(_)));
+    let Outcome::Infra(infra) = &ran.outcome else { panic!("{:?}", ran.outcome) };
+    assert_eq!(infra.reason, "infra/step-stopped");
 }
 
 #[tokio::test]

@@ -15,6 +15,8 @@ use crate::{children_of, processes_with, signal, wait_until};
 /// this value is dropped.
 pub struct Daemon {
     dir: TempDir,
+    /// The command that starts the daemon.
+    command: Command,
     child: Child,
 }
 
@@ -37,7 +39,8 @@ impl Daemon {
         script.push_str("exec dockerd \"$@\"");
         // The daemon needs its own network namespace, because it would otherwise remove the bridge
         // of the first daemon.
-        let child = Command::new("unshare")
+        let mut command = Command::new("unshare");
+        command
             .args(["--net", "--mount", "sh", "-ec", &script, "sh"])
             .arg("--host")
             .arg(format!("unix://{}", path("docker.sock").display()))
@@ -51,12 +54,22 @@ impl Daemon {
             .args(options)
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .expect("dockerd is there, because `cargo xtask test` installs it");
-        let daemon = Daemon { dir, child };
-        wait_until("the daemon", || daemon.docker(&["version"]).status().unwrap().success());
+            .stderr(log);
+        let daemon = Daemon { dir, child: command.spawn().unwrap(), command };
+        daemon.wait_until_ready();
         daemon
+    }
+
+    /// Stops the daemon and its containers like `systemctl restart docker`, and starts it again.
+    pub fn restart(&mut self) {
+        signal(self.child.id(), Signal::TERM);
+        self.child.wait().unwrap();
+        self.child = self.command.spawn().unwrap();
+        self.wait_until_ready();
+    }
+
+    fn wait_until_ready(&self) {
+        wait_until("the daemon", || self.docker(&["version"]).status().unwrap().success());
     }
 
     /// Returns the ID of the daemon's process, whose network namespace other processes can enter.

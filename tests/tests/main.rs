@@ -83,6 +83,7 @@ mod secrets;
 mod sidecars;
 mod sinks;
 mod steps;
+mod stopped_steps;
 mod support;
 mod telemetry;
 mod traces;

@@ -89,6 +89,10 @@ pub struct Ended {
     /// Whether the kernel has killed a process of the step because it ran out of memory. Also
     /// false if the container cannot read its cgroup.
     pub oom_killed: bool,
+    /// Whether a process outside of the container has asked it to end, such as the agent, Docker or
+    /// the machine's init system. The exit code then does not show whether the command has finished
+    /// its work.
+    pub stopped_from_outside: bool,
 }
 
 /// The resources that a container has used. Values are `None` if they could not be determined.
@@ -169,6 +173,7 @@ impl Frame<'_> {
                 e.str(&ended.step_artifacts);
                 e.str(&ended.task_artifacts);
                 e.bool(ended.oom_killed);
+                e.bool(ended.stopped_from_outside);
                 append_frame(buffer, ENDED, *time_ms, &e.bytes);
             }
         }
@@ -299,6 +304,7 @@ fn decode_ended(payload: &[u8]) -> Result<Ended, DecodeError> {
         ended.task_artifacts = d.str()?;
     }
     ended.oom_killed = !d.is_at_end() && d.bool()?;
+    ended.stopped_from_outside = !d.is_at_end() && d.bool()?;
     d.end()?;
     Ok(ended)
 }
@@ -327,6 +333,7 @@ mod tests {
                     step_artifacts: "{}".into(),
                     task_artifacts: String::new(),
                     oom_killed: ending == Ending::Error,
+                    stopped_from_outside: ending == Ending::Cancelled,
                 },
             });
         }
@@ -358,8 +365,8 @@ mod tests {
         let ended = Ended { message: "m".into(), ..Ended::default() };
         let mut bytes = Vec::new();
         Frame::Ended { time_ms: 1, ended: ended.clone() }.encode(&mut bytes);
-        // Remove the four flags for unknown values, the two empty texts, and the last flag.
-        bytes.truncate(bytes.len() - 4 - 2 * 4 - 1);
+        // Remove the four flags for unknown values, the two empty texts, and the last two flags.
+        bytes.truncate(bytes.len() - 4 - 2 * 4 - 2);
         let length = u32::try_from(bytes.len() - HEADER_SIZE).unwrap();
         bytes[..4].copy_from_slice(&length.to_le_bytes());
         let read = Reader::new(&bytes).next().unwrap();

@@ -1,5 +1,7 @@
 //! Safe wrappers for system calls that the standard library does not offer.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
@@ -32,6 +34,8 @@ pub fn now_ms() -> i64 {
 /// asynchronously.
 pub struct Signals {
     fd: OwnedFd,
+    /// The signals that were read so far and came from outside of the container.
+    external: RefCell<BTreeSet<i32>>,
 }
 
 impl Signals {
@@ -45,7 +49,7 @@ impl Signals {
             check(libc::sigprocmask(libc::SIG_SETMASK, &raw const all, std::ptr::null_mut()))?;
             let fd =
                 check(libc::signalfd(-1, &raw const all, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK))?;
-            Ok(Self { fd: OwnedFd::from_raw_fd(fd) })
+            Ok(Self { fd: OwnedFd::from_raw_fd(fd), external: RefCell::default() })
         }
     }
 
@@ -55,16 +59,28 @@ impl Signals {
 
     /// Returns the number of the next pending signal, or `None` if there is none.
     pub fn next(&self) -> Option<i32> {
-        let mut info = [0u8; size_of::<libc::signalfd_siginfo>()];
-        // SAFETY: the length is that of the buffer.
-        let read = unsafe { libc::read(self.fd(), info.as_mut_ptr().cast(), info.len()) };
-        if read != isize::try_from(info.len()).expect("small because it is a struct's size") {
+        let size = size_of::<libc::signalfd_siginfo>();
+        // SAFETY: the struct only contains integers, and `size` is its size.
+        let (read, info) = unsafe {
+            let mut info: libc::signalfd_siginfo = std::mem::zeroed();
+            (libc::read(self.fd(), (&raw mut info).cast(), size), info)
+        };
+        if usize::try_from(read) != Ok(size) {
             return None;
         }
-        let (number, _) = info
-            .split_first_chunk::<4>()
-            .expect("longer because the struct begins with the number");
-        i32::try_from(u32::from_ne_bytes(*number)).ok()
+        let number = i32::try_from(info.ssi_signo).ok()?;
+        // A sender outside of the PID namespace has the ID 0. The entrypoint only has a parent in
+        // its container if the engine adds an init process, which forwards the engine's signals.
+        if info.ssi_pid == 0 || info.ssi_pid == std::os::unix::process::parent_id() {
+            self.external.borrow_mut().insert(number);
+        }
+        Some(number)
+    }
+
+    /// Returns whether [`Signals::next`] has read this signal from a sender outside of the
+    /// container.
+    pub fn was_sent_from_outside(&self, signal: i32) -> bool {
+        self.external.borrow().contains(&signal)
     }
 }
 

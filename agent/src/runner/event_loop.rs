@@ -71,7 +71,7 @@ pub(super) struct ContainerState<'a> {
     /// Whether this sidecar is ready, so that it no longer blocks the first step. Unused for steps.
     ready: bool,
     /// A signal meant for this container only, for example after a failed liveness probe.
-    own_signal: Option<Signal>,
+    pub own_signal: Option<Signal>,
 }
 
 /// The event loop of a running attempt, which starts, observes and stops its containers.

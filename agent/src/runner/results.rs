@@ -7,10 +7,14 @@ use super::Containers;
 use super::event_loop::ContainerLoop;
 use crate::clock::now_ms;
 use crate::failure::Failure;
-use crate::record::{self, NEVER_STARTED, PendingMark, RecordEvent};
+use crate::record::{self, ContainerDetails, NEVER_STARTED, PendingMark, RecordEvent};
 
 /// The exit code of a container that was killed by SIGKILL (128 + 9).
 const KILLED_EXIT_CODE: i32 = 137;
+
+fn is_death_by_signal(ended: &Ended) -> bool {
+    ended.ending == Ending::Error && !(0..128).contains(&ended.exit_code)
+}
 
 impl<C: Containers> ContainerLoop<'_, C> {
     pub(super) async fn report_event(&mut self, event: RecordEvent) -> Result<(), Failure> {
@@ -25,7 +29,11 @@ impl<C: Containers> ContainerLoop<'_, C> {
                 Ok(())
             }
             RecordEvent::Ended { index, time_ms, ended, marked } => {
-                self.report_end(index, time_ms, ended, marked).await
+                if ended.stopped_from_outside && !self.has_asked_to_stop(index) {
+                    return Err(self.explain_external_stop(index).await);
+                }
+                let details = self.exit_details(index, &ended).await;
+                self.report_end(index, time_ms, ended, details, marked).await
             }
             RecordEvent::Stalled { .. } => Err(Failure::disk_full()),
             RecordEvent::Died { index, .. } if self.containers[index].vanished => {
@@ -35,10 +43,44 @@ impl<C: Containers> ContainerLoop<'_, C> {
                 )))
             }
             RecordEvent::Died { index, damage, marked } => {
+                let is_damaged = damage.is_some();
                 let ended = self.missing_result(index, damage);
-                self.report_end(index, now_ms(), ended, marked).await
+                let details = self.exit_details(index, &ended).await;
+                // A step cannot kill its own entrypoint, which is process 1 of the container.
+                let was_killed = is_death_by_signal(&ended) && !is_damaged && !details.oom_killed;
+                if was_killed && !self.killing && !self.has_asked_to_stop(index) {
+                    return Err(self.explain_external_stop(index).await);
+                }
+                self.report_end(index, now_ms(), ended, details, marked).await
             }
         }
+    }
+
+    /// Returns whether the agent has asked a container to end. It stops all sidecars after the
+    /// last step.
+    fn has_asked_to_stop(&self, index: usize) -> bool {
+        self.stopping
+            || self.sidecars_until.is_some()
+            || self.containers[index].own_signal.is_some()
+    }
+
+    /// Returns the failure of the attempt after something else has stopped one of its containers.
+    /// The container's end is not reported, because its exit code says nothing about its work.
+    async fn explain_external_stop(&mut self, index: usize) -> Failure {
+        let container = &self.containers[index].plan.container;
+        let backend_failure = self.backend.check_for_failure().await;
+        backend_failure.unwrap_or_else(|| Failure::stopped_from_outside(container))
+    }
+
+    /// Asks the backend about a container that has ended, and whether it ran out of memory.
+    async fn exit_details(&mut self, index: usize, ended: &Ended) -> ContainerDetails {
+        let may_be_oom = is_death_by_signal(ended) && !self.killing;
+        let backend_index = self.containers[index].backend_index;
+        let mut details =
+            self.backend.exit_details(backend_index, may_be_oom && !ended.oom_killed).await;
+        details.oom_killed |= may_be_oom && ended.oom_killed;
+        details.stopping = self.stopping;
+        details
     }
 
     async fn report_start(
@@ -91,18 +133,13 @@ impl<C: Containers> ContainerLoop<'_, C> {
         index: usize,
         time_ms: i64,
         mut ended: Ended,
+        details: ContainerDetails,
         marked: PendingMark,
     ) -> Result<(), Failure> {
-        let by_signal = !(0..128).contains(&ended.exit_code) && ended.ending == Ending::Error;
         let backend_index = self.containers[index].backend_index;
-        let may_be_oom = by_signal && !self.killing;
-        let mut details =
-            self.backend.exit_details(backend_index, may_be_oom && !ended.oom_killed).await;
-        details.oom_killed |= may_be_oom && ended.oom_killed;
         if self.members(backend_index).last() == Some(&index) {
             self.backend.mark_as_ended(backend_index);
         }
-        details.stopping = self.stopping;
         let container = &mut self.containers[index];
         container.end_reported = true;
         let (plan, has_exited) = (container.plan, container.exit.is_some());

@@ -94,7 +94,8 @@ impl Daemon {
         let log = File::create(&log_path).unwrap();
         // All processes of a PID namespace end together, including the helpers of the daemon. The
         // final `exit` keeps the shell as the first process, which reaps the others.
-        let child = Command::new("unshare")
+        let mut command = Command::new("unshare");
+        command
             .args(["--net", "--mount-proc", "--pid", "--kill-child", "sh", "-ec"])
             .arg(format!("{PREPARE}{script}exit"))
             .current_dir(dir.path())
@@ -102,10 +103,8 @@ impl Daemon {
             .env("FIRST_MAPPED", FIRST_MAPPED_USER.to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        let mut daemon = Daemon { dir, child };
+            .stderr(log);
+        let mut daemon = Daemon { dir, child: command.spawn().unwrap(), command };
         wait_until("the daemon", || {
             let has_ended = daemon.child.try_wait().unwrap().is_some();
             assert!(!has_ended, "the daemon ended:\n{}", fs::read_to_string(&log_path).unwrap());

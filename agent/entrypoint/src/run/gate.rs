@@ -15,6 +15,9 @@ use crate::sys::{self, DirectoryWatch, PollEntry, Signals};
 /// watched for new files, such as when it does not exist yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The signals that ask a container to end.
+pub const STOP_SIGNALS: [i32; 4] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT];
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Gate {
     Open,
@@ -50,9 +53,7 @@ fn wait_for(file: &WaitFile, signals: &Signals) -> Result<Gate, String> {
         sys::wait(&mut [PollEntry::new(signals.fd())], timeout);
         while let Some(signal) = signals.next() {
             match signal {
-                libc::SIGTERM | libc::SIGINT | libc::SIGHUP | libc::SIGQUIT => {
-                    return Ok(Gate::Stopped);
-                }
+                _ if STOP_SIGNALS.contains(&signal) => return Ok(Gate::Stopped),
                 libc::SIGCHLD => while sys::reap().is_some() {},
                 _ => {}
             }

@@ -53,6 +53,15 @@ struct Context {
     is_stopped: bool,
 }
 
+impl Context {
+    /// Returns whether a process outside of the container has asked it to end. A step that signals
+    /// its own entrypoint does not count.
+    fn was_stopped_from_outside(&self, spec: &Spec) -> bool {
+        let mut signals = gate::STOP_SIGNALS.into_iter().chain([spec.stop_signal]);
+        signals.any(|signal| self.signals.was_sent_from_outside(signal))
+    }
+}
+
 /// Runs the steps or the sidecar that a spec file describes, and returns the exit code of the
 /// container.
 pub fn run(spec_file: &Path) -> ExitCode {

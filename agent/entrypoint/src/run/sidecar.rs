@@ -30,8 +30,16 @@ pub fn run(spec: &Spec, context: &mut Context) -> i32 {
     let ending = if exit_code == 0 { Ending::Completed } else { Ending::Error };
     let usage = usage::final_usage(spec.own_cgroup);
     let oom_killed = usage::has_new_oom_kill(spec.own_cgroup, context);
-    let ended =
-        Ended { exit_code, ending, started_ms, message, usage, oom_killed, ..Ended::default() };
+    let ended = Ended {
+        exit_code,
+        ending,
+        started_ms,
+        message,
+        usage,
+        oom_killed,
+        stopped_from_outside: context.was_stopped_from_outside(spec),
+        ..Ended::default()
+    };
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });
     exit_code
 }

@@ -289,8 +289,14 @@ fn never_ran(spec: &Spec, context: &mut Context, ending: Ending, exit_code: i32,
         usage::end_children();
     }
     let now = sys::now_ms();
-    let ended =
-        Ended { exit_code, ending, started_ms: now, message: why.to_owned(), ..Ended::default() };
+    let ended = Ended {
+        exit_code,
+        ending,
+        started_ms: now,
+        message: why.to_owned(),
+        stopped_from_outside: context.was_stopped_from_outside(spec),
+        ..Ended::default()
+    };
     if runs_next_steps {
         write_exit_code(spec, "0", &context.record).unwrap_or_else(|why| context.record.log(&why));
     }
@@ -354,7 +360,10 @@ fn finish(
         message: std::mem::take(message),
         usage: usage::step_usage(spec.own_cgroup, context),
         oom_killed: usage::has_new_oom_kill(spec.own_cgroup, context),
+        stopped_from_outside: context.was_stopped_from_outside(spec),
     };
+    // The next step must not build on unfinished work, even if the command has exited with 0.
+    let runs_next_steps = runs_next_steps && !ended.stopped_from_outside;
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });
     if let Err(why) = write_post_file(spec, runs_next_steps, context) {
         eprintln!("tenon-entrypoint: {why}");

@@ -399,6 +399,13 @@ impl Containers for DockerContainers<'_> {
         wait_until_unavailable(self.backend).await
     }
 
+    async fn check_for_failure(&self) -> Option<Failure> {
+        let monitor = &self.backend.monitor;
+        monitor.check().await;
+        let trouble = monitor.health.trouble();
+        (!trouble.is_empty()).then(|| Failure::docker_unavailable(&trouble))
+    }
+
     fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>> {
         Box::pin(async move {
             let id = self.containers[index].id.clone();
