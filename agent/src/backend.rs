@@ -17,6 +17,7 @@ use crate::codes;
 use crate::error::BackendError;
 use crate::health::Health;
 use crate::housekeeping::DataInUse;
+use crate::image_check::ImageUnavailable;
 use crate::pod::RecoveredWork;
 use crate::record::Mark;
 pub use crate::running_attempt::Sink;
@@ -109,6 +110,17 @@ pub trait Backend: Send + Sync {
     /// agent for attempts that need them. The list can be incomplete.
     fn images(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async { Vec::new() })
+    }
+
+    /// Pulls an image unless this machine has it, and sends the progress to `sink`. Does nothing if
+    /// the backend runs no images on this machine.
+    fn fetch_image<'a>(
+        &'a self,
+        _image: &'a str,
+        _pull_configs: &'a [Vec<u8>],
+        _sink: &'a dyn Sink,
+    ) -> BoxFuture<'a, Result<(), ImageUnavailable>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Runs a user's command in the environment of a step from a finished attempt, and returns the

@@ -10,7 +10,7 @@ use crate::backend::{Backend, BackendOptions};
 use crate::backends::docker::DockerBackend;
 use crate::backends::docker::endpoint::{self, DaemonSetting};
 use crate::backends::kubernetes::{ClusterBackend, ClusterOptions};
-use crate::backends::linux::{HostBackend, probe_containers};
+use crate::backends::linux::{HostBackend, probe, probe_containers};
 use crate::codes;
 use crate::error::BackendError;
 
@@ -57,7 +57,9 @@ pub async fn detect(
             Ok((Arc::new(backend), "docker, as requested".to_owned()))
         }
         BackendChoice::Containers => {
+            let data_dir = options.data_dir.clone();
             let backend = HostBackend::with_images(options)?;
+            probe_containers(&data_dir)?;
             Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, as requested")))
         }
         BackendChoice::UnprivilegedHost if geteuid().is_root() && !grants_root(&options) => {
@@ -69,7 +71,7 @@ pub async fn detect(
             Ok((Arc::new(backend), why))
         }
         BackendChoice::Host | BackendChoice::UnprivilegedHost => {
-            Ok((host_backend(options)?, "the host, as requested".to_owned()))
+            Ok((Arc::new(host_backend(options)?), "the host, as requested".to_owned()))
         }
         BackendChoice::Cluster(cluster) => {
             let backend = ClusterBackend::connect(options, cluster).await?;
@@ -107,7 +109,7 @@ fn without_docker(
     // must not change it without need.
     if options.owner.is_agent() && allows_host {
         let why = format!("the host, because {reason}; `--backend containers` runs images");
-        return Ok((host_backend(options)?, why));
+        return Ok((Arc::new(host_backend(options)?.warning_each_task()), why));
     }
     match probe_containers(&options.data_dir) {
         Ok(()) => {
@@ -123,7 +125,7 @@ fn without_docker(
                 "the host, because {reason}, and images cannot run here: {}",
                 error.message
             );
-            Ok((host_backend(options)?, why))
+            Ok((Arc::new(host_backend(options)?), why))
         }
     }
 }
@@ -158,9 +160,12 @@ fn grants_root(options: &BackendOptions) -> bool {
         .any(|permission| options.policy.grants.contains(permission))
 }
 
-fn host_backend(options: BackendOptions) -> Result<Arc<dyn Backend>, BackendError> {
+/// Creates the host backend. Fails if it cannot start containers, so that no task finds this out.
+fn host_backend(options: BackendOptions) -> Result<HostBackend, BackendError> {
+    let data_dir = options.data_dir.clone();
     let backend = HostBackend::new(options)?;
-    Ok(Arc::new(backend))
+    probe(&data_dir)?;
+    Ok(backend)
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ pub mod guard;
 pub mod health;
 pub mod housekeeping;
 mod http_server;
+pub mod image_check;
 mod image_map;
 mod inputs;
 pub mod lease;

@@ -19,6 +19,7 @@ use crate::backend::Sink;
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::housekeeping::images::ImageUsage;
+use crate::image_check::ImageUnavailable;
 use crate::image_map::has_tag;
 use crate::pod::PullPolicy;
 use crate::{ImageMap, codes};
@@ -116,6 +117,20 @@ impl Images {
             tracing::warn!(%error, "cannot store which images were used");
         }
         Ok(image)
+    }
+
+    /// Pulls an image that no attempt needs yet, unless this machine has it. A failure of the daemon
+    /// or the disk is no error here, because the first attempt reports it.
+    pub async fn fetch(
+        &self,
+        name: &str,
+        pull_configs: &[Vec<u8>],
+        sink: &dyn Sink,
+    ) -> Result<(), ImageUnavailable> {
+        match self.ensure(name, PullPolicy::IfNotPresent, pull_configs, sink).await {
+            Err(PullError::Refused(message)) => Err(ImageUnavailable(message)),
+            Ok(_) | Err(PullError::Failed(_)) => Ok(()),
+        }
     }
 
     async fn find(

@@ -52,6 +52,7 @@ use crate::error::BackendError;
 use crate::health::Health;
 use crate::housekeeping::DataInUse;
 use crate::housekeeping::orphans::Orphans;
+use crate::image_check::ImageUnavailable;
 use crate::owner::{disown_directory, is_of_this_machine, own_directory};
 use crate::pod::RecoveredWork;
 use crate::pod::{DefaultEnv, PodDir, PodPlan, VisibleFiles, attempt_key, claims, runs_dir};
@@ -360,6 +361,15 @@ impl Backend for DockerBackend {
 
     fn images(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(self.images.names())
+    }
+
+    fn fetch_image<'a>(
+        &'a self,
+        image: &'a str,
+        pull_configs: &'a [Vec<u8>],
+        sink: &'a dyn Sink,
+    ) -> BoxFuture<'a, Result<(), ImageUnavailable>> {
+        Box::pin(self.images.fetch(image, pull_configs, sink))
     }
 
     fn can_freeze(&self) -> bool {

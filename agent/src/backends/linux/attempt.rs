@@ -23,7 +23,7 @@ use super::oom_kills::OomBaseline;
 use super::runtime::sandbox::Sandbox;
 use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
 use super::sidecar::HostSidecar;
-use super::{HostBackend, launch_request, launcher_files};
+use super::{HostBackend, IMAGES_IGNORED_NOTE, launch_request, launcher_files};
 use crate::backend::Backend as _;
 use crate::cache_support::{CacheSupport as _, IdMapping};
 use crate::failure::Failure;
@@ -42,6 +42,9 @@ use crate::{codes, process};
 const LAUNCH_FAILED: i32 = 125;
 /// The interval between checks whether the entrypoint of a container has started.
 const ENTRYPOINT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The warning for each task of an agent that has chosen the host backend itself.
+const NO_DOCKER_WARNING: &str = "warning: the agent has no Docker, so the steps use its programs \
+    instead of their images; start it with `--backend containers` to run images";
 
 /// The containers of one attempt, each created by a launcher process instead of a container engine.
 pub struct HostContainers<'a> {
@@ -325,11 +328,10 @@ impl Containers for HostContainers<'_> {
             self.image_locks = prepared.images;
             (prepared.requests, Some(prepared.plan))
         } else {
-            if !self.backend.has_warned.swap(true, Ordering::Relaxed) {
-                sink.note(
-                    "host backend: images are ignored, and steps use the programs of this machine",
-                )
-                .await;
+            if self.backend.warns_each_task {
+                sink.note(NO_DOCKER_WARNING).await;
+            } else if !self.backend.has_warned.swap(true, Ordering::Relaxed) {
+                sink.note(IMAGES_IGNORED_NOTE).await;
             }
             for container in plan.containers().filter(|one| one.resources.has_limits()) {
                 let warning = format!(

@@ -48,6 +48,7 @@ use crate::directories::{check_mount_options, make_dir, remove_tree, remove_tree
 use crate::error::BackendError;
 use crate::housekeeping::orphans::Orphans;
 use crate::housekeeping::{DataInUse, claims as claims_of};
+use crate::image_check::ImageUnavailable;
 use crate::owner::{disown_directory, own_directory};
 use crate::pod::{PodDir, RecoveredWork, attempt_key, claims, runs_dir};
 use crate::record::Mark;
@@ -58,12 +59,18 @@ pub(crate) use freeze::freeze_all;
 use runtime::Runtime;
 pub use runtime::checks::{checks as check_containers, probe as probe_containers};
 
+/// The note for the first task of the host backend.
+pub const IMAGES_IGNORED_NOTE: &str =
+    "host backend: images are ignored, and steps use the programs of this machine";
+
 /// The backend that runs attempts as processes of this machine.
 pub struct HostBackend {
     options: BackendOptions,
     entrypoint_dir: PathBuf,
     /// Whether the user was already told that this backend ignores the images of steps.
     has_warned: AtomicBool,
+    /// Whether each task gets a warning that its images are ignored.
+    warns_each_task: bool,
     orphans: Mutex<Orphans>,
     /// The runtime that runs steps in their images, or `None` on the host backend.
     runtime: Option<Runtime>,
@@ -73,8 +80,7 @@ pub struct HostBackend {
 
 impl HostBackend {
     /// Creates the host backend, and prepares the agent's directory. Does not check whether the
-    /// kernel allows containers, because that would take longer than a step. [`probe`] makes this
-    /// check.
+    /// kernel allows containers. [`probe`] makes this check.
     #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     pub fn new(mut options: BackendOptions) -> Result<HostBackend, BackendError> {
         let fail = |error: std::io::Error| BackendError {
@@ -91,10 +97,17 @@ impl HostBackend {
             options,
             entrypoint_dir,
             has_warned: AtomicBool::new(false),
+            warns_each_task: false,
             orphans: Mutex::default(),
             runtime: None,
             shifts_ids: false,
         })
+    }
+
+    /// Makes each task warn that its images are ignored. This is for an agent whose owner has not
+    /// asked for the host backend, so that nobody expects it.
+    pub fn warning_each_task(self) -> HostBackend {
+        HostBackend { warns_each_task: true, ..self }
     }
 
     /// Creates a host backend whose steps have only the rights of an unprivileged user on the
@@ -311,6 +324,18 @@ impl Backend for HostBackend {
 
     fn images(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move { self.runtime.as_ref().map(Runtime::image_names).unwrap_or_default() })
+    }
+
+    fn fetch_image<'a>(
+        &'a self,
+        image: &'a str,
+        pull_configs: &'a [Vec<u8>],
+        sink: &'a dyn Sink,
+    ) -> BoxFuture<'a, Result<(), ImageUnavailable>> {
+        Box::pin(async move {
+            let Some(runtime) = &self.runtime else { return Ok(()) };
+            runtime.fetch_image(&self.options, image, pull_configs, sink).await
+        })
     }
 
     fn thaw<'a>(&'a self, attempt: &'a AttemptId) -> BoxFuture<'a, Result<(), BackendError>> {

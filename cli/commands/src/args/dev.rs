@@ -51,6 +51,11 @@ pub struct DevUpArgs {
     #[arg(long, value_enum, default_value = "auto", value_name = "BACKEND")]
     pub backend: BackendChoice,
 
+    /// If the image busybox cannot be fetched, start the agents with `--backend host`, so that steps
+    /// use the programs of this machine, and say so
+    #[arg(long)]
+    pub host_fallback: bool,
+
     /// Directory for the data of the cluster [default: dev/ in the state directory]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,

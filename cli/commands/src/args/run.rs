@@ -119,6 +119,14 @@ pub struct RunArgs {
           help_heading = EXECUTION)]
     pub backend: BackendChoice,
 
+    /// If an image of the run cannot be fetched, run all steps with the programs of this machine
+    /// instead, and say so
+    ///
+    /// This is for trying Tenon without a registry. Images whose names contain variables are not
+    /// checked. The option has no effect with --server.
+    #[arg(long, help_heading = EXECUTION)]
+    pub host_fallback: bool,
+
     /// The Kubernetes cluster for `--backend cluster`.
     #[command(flatten, next_help_heading = EXECUTION)]
     pub kube: KubeArgs,
@@ -190,6 +198,10 @@ pub struct RunArgs {
     /// Whether `tenon runs reproduce` executes a task of a cluster, on temporary workspaces.
     #[arg(skip)]
     pub is_reproduction: bool,
+
+    /// Whether `--host-fallback` has selected the host backend.
+    #[arg(skip)]
+    pub has_fallen_back: bool,
 }
 
 /// Checks a value of `--workspace`, and replaces a leading `~` in its directory by the home
@@ -263,7 +275,8 @@ const KUBERNETES_OPTIONS: [(&str, &str); 3] = [
     ("kube_helper_image", "--kube-helper-image"),
 ];
 /// The options that only affect steps on this machine, each with its ID in clap.
-const LOCAL_STEP_OPTIONS: [(&str, &str); 15] = [
+const LOCAL_STEP_OPTIONS: [(&str, &str); 16] = [
+    ("host_fallback", "--host-fallback"),
     ("parallel", "--parallel"),
     ("image_map", "--image-map"),
     ("on_failure", "--on-failure"),

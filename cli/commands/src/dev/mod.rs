@@ -4,6 +4,7 @@
 //! `tenon dev up` starts all processes, and they end with it. While it runs, it locks a file in the
 //! directory of the cluster. It writes the addresses of the processes to `fleet.json`.
 
+mod backend;
 mod process;
 mod up;
 

@@ -13,6 +13,7 @@ use tokio::signal::unix::SignalKind;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::backend::select_backend;
 use super::process::Process;
 use super::{Fleet, FleetDirectory, FleetProcess};
 use crate::args::{BackendChoice, DevUpArgs, Output};
@@ -30,23 +31,29 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 const IMAGE_GC_HIGH: &str = "TENON_AGENT_IMAGE_GC_HIGH";
 /// The interval between status requests while the development cluster starts.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// The directory for the files with which the backend is checked before the agents start.
+const CHECK_DIRECTORY: &str = "backend-check";
 
 /// Executes `tenon dev up`.
 pub async fn up(args: &DevUpArgs, directory: &FleetDirectory) -> Result<Exit, Failure> {
     // Invalid options must be reported before any data is deleted or created.
-    create_policy(&args.policy, args.backend, "tenon dev up")?;
+    let policy = create_policy(&args.policy, args.backend, "tenon dev up")?;
     // Listens for signals before there are processes that must be stopped.
     let ended = listen_for_signals()?;
     let _lock = directory.lock()?;
+    tokio::pin!(ended);
+    let backend = tokio::select! {
+        backend = select_backend(args, policy, directory.0.join(CHECK_DIRECTORY)) => backend?,
+        () = &mut ended => return Ok(Exit::Cancelled),
+    };
     if args.fresh {
         delete_data(directory)?;
     }
     let fleet = plan_fleet(args, directory)?;
     directory.write_fleet(&fleet)?;
     let mut processes = Vec::new();
-    tokio::pin!(ended);
     let started = tokio::select! {
-        started = start_processes(args, directory, &fleet, &mut processes) => started,
+        started = start_processes(args, backend, directory, &fleet, &mut processes) => started,
         () = &mut ended => {
             stop_all(processes).await;
             return Ok(Exit::Cancelled);
@@ -157,7 +164,7 @@ fn listen_for_signals() -> Result<impl Future<Output = ()>, Failure> {
 }
 
 fn delete_data(directory: &FleetDirectory) -> Result<(), Failure> {
-    for name in ["coordinators", "agents", "logs", "fleet.json", "secrets.key"] {
+    for name in ["coordinators", "agents", CHECK_DIRECTORY, "logs", "fleet.json", "secrets.key"] {
         let path = directory.0.join(name);
         let removed =
             if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
@@ -234,6 +241,7 @@ fn check_port(name: &str, url: &str) -> Result<(), Failure> {
 
 async fn start_processes(
     args: &DevUpArgs,
+    backend: BackendChoice,
     directory: &FleetDirectory,
     fleet: &Fleet,
     processes: &mut Vec<Process>,
@@ -276,7 +284,7 @@ async fn start_processes(
     })
     .await?;
     terminal::note(&format!("a cluster of {} is ready", fleet.coordinators.len()));
-    let backend = match args.backend {
+    let backend = match backend {
         BackendChoice::Auto => "auto",
         BackendChoice::Docker => "docker",
         BackendChoice::Containers => "containers",

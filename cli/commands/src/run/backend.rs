@@ -19,6 +19,7 @@ use crate::exit::{Exit, Failure, is_disk_full, state_directory_failure};
 use crate::{input, terminal};
 
 /// The configuration of the backend that executes the steps of runs.
+#[derive(Clone)]
 pub struct BackendConfig<'a> {
     /// The directory in which the backend stores its files.
     pub data_dir: PathBuf,

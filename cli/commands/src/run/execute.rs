@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use tenon_agent::backend::Backend;
+use tenon_agent::backends::linux::IMAGES_IGNORED_NOTE;
 use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::owner::Owner;
 use tenon_agent::shell::OnFailure;
@@ -26,6 +27,7 @@ use super::cached_directories::{collect_garbage, wait_for_saves};
 use super::display::{ProgressSource, RunDisplay, start_display};
 use super::external_requests::ExternalRequests;
 use super::failure_hints::find_hints;
+use super::host_fallback::{self, RequiredImages};
 use super::missing_rights::check_rights;
 use super::next_commands::{NextCommands, state_dir_flag};
 use super::{RunSettings, exit_code, open_store, otlp_logs, otlp_traces, watch, worktree};
@@ -56,11 +58,23 @@ const WATCH_GRACE_PERIOD_MS: u64 = 2_000;
 
 /// Executes all runs in order. Returns the exit code of the first run that has failed, or success.
 pub fn execute(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<Exit, Failure> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-            Failure::new(Exit::Environment, format!("cannot start the async runtime: {error}"))
-        })?;
-    runtime.block_on(run_all(settings, prepared))
+    start_runtime()?.block_on(run_all(settings, prepared))
+}
+
+/// Returns whether `--host-fallback` applies to the runs, because an image cannot be fetched.
+pub fn needs_host(settings: &RunSettings, prepared: &[PreparedRun]) -> Result<bool, Failure> {
+    if settings.args.backend == BackendChoice::Cluster {
+        return Ok(false);
+    }
+    let config = backend_config(settings, prepared)?;
+    let images = RequiredImages::of_runs(prepared);
+    start_runtime()?.block_on(host_fallback::needs_host(&config, &images))
+}
+
+fn start_runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
+        Failure::new(Exit::Environment, format!("cannot start the async runtime: {error}"))
+    })
 }
 
 async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<Exit, Failure> {
@@ -126,6 +140,8 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
         }
     });
     agents.spawn(Agent::new(agent, backend).run(inbox, outbox, CancellationToken::new()));
+    // The fallback has already printed its own form of this note.
+    let printed_note = settings.args.has_fallen_back.then(|| IMAGES_IGNORED_NOTE.to_owned());
     let mut session = Session {
         settings,
         local,
@@ -135,7 +151,7 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
         closed: false,
         external_requests,
         is_cancelled: false,
-        printed_notes: HashSet::new(),
+        printed_notes: printed_note.into_iter().collect(),
         failure_shells,
     };
     let result = session.run_all(prepared).await;

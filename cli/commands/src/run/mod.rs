@@ -8,6 +8,7 @@ pub mod display;
 mod execute;
 mod external_requests;
 mod failure_hints;
+pub mod host_fallback;
 mod kubernetes_flags;
 mod missing_rights;
 pub mod next_commands;
@@ -28,7 +29,7 @@ use tenon_intake::FetchedReferencesByKey;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, load, replace_cluster_tasks};
 
-use crate::args::RunArgs;
+use crate::args::{BackendChoice, RunArgs};
 use crate::exit::{Exit, Failure};
 use crate::pipelines_as_code::{RunFiles, RunGroup};
 use crate::{claims, input, pipelines_as_code, references, remote, shell};
@@ -239,6 +240,10 @@ fn execute_requests(
                 let secrets =
                     requests.iter().map(|it| prepare::locate_secrets(&it.request, is_selected));
                 settings.secrets = secrets.flatten().collect();
+            }
+            if settings.args.host_fallback && execute::needs_host(&settings, &prepared)? {
+                settings.args.backend = BackendChoice::Host;
+                settings.args.has_fallen_back = true;
             }
             execute(&settings, prepared)
         }

@@ -10,10 +10,11 @@ use tenon_images::{ErrorKind, Image, ImageConfig, Progress};
 use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::Runtime;
-use crate::backend::Sink;
+use crate::backend::{BackendOptions, Sink};
 use crate::clock::now_ms;
 use crate::codes;
 use crate::failure::Failure;
+use crate::image_check::ImageUnavailable;
 use crate::native::programs::NativeImageFiles;
 use crate::pod::users::ImageUsers;
 use crate::pod::{ContainerPlan, PodPlan, PullPolicy};
@@ -106,6 +107,42 @@ impl Runtime {
         Ok(plan.containers().map(|container| by_name[&same_image(container)].clone()).collect())
     }
 
+    /// Pulls an image that no attempt needs yet, unless the store has it. A failure of the store
+    /// itself is no error here, because the first attempt reports it.
+    pub(in crate::backends::linux) async fn fetch_image(
+        &self,
+        options: &BackendOptions,
+        image: &str,
+        pull_configs: &[Vec<u8>],
+        sink: &dyn Sink,
+    ) -> Result<(), ImageUnavailable> {
+        let policy = tenon_images::PullPolicy::IfNotPresent;
+        match self.ensure_image(options, image, policy, pull_configs, sink).await {
+            Err(error) if find_infra_code(&error).is_none() => Err(ImageUnavailable(error.message)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns an image from the store, and reports the progress if it must be pulled.
+    async fn ensure_image(
+        &self,
+        options: &BackendOptions,
+        image: &str,
+        policy: tenon_images::PullPolicy,
+        pull_configs: &[Vec<u8>],
+        sink: &dyn Sink,
+    ) -> tenon_images::Result<Image> {
+        let reference = options.image_map.replace(image);
+        let reference = reference.as_deref().unwrap_or(image);
+        let on_machine = options.policy.image_on_machine(reference);
+        let reference = on_machine.as_deref().unwrap_or(reference);
+        let mut pull = PullReport { reference, sink, since_ms: OnceLock::new(), failed: true };
+        let progress = |progress| pull.report(progress);
+        let result = self.store.ensure(reference, policy, pull_configs, &progress).await;
+        pull.failed = result.is_err();
+        result
+    }
+
     async fn resolve_image(
         &self,
         attempt: &Attempt<'_>,
@@ -115,20 +152,14 @@ impl Runtime {
         if plan.image == NATIVE_IMAGE {
             return Ok(ContainerImage::native().await?);
         }
-        let reference = attempt.options.image_map.replace(&plan.image);
-        let reference = reference.as_deref().unwrap_or(&plan.image);
-        let on_machine = attempt.options.policy.image_on_machine(reference);
-        let reference = on_machine.as_deref().unwrap_or(reference);
         let policy = match plan.pull_policy {
             PullPolicy::Always => tenon_images::PullPolicy::Always,
             PullPolicy::IfNotPresent => tenon_images::PullPolicy::IfNotPresent,
             PullPolicy::Never => tenon_images::PullPolicy::Never,
         };
-        let mut pull =
-            PullReport { reference, sink: attempt.sink, since_ms: OnceLock::new(), failed: true };
-        let progress = |progress| pull.report(progress);
-        let result = self.store.ensure(reference, policy, &pod.pull_configs, &progress).await;
-        pull.failed = result.is_err();
+        let Attempt { options, sink, .. } = attempt;
+        let result =
+            self.ensure_image(options, &plan.image, policy, &pod.pull_configs, *sink).await;
         if let Ok(Image { warning: Some(warning), .. }) = &result {
             attempt.sink.note(&format!("warning: {warning}")).await;
         }
@@ -136,18 +167,21 @@ impl Runtime {
             Ok(image) => ContainerImage::new(&plan.image, image).map_err(|error| {
                 pull_refusal(attempt, plan, &format!("cannot read the users of the image: {error}"))
             }),
-            Err(error) => Err(match error.kind {
-                ErrorKind::DiskFull => Failure::Infra {
-                    reason: codes::INFRA_DISK_FULL,
-                    message: describe_error(&error),
-                },
-                ErrorKind::Store | ErrorKind::UserNamespace => Failure::Infra {
-                    reason: codes::INFRA_IMAGE_STORE,
-                    message: describe_error(&error),
-                },
-                _ => pull_refusal(attempt, plan, &describe_error(&error)),
+            Err(error) => Err(match find_infra_code(&error) {
+                Some(reason) => Failure::Infra { reason, message: describe_error(&error) },
+                None => pull_refusal(attempt, plan, &describe_error(&error)),
             }),
         }
+    }
+}
+
+/// Returns the code for an error that this machine has caused, or `None` if the cause is the image
+/// or its registry.
+fn find_infra_code(error: &tenon_images::Error) -> Option<&'static str> {
+    match error.kind {
+        ErrorKind::DiskFull => Some(codes::INFRA_DISK_FULL),
+        ErrorKind::Store | ErrorKind::UserNamespace => Some(codes::INFRA_IMAGE_STORE),
+        _ => None,
     }
 }
 

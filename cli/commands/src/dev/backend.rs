@@ -1,0 +1,49 @@
+//! Checks the backend for the agents of a development cluster, before any process starts.
+
+use std::path::PathBuf;
+
+use tenon_agent::housekeeping::HousekeepingOptions;
+use tenon_agent::owner::Owner;
+use tenon_agent::policy::Policy;
+
+use crate::args::{BackendChoice, DevUpArgs, KubeArgs};
+use crate::exit::Failure;
+use crate::random;
+use crate::run::backend::{BackendConfig, open_backend};
+use crate::run::host_fallback::{RequiredImages, needs_host};
+
+/// The image that `--host-fallback` tries to fetch. The first examples use it.
+const TRIAL_IMAGE: &str = "busybox";
+
+/// Returns the value of the agents' option `--backend`, and tells the user where steps will run.
+/// Fails if the agents could not run any step. The check stores its files in `data_dir`.
+pub async fn select_backend(
+    args: &DevUpArgs,
+    policy: Policy,
+    data_dir: PathBuf,
+) -> Result<BackendChoice, Failure> {
+    if args.agents == 0 || args.backend == BackendChoice::Cluster {
+        return Ok(args.backend);
+    }
+    let owner = Owner::Agent {
+        incarnation: random::new_id().to_string(),
+        data_dir: data_dir.display().to_string(),
+    };
+    let config = BackendConfig {
+        data_dir,
+        owner,
+        keep: false,
+        image_map: None,
+        backend: args.backend,
+        kube: KubeArgs::default(),
+        policy,
+        house: HousekeepingOptions::default(),
+        tell: true,
+        on_failure: None,
+    };
+    if args.host_fallback && needs_host(&config, &RequiredImages::public(TRIAL_IMAGE)).await? {
+        return Ok(BackendChoice::Host);
+    }
+    open_backend(&config).await?;
+    Ok(args.backend)
+}

@@ -1,0 +1,147 @@
+//! The option `--host-fallback`: runs steps with the programs of this machine if an image cannot be
+//! fetched.
+//!
+//! The command decides once, before anything runs, and always says so. All steps then use the host
+//! backend. Agents have no such option.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tenon_agent::backend::Backend;
+use tenon_agent::backends::linux;
+use tenon_agent::image_check::{ImageUnavailable, check_image};
+use tenon_engine::{RunObject, Submission};
+use tenon_intake::PreparedRun;
+use tenon_reporter::pretty::format_size;
+use tenon_tekton::pod::NATIVE_IMAGE;
+use tenon_tekton::secrets;
+use tenon_tekton::v1::{PipelineSpec, TaskSpec};
+
+use super::backend::{BackendConfig, open_backend};
+use crate::exit::{Exit, Failure};
+use crate::terminal;
+
+/// The duration of a pull after which it is announced if stderr is not a terminal.
+const ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(1);
+
+/// The images to check, and the credentials for their registries.
+#[derive(Default)]
+pub struct RequiredImages {
+    names: BTreeSet<String>,
+    pull_configs: Vec<Vec<u8>>,
+}
+
+impl RequiredImages {
+    /// Returns a single public image.
+    pub fn public(name: &str) -> RequiredImages {
+        RequiredImages { names: BTreeSet::from([name.to_owned()]), pull_configs: Vec::new() }
+    }
+
+    /// Returns the images that the runs may pull, except for those whose names contain variables.
+    pub fn of_runs(runs: &[PreparedRun]) -> RequiredImages {
+        let mut images = RequiredImages::default();
+        for run in runs {
+            images.add_submission(&run.submission);
+            // The tasks that use an invalid Secret report it.
+            let secrets =
+                run.materials.secrets.values().filter_map(|secret| secrets::values(secret).ok());
+            images.pull_configs.extend(secrets.filter_map(|mut values| {
+                values.remove(".dockerconfigjson").or_else(|| values.remove(".dockercfg"))
+            }));
+        }
+        images
+    }
+
+    fn add_submission(&mut self, submission: &Submission) {
+        match &submission.run {
+            RunObject::PipelineRun(run) => {
+                run.spec.pipeline_spec.iter().for_each(|spec| self.add_pipeline(spec));
+            }
+            RunObject::TaskRun(run) => {
+                run.spec.task_spec.iter().for_each(|spec| self.add_task(spec));
+            }
+        }
+        submission.pipelines.values().for_each(|pipeline| self.add_pipeline(&pipeline.spec));
+        submission.tasks.values().for_each(|task| self.add_task(&task.spec));
+        submission.step_actions.values().for_each(|action| self.add(&action.spec.image, ""));
+    }
+
+    fn add_pipeline(&mut self, pipeline: &PipelineSpec) {
+        for task in pipeline.tasks.iter().chain(&pipeline.finally) {
+            task.task_spec.iter().for_each(|embedded| self.add_task(&embedded.task_spec));
+            task.pipeline_spec.iter().for_each(|nested| self.add_pipeline(nested));
+        }
+    }
+
+    fn add_task(&mut self, task: &TaskSpec) {
+        let template = task.step_template.clone().unwrap_or_default();
+        let or_template =
+            |own: &str, default: &str| if own.is_empty() { default } else { own }.to_owned();
+        for step in task.steps.iter().filter(|step| step.r#ref.is_none()) {
+            let pull_policy = or_template(&step.image_pull_policy, &template.image_pull_policy);
+            self.add(&or_template(&step.image, &template.image), &pull_policy);
+        }
+        for sidecar in &task.sidecars {
+            self.add(&sidecar.image, &sidecar.image_pull_policy);
+        }
+    }
+
+    fn add(&mut self, image: &str, pull_policy: &str) {
+        let is_known = !image.is_empty() && !image.contains("$(");
+        if is_known && image != NATIVE_IMAGE && pull_policy != "Never" {
+            self.names.insert(image.to_owned());
+        }
+    }
+}
+
+/// Fetches the images with the configured backend. Returns `true`, and prints the reason, if the
+/// steps must use the host backend instead. Fails if that backend cannot work either.
+pub async fn needs_host(
+    config: &BackendConfig<'_>,
+    images: &RequiredImages,
+) -> Result<bool, Failure> {
+    let backend = open_backend(&BackendConfig { tell: false, ..config.clone() }).await?;
+    let Err(unavailable) = fetch_all(&*backend, images).await else { return Ok(false) };
+    if let Err(error) = linux::probe(&config.data_dir) {
+        let message =
+            format!("{unavailable}; steps cannot use the programs of this machine either: {error}");
+        return Err(Failure::new(Exit::Environment, message)
+            .hint("make the registry reachable, or name a mirror with --image-map"));
+    }
+    terminal::note(&format!(
+        "steps use the programs of this machine instead of their images: {unavailable}"
+    ));
+    Ok(true)
+}
+
+async fn fetch_all(backend: &dyn Backend, images: &RequiredImages) -> Result<(), ImageUnavailable> {
+    for name in &images.names {
+        let mut fetch =
+            std::pin::pin!(check_image(backend, name, &images.pull_configs, &show_pull));
+        let result = match tokio::time::timeout(ANNOUNCEMENT_DELAY, &mut fetch).await {
+            Ok(result) => result,
+            Err(_) => {
+                if !terminal::stderr_is_live() {
+                    terminal::note(&format!("pulling {name}"));
+                }
+                fetch.await
+            }
+        };
+        show_pull("", 0, 0);
+        result?;
+    }
+    Ok(())
+}
+
+/// Shows the progress of a pull if stderr is a terminal. An empty text erases it.
+fn show_pull(what: &str, done: u64, total: u64) {
+    if !terminal::stderr_is_live() {
+        return;
+    }
+    let text = match total {
+        0 => what.to_owned(),
+        _ => format!("{what}: {} of {}", format_size(done), format_size(total)),
+    };
+    // The text can contain a registry's error message.
+    terminal::show_progress(&text.replace(char::is_control, " "));
+}
