@@ -4,11 +4,11 @@
 default:
     @just --list
 
-# Run all tests, or the tests whose names contain one of the words; --changed tests only changed crates
+# Run the tests that need no root; --system runs the others, and words or --changed select some
 test *words:
     cargo xtask test {{words}}
 
-# Run verify, then test
+# Run verify, then all tests; requires root
 ci:
     cargo xtask ci
 
@@ -20,7 +20,7 @@ verify *options:
 fix:
     cargo xtask fix
 
-# Build the container images that the tests use
+# Add the images of the tests, such as busybox, to this machine's Docker
 images:
     cargo xtask images
 

@@ -166,6 +166,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system test: needs GNU tar and Python"]
     fn archives_of_other_tools_are_unpacked() {
         use std::os::unix::fs::{FileExt as _, MetadataExt as _};
         let dir = tempfile::tempdir().unwrap();

@@ -44,7 +44,7 @@ fn require_test_images() {
     });
     assert!(
         *HAS_IMAGES,
-        "Docker is not running, or does not have the images of the tests; use `cargo xtask test`"
+        "Docker is not running, or does not have the images of the tests; use `cargo xtask test --system`"
     );
 }
 

@@ -436,7 +436,7 @@ pub fn binary() -> PathBuf {
     let binary = profile.join("tenon");
     assert!(
         binary.exists(),
-        "{} is not built: run `cargo xtask build` first, or use `cargo xtask test`",
+        "{} is not built: run `cargo xtask build` first, or use `cargo xtask test --system`",
         binary.display()
     );
     binary

@@ -11,7 +11,8 @@ use tenon_tests::docker::Daemon;
 use crate::support::tls::Tls;
 
 fn variable(name: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test`"))
+    std::env::var(name)
+        .unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test --system`"))
 }
 
 fn task_run(spec: &Value) -> String {

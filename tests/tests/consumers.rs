@@ -10,7 +10,7 @@ use tenon_tests::{Tenon, binary, finish_within};
 /// Timeout for a whole story. Each of its commands and requests has a shorter one.
 const STORY_TIMEOUT: Duration = Duration::from_secs(330);
 
-/// Runs a story with the Python environment that `cargo xtask test` creates.
+/// Runs a story with the Python environment that `cargo xtask test --system` creates.
 fn run_story(name: &str) {
     let tenon = Tenon::host();
     let mut python = tenon.program(std::env::var_os("TENON_PYTHON").unwrap_or("python3".into()));

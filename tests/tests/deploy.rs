@@ -76,7 +76,7 @@ fn prometheus_takes_its_configuration_and_the_alerts() {
         (["test", "rules"], "alerts_test.yml"),
     ];
     for (what, file) in checks {
-        let mut promtool = Command::new("promtool");
+        let mut promtool = Command::new(crate::metrics::program("promtool"));
         promtool.args(what);
         // The files with the token and the CA certificate only exist on the target machine.
         promtool.args((what == ["check", "config"]).then_some("--syntax-only"));

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tenon_tests::fleet::{Fleet, Process};
 use tenon_tests::{CommandOutput, Tenon, binary, finish, wait_until};
 
-/// Returns a Python interpreter that can import the executor package. `cargo xtask test` creates
+/// Returns a Python interpreter that can import the executor package. `cargo xtask test --system` creates
 /// it.
 fn python() -> PathBuf {
     std::env::var_os("TENON_PYTHON").map_or_else(|| "python3".into(), PathBuf::from)
@@ -25,7 +25,11 @@ fn repository() -> &'static Path {
 /// Returns the command for an example program of the executor crate.
 fn example(name: &str) -> Command {
     let program = binary().with_file_name("examples").join(name);
-    assert!(program.exists(), "{} is not built: use `cargo xtask test`", program.display());
+    assert!(
+        program.exists(),
+        "{} is not built: use `cargo xtask test --system`",
+        program.display()
+    );
     Command::new(program)
 }
 

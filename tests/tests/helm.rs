@@ -70,7 +70,8 @@ impl Cluster {
     }
 
     fn helm(&self, role: &str, args: &str) -> CommandOutput {
-        let helm = std::env::var("TENON_HELM").expect("`cargo xtask test` sets TENON_HELM");
+        let helm =
+            std::env::var("TENON_HELM").expect("`cargo xtask test --system` sets TENON_HELM");
         self.run(&helm, role, args).expect(0)
     }
 

@@ -14,7 +14,8 @@ use tenon_tests::{CommandOutput, Tenon, binary, finish};
 const NOBODY: u32 = 65534;
 
 fn variable(name: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test`"))
+    std::env::var(name)
+        .unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test --system`"))
 }
 
 fn list(tenon: &Tenon) -> Vec<Value> {

@@ -56,8 +56,8 @@ fn kubectl_finds_a_secured_cluster_and_keeps_the_others() {
         command.env("KUBECONFIG", &config).env("HOME", tenon.dir());
         command.output()
     };
-    let all =
-        kubectl("all", &["get", "pipelineruns"]).expect("`cargo xtask test` installs kubectl");
+    let all = kubectl("all", &["get", "pipelineruns"])
+        .expect("`cargo xtask test --system` installs kubectl");
     assert!(all.status.success(), "{all:?}");
     let may = kubectl("web", &["auth", "can-i", "create", "pipelineruns"]).unwrap();
     assert!(may.stdout.starts_with(b"no"), "{may:?}");

@@ -52,7 +52,7 @@ struct Kubectl<'a> {
     fleet: &'a Fleet,
 }
 
-/// Returns the kubectl programs to test: the installed one, and the one that `cargo xtask test`
+/// Returns the kubectl programs to test: the installed one, and the one that `cargo xtask test --system`
 /// sets in `TENON_KUBECTL`.
 fn programs() -> Vec<String> {
     let has = |program: &String| {

@@ -14,9 +14,9 @@ use crate::reference::metrics::{Metric, read_documented};
 const RUN: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: t}\nspec:\n  \
     taskSpec: {steps: [{name: s, image: x, script: 'echo one'}]}\n";
 
-/// Returns the path of a Prometheus program. Prefers the one that `cargo xtask test` has unpacked
+/// Returns the path of a Prometheus program. Prefers the one that `cargo xtask test --system` has unpacked
 /// to the one in `PATH`.
-fn program(name: &str) -> PathBuf {
+pub fn program(name: &str) -> PathBuf {
     std::env::var_os("TENON_PROMETHEUS")
         .map_or_else(|| name.into(), |dir| PathBuf::from(dir).join(name))
 }
@@ -49,7 +49,7 @@ impl Prometheus {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("prometheus is there: `cargo xtask test` fetches it");
+            .expect("prometheus is there: `cargo xtask test --system` fetches it");
         let prometheus = Prometheus(child, free);
         wait_until("Prometheus", || http_get(&prometheus.1, "/-/ready").is_some());
         prometheus

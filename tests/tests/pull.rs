@@ -1,6 +1,6 @@
 //! Pulling images from a registry, with credentials and without.
 //!
-//! `cargo xtask test` starts two registries on loopback ports and names them in the environment.
+//! `cargo xtask test --system` starts two registries on loopback ports and names them in the environment.
 
 use std::fs;
 use std::process::Command;
@@ -13,7 +13,8 @@ const BASIC: &str = "dGVub246c3RhbmRpbi1wYXNzd29yZA==";
 const WRONG: &str = "dGVub246d3Jvbmc=";
 
 fn registry(name: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test`"))
+    std::env::var(name)
+        .unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test --system`"))
 }
 
 /// Runs a task that always pulls `tenon/busybox:1`, with a tag that no other test uses.

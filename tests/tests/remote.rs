@@ -406,7 +406,9 @@ fn over_ssh_as_the_docker_command_does_it() {
     ]);
     let log = fs::File::create(path("sshd.log")).unwrap();
     let _sshd = Sshd(
-        sshd.stderr(log).spawn().expect("sshd is there, because `cargo xtask test` installs it"),
+        sshd.stderr(log)
+            .spawn()
+            .expect("sshd is there, because `cargo xtask test --system` installs it"),
     );
     wait_until("sshd", || {
         fs::read_to_string(path("sshd.log")).unwrap().contains("Server listening")

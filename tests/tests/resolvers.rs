@@ -210,7 +210,7 @@ fn a_cluster_that_is_named() {
         tenon.run(&task_run("cluster", &of), &[&["-o", "yaml"], &context[..]].concat())
     };
     let kubectl = std::process::Command::new("kubectl").args(["version", "--client"]).output();
-    kubectl.expect("`cargo xtask test` installs kubectl");
+    kubectl.expect("`cargo xtask test --system` installs kubectl");
     let said = run("hello").expect(0);
     assert!(
         said.stdout.contains("/apis/tekton.dev/v1/namespaces/ci/task/hello@u-1"),

@@ -1,7 +1,7 @@
 //! `cargo xtask traces-backend` and `cargo xtask blobs-backend`: test Tenon with real servers.
 //!
 //! Both servers are large Python packages. Therefore, these tests are not part of
-//! `cargo xtask test`.
+//! `cargo xtask test --system`.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -128,7 +128,7 @@ fn install_python_packages(packages: &[&str], name: &str) -> Result<(PathBuf, Pa
 /// `#[ignore]`.
 pub fn create_ignored_test(package: &str, name: &str) -> Command {
     let mut test = features::cargo_for(&["test"], &[package]);
-    test.args(["--tests", "--", "--ignored", name]);
+    test.args(["--test", "*", "--", "--ignored", name]);
     test
 }
 

@@ -3,6 +3,7 @@
 //! Programs and files for the tests are usually unpacked below the target directory. This does not
 //! require root, runs no scripts of the packages and starts no services.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -169,17 +170,32 @@ pub fn install_missing(ask: bool, programs: &[(&str, &str)]) -> Result {
     if packages.is_empty() { Ok(()) } else { install(ask, &packages) }
 }
 
-/// Installs packages on this machine. Asks for permission first if `ask` is set.
+/// Installs packages on this machine, without starting or enabling their services. Asks for
+/// permission first if `ask` is set.
 pub fn install(ask: bool, packages: &[&str]) -> Result {
     confirm(ask, &format!("install {} with apt-get", packages.join(", ")))?;
     let install = || {
-        let mut apt = root_command("apt-get", &["install", "-y", "-q", "--no-install-recommends"]);
-        apt.args(packages).env("DEBIAN_FRONTEND", "noninteractive");
+        // With SYSTEMD_OFFLINE, systemctl ignores the requests of packages to start their services.
+        let variables = ["DEBIAN_FRONTEND=noninteractive", "SYSTEMD_OFFLINE=1"];
+        let mut apt = root_command("env", &variables);
+        apt.args(["apt-get", "install", "-y", "-q", "--no-install-recommends"]).args(packages);
         read_output(apt)
     };
-    if install().is_err() {
+    let known_units = list_units(&[]);
+    let installed = install().or_else(|_| {
         read_output(root_command("apt-get", &["update", "-q"]))?;
-        install()?;
+        install()
+    });
+    for unit in list_units(&["--state=enabled"]).difference(&known_units) {
+        read_output(root_command("systemctl", &["disable", unit]))?;
     }
-    Ok(())
+    installed.map(drop)
+}
+
+/// Returns the names of systemd's unit files, or nothing on a machine without systemd.
+fn list_units(filter: &[&str]) -> BTreeSet<String> {
+    let mut list = command("systemctl", ["list-unit-files", "--no-legend"]);
+    list.args(filter);
+    let units = read_output(list).unwrap_or_default();
+    units.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
 }

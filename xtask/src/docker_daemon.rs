@@ -1,4 +1,4 @@
-//! Provides a Docker daemon for the tests. Installs and starts one if none is running.
+//! Provides a Docker daemon: a separate one for the system tests, or the machine's for other tasks.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::command::{Result, command, is_installed, read_output, root_command, run, target_dir};
 use crate::debian_packages;
+use crate::files::write_file;
 use crate::timings::Step;
 
 /// How long to wait for a newly started Docker daemon to accept requests.
@@ -25,12 +26,7 @@ pub fn ensure_running(ask: bool) -> Result<Option<DockerDaemon>> {
         return Ok(None);
     }
     let step = Step::start("Docker daemon");
-    if !is_installed("dockerd") || !is_installed("docker") {
-        let has_client_package = read_output(command("apt-cache", ["show", "docker-cli"])).is_ok();
-        let packages: &[&str] =
-            if has_client_package { &["docker.io", "docker-cli"] } else { &["docker.io"] };
-        debian_packages::install(ask, packages)?;
-    }
+    install(ask)?;
     if Path::new("/run/systemd/system").exists() && !is_running() {
         let _ = run(root_command("systemctl", &["start", "docker"]));
     }
@@ -38,16 +34,41 @@ pub fn ensure_running(ask: bool) -> Result<Option<DockerDaemon>> {
         step.report("running as a system service");
         return Ok(None);
     }
+    start_with_fallbacks(&[], &step).map(Some)
+}
+
+/// Installs Docker if it is missing.
+pub fn install(ask: bool) -> Result {
+    if !is_installed("dockerd") || !is_installed("docker") {
+        let has_client_package = read_output(command("apt-cache", ["show", "docker-cli"])).is_ok();
+        let packages: &[&str] =
+            if has_client_package { &["docker.io", "docker-cli"] } else { &["docker.io"] };
+        debian_packages::install(ask, packages)?;
+    }
+    Ok(())
+}
+
+/// Starts a Docker daemon in the sandbox of the system tests. It ignores the machine's settings, and
+/// stores its images in the target directory.
+pub fn start_in_sandbox() -> Result<DockerDaemon> {
+    let step = Step::start("Docker daemon");
+    let dir = debian_packages::cache_dir().join("docker");
+    write_file(&dir.join("daemon.json"), "{}")?;
+    let [config, data] = ["daemon.json", "data"].map(|name| dir.join(name).display().to_string());
+    start_with_fallbacks(&["--config-file", &config, "--data-root", &data], &step)
+}
+
+fn start_with_fallbacks(common_options: &[&str], step: &Step) -> Result<DockerDaemon> {
     // A container may not be allowed to change the packet filter, or to mount overlay file systems.
     // In this case, the daemon only starts without these features.
     let no_network = ["--iptables=false", "--ip6tables=false", "--bridge=none"];
     let no_overlay = [&no_network[..], &["--storage-driver=vfs"]].concat();
     let mut errors = Vec::new();
     for options in [&[][..], &no_network[..], &no_overlay[..]] {
-        match start(options) {
+        match start(&[common_options, options].concat()) {
             Ok(daemon) if is_running() => {
                 step.report(&format!("started with the options {options:?}"));
-                return Ok(Some(daemon));
+                return Ok(daemon);
             }
             Ok(_) => errors.push(
                 "the daemon is running, but you have no access; add your user to the group docker"

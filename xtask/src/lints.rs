@@ -26,6 +26,8 @@ pub fn check(crates: &[&Crate]) -> Result {
     // `--all-targets` would check a library twice even if it has no tests.
     let mut targets = crates.iter().flat_map(|selected| &selected.targets);
     clippy.args(targets.any(|target| target.kind == "lib").then_some("--lib"));
+    let system_programs = crates.iter().flat_map(|selected| selected.system_programs());
+    clippy.args(system_programs.flat_map(|name| ["--test", name]));
     // Clippy creates no programs, so the agent's build script does not need to compile the entrypoint.
     clippy.env("TENON_ENTRYPOINT", "/dev/null");
 

@@ -16,6 +16,7 @@ mod dependencies;
 mod docker_daemon;
 mod features;
 mod files;
+mod heartbeat;
 mod images;
 mod journeys;
 mod lints;
@@ -26,9 +27,11 @@ mod rules;
 mod scope;
 mod scripts;
 mod simulation;
+mod system_tests;
 mod test;
 mod test_environment;
 mod test_results;
+mod test_sandbox;
 mod test_selection;
 mod timings;
 mod upgrade;
@@ -60,7 +63,9 @@ fn main() -> ExitCode {
     };
     let result = match task {
         "test" => test::test(args, ask),
-        "ci" => verify::verify(&[], ask).and_then(|()| test::test(args, ask)),
+        "ci" => system_tests::check_machine()
+            .and_then(|()| verify::verify(&[], ask))
+            .and_then(|()| test::test(&[args, &["--all".to_owned()]].concat(), ask)),
         "build" => check_options(args, &[]).and_then(|()| features::build(&["tenon"])),
         "verify" => verify::verify(args, ask),
         "fix" => check_options(args, &[]).and_then(|()| verify::fix()),

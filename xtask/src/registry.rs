@@ -112,7 +112,7 @@ pub fn format_client_config(addresses: &[&str]) -> String {
 }
 
 /// Returns the path of the registry's program, and downloads it if necessary.
-fn find_program() -> Result<PathBuf> {
+pub fn find_program() -> Result<PathBuf> {
     debian_packages::unpack_program("docker-registry", "usr/bin/docker-registry")
 }
 

@@ -1,23 +1,24 @@
-//! `cargo xtask test`: builds the selected tests, prepares everything that they need, and runs them.
-
-use std::process::Command;
+//! `cargo xtask test`: builds and runs the selected tests.
+//!
+//! The default tests are those of a plain `cargo test`. They need no root, no network and no program
+//! but Git. `system_tests.rs` runs the others.
 
 use crate::changes::Changes;
-use crate::command::{Result, cargo, is_installed, read_output, repository, run};
+use crate::command::{Result, repository, run};
 use crate::features::cargo_for;
-use crate::test_environment::TestEnvironment;
-use crate::test_results::{TestResults, TestRunner};
-use crate::test_selection::{Need, TestArguments, TestSelection};
+use crate::heartbeat::Heartbeat;
+use crate::system_tests;
+use crate::test_results::{TestResults, TestRunner, count_test_threads};
+use crate::test_selection::{TestArguments, TestSelection};
 use crate::timings::{self, Step};
-use crate::workspace::{Workspace, crate_folder};
-use crate::{python, web};
-
-/// The packages whose programs and examples are started by the tests of other crates.
-const PROGRAMS: [&str; 3] = ["tenon", "tenon-executor", "xtask"];
+use crate::workspace::Workspace;
 
 /// Runs the tests that the arguments select.
 pub fn test(args: &[String], ask: bool) -> Result {
     let arguments = TestArguments::parse(args)?;
+    if arguments.kinds.has_system_tests() {
+        system_tests::check_machine()?;
+    }
     let workspace = Workspace::load()?;
     let changes =
         arguments.only_changed.then(|| Changes::find(repository(), arguments.base.as_deref()));
@@ -30,42 +31,24 @@ pub fn test(args: &[String], ask: bool) -> Result {
     if selection.crates.is_empty() {
         return Ok(());
     }
-    let runner = find_test_runner();
-    let environment = if ask {
-        // The output of a parallel build would hide the questions.
-        let environment = TestEnvironment::prepare(&selection.needs, ask)?;
-        build(&selection)?;
-        environment
-    } else {
-        prepare_during_build(&selection)?
-    };
 
+    let heartbeat = Heartbeat::start();
     let mut results = TestResults::default();
-    if selection.needs.contains(&Need::Python) {
-        results.run_check("Python package", python::check);
+    if arguments.kinds.has_default_tests() {
+        run_default_tests(&selection, &arguments.words, &mut results)?;
     }
-    if selection.needs.contains(&Need::Browser) {
-        results.run_check("web page", web::check);
+    if arguments.kinds.has_system_tests() {
+        system_tests::run_all(&selection, &arguments, ask, &mut results)?;
     }
-    let step = Step::start("tests");
-    let mut tests = create_test_command(runner, &selection);
-    tests.args(&arguments.words).envs(environment.variables.iter().cloned());
-    results.run_tests("tests", tests, runner)?;
-    step.finish();
-    drop(environment);
+    drop(heartbeat);
 
-    if args.is_empty() {
-        if is_installed("cargo-fuzz") {
-            results.run_check("fuzzing", fuzz);
-        } else {
-            println!("NOT RUN: fuzzing, because cargo-fuzz is not installed");
-        }
-        timings::print_summary(runner == TestRunner::Nextest);
+    if arguments.selects_everything() {
+        timings::print_summary(arguments.kinds.has_system_tests());
     }
-    for failure in &results.failures {
-        println!("FAILED: {failure}");
+    results.print();
+    if !arguments.kinds.has_system_tests() {
+        print!("{}", describe_omitted_tests(&selection, args));
     }
-    println!("{} passed, {} failed", results.passed, results.failed);
     match (results.passed, results.failed) {
         (0, 0) => Err("no test matches the selection".to_owned()),
         (_, 0) => Ok(()),
@@ -79,70 +62,78 @@ fn print_selection(selection: &TestSelection<'_>, base: &str) {
             "no crate differs from {base}, so no tests run; `--changed BASE` compares with another commit"
         );
     } else {
-        println!("crates to test for the changes since {base}: {}", selection.crates.join(", "));
+        let names = selection.names().join(", ");
+        println!("crates to test for the changes since {base}: {names}");
     }
     for file in &selection.ignored_files {
         println!("NOT TESTED: {}, because it belongs to no crate", file.display());
     }
 }
 
-/// Builds the tests, and prepares the services that they need at the same time.
-fn prepare_during_build(selection: &TestSelection<'_>) -> Result<TestEnvironment> {
-    std::thread::scope(|scope| {
-        let build = scope.spawn(|| build(selection));
-        let environment = TestEnvironment::prepare(&selection.needs, false).map_err(|error| {
-            // The build continues, because the next run can use its results.
-            println!("    {error}");
-            "cannot prepare the environment of the tests; see the message above".to_owned()
-        });
-        build.join().map_err(|_| "the build thread panicked".to_owned())??;
-        environment
-    })
-}
-
-/// Builds the selected tests, and the programs that they start.
-fn build(selection: &TestSelection<'_>) -> Result {
+/// Runs `cargo test`, even if nextest is installed. Otherwise, nobody would notice a test that only
+/// passes in a process of its own.
+fn run_default_tests(
+    selection: &TestSelection<'_>,
+    words: &[String],
+    results: &mut TestResults,
+) -> Result {
     let step = Step::start("build");
-    run(cargo_for(&["build", "--tests"], &selection.crates))
+    run(cargo_for(&["test", "--no-run"], &selection.names()))
         .map_err(|_| "cannot build the tests")?;
-    if selection.needs.contains(&Need::Programs) {
-        run(cargo_for(&["build", "--bins", "--examples"], &PROGRAMS))?;
-    }
+    step.finish();
+    let step = Step::start("tests");
+    let mut tests = cargo_for(&["test", "--no-fail-fast"], &selection.names());
+    tests.args(["--", "--test-threads", &count_test_threads()]).args(words);
+    results.run_tests("tests", tests, TestRunner::Cargo)?;
     step.finish();
     Ok(())
 }
 
-/// Runs each fuzz target for a few seconds. This requires cargo-fuzz.
-fn fuzz() -> Result {
-    let folder = crate_folder("tenon-tests")?.join("fuzz").display().to_string();
-    for target in read_output(cargo(&["fuzz", "list", "--fuzz-dir", &folder]))?.lines() {
-        let [corpus, seeds] = ["corpus", "seeds"].map(|kind| format!("{folder}/{kind}/{target}"));
-        std::fs::create_dir_all(&corpus).map_err(|error| format!("{corpus}: {error}"))?;
-        let mut fuzzer = cargo(&["fuzz", "run", "--fuzz-dir", &folder, "--sanitizer", "none"]);
-        fuzzer.args([target, &corpus, &seeds, "--", "-max_total_time=5"]);
-        // This variable lets a stable compiler accept the options of cargo-fuzz.
-        fuzzer.env("RUSTC_BOOTSTRAP", "1");
-        run(fuzzer)?;
+/// Returns the text that names the system tests of the selected crates, and the command that runs
+/// them. It is empty if there are none.
+fn describe_omitted_tests(selection: &TestSelection<'_>, args: &[String]) -> String {
+    let groups = selection.crates.iter().filter_map(|selected| {
+        Some(format!("  {:<18}{}\n", selected.name, selected.system_tests.as_ref()?))
+    });
+    let groups: String = groups.collect();
+    if groups.is_empty() {
+        return groups;
     }
-    Ok(())
+    let options: String = args.iter().map(|arg| format!(" {arg}")).collect();
+    format!(
+        "\nThese system tests were left out:\n{groups}\
+         Run them as root with: cargo xtask test --system{options}\n"
+    )
 }
 
-/// Returns nextest if it is installed, and otherwise `cargo test`.
-fn find_test_runner() -> TestRunner {
-    let has_nextest =
-        is_installed("cargo-nextest") && read_output(cargo(&["nextest", "--version"])).is_ok();
-    if has_nextest { TestRunner::Nextest } else { TestRunner::Cargo }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Returns the command that runs the selected tests. Further arguments select tests by their names.
-fn create_test_command(runner: TestRunner, selection: &TestSelection<'_>) -> Command {
-    if runner == TestRunner::Cargo {
-        let mut tests = cargo_for(&["test", "--tests", "--no-fail-fast"], &selection.crates);
-        tests.arg("--");
-        return tests;
+    fn describe(args: &[&str]) -> String {
+        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
+        let workspace = Workspace::load().unwrap();
+        let arguments = TestArguments::parse(&args).unwrap();
+        describe_omitted_tests(&TestSelection::new(&workspace, &arguments, &[]).unwrap(), &args)
     }
-    // Many tests spend their time waiting for services, so more tests than processors run at once.
-    let processors = std::thread::available_parallelism().map_or(2, usize::from);
-    let threads = (processors + processors.div_ceil(2)).to_string();
-    cargo_for(&["nextest", "run", "--tests", "--test-threads", &threads], &selection.crates)
+
+    #[test]
+    fn the_omitted_tests_are_named_with_the_command_that_runs_them() {
+        let text = describe(&[]);
+        assert!(text.contains("tenon-chaos") && text.contains("Chromium"), "{text}");
+        assert!(text.ends_with(": cargo xtask test --system\n"), "{text}");
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        let text = describe(&["-p", "tenon-agent", "sidecar"]);
+        assert!(text.ends_with(": cargo xtask test --system -p tenon-agent sidecar\n"), "{text}");
+        assert_eq!(describe(&["-p", "tenon-engine"]), "");
+    }
+
+    #[test]
+    fn each_crate_with_system_tests_describes_them() {
+        for listed in Workspace::load().unwrap().crates {
+            let has_tests =
+                listed.system_programs().next().is_some() || !listed.test_needs.is_empty();
+            assert_eq!(has_tests, listed.system_tests.is_some(), "{}", listed.name);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The services and programs that the tests use, such as Docker and two container registries.
+//! The services and programs that the system tests use, such as Docker and two container registries.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -7,10 +7,10 @@ use crate::command::Result;
 use crate::conda_packages::{GITEA, HELM, SEAWEEDFS};
 use crate::debian_packages::unpack_program;
 use crate::docker_daemon::{self, DockerDaemon};
-use crate::registry::Registries;
+use crate::registry::{self, Registries};
 use crate::test_selection::Need;
 use crate::timings::Step;
-use crate::{debian_packages, images, python, web};
+use crate::{debian_packages, images, python, test_sandbox, web};
 
 /// The services and programs that the tests use. Services that were started for the tests stop when
 /// this value is dropped.
@@ -19,28 +19,24 @@ pub struct TestEnvironment {
     /// The environment variables with the addresses of services and the paths of programs.
     pub variables: Vec<(&'static str, OsString)>,
     _registries: Option<Registries>,
-    /// The Docker daemon, if it was started for the tests.
     _daemon: Option<DockerDaemon>,
 }
 
 impl TestEnvironment {
-    /// Installs the missing packages, builds the container images and starts the services, as far as
-    /// the selected tests need them.
-    pub fn prepare(needs: &BTreeSet<Need>, ask: bool) -> Result<TestEnvironment> {
+    /// Installs and downloads everything that the selected tests need, but starts nothing.
+    pub fn install(needs: &BTreeSet<Need>, ask: bool) -> Result<TestEnvironment> {
         let mut environment = TestEnvironment::default();
-        if needs.is_empty() {
-            return Ok(environment);
-        }
-        let step = Step::start("test environment");
+        let step = Step::start("programs for the system tests");
+        debian_packages::install_missing(ask, &[("ip", "iproute2")])?;
         if needs.contains(&Need::Docker) {
-            environment._daemon = docker_daemon::ensure_running(ask)?;
-            images::build(false)?;
+            docker_daemon::install(ask)?;
+            images::download_packages()?;
         }
         if needs.contains(&Need::Packages) {
             install_packages(ask)?;
         }
         if needs.contains(&Need::Servers) {
-            environment.prepare_servers(ask)?;
+            environment.download_servers(ask)?;
         }
         if needs.contains(&Need::Python) {
             python::prepare_interpreter(ask)?;
@@ -52,16 +48,28 @@ impl TestEnvironment {
         Ok(environment)
     }
 
-    fn prepare_servers(&mut self, ask: bool) -> Result {
-        let registries = self._registries.insert(Registries::start()?);
-        self.variables.extend(registries.variables().map(|(name, value)| (name, value.into())));
+    /// Moves the calling thread to the sandbox of the tests, and starts their services there.
+    pub fn start(&mut self, needs: &BTreeSet<Need>) -> Result {
+        test_sandbox::enter()?;
+        if needs.contains(&Need::Docker) {
+            self._daemon = Some(docker_daemon::start_in_sandbox()?);
+            images::build(false)?;
+        }
+        if needs.contains(&Need::Servers) {
+            let registries = self._registries.insert(Registries::start()?);
+            self.variables.extend(registries.variables().map(|(name, value)| (name, value.into())));
+        }
+        Ok(())
+    }
+
+    fn download_servers(&mut self, ask: bool) -> Result {
+        registry::find_program()?;
         let programs = [
-            ("TENON_PROMETHEUS", unpack_program("prometheus", "usr/bin")?),
             (GITEA.variable, GITEA.prepare_program(ask)?),
             (HELM.variable, HELM.prepare_program(ask)?),
             (SEAWEEDFS.variable, SEAWEEDFS.prepare_program(ask)?),
-            // Installing the package would start a system-wide service.
             ("TENON_NGINX", unpack_program("nginx", "usr/sbin/nginx")?),
+            ("TENON_PROMETHEUS", unpack_program("prometheus", "usr/bin")?),
             // The tests use this old version in addition to the installed one.
             ("TENON_KUBECTL", unpack_program("kubernetes-client", "usr/bin/kubectl")?),
             ("TENON_PYTHON", python::prepare_interpreter(ask)?),
@@ -85,7 +93,6 @@ fn install_packages(ask: bool) -> Result {
             // Rootless Docker and Podman.
             ("rootlesskit", "rootlesskit"),
             ("slirp4netns", "slirp4netns"),
-            ("promtool", "prometheus"),
             ("kubectl", "kubernetes-client"),
             // Agents and commands behind an HTTP proxy.
             ("tinyproxy", "tinyproxy-bin"),
@@ -95,6 +102,11 @@ fn install_packages(ask: bool) -> Result {
             ("mkfs.xfs", "xfsprogs"),
             // Checkouts with large files.
             ("git-lfs", "git-lfs"),
+            // Disks that fill up or lose power, and signals for their writers.
+            ("mkfs.ext4", "e2fsprogs"),
+            ("kill", "procps"),
+            // Scripts that `tenon init` generates.
+            ("node", "nodejs"),
             // Examples in the manual.
             ("jq", "jq"),
             // Users with subordinate IDs.

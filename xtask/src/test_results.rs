@@ -3,7 +3,11 @@
 use std::process::Command;
 
 use crate::command::{Result, read_lines};
+use crate::heartbeat;
 use crate::timings::Step;
+
+/// The prefix of a line with which a test program reports that it cannot run on this machine.
+const NOT_RUN_PREFIX: &str = "NOT RUN: ";
 
 /// The numbers of passed and failed tests. Other checks, such as lints, count as one test each.
 #[derive(Default)]
@@ -12,6 +16,8 @@ pub struct TestResults {
     pub failed: u64,
     /// The names of the tests and checks that have failed.
     pub failures: Vec<String>,
+    /// The selected tests that cannot run on this machine, each with the reason.
+    pub not_run: Vec<String>,
 }
 
 /// The program that runs the tests. The format of its output depends on it.
@@ -45,12 +51,25 @@ impl TestResults {
         }
     }
 
-    /// Runs a test command and prints its output. Counts the passed and failed tests in this
-    /// output.
+    /// Prints the tests that have failed or have not run, and the totals.
+    pub fn print(&self) {
+        self.not_run.iter().for_each(|test| println!("{NOT_RUN_PREFIX}{test}"));
+        self.failures.iter().for_each(|failure| println!("FAILED: {failure}"));
+        println!("{} passed, {} failed", self.passed, self.failed);
+    }
+
+    /// Runs a test command, and counts the passed and failed tests in its output. Prints the output,
+    /// except for the lines about passed tests.
     pub fn run_tests(&mut self, name: &str, command: Command, runner: TestRunner) -> Result {
         let failed_before = self.failed;
         let succeeded = read_lines(command, |line| {
-            println!("{line}");
+            if let Some(test) = line.strip_prefix(NOT_RUN_PREFIX) {
+                self.not_run.push(test.to_owned());
+            } else if is_passed_test(line, runner) {
+                heartbeat::count_passed_test();
+            } else if !is_routine(line) {
+                println!("{line}");
+            }
             self.process_line(line, runner);
         })?;
         // A test program that crashes or does not compile reports no failed test.
@@ -86,6 +105,28 @@ impl TestResults {
             }
         }
     }
+}
+
+/// Returns the number of tests that run at the same time. Many tests spend their time waiting, so it
+/// is higher than the number of processors.
+pub fn count_test_threads() -> String {
+    let processors = std::thread::available_parallelism().map_or(2, usize::from);
+    (processors + processors.div_ceil(2)).to_string()
+}
+
+fn is_passed_test(line: &str, runner: TestRunner) -> bool {
+    match runner {
+        TestRunner::Cargo => line.starts_with("test ") && line.ends_with(" ... ok"),
+        TestRunner::Nextest => line.trim_start().starts_with("PASS ["),
+    }
+}
+
+/// Returns whether `cargo test` prints this line although nothing is wrong.
+fn is_routine(line: &str) -> bool {
+    let prefixes =
+        ["running ", "test result: ok.", "     Running ", "   Doc-tests ", "    Finished "];
+    let is_ignored_test = line.starts_with("test ") && line.contains(" ... ignored");
+    line.is_empty() || is_ignored_test || prefixes.iter().any(|prefix| line.starts_with(prefix))
 }
 
 /// Returns the number that precedes `text` in a line, or 0 if there is none.

@@ -7,7 +7,8 @@ use crate::command::Result;
 use crate::scope::affects_all_crates;
 use crate::workspace::{Crate, Workspace};
 
-const USAGE: &str = "usage: cargo xtask test [WORD]... [--package CRATE]... [--changed [BASE]]";
+const USAGE: &str =
+    "usage: cargo xtask test [--system | --all] [WORD]... [--package CRATE]... [--changed [BASE]]";
 
 /// Folders outside a crate with tests or test data, and the crate whose tests use them.
 const TEST_FOLDERS: [(&str, &str); 3] = [
@@ -16,9 +17,31 @@ const TEST_FOLDERS: [(&str, &str); 3] = [
     ("tests/web", "tenon-web"),
 ];
 
+/// The kinds of tests to run.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum TestKinds {
+    /// The tests that work for every user on every machine.
+    #[default]
+    Default,
+    /// The tests that need root, Docker, servers or a browser.
+    System,
+    All,
+}
+
+impl TestKinds {
+    pub fn has_default_tests(self) -> bool {
+        self != TestKinds::System
+    }
+
+    pub fn has_system_tests(self) -> bool {
+        self != TestKinds::Default
+    }
+}
+
 /// The arguments of `cargo xtask test`.
 #[derive(Debug, Default, PartialEq)]
 pub struct TestArguments {
+    pub kinds: TestKinds,
     /// Only tests whose names contain one of these words run. If empty, all tests run.
     pub words: Vec<String>,
     pub packages: Vec<String>,
@@ -34,6 +57,8 @@ impl TestArguments {
         let is_value = |arg: &String| !arg.is_empty() && !arg.starts_with('-');
         while let Some(arg) = args.next() {
             match arg.as_str() {
+                "--system" if parsed.kinds != TestKinds::All => parsed.kinds = TestKinds::System,
+                "--system" | "--all" => parsed.kinds = TestKinds::All,
                 "--changed" => {
                     parsed.only_changed = true;
                     parsed.base = args.next_if(is_value);
@@ -48,9 +73,14 @@ impl TestArguments {
         }
         Ok(parsed)
     }
+
+    /// Returns whether no word or option limits the crates and tests.
+    pub fn selects_everything(&self) -> bool {
+        self.words.is_empty() && self.packages.is_empty() && !self.only_changed
+    }
 }
 
-/// A requirement of a crate's tests. Its `Cargo.toml` lists them in `metadata.test-needs`.
+/// A requirement of a crate's system tests. Its `Cargo.toml` lists them in `metadata.test-needs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     /// Chromium, in which the tests of the web page run.
@@ -83,7 +113,8 @@ impl Need {
 
 /// The crates whose tests run.
 pub struct TestSelection<'a> {
-    pub crates: Vec<&'a str>,
+    /// The crates, sorted by name.
+    pub crates: Vec<&'a Crate>,
     pub needs: BTreeSet<Need>,
     /// The changed files that belong to no crate, and therefore select no tests.
     pub ignored_files: Vec<&'a Path>,
@@ -131,8 +162,13 @@ impl<'a> TestSelection<'a> {
             // Words only select tests that are written in Rust.
             needs.retain(|need| !matches!(need, Need::Browser | Need::Python));
         }
-        let names: BTreeSet<&str> = selected.iter().map(|owner| owner.name.as_str()).collect();
-        Ok(TestSelection { crates: names.into_iter().collect(), needs, ignored_files })
+        selected.sort_by_key(|owner| &owner.name);
+        selected.dedup_by_key(|owner| &owner.name);
+        Ok(TestSelection { crates: selected, needs, ignored_files })
+    }
+
+    pub fn names(&self) -> Vec<&'a str> {
+        self.crates.iter().map(|selected| selected.name.as_str()).collect()
     }
 }
 
@@ -145,7 +181,7 @@ mod tests {
         let files: Vec<PathBuf> = files.split_whitespace().map(PathBuf::from).collect();
         let selection = TestSelection::new(workspace, &TestArguments::parse(&args)?, &files)?;
         let is_all = selection.crates.len() == workspace.crates.len();
-        let crates = if is_all { "all".to_owned() } else { selection.crates.join(" ") };
+        let crates = if is_all { "all".to_owned() } else { selection.names().join(" ") };
         Ok(format!("{crates} {:?}", selection.needs))
     }
 

@@ -102,7 +102,7 @@ fn list_names(crates: &[&Crate]) -> String {
 /// Formats the code, applies the suggestions of clippy, and updates the generated files in `docs/`.
 pub fn fix() -> Result {
     run(cargo(&["fmt", "--all"]))?;
-    let clippy = ["clippy", "--workspace", "--all-targets", "--fix"];
+    let clippy = ["clippy", "--workspace", "--all-targets", "--test", "*", "--fix"];
     run(cargo(&[&clippy[..], &["--allow-dirty", "--allow-staged"]].concat()))?;
     let mut limits_page = test_limits_page();
     limits_page.env("TENON_REWRITE", "1");

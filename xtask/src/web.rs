@@ -2,6 +2,7 @@
 //!
 //! Building Tenon and running its other tests does not require Node.js or a browser.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -62,8 +63,8 @@ pub fn install_npm_packages(ask: bool) -> Result {
 }
 
 /// Type-checks the web UI and runs its tests. Requires [`install_test_tools`] and a debug build of
-/// Tenon.
-pub fn check() -> Result {
+/// Tenon. The tests get `variables` in their environment.
+pub fn check(variables: &[(&str, OsString)]) -> Result {
     let openapi = repository().join("docs/openapi.json").display().to_string();
     let generator = "node_modules/openapi-typescript/bin/cli.js";
     read_output(create_test_command("node", [generator, &openapi, "--output", "openapi.d.ts"])?)?;
@@ -74,7 +75,7 @@ pub fn check() -> Result {
         ["--test", "--test-concurrency=2", "--test-timeout=600000", "--test-reporter=spec"];
     let mut tests = create_test_command("node", options)?;
     tests.args(find_test_files()?);
-    tests.env("TENON", target_dir().join("debug/tenon"));
+    tests.env("TENON", target_dir().join("debug/tenon")).envs(variables.iter().cloned());
     run(tests)
 }
 
@@ -95,7 +96,7 @@ pub fn web(args: &[String], ask: bool) -> Result {
     install_test_tools(ask)?;
     features::build(&["tenon"])?;
     let step = Step::start("web page");
-    check()?;
+    check(&[])?;
     step.finish();
     Ok(())
 }

@@ -27,7 +27,9 @@ pub struct Crate {
     /// True if the crate must not use I/O, clocks or threads. Its `Cargo.toml` then has
     /// `metadata.pure = true`.
     pub is_pure: bool,
-    /// The services and programs that the crate's tests need, from `metadata.test-needs`.
+    /// A short description of the crate's system tests, from `metadata.system-tests`.
+    pub system_tests: Option<String>,
+    /// The services and programs that the system tests need, from `metadata.test-needs`.
     pub test_needs: Vec<String>,
     /// Another crate that contains tests of this one, from `metadata.tested-in`.
     pub tested_in: Option<String>,
@@ -70,6 +72,13 @@ impl Workspace {
 }
 
 impl Crate {
+    /// Returns the names of the test programs that `cargo test` leaves out by default.
+    pub fn system_programs(&self) -> impl Iterator<Item = &str> {
+        let programs =
+            self.targets.iter().filter(|target| target.kind == "test" && !target.is_tested);
+        programs.map(|target| target.name.as_str())
+    }
+
     fn from_metadata(package: &Value, root: &Path) -> Option<Crate> {
         let manifest = Path::new(package["manifest_path"].as_str()?);
         let dependencies = package["dependencies"].as_array()?.iter();
@@ -89,6 +98,7 @@ impl Crate {
             dependencies: dependencies.map(str::to_owned).collect(),
             targets: targets.collect::<Option<_>>()?,
             is_pure: package["metadata"]["pure"] == true,
+            system_tests: package["metadata"]["system-tests"].as_str().map(str::to_owned),
             test_needs: needs.filter_map(Value::as_str).map(str::to_owned).collect(),
             tested_in: package["metadata"]["tested-in"].as_str().map(str::to_owned),
         })

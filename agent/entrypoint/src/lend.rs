@@ -312,6 +312,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn only_files_of_the_steps_get_a_new_owner() {
         let base = tempfile::tempdir().unwrap();
         let (dir, outside) = (base.path().join("project"), base.path().join("outside"));
@@ -364,6 +365,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn a_directory_that_has_replaced_the_recorded_one_does_not_change() {
         let base = tempfile::tempdir().unwrap();
         let path = |name: &str| base.path().join(name);
@@ -391,6 +393,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn a_shared_claim_belongs_to_the_user_and_has_no_set_id_programs() {
         let base = tempfile::tempdir().unwrap();
         let path = |name: &str| base.path().join(name);

@@ -226,6 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn existing_files_of_others_are_distinguished_from_new_ones() {
         let base = tempfile::tempdir().unwrap();
         let dir = base.path().join("project");

@@ -3,5 +3,4 @@
 #![allow(unsafe_code, reason = "the entrypoint forks, handles signals and creates namespaces")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-mod launch;
 mod run;

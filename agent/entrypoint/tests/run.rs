@@ -479,7 +479,7 @@ fn a_step_does_not_wait_for_daemons() {
     let outcome = container.run(&container.step(&format!("sleep 60 & echo $! > {pid}; echo done")));
     assert_eq!(outcome.stdout, "done\n");
     let pid = fs::read_to_string(container.path("pid")).unwrap();
-    let _ = Command::new("kill").arg(pid.trim()).status();
+    let _ = Command::new("sh").args(["-c", &format!("kill {pid}")]).status();
 }
 
 #[test]

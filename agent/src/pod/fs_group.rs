@@ -109,6 +109,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn fs_group_applies_to_the_volume_but_not_to_link_targets() {
         let base = tempfile::tempdir().unwrap();
         let (root, other) = (base.path().join("volume"), base.path().join("other"));

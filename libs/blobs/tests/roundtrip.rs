@@ -15,6 +15,7 @@ fn is_root() -> bool {
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn every_kind_of_entry_is_restored() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("a");
@@ -248,6 +249,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, max_shrink_iters: 200, failure_persistence: None, ..Default::default() })]
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn any_tree_can_replace_any_other(one in tree(), two in tree()) {
         let home = tempfile::tempdir().unwrap();
         let local = LocalStore::open(&home.path().join("store"), 0).unwrap();

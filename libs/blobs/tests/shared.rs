@@ -52,6 +52,7 @@ fn noise(length: usize, mut state: u64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn large_files_share_their_blocks_with_the_store() {
     let disk =
         ReflinkDisk::mounted().expect("this test needs root, loop devices, and XFS or Btrfs");

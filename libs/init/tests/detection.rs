@@ -378,6 +378,7 @@ fn task_rejects_files(created: &super::Created, task: &str, files: &[&str], text
 }
 
 #[test]
+#[ignore = "system test: needs Node.js"]
 fn npm_scripts_that_are_added_later_run() {
     let commands = create(&[("package.json", "{}")]).commands("node");
     let script = format!(

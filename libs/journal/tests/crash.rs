@@ -99,16 +99,19 @@ fn reader_follows_another_process_until_it_is_killed() {
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn synced_records_survive_power_failure() {
     support::run_role_with_mounts("power");
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn writing_continues_after_full_tmpfs() {
     support::run_role_with_mounts("full tmpfs");
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn writing_continues_after_full_ext4() {
     support::run_role_with_mounts("full ext4");
 }

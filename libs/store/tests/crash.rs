@@ -122,11 +122,13 @@ fn synced_records_survive_kill_9() {
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn synced_records_survive_power_failure() {
     support::run_role_with_mounts("power");
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn full_disk_loses_no_synced_batch() {
     support::run_role_with_mounts("full");
 }

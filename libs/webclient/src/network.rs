@@ -153,15 +153,25 @@ pub(crate) fn is_not_public(error: &reqwest::Error) -> bool {
 mod tests {
     use super::*;
 
+    /// Gives each name the loopback address, because a machine may not know `localhost`.
+    struct Loopback(PublicResolver);
+
+    impl Resolve for Loopback {
+        fn resolve(&self, _: Name) -> Resolving {
+            self.0.resolve("127.0.0.1".parse().unwrap())
+        }
+    }
+
     #[tokio::test]
     async fn hosts_with_private_addresses_are_rejected() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://localhost:{}/", listener.local_addr().unwrap().port());
-        let names = PublicResolver { proxies: BTreeSet::new() };
+        let names = Loopback(PublicResolver { proxies: BTreeSet::new() });
         let client = crate::client_builder().dns_resolver(names).build().unwrap();
         assert!(is_not_public(&client.get(url).send().await.unwrap_err()));
-        let proxy = PublicResolver { proxies: BTreeSet::from(["localhost".to_owned()]) };
-        assert!(proxy.resolve("localhost".parse().unwrap()).await.is_ok());
+        let proxy =
+            PublicResolver { proxies: ["127.0.0.1", "localhost"].map(str::to_owned).into() };
+        assert!(proxy.resolve("127.0.0.1".parse().unwrap()).await.is_ok());
         assert!(proxy.rejects(&Url::parse("http://localhost/").unwrap()));
     }
 

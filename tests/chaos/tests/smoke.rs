@@ -1,4 +1,4 @@
-//! Short chaos tests that run with all other tests. `cargo xtask chaos` runs the long ones.
+//! Short chaos tests that run with the other system tests. `cargo xtask chaos` runs the long ones.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +26,8 @@ fn survive(work: Work, users: usize) {
         seed,
         backend: Backend::Host,
         users,
-        binary: binary.expect("tenon is built: `cargo xtask build`, or `cargo xtask test`"),
+        binary: binary
+            .expect("tenon is built: `cargo xtask build`, or `cargo xtask test --system`"),
         keep: false,
     };
     let outcome = run(&options).expect("root, ip and iptables are there");

@@ -104,13 +104,14 @@ impl Project {
 }
 
 fn read_variable(name: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test`"))
+    std::env::var(name)
+        .unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test --system`"))
 }
 
 /// Returns the path of the program `xtask` in the target directory of this test.
 fn find_xtask() -> PathBuf {
     let xtask = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("debug").join("xtask");
-    assert!(xtask.exists(), "{} is not built; use `cargo xtask test`", xtask.display());
+    assert!(xtask.exists(), "{} is not built; use `cargo xtask test --system`", xtask.display());
     xtask
 }
 

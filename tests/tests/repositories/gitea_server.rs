@@ -1,4 +1,4 @@
-//! Runs the real Gitea for one test. `cargo xtask test` downloads it, and sets `TENON_GITEA`.
+//! Runs the real Gitea for one test. `cargo xtask test --system` downloads it, and sets `TENON_GITEA`.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -60,7 +60,8 @@ LEVEL = Warn
 impl Gitea {
     /// Starts Gitea with these users.
     pub fn start(users: &[&str]) -> Gitea {
-        let program = std::env::var("TENON_GITEA").expect("`cargo xtask test` sets TENON_GITEA");
+        let program =
+            std::env::var("TENON_GITEA").expect("`cargo xtask test --system` sets TENON_GITEA");
         let dir = TempDir::new().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();

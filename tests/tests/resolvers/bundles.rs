@@ -72,7 +72,8 @@ fn push(address: &str, repository: &str, blobs: &[&[u8]], manifest: &[u8]) {
 
 #[test]
 fn a_bundle_of_a_real_registry() {
-    let address = std::env::var("TENON_TEST_REGISTRY").expect("`cargo xtask test` sets it");
+    let address =
+        std::env::var("TENON_TEST_REGISTRY").expect("`cargo xtask test --system` sets it");
     let tenon = tenon();
     let layer = layer(&tenon, TASK);
     let manifest = manifest(&[entry("hello", &layer)]);

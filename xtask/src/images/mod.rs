@@ -2,7 +2,8 @@
 //!
 //! These images are stand-ins for images such as `busybox` or `alpine/git`, and require no
 //! registry. deploy/test-images/README.md describes them. Each image has the tag `tenon-test/NAME`.
-//! It also has the tag `NAME`, unless the user has another image with this tag.
+//! It also has the tag `NAME`, unless the user has another image with this tag. The system tests
+//! have a Docker daemon of their own, in which all these names are free.
 
 mod recipes;
 mod rootfs;
@@ -40,6 +41,19 @@ fn compute_version() -> String {
     format!("{:016x}", hasher.finish())
 }
 
+/// Downloads the packages of all images, so that [`build`] needs no network.
+pub fn download_packages() -> Result {
+    download_packages_of(&RECIPES.iter().collect::<Vec<_>>())
+}
+
+fn download_packages_of(recipes: &[&Recipe]) -> Result {
+    let mut packages: Vec<&str> =
+        recipes.iter().flat_map(|recipe| recipes::list_packages(recipe)).collect();
+    packages.sort_unstable();
+    packages.dedup();
+    debian_packages::download(&packages)
+}
+
 /// Builds the test images that are missing or outdated. If `force` is true, builds all of them.
 pub fn build(force: bool) -> Result {
     let step = Step::start("container images of the tests");
@@ -48,18 +62,14 @@ pub fn build(force: bool) -> Result {
         |recipe: &&Recipe| force || read_version(&test_tag(recipe)).as_ref() != Some(&version);
     let outdated: Vec<&Recipe> = RECIPES.iter().filter(is_outdated).collect();
     if !outdated.is_empty() {
-        let mut packages: Vec<&str> =
-            outdated.iter().flat_map(|recipe| recipes::list_packages(recipe)).collect();
-        packages.sort_unstable();
-        packages.dedup();
-        debian_packages::download(&packages)?;
+        download_packages_of(&outdated)?;
         step.report("packages downloaded");
         build_in_parallel(&outdated, &version)?;
     }
     for recipe in &RECIPES {
         // The user may have pulled an image with this name.
         if exists(recipe.name) && read_version(recipe.name).is_none() {
-            println!("    {} is another image; the tests use {}", recipe.name, test_tag(recipe));
+            println!("    {} is another image; the stand-in is {}", recipe.name, test_tag(recipe));
         } else {
             read_output(command("docker", ["tag", &test_tag(recipe), recipe.name]))?;
         }

@@ -108,6 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn only_directories_that_hide_something_get_the_trusted_attribute() {
         let directory = tempfile::tempdir().unwrap();
         let layers = ["top", "base"].map(|name| directory.path().join(name));

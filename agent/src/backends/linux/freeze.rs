@@ -144,6 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system test: needs root"]
     fn processes_in_nested_namespaces_belong_to_the_container() {
         let nest = ["--pid", "--kill-child", "unshare", "--pid", "--kill-child", "sleep", "600"];
         let mut launcher = std::process::Command::new("unshare").args(nest).spawn().unwrap();

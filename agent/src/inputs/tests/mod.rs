@@ -261,6 +261,7 @@ fn links_are_inputs_but_their_targets_are_not() {
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn restored_files_belong_to_the_same_users_of_the_steps_on_an_agent_with_other_ids() {
     let mut project = Project::new("src", &["src/a.rs"]);
     project.owners = Owners::with_offset(100_000);
@@ -285,6 +286,7 @@ fn restored_files_belong_to_the_same_users_of_the_steps_on_an_agent_with_other_i
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn a_miss_names_the_file_and_times_and_owners_do_not_count() {
     let project = Project::new("src", &["src/a.rs", "src/b.rs", "README"]);
     let (result, _) = project.run(|_| {});

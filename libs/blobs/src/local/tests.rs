@@ -224,6 +224,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "system test: needs root"]
 fn full_disk_loses_no_stored_chunk() {
     let disk = SmallDisk::mounted("3m");
     let dir = disk.0.path().join("store");

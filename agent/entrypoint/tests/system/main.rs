@@ -1,0 +1,6 @@
+//! System tests of the entrypoint, which create namespaces.
+
+#![allow(unsafe_code, reason = "the entrypoint forks, handles signals and creates namespaces")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod launch;
