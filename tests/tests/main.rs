@@ -36,6 +36,7 @@ mod events;
 mod everyday_runs;
 mod executors;
 mod fleet;
+mod fresh_machine;
 mod full_disk;
 mod git_clone;
 mod git_mirrors;
