@@ -89,10 +89,10 @@ pub struct Ended {
     /// Whether the kernel has killed a process of the step because it ran out of memory. Also
     /// false if the container cannot read its cgroup.
     pub oom_killed: bool,
-    /// Whether a process outside of the container has asked it to end, such as the agent, Docker or
-    /// the machine's init system. The exit code then does not show whether the command has finished
-    /// its work.
-    pub stopped_from_outside: bool,
+    /// The time of the first stop signal from outside of the container, for example from the agent,
+    /// Docker or the machine's init system. After such a signal, the exit code does not show whether
+    /// the command has finished its work.
+    pub external_stop_ms: Option<i64>,
 }
 
 /// The resources that a container has used. Values are `None` if they could not be determined.
@@ -173,7 +173,7 @@ impl Frame<'_> {
                 e.str(&ended.step_artifacts);
                 e.str(&ended.task_artifacts);
                 e.bool(ended.oom_killed);
-                e.bool(ended.stopped_from_outside);
+                e.option(ended.external_stop_ms, Encoder::i64);
                 append_frame(buffer, ENDED, *time_ms, &e.bytes);
             }
         }
@@ -304,7 +304,9 @@ fn decode_ended(payload: &[u8]) -> Result<Ended, DecodeError> {
         ended.task_artifacts = d.str()?;
     }
     ended.oom_killed = !d.is_at_end() && d.bool()?;
-    ended.stopped_from_outside = !d.is_at_end() && d.bool()?;
+    if !d.is_at_end() {
+        ended.external_stop_ms = d.option(Decoder::i64)?;
+    }
     d.end()?;
     Ok(ended)
 }
@@ -333,7 +335,7 @@ mod tests {
                     step_artifacts: "{}".into(),
                     task_artifacts: String::new(),
                     oom_killed: ending == Ending::Error,
-                    stopped_from_outside: ending == Ending::Cancelled,
+                    external_stop_ms: (ending == Ending::Cancelled).then_some(7),
                 },
             });
         }

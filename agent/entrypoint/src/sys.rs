@@ -1,7 +1,7 @@
 //! Safe wrappers for system calls that the standard library does not offer.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
@@ -34,8 +34,8 @@ pub fn now_ms() -> i64 {
 /// asynchronously.
 pub struct Signals {
     fd: OwnedFd,
-    /// The signals that were read so far and came from outside of the container.
-    external: RefCell<BTreeSet<i32>>,
+    /// The signals that came from outside of the container, and when each was first read.
+    external: RefCell<BTreeMap<i32, i64>>,
 }
 
 impl Signals {
@@ -71,16 +71,18 @@ impl Signals {
         let number = i32::try_from(info.ssi_signo).ok()?;
         // A sender outside of the PID namespace has the ID 0. The entrypoint only has a parent in
         // its container if the engine adds an init process, which forwards the engine's signals.
-        if info.ssi_pid == 0 || info.ssi_pid == std::os::unix::process::parent_id() {
-            self.external.borrow_mut().insert(number);
+        // With codes other than `SI_USER`, the sender can choose its ID.
+        let is_external = [0, std::os::unix::process::parent_id()].contains(&info.ssi_pid);
+        if is_external && info.ssi_code == libc::SI_USER {
+            self.external.borrow_mut().entry(number).or_insert_with(now_ms);
         }
         Some(number)
     }
 
-    /// Returns whether [`Signals::next`] has read this signal from a sender outside of the
-    /// container.
-    pub fn was_sent_from_outside(&self, signal: i32) -> bool {
-        self.external.borrow().contains(&signal)
+    /// Returns when [`Signals::next`] first read this signal from a sender outside of the
+    /// container, in milliseconds since the Unix epoch.
+    pub fn find_external_ms(&self, signal: i32) -> Option<i64> {
+        self.external.borrow().get(&signal).copied()
     }
 }
 

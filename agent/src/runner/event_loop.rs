@@ -72,6 +72,8 @@ pub(super) struct ContainerState<'a> {
     ready: bool,
     /// A signal meant for this container only, for example after a failed liveness probe.
     pub own_signal: Option<Signal>,
+    /// Whether the agent has stopped this sidecar while steps were running, because a probe failed.
+    pub is_unhealthy: bool,
 }
 
 /// The event loop of a running attempt, which starts, observes and stops its containers.
@@ -98,6 +100,8 @@ pub(super) struct ContainerLoop<'a, C> {
     /// the first deadline, running sidecars are killed. At the second, the agent stops waiting for
     /// them.
     pub sidecars_until: Option<Instant>,
+    /// The time at which the latest step has ended, by the clock of the containers.
+    pub last_step_end_ms: Option<i64>,
 }
 
 /// The result of a background task in a running attempt, such as starting a container.
@@ -140,6 +144,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                     ready: gate_open
                         || record.from.start_reported && !probe::has_ready_signal(plan),
                     own_signal: None,
+                    is_unhealthy: false,
                 }
             };
         let containers: Vec<_> =
@@ -178,6 +183,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             stopping: false,
             killing: false,
             sidecars_until: None,
+            last_step_end_ms: None,
         })
     }
 
@@ -335,6 +341,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                 self.containers[index].own_signal.get_or_insert(Signal::Term);
                 self.send_signals(vec![index]).await;
                 if self.sidecars_until.is_none() {
+                    self.containers[index].is_unhealthy = true;
                     let grace = probe::termination_grace_period(self.containers[index].plan);
                     let late = async move {
                         tokio::time::sleep(grace).await;

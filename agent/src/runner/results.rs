@@ -3,8 +3,8 @@
 use tenon_entrypoint::frame::{Ended, Ending};
 use tenon_proto::agent::v1::{SidecarStarted, StepStarted, report::What};
 
-use super::Containers;
 use super::event_loop::ContainerLoop;
+use super::{Containers, Signal};
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::record::{self, ContainerDetails, NEVER_STARTED, PendingMark, RecordEvent};
@@ -29,8 +29,11 @@ impl<C: Containers> ContainerLoop<'_, C> {
                 Ok(())
             }
             RecordEvent::Ended { index, time_ms, ended, marked } => {
-                if ended.stopped_from_outside && !self.has_asked_to_stop(index) {
+                if ended.external_stop_ms.is_some_and(|stop_ms| !self.is_own_stop(index, stop_ms)) {
                     return Err(self.explain_external_stop(index).await);
+                }
+                if !self.containers[index].plan.is_sidecar() {
+                    self.last_step_end_ms = self.last_step_end_ms.max(Some(time_ms));
                 }
                 let details = self.exit_details(index, &ended).await;
                 self.report_end(index, time_ms, ended, details, marked).await
@@ -46,9 +49,15 @@ impl<C: Containers> ContainerLoop<'_, C> {
                 let is_damaged = damage.is_some();
                 let ended = self.missing_result(index, damage);
                 let details = self.exit_details(index, &ended).await;
-                // A step cannot kill its own entrypoint, which is process 1 of the container.
-                let was_killed = is_death_by_signal(&ended) && !is_damaged && !details.oom_killed;
-                if was_killed && !self.killing && !self.has_asked_to_stop(index) {
+                // The entrypoint ends without a result only if it fails, or if it is killed. Docker
+                // reports the exit code 0 for a container whose machine has lost power.
+                let container = &self.containers[index];
+                let has_failed = is_damaged || matches!(container.exit, Some(Some(1..128)));
+                let was_killed =
+                    ended.ending == Ending::Error && !has_failed && !details.oom_killed;
+                let is_own_kill =
+                    self.stopping || self.killing || container.own_signal == Some(Signal::Kill);
+                if was_killed && !is_own_kill {
                     return Err(self.explain_external_stop(index).await);
                 }
                 self.report_end(index, now_ms(), ended, details, marked).await
@@ -56,12 +65,13 @@ impl<C: Containers> ContainerLoop<'_, C> {
         }
     }
 
-    /// Returns whether the agent has asked a container to end. It stops all sidecars after the
-    /// last step.
-    fn has_asked_to_stop(&self, index: usize) -> bool {
-        self.stopping
-            || self.sidecars_until.is_some()
-            || self.containers[index].own_signal.is_some()
+    /// Returns whether the agent has sent the stop signal that a container received at `stop_ms`.
+    fn is_own_stop(&self, index: usize, stop_ms: i64) -> bool {
+        // The agent stops all sidecars after the last step. A sidecar that something else has
+        // stopped earlier can still be exiting then.
+        let follows_steps = self.sidecars_until.is_some()
+            && self.last_step_end_ms.is_none_or(|end_ms| stop_ms >= end_ms);
+        self.stopping || follows_steps || self.containers[index].is_unhealthy
     }
 
     /// Returns the failure of the attempt after something else has stopped one of its containers.

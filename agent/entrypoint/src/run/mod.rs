@@ -54,11 +54,11 @@ struct Context {
 }
 
 impl Context {
-    /// Returns whether a process outside of the container has asked it to end. A step that signals
-    /// its own entrypoint does not count.
-    fn was_stopped_from_outside(&self, spec: &Spec) -> bool {
-        let mut signals = gate::STOP_SIGNALS.into_iter().chain([spec.stop_signal]);
-        signals.any(|signal| self.signals.was_sent_from_outside(signal))
+    /// Returns when a process outside of the container first sent it a stop signal. A step that
+    /// signals its own entrypoint does not count.
+    fn find_external_stop_ms(&self, spec: &Spec) -> Option<i64> {
+        let signals = gate::STOP_SIGNALS.into_iter().chain([spec.stop_signal]);
+        signals.filter_map(|signal| self.signals.find_external_ms(signal)).min()
     }
 }
 

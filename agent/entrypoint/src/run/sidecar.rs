@@ -37,7 +37,7 @@ pub fn run(spec: &Spec, context: &mut Context) -> i32 {
         message,
         usage,
         oom_killed,
-        stopped_from_outside: context.was_stopped_from_outside(spec),
+        external_stop_ms: context.find_external_stop_ms(spec),
         ..Ended::default()
     };
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });

@@ -294,7 +294,7 @@ fn never_ran(spec: &Spec, context: &mut Context, ending: Ending, exit_code: i32,
         ending,
         started_ms: now,
         message: why.to_owned(),
-        stopped_from_outside: context.was_stopped_from_outside(spec),
+        external_stop_ms: context.find_external_stop_ms(spec),
         ..Ended::default()
     };
     if runs_next_steps {
@@ -360,10 +360,10 @@ fn finish(
         message: std::mem::take(message),
         usage: usage::step_usage(spec.own_cgroup, context),
         oom_killed: usage::has_new_oom_kill(spec.own_cgroup, context),
-        stopped_from_outside: context.was_stopped_from_outside(spec),
+        external_stop_ms: context.find_external_stop_ms(spec),
     };
     // The next step must not build on unfinished work, even if the command has exited with 0.
-    let runs_next_steps = runs_next_steps && !ended.stopped_from_outside;
+    let runs_next_steps = runs_next_steps && ended.external_stop_ms.is_none();
     context.record.write(&Frame::Ended { time_ms: sys::now_ms(), ended });
     if let Err(why) = write_post_file(spec, runs_next_steps, context) {
         eprintln!("tenon-entrypoint: {why}");
