@@ -473,6 +473,24 @@ fn a_cancel_file_kills_the_step() {
 }
 
 #[test]
+fn a_stop_signal_counts_even_if_it_has_reached_the_command_first() {
+    let is_stop_recorded = || {
+        let container = Container::new();
+        let pid = container.text("pid");
+        let child = container.start(&container.step(&format!("echo $$ > {pid}; kill $$")));
+        wait_until("the command has ended", || {
+            let pid = fs::read_to_string(&pid).unwrap_or_default();
+            pid.ends_with('\n') && !Path::new("/proc").join(pid.trim()).exists()
+        });
+        // SAFETY: kill does not access memory.
+        unsafe { libc::kill(child.id().cast_signed(), libc::SIGTERM) };
+        container.finish(child).ended.external_stop_ms.is_some()
+    };
+    // On a busy machine, the signal can arrive after the entrypoint has stopped waiting for it.
+    assert!((0..5).any(|_| is_stop_recorded()));
+}
+
+#[test]
 fn a_step_does_not_wait_for_daemons() {
     let container = Container::new();
     let pid = container.text("pid");

@@ -53,6 +53,9 @@ const MAX_READ_GAP: Duration = Duration::from_millis(5);
 /// The interval between reads of an output stream in bulk mode (fewer, larger reads).
 const BULK_READ_INTERVAL: Duration = Duration::from_millis(1);
 
+/// How long the entrypoint waits for its own SIGTERM after this signal has ended the command.
+const LATE_STOP_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Maximum interval between two checks whether the timeout of a step has expired.
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The threshold for detecting that the container was frozen. A timeout check that is delayed by
@@ -151,6 +154,7 @@ pub fn run(
         outputs,
     };
     supervised.watch(time.as_mut(), limits.cancel_file, context);
+    supervised.wait_for_late_stop(context);
     Ok(supervised.finish(context))
 }
 
@@ -230,6 +234,22 @@ impl Supervised {
                     self.outputs[1 - index].successive_reads = 0;
                 }
             }
+        }
+    }
+
+    /// Waits briefly for a stop signal if SIGTERM has ended the command. During a shutdown of the
+    /// machine, the command can receive this signal before the entrypoint does.
+    fn wait_for_late_stop(&mut self, context: &Context) {
+        let was_terminated = [Exit::Signal(libc::SIGTERM), Exit::Code(128 + libc::SIGTERM)]
+            .iter()
+            .any(|exit| self.exit.as_ref() == Some(exit));
+        let deadline = Instant::now() + LATE_STOP_TIMEOUT;
+        while was_terminated
+            && !self.was_stopped
+            && let Some(left) = deadline.checked_duration_since(Instant::now())
+        {
+            sys::wait(&mut [PollEntry::new(context.signals.fd())], Some(left));
+            self.handle_signals(context);
         }
     }
 
