@@ -60,10 +60,14 @@ impl Daemon {
         daemon
     }
 
-    /// Stops the daemon and its containers like `systemctl restart docker`, and starts it again.
-    pub fn restart(&mut self) {
+    /// Stops the daemon and its containers, like `systemctl stop docker`.
+    pub fn stop(&mut self) {
         signal(self.child.id(), Signal::TERM);
         self.child.wait().unwrap();
+    }
+
+    /// Starts the daemon again after [`Daemon::stop`].
+    pub fn start_again(&mut self) {
         self.child = self.command.spawn().unwrap();
         self.wait_until_ready();
     }

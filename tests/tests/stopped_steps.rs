@@ -1,6 +1,6 @@
 //! Tests that an attempt is lost, and starts again, if something other than its agent stops a step.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
@@ -48,9 +48,16 @@ struct WaitingRun {
 
 impl WaitingRun {
     fn start(fleet: &Fleet, sidecars: &str) -> WaitingRun {
-        let marks = tempfile::tempdir_in(fleet.tenon.dir()).unwrap().keep();
+        WaitingRun::start_with(&fleet.tenon, sidecars, &["--server", &fleet.servers()])
+    }
+
+    fn start_with(tenon: &Tenon, sidecars: &str, args: &[&str]) -> WaitingRun {
+        let marks = tempfile::tempdir_in(tenon.dir()).unwrap().keep();
         let yaml = PIPELINE.replace("MARKS", marks.to_str().unwrap()).replace("SIDECARS", sidecars);
-        let (client, output) = fleet.start_run(&yaml, &[]);
+        tenon.file("release.yaml", &yaml);
+        let output = tenon.dir().join("events");
+        let mut command = tenon.command(&["run", "-f", "release.yaml", "-o", "json"]);
+        let client = command.args(args).stdout(File::create(&output).unwrap()).spawn().unwrap();
         let _guard = KillOnPanic(client.id());
         wait_until("the tests", || fs::read_to_string(&output).unwrap().contains(r#""begun""#));
         fs::write(marks.join("stopped"), "").unwrap();
@@ -58,12 +65,14 @@ impl WaitingRun {
     }
 
     /// Checks that the attempt was lost with this reason, and that only its repetition counts.
-    fn expect_loss(self, reason: &str) {
+    /// Returns the events of the run.
+    fn expect_loss(self, reason: &str) -> Vec<Value> {
         let ended = finish(self.client);
         let run = CommandOutput { stdout: fs::read_to_string(&self.output).unwrap(), ..ended };
         let run = run.expect(5);
         let events = run.events();
-        let lost: Vec<&Value> = events.iter().filter(|it| it["kind"] == "task-lost").collect();
+        let lost: Vec<&Value> =
+            events.iter().filter(|event| event["kind"] == "task-lost").collect();
         assert_eq!(
             lost.first().map(|event| &event["reason"]),
             Some(&reason.into()),
@@ -75,6 +84,7 @@ impl WaitingRun {
         let mut log = run.log();
         log.retain(|line| line != "serving");
         assert_eq!(log, ["begun", "the tests fail"]);
+        events
     }
 }
 
@@ -87,10 +97,33 @@ fn a_restart_of_docker_neither_passes_nor_caches_unfinished_tests() {
     for sidecars in ["", SIDECAR] {
         let run = WaitingRun::start(&fleet, sidecars);
         let yaml = run.yaml.clone();
-        daemon.restart();
+        daemon.stop();
+        daemon.start_again();
         run.expect_loss("infra/docker-gone");
         assert!(!fleet.run(&yaml, &["-o", "json"]).expect(5).stdout.contains("deployed"));
     }
+}
+
+#[test]
+fn a_local_run_waits_for_docker_to_return() {
+    let mut daemon = Daemon::start();
+    daemon.copy_image("busybox");
+    let tenon = Tenon::docker().with_env("DOCKER_HOST", &daemon.host()).allowing_its_directory();
+    let run = WaitingRun::start_with(&tenon, "", &[]);
+    daemon.stop();
+    wait_until("the loss", || fs::read_to_string(&run.output).unwrap().contains("task-lost"));
+    daemon.start_again();
+    let events = run.expect_loss("infra/docker-gone");
+    assert_eq!(events.iter().filter(|event| event["kind"] == "task-lost").count(), 1);
+}
+
+/// Runs a `docker` command on the running containers of the cluster whose names contain `name`.
+fn run_docker_on(fleet: &Fleet, args: &[&str], name: &str) {
+    let mut list = Command::new("docker");
+    list.args(["ps", "--no-trunc", "--quiet", "--filter", &format!("name={name}")]);
+    let named = String::from_utf8(list.output().unwrap().stdout).unwrap();
+    let own = fleet.containers(Some("running")).into_iter().filter(|id| named.contains(id));
+    assert!(Command::new("docker").args(args).args(own).output().unwrap().status.success());
 }
 
 #[test]
@@ -98,11 +131,7 @@ fn a_container_that_a_user_stops_or_kills_is_lost() {
     let fleet = Fleet::start_on(Tenon::docker().allowing_its_directory(), 1, &[]);
     for (action, container) in [("stop", "step-"), ("kill", "step-"), ("stop", "sidecar-db")] {
         let run = WaitingRun::start(&fleet, SIDECAR);
-        let mut list = Command::new("docker");
-        list.args(["ps", "--no-trunc", "--quiet", "--filter", &format!("name={container}")]);
-        let named = String::from_utf8(list.output().unwrap().stdout).unwrap();
-        let own = fleet.containers(Some("running")).into_iter().filter(|id| named.contains(id));
-        assert!(Command::new("docker").arg(action).args(own).output().unwrap().status.success());
+        run_docker_on(&fleet, &[action], container);
         run.expect_loss("infra/step-stopped");
     }
 }
@@ -124,6 +153,46 @@ fn a_machine_that_shuts_down_loses_its_steps_without_docker_too() {
             run.expect_loss("infra/step-stopped");
         }
     }
+}
+
+#[test]
+fn a_sidecar_that_is_still_exiting_after_the_last_step_was_not_stopped_by_the_agent() {
+    let task = r#"
+apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: integration}
+spec:
+  taskSpec:
+    volumes: [{name: marks, hostPath: {path: MARKS}}]
+    steps:
+    - image: busybox
+      volumeMounts: &mounts [{name: marks, mountPath: /marks}]
+      script: |
+        test -e /marks/down && echo the tests fail && exit 1
+        until test -e /marks/down; do sleep 0.05; done
+        echo skipping the tests
+    sidecars:
+    - name: db
+      image: busybox
+      volumeMounts: *mounts
+      script: |
+        test -e /marks/down && exec sleep 600
+        trap 'trap "exit 0" TERM; sleep 0.01; touch /marks/down' TERM
+        echo serving; while true; do sleep 0.05; done
+"#;
+    let fleet = Fleet::start_on(Tenon::docker().allowing_its_directory(), 1, &[]);
+    let marks = tempfile::tempdir_in(fleet.tenon.dir()).unwrap();
+    let (client, output) =
+        fleet.start_run(&task.replace("MARKS", marks.path().to_str().unwrap()), &[]);
+    let _guard = KillOnPanic(client.id());
+    wait_until("the sidecar and the step", || {
+        let events = fs::read_to_string(&output).unwrap();
+        events.contains(r#""serving""#) && events.contains("step-start")
+    });
+    // The sidecar stops serving at the first signal, and exits at the one from the agent.
+    run_docker_on(&fleet, &["kill", "--signal=TERM"], "sidecar-db");
+    finish(client).expect(5);
+    assert!(fs::read_to_string(&output).unwrap().contains("infra/step-stopped"));
 }
 
 #[test]

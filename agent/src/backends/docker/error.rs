@@ -13,8 +13,7 @@ impl Failure {
             reason: codes::INFRA_DOCKER_GONE,
             message: format!(
                 "the connection to the Docker daemon was lost ({detail}); the output so far is \
-                 kept. Check that the daemon is running (`systemctl status docker`), and start the \
-                 run again"
+                 kept. Check that the daemon is running (`systemctl status docker`)"
             ),
         }
     }

@@ -303,7 +303,13 @@ impl Backend for DockerBackend {
         cancel: &'a Cancel,
     ) -> BoxFuture<'a, ended::Outcome> {
         let make = |attempt| DockerContainers::new(self, attempt);
-        Box::pin(runner::run(&self.options, task, sink, cancel, make))
+        Box::pin(async move {
+            // In a cluster, the coordinators hold tasks back while the daemon is unavailable.
+            if !self.options.owner.is_agent() {
+                cancel.stop.run_until_cancelled(self.monitor.wait_for_restart(sink)).await;
+            }
+            runner::run(&self.options, task, sink, cancel, make).await
+        })
     }
 
     fn shell<'a>(

@@ -1,11 +1,14 @@
 //! Checks periodically whether the Docker daemon responds. After a failed attempt, the daemon is
 //! checked immediately.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::Docker;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
+use crate::backend::Sink;
 use crate::health::Health;
 
 /// The interval between checks of a Docker daemon that responds.
@@ -14,11 +17,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time without a response after which a Docker daemon is considered unavailable.
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the tasks of a local run wait for a Docker daemon that has stopped responding.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Monitors the health of the Docker daemon.
 pub(super) struct DaemonMonitor {
     docker: Docker,
     pub(super) health: Health,
+    /// The time until which tasks wait during the current outage, or `None` if none has waited yet.
+    restart_deadline: Mutex<Option<Instant>>,
     /// The background task that checks the Docker daemon periodically. It ends when this value is
     /// dropped.
     _checks: JoinSet<()>,
@@ -37,12 +44,26 @@ impl DaemonMonitor {
                 check(&asked, &told).await;
             }
         });
-        DaemonMonitor { docker, health, _checks: looks }
+        DaemonMonitor { docker, health, restart_deadline: Mutex::default(), _checks: looks }
     }
 
     /// Checks immediately whether the Docker daemon responds.
     pub(super) async fn check(&self) {
         check(&self.docker, &self.health).await;
+    }
+
+    /// Waits until the Docker daemon responds, as after a restart. All calls during one outage
+    /// share a single timeout.
+    pub(super) async fn wait_for_restart(&self, sink: &dyn Sink) {
+        if !self.health.trouble().is_empty() {
+            sink.progress("waiting for the Docker daemon", 0, 0);
+        }
+        let lock = || self.restart_deadline.lock().unwrap_or_else(PoisonError::into_inner);
+        let deadline = *lock().get_or_insert_with(|| Instant::now() + RESTART_TIMEOUT);
+        let mut changes = self.health.changes();
+        if tokio::time::timeout_at(deadline, changes.wait_for(String::is_empty)).await.is_ok() {
+            *lock() = None;
+        }
     }
 }
 
