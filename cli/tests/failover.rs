@@ -72,6 +72,8 @@ fn run_matrix_and_kill_leader() {
     let collector = Collector::start();
     let tenon = Tenon::host()
         .allowing_its_directory()
+        // The user may still have the address of the README's cluster in this variable.
+        .with_env("TENON_SERVER", "")
         .with_env("TENON_AGENT_SLOTS", "2")
         .with_env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &collector.url)
         .with_env("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf");
@@ -108,7 +110,7 @@ fn check_events(events: &[Value]) {
     let last = events.last().unwrap();
     assert_eq!((&last["kind"], &last["status"]), (&json!("run-end"), &json!("succeeded")));
 
-    let mut stories: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut histories: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for event in events {
         let text = |key: &str| event[key].as_str().unwrap_or_default();
         let entry = match text("kind") {
@@ -120,15 +122,15 @@ fn check_events(events: &[Value]) {
         // Only the events of tasks name their combination.
         let start = events
             .iter()
-            .find(|it| it["kind"] == "task-start" && it["taskRun"] == event["taskRun"]);
+            .find(|other| other["kind"] == "task-start" && other["taskRun"] == event["taskRun"]);
         let source = if text("kind") == "step-log" { start.unwrap() } else { event };
         let param = |name: &str| source["matrix"]["params"][name].as_str().unwrap();
-        stories.entry(format!("{}/{}", param("os"), param("arch"))).or_default().push(entry);
+        histories.entry(format!("{}/{}", param("os"), param("arch"))).or_default().push(entry);
     }
-    let stories: Vec<String> =
-        stories.iter().map(|(name, story)| format!("{name}: {}", story.join(", "))).collect();
+    let histories: Vec<String> =
+        histories.iter().map(|(name, story)| format!("{name}: {}", story.join(", "))).collect();
     assert_eq!(
-        stories,
+        histories,
         [
             "darwin/amd64: task-start, waiting, finishing, task-end succeeded",
             "darwin/arm64: task-start, waiting, finishing, task-end succeeded",
@@ -154,7 +156,8 @@ fn check_trace(collector: &Collector, events: &[Value]) {
         let names: Vec<&str> = path.iter().map(|span| span.name.as_str()).collect();
         assert_eq!((names[0], names[names.len() - 1]), ("check", "RUN ci"), "{names:?}");
         assert!(path.iter().all(|span| event["traceId"] == to_hex(&span.trace_id)), "{event}");
-        let is_error = path[0].status.as_ref().is_some_and(|it| it.code() == StatusCode::Error);
+        let is_error =
+            path[0].status.as_ref().is_some_and(|status| status.code() == StatusCode::Error);
         assert_eq!(is_error, event["status"] == "failed", "{event}");
     }
     assert_eq!(step_ends.iter().filter(|event| event["status"] == "failed").count(), 1);

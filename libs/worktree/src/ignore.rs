@@ -206,6 +206,7 @@ mod tests {
         let dir = dir.path().canonicalize().unwrap();
         let git = |args: &[&str]| {
             let mut git = Command::new("git");
+            git.env("GIT_CONFIG_GLOBAL", "/dev/null").env("GIT_CONFIG_NOSYSTEM", "1");
             git.args(["-c", "user.name=me", "-c", "user.email=me@here"]).args(args);
             git.current_dir(&dir).output().unwrap()
         };

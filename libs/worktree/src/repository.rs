@@ -182,6 +182,7 @@ mod tests {
 
     fn git(dir: &Path, args: &str) {
         let mut git = Command::new("git");
+        git.env("GIT_CONFIG_GLOBAL", "/dev/null").env("GIT_CONFIG_NOSYSTEM", "1");
         git.args(["-c", "user.name=t", "-c", "user.email=t@example.test"]);
         git.args(["-c", "protocol.file.allow=always"]).args(args.split(' '));
         assert!(git.current_dir(dir).output().unwrap().status.success(), "{args}");

@@ -98,6 +98,7 @@ mod tests {
     fn git(dir: &Path, args: &[&str]) -> bool {
         let mut command =
             git_command(dir, &["-c", "user.name=t", "-c", "user.email=t@example.test"]);
+        command.env("GIT_CONFIG_GLOBAL", "/dev/null").env("GIT_CONFIG_NOSYSTEM", "1");
         command.args(args).output().unwrap().status.success()
     }
 
