@@ -61,6 +61,11 @@ pub fn execute_command(
 ) -> Result<Exit, Failure> {
     shell::check_terminal(&args.on_failure, server)?;
     kubernetes_flags::check_flags(&args, server)?;
+    if server.is_some() && args.otlp_endpoint.is_some() && !args.quiet {
+        crate::terminal::note(
+            "warning: --otlp-endpoint has no effect with --server; give this option to the coordinators instead",
+        );
+    }
     if server.is_none() && (args.watch || watch::is_watched()) {
         watch::check_resolver_commands(&args)?;
     }
