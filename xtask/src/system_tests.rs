@@ -16,7 +16,7 @@ use crate::{python, web};
 
 /// The packages whose programs and examples are started by the tests of other crates.
 const PROGRAMS: [&str; 3] = ["tenon", "tenon-executor", "xtask"];
-/// The ignored functions that are no tests. Other tests run them in child processes.
+/// The ignored functions that are not tests. Other tests run them in child processes.
 const CHILD_PROCESSES: [&str; 2] = ["play_role", "interrupted::child"];
 /// The environment variables that select a service outside of the tests' sandbox.
 const FOREIGN_VARIABLES: [&str; 4] =

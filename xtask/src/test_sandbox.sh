@@ -30,7 +30,7 @@ if [ -d "${HOME:-/root}/.docker" ]; then
   mount -t tmpfs docker "${HOME:-/root}/.docker"
 fi
 
-# Tasks need a machine with an address and a default route. This bridge leads nowhere.
+# Tasks need a machine with an address and a default route. This bridge has no uplink.
 ip link set lo up
 ip link add test0 type bridge
 ip address add 198.51.100.2/24 dev test0
@@ -38,5 +38,7 @@ ip link set test0 up
 ip route add default via 198.51.100.1
 
 # Lookups of public names fail at once, because nothing listens at this address.
-echo 'nameserver 127.0.0.1' >/run/resolv.conf
-mount --bind /run/resolv.conf /etc/resolv.conf
+if [ -e /etc/resolv.conf ]; then
+  echo 'nameserver 127.0.0.1' >/run/resolv.conf
+  mount --bind /run/resolv.conf /etc/resolv.conf
+fi
