@@ -41,6 +41,8 @@ pub enum BackendChoice {
     Host,
     /// Like `Host`, but steps are root on the machine only if the policy grants this anyway.
     UnprivilegedHost,
+    /// Like `Host`, but each task gets a warning that its images are ignored.
+    HostWithWarning,
     /// Lets a Kubernetes cluster with Tekton execute whole runs. Never selected automatically.
     Cluster(ClusterOptions),
 }
@@ -72,6 +74,10 @@ pub async fn detect(
         }
         BackendChoice::Host | BackendChoice::UnprivilegedHost => {
             Ok((Arc::new(host_backend(options)?), "the host, as requested".to_owned()))
+        }
+        BackendChoice::HostWithWarning => {
+            let backend = host_backend(options)?.warning_each_task();
+            Ok((Arc::new(backend), "the host, because images cannot be fetched".to_owned()))
         }
         BackendChoice::Cluster(cluster) => {
             let backend = ClusterBackend::connect(options, cluster).await?;
@@ -160,7 +166,8 @@ fn grants_root(options: &BackendOptions) -> bool {
         .any(|permission| options.policy.grants.contains(permission))
 }
 
-/// Creates the host backend. Fails if it cannot start containers, so that no task finds this out.
+/// Creates the host backend. Fails if it cannot start containers, so that the error appears before
+/// any task starts.
 fn host_backend(options: BackendOptions) -> Result<HostBackend, BackendError> {
     let data_dir = options.data_dir.clone();
     let backend = HostBackend::new(options)?;

@@ -67,7 +67,7 @@ fn without_a_registry_the_first_command_uses_the_machine_and_says_so_once() {
                 let run = run_readme_command(&tenon, 0, &[]).expect(0);
                 assert!(run.stdout.contains("HELLO, WORLD!"), "{run:?}");
                 let notes: Vec<&str> =
-                    run.stderr.lines().filter(|it| it.contains("this machine")).collect();
+                    run.stderr.lines().filter(|line| line.contains("this machine")).collect();
                 assert!(matches!(notes[..], [note] if note.contains(FALLBACK_NOTE)), "{run:?}");
             });
         }
@@ -154,6 +154,7 @@ fn the_cluster_of_the_readme_works_beside_a_docker_without_images() {
     let (notes, run) = run_on_readme_cluster(&tenon);
     assert!(notes.contains(FALLBACK_NOTE), "{notes}");
     assert!(run.stdout.contains("HELLO, WORLD!"), "{run:?}");
+    assert!(run.stdout.contains("instead of their images"), "{run:?}");
 }
 
 #[test]

@@ -102,7 +102,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
                 return Err(Failure::new(Exit::Usage, message)
                     .hint("create a join token with `tenon tokens join`, and start the agent with --join TOKEN"));
             }
-            let backend = detect::BackendChoice::Auto;
+            let backend = if args.has_no_registry { detect::BackendChoice::HostWithWarning } else { detect::BackendChoice::Auto };
             return serve(args, options, coordinators, Access::default(), backend, data_dir, spool).await;
         };
         if is_pool_serial(&identity.current().certificate().serial) {

@@ -99,8 +99,9 @@ pub fn describe_solution(error: &io::Error) -> &'static str {
         }
         Some(libc::EPERM | libc::EACCES) => {
             ": the kernel does not allow this user to create namespaces. Allow it (on Ubuntu with \
-             Tenon's AppArmor profile, elsewhere with sysctl kernel.unprivileged_userns_clone=1), \
-             run as root, or use Docker"
+             sysctl kernel.apparmor_restrict_unprivileged_userns=0 or the AppArmor profile of an \
+             installed Tenon, elsewhere with sysctl kernel.unprivileged_userns_clone=1), run as \
+             root, or use Docker"
         }
         Some(libc::ENOSPC) => {
             ": the limit for namespaces is reached or zero. Increase it (sysctl user.max_user_namespaces=15000), run \

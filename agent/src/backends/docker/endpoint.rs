@@ -312,8 +312,7 @@ fn unreachable(endpoint: &Endpoint, detail: &dyn std::fmt::Display) -> BackendEr
     }
     let advice = match endpoint {
         Endpoint::Unix(_) => {
-            "Start Docker (`systemctl start docker`), check your access to the socket, or use the \
-             host backend"
+            "Start Docker (`systemctl start docker`), or check your access to the socket"
         }
         Endpoint::Tcp(_) => {
             "Check that the daemon listens at this address, and that no firewall blocks the \

@@ -42,9 +42,9 @@ use crate::{codes, process};
 const LAUNCH_FAILED: i32 = 125;
 /// The interval between checks whether the entrypoint of a container has started.
 const ENTRYPOINT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The warning for each task of an agent that has chosen the host backend itself.
-const NO_DOCKER_WARNING: &str = "warning: the agent has no Docker, so the steps use its programs \
-    instead of their images; start it with `--backend containers` to run images";
+/// The warning for each task of an agent whose host backend was selected automatically.
+const IMAGES_IGNORED_WARNING: &str = "warning: the steps use the programs of the agent's machine \
+    instead of their images, because the agent has no Docker or no registry";
 
 /// The containers of one attempt, each created by a launcher process instead of a container engine.
 pub struct HostContainers<'a> {
@@ -329,7 +329,7 @@ impl Containers for HostContainers<'_> {
             (prepared.requests, Some(prepared.plan))
         } else {
             if self.backend.warns_each_task {
-                sink.note(NO_DOCKER_WARNING).await;
+                sink.note(IMAGES_IGNORED_WARNING).await;
             } else if !self.backend.has_warned.swap(true, Ordering::Relaxed) {
                 sink.note(IMAGES_IGNORED_NOTE).await;
             }

@@ -104,8 +104,8 @@ impl HostBackend {
         })
     }
 
-    /// Makes each task warn that its images are ignored. This is for an agent whose owner has not
-    /// asked for the host backend, so that nobody expects it.
+    /// Makes each task warn that its images are ignored. Use this if the host backend of an agent
+    /// was selected automatically.
     pub fn warning_each_task(self) -> HostBackend {
         HostBackend { warns_each_task: true, ..self }
     }

@@ -94,6 +94,11 @@ pub struct AgentArgs {
           help_heading = EXECUTION)]
     pub backend: BackendChoice,
 
+    /// With `--backend auto`, use the host backend and warn each task about it. `tenon dev up` sets
+    /// this option after its `--host-fallback` has taken effect.
+    #[arg(long, hide = true)]
+    pub has_no_registry: bool,
+
     /// The Kubernetes cluster for `--backend cluster`.
     #[command(flatten, next_help_heading = EXECUTION)]
     pub kube: KubeArgs,

@@ -51,8 +51,8 @@ pub struct DevUpArgs {
     #[arg(long, value_enum, default_value = "auto", value_name = "BACKEND")]
     pub backend: BackendChoice,
 
-    /// If the image busybox cannot be fetched, start the agents with `--backend host`, so that steps
-    /// use the programs of this machine, and say so
+    /// If the image busybox cannot be fetched, start the agents with the host backend, so that steps
+    /// use the programs of this machine and can read its files
     #[arg(long)]
     pub host_fallback: bool,
 

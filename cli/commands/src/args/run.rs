@@ -120,10 +120,11 @@ pub struct RunArgs {
     pub backend: BackendChoice,
 
     /// If an image of the run cannot be fetched, run all steps with the programs of this machine
-    /// instead, and say so
+    /// instead, and print the reason
     ///
-    /// This is for trying Tenon without a registry. Images whose names contain variables are not
-    /// checked. The option has no effect with --server.
+    /// This is for trying Tenon without a registry. The steps can then read the files of this
+    /// machine, so only use it for pipelines that you trust. Images whose names contain variables
+    /// are not checked. The option has no effect with --server.
     #[arg(long, help_heading = EXECUTION)]
     pub host_fallback: bool,
 

@@ -15,15 +15,15 @@ use crate::run::host_fallback::{RequiredImages, needs_host};
 /// The image that `--host-fallback` tries to fetch. The first examples use it.
 const TRIAL_IMAGE: &str = "busybox";
 
-/// Returns the value of the agents' option `--backend`, and tells the user where steps will run.
+/// Returns the options that select the backend of the agents, and tells the user where steps will run.
 /// Fails if the agents could not run any step. The check stores its files in `data_dir`.
 pub async fn select_backend(
     args: &DevUpArgs,
     policy: Policy,
     data_dir: PathBuf,
-) -> Result<BackendChoice, Failure> {
+) -> Result<&'static [&'static str], Failure> {
     if args.agents == 0 || args.backend == BackendChoice::Cluster {
-        return Ok(args.backend);
+        return Ok(to_options(args.backend));
     }
     let owner = Owner::Agent {
         incarnation: random::new_id().to_string(),
@@ -42,8 +42,18 @@ pub async fn select_backend(
         on_failure: None,
     };
     if args.host_fallback && needs_host(&config, &RequiredImages::public(TRIAL_IMAGE)).await? {
-        return Ok(BackendChoice::Host);
+        return Ok(&["--backend", "auto", "--has-no-registry"]);
     }
     open_backend(&config).await?;
-    Ok(args.backend)
+    Ok(to_options(args.backend))
+}
+
+fn to_options(backend: BackendChoice) -> &'static [&'static str] {
+    match backend {
+        BackendChoice::Auto => &["--backend", "auto"],
+        BackendChoice::Docker => &["--backend", "docker"],
+        BackendChoice::Containers => &["--backend", "containers"],
+        BackendChoice::Host => &["--backend", "host"],
+        BackendChoice::Cluster => &["--backend", "cluster"],
+    }
 }

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::backend::select_backend;
 use super::process::Process;
 use super::{Fleet, FleetDirectory, FleetProcess};
-use crate::args::{BackendChoice, DevUpArgs, Output};
+use crate::args::{DevUpArgs, Output};
 use crate::exit::{Exit, Failure};
 use crate::policy::create_policy;
 use crate::secrets_key::load_or_create_key;
@@ -241,7 +241,7 @@ fn check_port(name: &str, url: &str) -> Result<(), Failure> {
 
 async fn start_processes(
     args: &DevUpArgs,
-    backend: BackendChoice,
+    backend_options: &[&str],
     directory: &FleetDirectory,
     fleet: &Fleet,
     processes: &mut Vec<Process>,
@@ -284,27 +284,12 @@ async fn start_processes(
     })
     .await?;
     terminal::note(&format!("a cluster of {} is ready", fleet.coordinators.len()));
-    let backend = match backend {
-        BackendChoice::Auto => "auto",
-        BackendChoice::Docker => "docker",
-        BackendChoice::Containers => "containers",
-        BackendChoice::Host => "host",
-        BackendChoice::Cluster => "cluster",
-    };
     for part in &fleet.agents {
         let dir = text(path(&["agents", &part.name]));
-        let arguments = [
-            "agent",
-            "--name",
-            &part.name,
-            "--server",
-            &fleet.server,
-            "--data-dir",
-            &dir,
-            "--backend",
-            backend,
-        ];
+        let arguments =
+            ["agent", "--name", &part.name, "--server", &fleet.server, "--data-dir", &dir];
         let mut arguments = arguments.map(str::to_owned).to_vec();
+        arguments.extend(backend_options.iter().map(ToString::to_string));
         arguments.extend(args.policy.to_arguments());
         arguments.extend(image_options(std::env::var_os(IMAGE_GC_HIGH).is_some()));
         processes.push(Process::start(&part.name, &arguments, &part.log)?);

@@ -140,7 +140,7 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
         }
     });
     agents.spawn(Agent::new(agent, backend).run(inbox, outbox, CancellationToken::new()));
-    // The fallback has already printed its own form of this note.
+    // The fallback has already printed an equivalent note.
     let printed_note = settings.args.has_fallen_back.then(|| IMAGES_IGNORED_NOTE.to_owned());
     let mut session = Session {
         settings,

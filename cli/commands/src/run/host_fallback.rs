@@ -10,10 +10,11 @@ use std::time::Duration;
 use tenon_agent::backend::Backend;
 use tenon_agent::backends::linux;
 use tenon_agent::image_check::{ImageUnavailable, check_image};
+use tenon_agent::policy::Policy;
 use tenon_engine::{RunObject, Submission};
 use tenon_intake::PreparedRun;
 use tenon_reporter::pretty::format_size;
-use tenon_tekton::pod::NATIVE_IMAGE;
+use tenon_tekton::pod::{NATIVE_IMAGE, image_is_allowed};
 use tenon_tekton::secrets;
 use tenon_tekton::v1::{PipelineSpec, TaskSpec};
 
@@ -101,7 +102,9 @@ pub async fn needs_host(
     images: &RequiredImages,
 ) -> Result<bool, Failure> {
     let backend = open_backend(&BackendConfig { tell: false, ..config.clone() }).await?;
-    let Err(unavailable) = fetch_all(&*backend, images).await else { return Ok(false) };
+    let Err(unavailable) = fetch_all(&*backend, images, &config.policy).await else {
+        return Ok(false);
+    };
     if let Err(error) = linux::probe(&config.data_dir) {
         let message =
             format!("{unavailable}; steps cannot use the programs of this machine either: {error}");
@@ -109,13 +112,18 @@ pub async fn needs_host(
             .hint("make the registry reachable, or name a mirror with --image-map"));
     }
     terminal::note(&format!(
-        "steps use the programs of this machine instead of their images: {unavailable}"
+        "steps use the programs of this machine instead of their images, and can read its files: {unavailable}"
     ));
     Ok(true)
 }
 
-async fn fetch_all(backend: &dyn Backend, images: &RequiredImages) -> Result<(), ImageUnavailable> {
-    for name in &images.names {
+/// Fetches the images that the policy allows. The tasks with other images are refused later.
+async fn fetch_all(
+    backend: &dyn Backend,
+    images: &RequiredImages,
+    policy: &Policy,
+) -> Result<(), ImageUnavailable> {
+    for name in images.names.iter().filter(|name| image_is_allowed(&policy.images, name)) {
         let mut fetch =
             std::pin::pin!(check_image(backend, name, &images.pull_configs, &show_pull));
         let result = match tokio::time::timeout(ANNOUNCEMENT_DELAY, &mut fetch).await {
