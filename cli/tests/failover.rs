@@ -23,6 +23,9 @@ use tenon_tests::{CommandOutput, KillOnPanic, Tenon, event_schema, finish, wait_
 
 const NAME: &str = "a_matrix_with_a_retry_survives_the_death_of_the_leader";
 
+const FIRST_TASK: &str = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: first}, \
+    spec: {steps: [{image: busybox, script: 'true'}]}}";
+
 /// Each combination waits for the file `open` in `GATE`. Then `linux/arm64` fails once.
 const PIPELINE: &str = r#"
 apiVersion: tekton.dev/v1
@@ -82,6 +85,11 @@ fn run_matrix_and_kill_leader() {
     let mut fleet = Fleet::start_on(tenon, 3, &[]);
     let _second_agent = fleet.agent("a2");
     fleet.until_up("a2");
+    // The export starts shortly after the first election, and omits earlier events.
+    wait_until("the first trace", || {
+        fleet.run(FIRST_TASK, &[]).expect(0);
+        !collector.spans.lock().unwrap().is_empty()
+    });
 
     let (client, output) = fleet.start_run(&PIPELINE.replace("GATE", gate.to_str().unwrap()), &[]);
     let _guard = KillOnPanic(client.id());

@@ -66,13 +66,14 @@ pub(crate) trait EventReceiver: Send {
 /// state.
 pub(crate) struct StoredPosition {
     saved: u64,
-    at: Instant,
+    /// The time of the last attempt to save the position, or `None` if it must be saved at once.
+    at: Option<Instant>,
 }
 
 impl StoredPosition {
     /// Creates a tracker whose last saved position is `saved`.
     pub fn new(saved: u64) -> StoredPosition {
-        StoredPosition { saved, at: Instant::now() }
+        StoredPosition { saved, at: (saved != 0).then(Instant::now) }
     }
 
     /// Stores the position `next` in the cluster, unless it is unchanged or was stored recently.
@@ -82,10 +83,10 @@ impl StoredPosition {
         next: u64,
         create_command: impl FnOnce(Time, u64) -> Command,
     ) {
-        if next == self.saved || self.at.elapsed() < SAVE_INTERVAL {
+        if next == self.saved || self.at.is_some_and(|at| at.elapsed() < SAVE_INTERVAL) {
             return;
         }
-        self.at = Instant::now();
+        self.at = Some(Instant::now());
         let deadline = now().plus_millis(SAVE_TIMEOUT_MS);
         if handle.request(create_command(now(), next).into(), deadline).await.is_ok() {
             self.saved = next;
@@ -111,6 +112,8 @@ impl Handle {
             if let Some(saved) = self.query(move |it| saved(it.replica().meta())).await {
                 let next = if saved == 0 { member.events.visible() + 1 } else { saved };
                 let mut backend = begin(next, StoredPosition::new(saved));
+                // Without a stored position, the next leader would skip the unsent events.
+                backend.save_position().await;
                 send_events(&member, &mut backend).await;
             }
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
