@@ -85,10 +85,11 @@ async fn declared_schedules_follow_the_head_of_the_main_branch() {
     report_push(node, "main", &late).await;
     repository.git(&["checkout", "--quiet", "-b", "topic"]);
     let proposed = repository.commit(&[(FILE, &nightly("0 7 29 2 *"))]);
+    // The checked-out branch is the main branch for Git's clients.
+    repository.git(&["checkout", "--quiet", "main"]);
     report_push(node, "topic", &proposed).await;
     tell(&node.url, "app", "request", &request(&proposed, 7, "open", false)).await;
     outcome(node, "app", "request").await;
-    repository.git(&["checkout", "--quiet", "main"]);
     for (broken, problem) in
         [(nightly("0 25 * * *"), ":6: tenon.dev/schedule"), ("a: [".into(), "")]
     {

@@ -52,7 +52,9 @@ async fn a_directory_survives_a_failed_task_and_a_restart_until_it_is_cleared() 
     let listed = list(&nodes[0]).await;
     let fields = ["path", "bytes", "hits", "agents"].map(|field| listed[0][field].clone());
     assert_eq!(json!(fields), json!(["/cache", 100, 1, ["a1"]]));
-    assert_eq!(nodes[0].handle().gauges().cached_directory_bytes, 100);
+    let is_measured =
+        async || (nodes[0].handle().gauges().cached_directory_bytes == 100).then_some(());
+    wait_until("the metric of cached directories", is_measured).await;
 
     let clear = async |query: &str| {
         let path = format!("/v1/cached-directories?{query}");
