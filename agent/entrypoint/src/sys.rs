@@ -105,6 +105,10 @@ pub fn execute_in(
         // SAFETY: the lists end with a null pointer, the strings end with a null byte, and all of
         // them exist until the call.
         unsafe {
+            // `nohup` and background jobs ignore these signals, and a shell could not trap them.
+            for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT] {
+                libc::signal(signal, libc::SIG_DFL);
+            }
             let mut none = std::mem::zeroed();
             libc::sigemptyset(&raw mut none);
             check(libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut()))?;
