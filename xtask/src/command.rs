@@ -5,6 +5,11 @@ use std::io::{BufRead, BufReader, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+/// How long a command can be silent before [`read_lines`] checks whether it has exited.
+const EXIT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of a developer task. The error is a message for the user.
 pub type Result<T = ()> = std::result::Result<T, String>;
@@ -105,11 +110,22 @@ pub fn read_lines(mut command: Command, mut handle_line: impl FnMut(&str)) -> Re
     // `command` still owns the write ends of the pipe. The reader only reaches the end of the pipe
     // when they are closed.
     drop(command);
-    let mut reader = BufReader::new(reader);
-    let mut line = Vec::new();
-    while reader.read_until(b'\n', &mut line).is_ok_and(|length| length > 0) {
+    let (sender, lines) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut lines = BufReader::new(reader).split(b'\n').map_while(std::io::Result::ok);
+        lines.try_for_each(|line| sender.send(line))
+    });
+    loop {
+        match lines.recv_timeout(EXIT_CHECK_INTERVAL) {
+            Ok(line) => handle_line(String::from_utf8_lossy(&line).trim_end()),
+            // A failed test can leave a process behind that keeps the pipe open.
+            Err(RecvTimeoutError::Timeout) if matches!(child.try_wait(), Ok(None)) => {}
+            Err(_) => break,
+        }
+    }
+    // The command may have printed its last lines just after the timeout.
+    while let Ok(line) = lines.recv_timeout(EXIT_CHECK_INTERVAL) {
         handle_line(String::from_utf8_lossy(&line).trim_end());
-        line.clear();
     }
     let status =
         child.wait().map_err(|error| format!("cannot wait for `{command_line}`: {error}"))?;

@@ -123,8 +123,14 @@ fn is_passed_test(line: &str, runner: TestRunner) -> bool {
 
 /// Returns whether `cargo test` prints this line although nothing is wrong.
 fn is_routine(line: &str) -> bool {
-    let prefixes =
-        ["running ", "test result: ok.", "     Running ", "   Doc-tests ", "    Finished "];
+    let prefixes = [
+        "running ",
+        "test result: ok.",
+        "     Running ",
+        "   Doc-tests ",
+        "    Finished ",
+        "all doctests ran ",
+    ];
     let is_ignored_test = line.starts_with("test ") && line.contains(" ... ignored");
     line.is_empty() || is_ignored_test || prefixes.iter().any(|prefix| line.starts_with(prefix))
 }
