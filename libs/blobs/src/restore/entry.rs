@@ -25,6 +25,14 @@ const JOB_SEGMENTS: usize = 256;
 /// Maximum number of segments per file that a restore records in its index.
 const MAX_INDEXED_SEGMENTS: usize = 1 << 20;
 
+/// Returns the maximum number of files in one job. A worker thread keeps all files of its job open,
+/// and all workers together use at most a quarter of the process's file descriptors.
+fn max_job_files(threads: usize) -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+    (limit / 4 / threads.max(1)).max(1)
+}
+
 /// Creates the entries of a snapshot in a directory.
 pub(super) struct EntryWriter<'a> {
     shared: &'a RestoreContext<'a>,
@@ -36,6 +44,7 @@ pub(super) struct EntryWriter<'a> {
     job: Vec<FilePart<'a>>,
     job_bytes: u64,
     job_segments: usize,
+    max_job_files: usize,
     /// The paths of the restored files with several hard links.
     linked: Vec<Vec<u8>>,
     memory: MemoryBudget,
@@ -84,6 +93,7 @@ impl<'a> EntryWriter<'a> {
             job: Vec::new(),
             job_bytes: 0,
             job_segments: 0,
+            max_job_files: max_job_files(shared.options.threads),
             linked: Vec::new(),
             memory,
             files: 0,
@@ -289,7 +299,8 @@ impl<'a> EntryWriter<'a> {
         self.job_bytes += bytes;
         self.job_segments += segments.len() + 1;
         self.job.push(FilePart { target: target.clone(), offset, segments });
-        match self.job_bytes >= JOB_BYTES || self.job_segments >= JOB_SEGMENTS {
+        let is_full = self.job_segments >= JOB_SEGMENTS || self.job.len() >= self.max_job_files;
+        match is_full || self.job_bytes >= JOB_BYTES {
             true => self.send_job(),
             false => Ok(()),
         }
