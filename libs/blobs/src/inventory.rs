@@ -321,7 +321,7 @@ mod tests {
         fs::write(dir.join("a-b"), "betweeN a and a/b").unwrap();
         fs::remove_file(dir.join("link")).unwrap();
         symlink("a/b", dir.join("link")).unwrap();
-        fs::set_permissions(dir.join("a/b"), fs::Permissions::from_mode(0o700)).unwrap();
+        fs::set_permissions(dir.join("a/b"), fs::Permissions::from_mode(0o711)).unwrap();
         fs::remove_file(dir.join("two")).unwrap();
         fs::write(dir.join("new"), "").unwrap();
         let after = now(Some(&saved.index));

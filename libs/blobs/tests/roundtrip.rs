@@ -413,6 +413,7 @@ fn unreadable_file_is_skipped_or_reported() {
     chmod(home.path(), 0o755);
     write(&home.path().join("deep/closed"), b"secret");
     write(&home.path().join("open"), b"");
+    chmod(&home.path().join("open"), 0o644);
     chmod(&home.path().join("deep"), 0o755);
     chmod(&home.path().join("deep/closed"), 0);
     let save_it = |for_others| {

@@ -63,7 +63,7 @@ fn an_app_of_github(world: &World) {
         world.knows(&format!("{api}/check-runs"), r#"{"id": 4, "status": "in_progress"}"#);
         world.knows(&format!("{api}/check-runs/4"), r#"{"id": 4}"#);
     }
-    let token = r#"{"token": "tok/en+1", "expires_at": "2030-07-11T22:14:10Z"}"#;
+    let token = r#"{"token": "tok/en+1", "expires_at": "2999-07-11T22:14:10Z"}"#;
     world.knows("/api/v3/app/installations/42/access_tokens", token);
     let app = ["--app", "7", "--app-key-file", &key];
     let files = [(".tekton/run.yaml", FILE)];

@@ -530,6 +530,7 @@ mod tests {
             ("remote.origin.promisor", "true"),
             ("user.name", "Test"),
             ("user.email", "test@example.com"),
+            ("commit.gpgsign", "false"),
         ];
         let git = GitConfig {
             url: url.to_owned(),
