@@ -58,20 +58,33 @@ impl TestResults {
         println!("{} passed, {} failed", self.passed, self.failed);
     }
 
-    /// Runs a test command, and counts the passed and failed tests in its output. Prints the output,
-    /// except for the lines about passed tests.
+    /// Runs a test command, and counts the passed and failed tests in its output. Prints the output
+    /// of the test programs that fail.
     pub fn run_tests(&mut self, name: &str, command: Command, runner: TestRunner) -> Result {
         let failed_before = self.failed;
+        // Some tests write to stderr although they pass.
+        let mut held_lines = Vec::new();
         let succeeded = read_lines(command, |line| {
             if let Some(test) = line.strip_prefix(NOT_RUN_PREFIX) {
                 self.not_run.push(test.to_owned());
             } else if is_passed_test(line, runner) {
                 heartbeat::count_passed_test();
-            } else if !is_routine(line) {
+            } else if runner == TestRunner::Nextest {
                 println!("{line}");
+            } else if line.starts_with("test result: ok.") {
+                held_lines.clear();
+            } else if !line.contains(" ... ignored") {
+                held_lines.push(line.to_owned());
+                // The remaining lines about tests report a failure or a slow test.
+                if line.starts_with("test ") || line.starts_with("error") {
+                    held_lines.drain(..).for_each(|line| println!("{line}"));
+                }
             }
             self.process_line(line, runner);
         })?;
+        if !succeeded {
+            held_lines.iter().for_each(|line| println!("{line}"));
+        }
         // A test program that crashes or does not compile reports no failed test.
         if !succeeded && self.failed == failed_before {
             self.failed += 1;
@@ -119,20 +132,6 @@ fn is_passed_test(line: &str, runner: TestRunner) -> bool {
         TestRunner::Cargo => line.starts_with("test ") && line.ends_with(" ... ok"),
         TestRunner::Nextest => line.trim_start().starts_with("PASS ["),
     }
-}
-
-/// Returns whether `cargo test` prints this line although nothing is wrong.
-fn is_routine(line: &str) -> bool {
-    let prefixes = [
-        "running ",
-        "test result: ok.",
-        "     Running ",
-        "   Doc-tests ",
-        "    Finished ",
-        "all doctests ran ",
-    ];
-    let is_ignored_test = line.starts_with("test ") && line.contains(" ... ignored");
-    line.is_empty() || is_ignored_test || prefixes.iter().any(|prefix| line.starts_with(prefix))
 }
 
 /// Returns the number that precedes `text` in a line, or 0 if there is none.
