@@ -59,9 +59,12 @@ pub async fn detect(
             Ok((Arc::new(backend), "docker, as requested".to_owned()))
         }
         BackendChoice::Containers => {
-            let data_dir = options.data_dir.clone();
+            let (data_dir, is_agent) = (options.data_dir.clone(), options.owner.is_agent());
             let backend = HostBackend::with_images(options)?;
-            probe_containers(&data_dir)?;
+            // The check would make a short local run take half as long again.
+            if is_agent {
+                probe_containers(&data_dir)?;
+            }
             Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, as requested")))
         }
         BackendChoice::UnprivilegedHost if geteuid().is_root() && !grants_root(&options) => {

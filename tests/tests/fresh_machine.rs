@@ -118,7 +118,7 @@ fn if_no_backend_works_one_message_says_why_before_any_task_starts() {
         &["run", "-f", "examples/hello.yaml"],
         &["run", "-f", "examples/hello.yaml", "--host-fallback"],
         &["run", "-f", "examples/hello.yaml", "--backend", "host"],
-        &["run", "-f", "examples/hello.yaml", "--backend", "containers"],
+        &["dev", "up", "--backend", "containers"],
         &["dev", "up"],
     ];
     for command in commands {
