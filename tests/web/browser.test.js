@@ -338,7 +338,7 @@ spec:
     await page.keyboard.press('j');
     await page.keyboard.press('Enter');
     await page.getByRole('heading', { name: /Failed/ }).waitFor();
-    await page.locator('.row').first().waitFor();
+    await page.getByRole('button', { name: '1 error' }).waitFor();
     await page.keyboard.press('e');
     await waitUntil(page, () => location.hash === '#L3003');
     await page.keyboard.press('R');

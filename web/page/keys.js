@@ -1,7 +1,7 @@
 // Keyboard shortcuts. Components register their own shortcuts, and the help dialog lists them. Users can disable
 // single-key shortcuts, which interfere with screen readers and voice control.
 
-import { createPersistentStore, useEffect } from './base.js';
+import { createPersistentStore, useLayoutEffect } from './base.js';
 
 /** @typedef {{ keys: string, description: string, action: () => void }} Shortcut */
 
@@ -20,7 +20,7 @@ export const activeShortcuts = () => [...registrations].flat();
  * @param {Shortcut[]} shortcuts
  */
 export function useShortcuts(shortcuts) {
-  useEffect(() => {
+  useLayoutEffect(() => {
     registrations.add(shortcuts);
     return () => void registrations.delete(shortcuts);
   });
