@@ -61,7 +61,7 @@ pub async fn detect(
         BackendChoice::Containers => {
             let (data_dir, is_agent) = (options.data_dir.clone(), options.owner.is_agent());
             let backend = HostBackend::with_images(options)?;
-            // The check would make a short local run take half as long again.
+            // Local runs skip the trial container, because it would add about 50 % to a short run.
             if is_agent {
                 probe_containers(&data_dir)?;
             }

@@ -82,7 +82,7 @@ pub fn run_all(
     Ok(())
 }
 
-/// Builds the tests, and installs the programs that they need at the same time.
+/// Builds the tests in one thread, while another installs the programs that they need.
 fn install_during_build(
     selection: &TestSelection<'_>,
     runner: TestRunner,

@@ -1,7 +1,7 @@
 //! `cargo xtask test`: builds and runs the selected tests.
 //!
-//! The default tests are those of a plain `cargo test`. They need no root, no network and no program
-//! but Git. `system_tests.rs` runs the others.
+//! The default tests are those of a plain `cargo test`. They need only Git and the standard tools
+//! of Linux. `system_tests.rs` runs the tests that need root, Docker or other programs.
 
 use crate::changes::Changes;
 use crate::command::{Result, repository, run};

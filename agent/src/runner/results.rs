@@ -67,8 +67,7 @@ impl<C: Containers> ContainerLoop<'_, C> {
 
     /// Returns whether the agent has sent the stop signal that a container received at `stop_ms`.
     fn is_own_stop(&self, index: usize, stop_ms: i64) -> bool {
-        // The agent stops all sidecars after the last step. A sidecar that something else has
-        // stopped earlier can still be exiting then.
+        // The agent stops all sidecars after the last step, so an earlier signal has another sender.
         let follows_steps = self.sidecars_until.is_some()
             && self.last_step_end_ms.is_none_or(|end_ms| stop_ms >= end_ms);
         self.stopping || follows_steps || self.containers[index].is_unhealthy

@@ -12,11 +12,12 @@ use crate::random;
 use crate::run::backend::{BackendConfig, open_backend};
 use crate::run::host_fallback::{RequiredImages, needs_host};
 
-/// The image that `--host-fallback` tries to fetch. The first examples use it.
+/// The image that `--host-fallback` tries to fetch. The README's examples use it.
 const TRIAL_IMAGE: &str = "busybox";
 
-/// Returns the options that select the backend of the agents, and tells the user where steps will run.
-/// Fails if the agents could not run any step. The check stores its files in `data_dir`.
+/// Returns the command-line options that select the agents' backend, and prints where steps will run.
+///
+/// Opens the backend once with the directory `data_dir`, and fails if it does not work.
 pub async fn select_backend(
     args: &DevUpArgs,
     policy: Policy,

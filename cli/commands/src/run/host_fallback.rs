@@ -1,8 +1,8 @@
 //! The option `--host-fallback`: runs steps with the programs of this machine if an image cannot be
 //! fetched.
 //!
-//! The command decides once, before anything runs, and always says so. All steps then use the host
-//! backend. Agents have no such option.
+//! The images are checked once, before the first task starts. If one is unavailable, Tenon prints
+//! the reason, and all steps use the host backend. Agents never switch their backend in this way.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -95,8 +95,8 @@ impl RequiredImages {
     }
 }
 
-/// Fetches the images with the configured backend. Returns `true`, and prints the reason, if the
-/// steps must use the host backend instead. Fails if that backend cannot work either.
+/// Tries to fetch the images with the configured backend. If one is unavailable, prints the reason
+/// and returns `true`, or fails if the host backend does not work on this machine.
 pub async fn needs_host(
     config: &BackendConfig<'_>,
     images: &RequiredImages,
@@ -117,7 +117,7 @@ pub async fn needs_host(
     Ok(true)
 }
 
-/// Fetches the images that the policy allows. The tasks with other images are refused later.
+/// Fetches the images that the policy allows. The agent later refuses tasks with forbidden images.
 async fn fetch_all(
     backend: &dyn Backend,
     images: &RequiredImages,
