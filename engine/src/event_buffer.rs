@@ -88,6 +88,11 @@ impl EventHeader {
         self.description.as_ref().and_then(|description| description.generation()) >= Some(16)
     }
 
+    /// Returns whether the run's tasks can work on copies of their claims.
+    pub(crate) fn has_rules_of_generation_17(&self) -> bool {
+        self.description.as_ref().and_then(|description| description.generation()) >= Some(17)
+    }
+
     /// See [`crate::run_context::RunContext::has_warm_caches`].
     pub(crate) fn has_warm_caches(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.has_warm_caches())

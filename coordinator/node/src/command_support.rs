@@ -11,8 +11,8 @@ use tenon_consensus::Role;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_replica::Coordinator;
 use tenon_replica::command::{
-    ARTIFACTS, BUILD_CACHES, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING, RUN_NUMBERS,
-    WARM_CACHES,
+    ARTIFACTS, BUILD_CACHES, CLAIM_COPIES, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING,
+    RUN_NUMBERS, WARM_CACHES,
 };
 use tenon_replica::coordinator::RequestError;
 use tokio::time::timeout;
@@ -63,7 +63,8 @@ impl Handle {
         // Members that already support this generation are not asked again. Every submission needs
         // these generations, and must not wait for a member that is known to be down.
         let is_for_submission =
-            [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT, WARM_CACHES, BUILD_CACHES].contains(&generation);
+            [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT, WARM_CACHES, BUILD_CACHES, CLAIM_COPIES]
+                .contains(&generation);
         let is_skipped = |id| {
             member.supports(id, generation) || (is_for_submission && member.is_unreachable(id))
         };
@@ -103,6 +104,10 @@ impl Handle {
         &self,
         member: &MemberNode,
     ) -> Result<Option<u32>, RequestError> {
+        let has_begun = |own: &Coordinator| own.replica().has_runs_with_claim_copies().ok();
+        if self.can_submit_with(member, CLAIM_COPIES, has_begun).await? {
+            return Ok(Some(CLAIM_COPIES));
+        }
         let has_begun = |own: &Coordinator| own.replica().has_runs_with_build_caches().ok();
         Ok(self.can_submit_with(member, BUILD_CACHES, has_begun).await?.then_some(BUILD_CACHES))
     }

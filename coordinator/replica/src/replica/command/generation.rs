@@ -6,7 +6,7 @@
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`super::Command::generation`].
-pub const GENERATION: u32 = 16;
+pub const GENERATION: u32 = 17;
 
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -86,3 +86,6 @@ pub const CONNECTIONS: u32 = 16;
 
 /// The version of the Raft command set whose leaders know the schedules in the files of repositories.
 pub const DECLARED_SCHEDULES: u32 = 16;
+
+/// The version of the Raft command set in which tasks can work on copies of their claims.
+pub const CLAIM_COPIES: u32 = 17;

@@ -9,8 +9,8 @@ use tenon_intake::PreparedRun;
 use tenon_journal::bugs;
 
 use super::{
-    ApplyContext, BUILD_CACHES, CACHE, COMMIT_DETAILS, EVENT_CONTEXT, LISTENERS, ORIGINS,
-    REFERENCES, ReplicatedCommand, WARM_CACHES,
+    ApplyContext, BUILD_CACHES, CACHE, CLAIM_COPIES, COMMIT_DETAILS, EVENT_CONTEXT, LISTENERS,
+    ORIGINS, REFERENCES, ReplicatedCommand, WARM_CACHES,
 };
 use crate::coordinator::RequestError;
 use crate::error::Result;
@@ -28,6 +28,8 @@ const HAS_CONTEXT_KEY: &[u8] = b"has-run-context";
 const HAS_WARM_CACHES_KEY: &[u8] = b"has-warm-caches";
 /// The store key that exists from the first run that can use build caches on.
 const HAS_BUILD_CACHES_KEY: &[u8] = b"has-build-caches";
+/// The store key that exists from the first run that can use copies of claims on.
+const HAS_CLAIM_COPIES_KEY: &[u8] = b"has-claim-copies";
 
 /// Submits a new run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -102,6 +104,7 @@ impl ReplicatedCommand for Submit {
     fn content_generation(&self) -> u32 {
         match &*self.submission {
             // An older coordinator would apply other rules to the run.
+            run if run.generation() >= Some(CLAIM_COPIES) => CLAIM_COPIES,
             run if run.generation() >= Some(BUILD_CACHES) => BUILD_CACHES,
             run if has_new_credential_rules(run) => BUILD_CACHES,
             // An older coordinator could not read the origin.
@@ -148,6 +151,11 @@ impl Replica {
     /// Returns whether the cluster has ever accepted a run that can use build caches.
     pub fn has_runs_with_build_caches(&self) -> Result<bool> {
         Ok(self.values.get(HAS_BUILD_CACHES_KEY)?.is_some())
+    }
+
+    /// Returns whether the cluster has ever accepted a run that can use copies of claims.
+    pub fn has_runs_with_claim_copies(&self) -> Result<bool> {
+        Ok(self.values.get(HAS_CLAIM_COPIES_KEY)?.is_some())
     }
 }
 
@@ -205,6 +213,9 @@ impl Submit {
         }
         if submission.generation() >= Some(BUILD_CACHES) && !replica.has_runs_with_build_caches()? {
             replica.values.put(HAS_BUILD_CACHES_KEY.to_vec(), b"true".to_vec());
+        }
+        if submission.generation() >= Some(CLAIM_COPIES) && !replica.has_runs_with_claim_copies()? {
+            replica.values.put(HAS_CLAIM_COPIES_KEY.to_vec(), b"true".to_vec());
         }
         let mut record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,
