@@ -259,7 +259,7 @@ fn describe_segment(segment: &Segment, description: &mut Vec<u8>) {
 }
 
 /// A store that discards all chunks. It is used to create an inventory without saving the files.
-struct DiscardingStore;
+pub(crate) struct DiscardingStore;
 
 impl ChunkStore for DiscardingStore {
     fn missing(&self, _: &[ChunkId]) -> Result<Vec<ChunkId>> {

@@ -3,6 +3,7 @@
 //! - [`save`] splits the files of a directory into chunks, and writes the chunks that are missing
 //!   to a [`ChunkStore`]. The result is a [`SnapshotId`].
 //! - [`restore`] makes a directory equal to a snapshot.
+//! - [`save_layer`] saves only the changes of a directory, and [`merge`] combines such changes.
 //! - [`SnapshotFiles`] and [`ContentReader`] read single files of a snapshot.
 //! - A [`LocalStore`] stores chunks in files on a local disk. An [`ObjectStore`] stores them at an
 //!   address with `s3://`, `gs://`, `az://`, `http://`, `file://` or `memory://`. Other crates can
@@ -23,6 +24,7 @@ mod glob;
 mod ignore;
 mod index;
 mod inventory;
+mod layers;
 mod local;
 mod manifest;
 mod memory_budget;
@@ -45,6 +47,7 @@ pub use glob::{Globs, MAX_SEARCH_COST, SearchCost, TooManyPatterns};
 pub use ignore::Ignore;
 pub use index::SnapshotIndex;
 pub use inventory::{EntryKind, Fingerprint, Inventory};
+pub use layers::{Conflict, MergedSnapshot, merge, save_layer};
 pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
 #[cfg(feature = "object-store")]
 pub use object::{GRACE_PERIOD, ObjectStore, PackAccess, Registration, StoredList, SweepOutcome};

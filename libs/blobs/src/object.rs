@@ -10,6 +10,7 @@
 
 mod connect;
 mod files;
+mod merged;
 mod packed;
 mod presence;
 mod registrations;

@@ -4,5 +4,6 @@
 
 mod common;
 mod interrupted;
+mod layers;
 mod roundtrip;
 mod shared;

@@ -243,7 +243,7 @@ impl ObjectStore {
     }
 
     /// Reads the table of a snapshot. Returns `None` if the snapshot has none, or if it is lost.
-    fn open_packed(&self, snapshot: SnapshotId) -> Result<Option<Arc<PackedSnapshot>>> {
+    pub(super) fn open_packed(&self, snapshot: SnapshotId) -> Result<Option<Arc<PackedSnapshot>>> {
         let Some(stored) = self.find_list(snapshot)? else { return Ok(None) };
         if let Some(packed) = self.snapshots.find_table(snapshot) {
             return Ok(Some(packed));

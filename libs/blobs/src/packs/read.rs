@@ -68,6 +68,11 @@ impl PackedSnapshot {
         Ok(ids.iter().filter_map(chunk).collect())
     }
 
+    #[cfg(feature = "object-store")]
+    pub(super) fn table(&self) -> &Places {
+        &self.table
+    }
+
     pub(super) fn find_place(&self, id: &ChunkId) -> Option<Place> {
         let index = self.table.binary_search_by_key(&id, |(id, _)| id).ok()?;
         Some(self.table[index].1)

@@ -79,6 +79,23 @@ impl PackWriter {
         self.base.as_ref().map(|base| base.list().snapshot())
     }
 
+    /// Lets the new snapshot use the packs of `source` for those of the `needed` chunks that it
+    /// contains, and removes these from the set. Must be called before any chunk is added.
+    #[cfg(feature = "object-store")]
+    pub(crate) fn inherit(
+        &self,
+        source: &PackedSnapshot,
+        needed: &mut std::collections::HashSet<ChunkId>,
+    ) {
+        let mut state = self.lock();
+        let first = state.closed_count;
+        state.stored.extend((first..).zip(source.list().packs().iter().copied()));
+        state.closed_count += source.list().packs().len() as u32;
+        for (id, place) in source.table().iter().filter(|(id, _)| needed.remove(id)) {
+            state.places.insert(*id, Place { pack: first + place.pack, ..*place });
+        }
+    }
+
     /// Returns the IDs of the chunks that must be added. This needs no request.
     pub fn missing(&self, ids: &[ChunkId]) -> Vec<ChunkId> {
         let state = self.lock();
