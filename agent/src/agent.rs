@@ -76,12 +76,25 @@ pub struct Agent {
     spool: Option<(DiskSpool, RecoveredSpool)>,
     guard: Option<GuardOptions>,
     departure: DepartureOptions,
+    local_workspaces: Workspaces,
 }
 
 impl Agent {
     /// Creates an agent. It does nothing until [`Agent::run`] or [`Agent::serve`] is called.
     pub fn new(options: AgentOptions, backend: Arc<dyn Backend>) -> Agent {
-        Agent { options, backend, spool: None, guard: None, departure: DepartureOptions::default() }
+        let (departure, local_workspaces) = Default::default();
+        Agent { options, backend, spool: None, guard: None, departure, local_workspaces }
+    }
+
+    /// Lets the tasks of [`Agent::run`] work on separate copies of their claims. The coordinator merges
+    /// the snapshots in `store`. The agent keeps temporary files in `own_dir`.
+    pub fn with_claim_store(
+        self,
+        store: Arc<dyn tenon_blobs::ChunkStore>,
+        own_dir: &std::path::Path,
+    ) -> Agent {
+        let workspaces = self.backend.data_dir().map(|dir| Workspaces::local(dir, store, own_dir));
+        Agent { local_workspaces: workspaces.unwrap_or_default(), ..self }
     }
 
     /// Makes the agent persist its reports on disk, so that it can resume running tasks after a
@@ -116,7 +129,7 @@ impl Agent {
         // There is only one session. When it ends, the agent has no more work.
         let _ = sessions.try_send(Session { inbox, outbox, heartbeats: None });
         drop(sessions);
-        let work = MainLoop::local(self.options, self.backend);
+        let work = MainLoop::local(self.options, self.backend, self.local_workspaces);
         if let Err(error) = work.run(arriving, shutdown).await {
             tracing::error!(%error, "the agent has stopped because of an error");
         }
@@ -163,7 +176,9 @@ impl Agent {
             hint: String::new(),
         })?;
         let workspaces = match self.backend.data_dir() {
-            Some(dir) => Workspaces::new(dir, cluster_files::connect(&options)),
+            Some(dir) => {
+                Workspaces::new(dir, cluster_files::connect(&options), self.options.floor.bytes)
+            }
             None => Workspaces::default(),
         };
         let images = self.backend.images().await;

@@ -44,7 +44,7 @@ use lease_manager::{DeferredCommand, LeaseManager};
 pub(crate) use leaving::Leaving;
 
 /// The version of the protocol between agent and coordinator that this agent supports.
-const PROTOCOL_VERSION: u32 = 2;
+const PROTOCOL_VERSION: u32 = 3;
 /// The version of the protocol for agents whose workspaces cannot move to other agents.
 const PROTOCOL_WITHOUT_TRANSFERS: u32 = 1;
 /// The capacity of the channel that carries events from the attempts to the main loop.
@@ -101,10 +101,13 @@ pub(crate) struct MainLoop {
 
 impl MainLoop {
     /// Creates the main loop of an agent whose coordinator is in the same process.
-    pub(crate) fn local(options: AgentOptions, backend: Arc<dyn Backend>) -> MainLoop {
+    pub(crate) fn local(
+        options: AgentOptions,
+        backend: Arc<dyn Backend>,
+        workspaces: Workspaces,
+    ) -> MainLoop {
         let lease_manager = LeaseManager::new(Lease::unlimited(), None, OnExpiry::default());
-        let mut work =
-            MainLoop::new(options, backend, Workspaces::default(), Spool::default(), lease_manager);
+        let mut work = MainLoop::new(options, backend, workspaces, Spool::default(), lease_manager);
         work.start_local_eviction();
         work
     }

@@ -87,7 +87,7 @@ fn wave(board: &mut Scheduler, limit: usize) -> f64 {
 
 /// Applies placements to the scheduler, as the leader does after they are committed.
 fn apply(board: &mut Scheduler, placements: &[Placement]) {
-    for Placement { attempt, agent } in placements {
+    for Placement { attempt, agent, .. } in placements {
         let used = board.agent(agent).map(|agent| agent.used).unwrap_or_default();
         board.settle(attempt);
         board.set_used(agent, used);

@@ -488,11 +488,6 @@ impl Engine {
         self.runs.get(&run).into_iter().flat_map(|run| run.materials.service_accounts.values())
     }
 
-    /// Returns whether Tekton decides the course of a run, so that agents report observations.
-    pub(crate) fn is_observed(&self, run: RunId) -> bool {
-        self.runs.get(&run).is_some_and(|run| run.delegation.is_some())
-    }
-
     /// Returns the object on a Kubernetes cluster that an attempt follows. `None` if an agent
     /// executes the attempt itself.
     pub fn delegated_task(&self, attempt: &AttemptId) -> Option<DelegatedTask> {

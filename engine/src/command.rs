@@ -13,7 +13,7 @@ use tenon_tekton::names::claim_name;
 use tenon_tekton::snapshots::initial_snapshots;
 use tenon_tekton::v1::{Param, Pipeline, PipelineRun, StepAction, Task, TaskRun, WorkspaceBinding};
 
-use crate::claims::{claim_key, private_claim_names};
+use crate::claims::{MergeId, MergeOutcome, claim_key, private_claim_names};
 use crate::custom::{CustomTaskUpdate, Decision};
 use crate::rerun::Rerun;
 use crate::resolved::ResolvedReference;
@@ -41,6 +41,9 @@ pub enum Command {
         /// The labels of the agent, which the events of the attempt show.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         labels: BTreeMap<String, String>,
+        /// See [`crate::Event::claim_wait_ms`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        claim_wait_ms: Option<i64>,
     },
     /// Applies an agent's report about an attempt. The report is ignored if the attempt has since
     /// been reassigned.
@@ -147,6 +150,15 @@ pub enum Command {
         /// The ID of the snapshot.
         snapshot: String,
     },
+    /// Completes a merge from [`crate::Engine::pending_merges`].
+    Merge {
+        /// The time at which the merge ended.
+        time: Time,
+        /// The merge that has ended.
+        id: MergeId,
+        /// The merged files, or the reason why there are none.
+        outcome: MergeOutcome,
+    },
     /// Fails a waiting attempt that needs more than the whole quota of its namespace.
     Reject {
         /// The time at which the command takes effect.
@@ -190,6 +202,7 @@ impl Command {
             | Command::Unresolved { time, .. }
             | Command::Defer { time, .. }
             | Command::SaveClaim { time, .. }
+            | Command::Merge { time, .. }
             | Command::Reject { time, .. }
             | Command::Tick { time }
             | Command::Abandon { time, .. } => *time,

@@ -295,6 +295,8 @@ impl TaskRunState {
         let own = embedded.unwrap_or(&self.resolved.annotations);
         let newer = [CLEAN_COPY, TEST_REPORTS, INCOMPLETE_TEST_REPORTS];
         let newer = newer.into_iter().filter(|_| header.has_rules_of_generation_16());
+        let newer = newer
+            .chain(header.has_rules_of_generation_17().then_some(tenon_tekton::pod::PRIVATE_PATHS));
         for key in list_annotations(header).chain(newer) {
             if let Some(value) = own.get(key) {
                 self.object.metadata.annotations.insert(key.to_owned(), value.clone());

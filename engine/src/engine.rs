@@ -135,13 +135,21 @@ impl Engine {
                     }
                 }
             }
-            Command::Place { attempt, agent, labels, .. } => {
-                if let Some(shared) =
-                    self.check_shared_claims(attempt.run, &attempt.task_run, &agent)
-                {
+            Command::Place { attempt, agent, labels, claim_wait_ms, .. } => {
+                let run = self.runs.get(&attempt.run);
+                let chosen = run.and_then(|run| {
+                    run.choose_directories(&self.shared, &attempt.task_run, &agent)
+                });
+                if let Some(chosen) = chosen {
                     let was_placed = self.agent_of(&attempt).is_some();
                     self.change(attempt.run, now, |run, now| {
-                        run.place(now, &mut log, &attempt, (&agent, &labels), &shared);
+                        run.place(
+                            now,
+                            &mut log,
+                            &attempt,
+                            (&agent, &labels),
+                            (chosen, claim_wait_ms),
+                        );
                     });
                     if !was_placed {
                         self.offer_cached_results(&attempt);
@@ -181,6 +189,11 @@ impl Engine {
             }
             Command::SaveClaim { agent, directory, snapshot, .. } => {
                 self.record_saved_claim(now, &agent, &directory, &snapshot);
+            }
+            Command::Merge { id, outcome, .. } => {
+                self.change(id.run, now, |run, now| {
+                    run.complete_merge(now, &mut log, &id, outcome)
+                });
             }
             Command::Reject { attempt: id, message, .. } => {
                 self.change(id.run, now, |run, now| run.reject(now, &mut log, &id, message));
@@ -236,7 +249,7 @@ impl Engine {
     fn update_indexes(&mut self, id: RunId) {
         self.changed.insert(id);
         let parent = self.runs.get(&id).and_then(|run| run.materials.origin.as_ref()?.parent());
-        let of_parent = parent.and_then(|parent| Some(self.runs.get(&parent)?.claims.clone()));
+        let of_parent = parent.and_then(|parent| Some(self.runs.get(&parent)?.claims.only_files()));
         let Some(run) = self.runs.get_mut(&id) else {
             return;
         };
@@ -285,12 +298,7 @@ impl Engine {
     pub fn pending_work_of(&self, run: RunId) -> Vec<Work> {
         let mut work = Vec::new();
         if let Some(run) = self.runs.get(&run) {
-            run.pending_work(&mut work);
-        }
-        for work in &mut work {
-            if let Work::Place { requirements, .. } = work {
-                self.add_shared_claims(run, requirements);
-            }
+            run.pending_work(&self.shared, &mut work);
         }
         work
     }

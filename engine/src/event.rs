@@ -202,9 +202,10 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["task-end"]))]
     pub task_duration_ms: Option<i64>,
-    /// The snapshots that were saved and restored for the PersistentVolumeClaims of the task.
+    /// The snapshots that were saved and restored for the PersistentVolumeClaims of the task. For a
+    /// run with separate workspaces, the merged files of all tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(extend("x-kinds" = ["task-retry", "task-end", "task-lost"]))]
+    #[schemars(extend("x-kinds" = ["run-end", "task-retry", "task-end", "task-lost"]))]
     pub workspaces: Vec<WorkspaceUse>,
     /// The results by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -288,6 +289,11 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["run-start", "run-end", "task-start", "task-lost", "task-retry", "task-end"]))]
     pub queued_ms: Option<i64>,
+    /// How long tasks of the run have waited for the agent of a shared workspace, although other
+    /// agents had room. Each period appears in only one event, so the values of a run can be added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-start"]))]
+    pub claim_wait_ms: Option<i64>,
     /// The tasks that this task waits for, because of `runAfter` or their results.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kinds" = ["task-start", "task-skip", "task-end"]))]
@@ -377,6 +383,7 @@ impl Event {
             labels: None,
             params: None,
             queued_ms: None,
+            claim_wait_ms: None,
             after: Vec::new(),
             finally: false,
             requested_labels: None,

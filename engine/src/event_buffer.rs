@@ -93,6 +93,11 @@ impl EventHeader {
         self.description.as_ref().and_then(|description| description.generation()) >= Some(17)
     }
 
+    /// See [`crate::run_context::RunContext::is_local`].
+    pub(crate) fn is_local(&self) -> bool {
+        self.description.as_ref().is_some_and(|description| description.is_local())
+    }
+
     /// See [`crate::run_context::RunContext::has_warm_caches`].
     pub(crate) fn has_warm_caches(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.has_warm_caches())

@@ -12,6 +12,7 @@ use crate::event::Status;
 use crate::pipeline::{Child, PipelineState, PipelineTaskState};
 use crate::plan::QUOTA_REASON_PREFIX;
 use crate::run::Run;
+use crate::shared::SharedClaims;
 use crate::task_cache::{CacheUse, TaskCache};
 use crate::taskrun::{AttemptPhase, TaskRunState};
 use crate::work::Requirements;
@@ -313,6 +314,10 @@ impl Run {
             step.filter(|_| attempt.phase == AttemptPhase::Running).map(|step| step.name.clone());
         let agent = attempt.agent.as_deref().unwrap_or_default();
         let (state, message, since) = match attempt.phase {
+            AttemptPhase::Queued if attempt.claims.waits_for_merge => {
+                let message = "waits until the changes of earlier tasks are merged".to_owned();
+                (TaskState::Queued, message, None)
+            }
             AttemptPhase::Queued => {
                 let equal = task_run.awaited_cache_key().map(|key| memo.describe_awaited(key));
                 let message = equal.unwrap_or_else(|| self.queued_message());
@@ -373,7 +378,9 @@ impl Run {
             since,
             deadline: task_run.timeout_deadline(),
             step,
-            requirements: waiting.then(|| self.requirements(task_run).as_ref().clone()),
+            // The scheduler's message covers shared claims.
+            requirements: waiting
+                .then(|| self.requirements(&SharedClaims::default(), task_run).as_ref().clone()),
             wait_reason: attempt.waits.as_ref().filter(|_| waiting).map(|it| it.reason.clone()),
         }
     }

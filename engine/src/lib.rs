@@ -61,7 +61,7 @@ pub use ids::{AttemptId, RunId};
 pub use origin::VerifiedOrigin;
 pub use outcome::RunOutcome;
 pub use pipeline_key::PipelineKey;
-pub use policy::CLAIM_SCOPE;
+pub use policy::{CLAIM_SCOPE, SEPARATE_WORKSPACES};
 pub use report::Report;
 pub use rerun::Rerun;
 pub use runs::RunCopy;

@@ -8,6 +8,7 @@
 //! | `tenon.dev/concurrency-limit` | maximum number of running runs in the group, default 1 |
 //! | `tenon.dev/concurrency-policy` | what happens if the group is full: `queue` (default), `cancel-running` or `reject` |
 //! | `tenon.dev/workspace-snapshots` | when claims are saved: `task-end` or `never`; the default is a setting of the cluster |
+//! | `tenon.dev/separate-workspaces` | `true` if each task works on its own copy of the run's claims; default `false` |
 //! | `tenon.dev/claim-scope` | who can write to the shared claims of a main branch: `repositories` (default) or `namespace` |
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::v1::{Param, ParamValue};
 
-use crate::Submission;
+use crate::{RunObject, Submission};
 
 const PRIORITY: &str = "tenon.dev/priority";
 const KEY: &str = "tenon.dev/concurrency-key";
@@ -26,6 +27,8 @@ const POLICY: &str = "tenon.dev/concurrency-policy";
 const SNAPSHOTS: &str = "tenon.dev/workspace-snapshots";
 /// The annotation with which a main branch lets manual runs write to its shared claims.
 pub const CLAIM_SCOPE: &str = "tenon.dev/claim-scope";
+/// The annotation with which each task of a PipelineRun gets its own copy of the run's claims.
+pub const SEPARATE_WORKSPACES: &str = "tenon.dev/separate-workspaces";
 /// The reason that is shown for a run that is rejected because one of its `tenon.dev/` annotations
 /// is invalid.
 const INVALID_ANNOTATION: &str = "InvalidTenonAnnotation";
@@ -50,6 +53,9 @@ pub(crate) struct RunPolicy {
     /// Whether manual runs may write to the shared claims that this run of a main branch uses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) shares_claims: bool,
+    /// Whether each task works on its own copy of the claims from the run's templates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_separate: bool,
 }
 
 /// The concurrency group of a run, with the limit and the policy that the run sets for the group.
@@ -76,7 +82,13 @@ pub(crate) enum GroupFullPolicy {
 
 impl Default for RunPolicy {
     fn default() -> Self {
-        RunPolicy { priority: DEFAULT_PRIORITY, group: None, snapshots: None, shares_claims: false }
+        RunPolicy {
+            priority: DEFAULT_PRIORITY,
+            group: None,
+            snapshots: None,
+            shares_claims: false,
+            is_separate: false,
+        }
     }
 }
 
@@ -92,6 +104,9 @@ impl RunPolicy {
             && submission.has_generation_15_limits()
         {
             policy.priority = policy.priority.min(DEFAULT_PRIORITY);
+        }
+        if submission.generation() >= Some(17) && !submission.delegated {
+            policy.is_separate = asks_for_separate_workspaces(submission, policy.snapshots)?;
         }
         Ok(policy)
     }
@@ -121,7 +136,7 @@ impl RunPolicy {
             Some(text) => return Err(invalid(CLAIM_SCOPE, text, "repositories or namespace")),
         };
         let Some(key) = said(KEY).filter(|key| !key.is_empty()) else {
-            return Ok(RunPolicy { priority, group: None, snapshots, shares_claims });
+            return Ok(RunPolicy { priority, snapshots, shares_claims, ..RunPolicy::default() });
         };
         let key = substitute_params(key, params)?;
         if key.chars().count() > MAX_KEY_LENGTH {
@@ -141,7 +156,29 @@ impl RunPolicy {
             Some(text) => return Err(invalid(POLICY, text, "queue, cancel-running or reject")),
         };
         let group = Some(GroupSettings { key, limit, policy });
-        Ok(RunPolicy { priority, group, snapshots, shares_claims })
+        Ok(RunPolicy { priority, group, snapshots, shares_claims, is_separate: false })
+    }
+}
+
+/// Reads [`SEPARATE_WORKSPACES`] from a PipelineRun, or else from its Pipeline.
+fn asks_for_separate_workspaces(
+    submission: &Submission,
+    snapshots: Option<bool>,
+) -> Result<bool, Rejection> {
+    let RunObject::PipelineRun(run) = &submission.run else { return Ok(false) };
+    let of_pipeline = submission.referenced_pipeline().map(|pipeline| &pipeline.metadata);
+    let value = [&run.metadata].into_iter().chain(of_pipeline).find_map(|metadata| {
+        metadata.annotations.get(SEPARATE_WORKSPACES).or(metadata.labels.get(SEPARATE_WORKSPACES))
+    });
+    match value.map(|value| value.trim()) {
+        None | Some("false") => Ok(false),
+        Some("true") if snapshots == Some(false) => Err(invalid(
+            SNAPSHOTS,
+            "never",
+            &format!("task-end, because {SEPARATE_WORKSPACES} needs snapshots"),
+        )),
+        Some("true") => Ok(true),
+        Some(text) => Err(invalid(SEPARATE_WORKSPACES, text, "true or false")),
     }
 }
 

@@ -59,6 +59,9 @@ pub struct RunContext {
     /// The directory of the project, for local runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
+    /// Whether the run belongs to `tenon run`, which deletes the snapshots of claims when it exits.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_local: bool,
 }
 
 /// The details of a commit, as Git reports them.
@@ -236,6 +239,10 @@ impl RunDescription {
 
     pub(crate) fn generation(&self) -> Option<u32> {
         self.context.generation
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.context.is_local
     }
 
     pub(crate) fn project(&self) -> Option<&str> {

@@ -17,7 +17,6 @@ mod lost;
 mod unsaved;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,9 +24,7 @@ use crate::claims::{Claim, Files, RunClaims, claim_key};
 use crate::origin::ClaimAccess;
 use crate::plan::ClaimLocation;
 use crate::report::WorkspaceUse;
-use crate::run::Run;
-use crate::taskrun::WrittenClaims;
-use crate::work::Requirements;
+use crate::run::{EndedUse, Run};
 use crate::{Engine, RunId, StateError, Time, VerifiedOrigin};
 pub use lost::LostFiles;
 pub use unsaved::ClaimDirectory;
@@ -71,6 +68,10 @@ pub struct SharedClaim {
     /// its TaskRuns that are using the claim now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     holders: BTreeMap<RunId, BTreeSet<usize>>,
+    /// Earlier homes that were down when the claim had to start empty. They may have the only copy of
+    /// its lost files, and therefore stay until the claim is removed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    kept: BTreeSet<UnusedDirectory>,
 }
 
 /// The maximum number of pipelines whose decisions a claim remembers.
@@ -109,7 +110,7 @@ impl SharedClaim {
     }
 
     /// Returns whether a task that uses the PersistentVolumeClaim can run on this agent.
-    fn allows(&self, agent: &str) -> bool {
+    pub(crate) fn allows(&self, agent: &str) -> bool {
         self.seat().is_none_or(|seat| seat.agent == agent || !seat.is_bound())
     }
 
@@ -119,23 +120,33 @@ impl SharedClaim {
         RunId(ulid::Ulid(self.id.0.0.wrapping_add(u128::from(moves))))
     }
 
-    /// Records that a task on this agent starts to use the PersistentVolumeClaim. If the claim was
-    /// on another agent before, returns its old directory, which can be deleted.
-    fn move_to(&mut self, agent: &str) -> Option<UnusedDirectory> {
-        let before = self.place.take();
-        let next = self.owner(before.as_ref().map_or(1, |place| place.moves + 1));
-        let mut place = before.clone().unwrap_or_else(|| Claim::new(agent, next));
-        if let Some(lost) = &mut self.lost {
-            lost.may_be_at_home &= place.home == agent;
+    /// Records that a task on this agent starts to use the PersistentVolumeClaim. Returns an old
+    /// directory that can be deleted; see [`Claim::move_to`].
+    fn move_to(&mut self, agent: &str, keeps_previous: bool) -> Option<UnusedDirectory> {
+        let next = self.owner(self.place.as_ref().map_or(1, Claim::next_move));
+        let place = self.place.get_or_insert_default();
+        let has_moved = place.home != agent;
+        let left = place.move_to(agent, next, keeps_previous);
+        let Some(lost) = self.lost.as_mut().filter(|_| has_moved) else { return left };
+        if std::mem::take(&mut lost.may_be_at_home) && keeps_previous {
+            self.kept.extend(left);
+            return None;
         }
-        place.move_to(agent, next);
-        self.place = Some(place);
-        before.filter(|before| before.home != agent).and_then(UnusedDirectory::of)
+        left
+    }
+
+    /// Returns whether the claim needs the directory `owner` on `agent`.
+    fn needs(&self, agent: &str, owner: RunId) -> bool {
+        let is_wanted = |home: &str, id: Option<RunId>| home == agent && id == Some(owner);
+        let previous = self.place.as_ref().and_then(|place| place.previous.as_ref());
+        self.place.as_ref().is_some_and(|place| is_wanted(&place.home, place.owner))
+            || previous.is_some_and(|previous| is_wanted(&previous.home, previous.owner))
+            || self.kept.iter().any(|kept| is_wanted(&kept.agent, Some(kept.owner)))
     }
 }
 
-/// A directory with outdated files of a shared PersistentVolumeClaim, which the agent can delete.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A directory with outdated files of a PersistentVolumeClaim, which no task uses any more.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnusedDirectory {
     /// The name of the agent that has the directory.
     pub agent: String,
@@ -165,8 +176,8 @@ pub(crate) enum ClaimChange {
     Waits(usize),
     /// The TaskRun with this index was assigned to this agent.
     Takes(usize, String),
-    /// A TaskRun that could write to its PersistentVolumeClaims has ended on an agent.
-    Wrote(WrittenClaims),
+    /// An attempt has ended on an agent.
+    Ended(EndedUse),
     /// The TaskRun with this index is no longer assigned to an agent.
     Leaves(usize),
 }
@@ -244,35 +255,49 @@ impl SharedClaims {
             match act {
                 ClaimChange::Waits(index) => self.bind_claim_names(run, index, of_parent),
                 ClaimChange::Takes(index, agent) => {
-                    let needs = run.task_runs[index].requirements();
-                    for (_, key) in self.shared_keys(run, &needs.claims) {
+                    let task_run = &run.task_runs[index];
+                    let mut homes = self.shared_keys(run, &task_run.requirements().claims);
+                    homes.retain(|(name, _)| !task_run.attempt.claims.copies.contains_key(name));
+                    for (_, key) in homes {
                         let left = self.change(&key, |claim| {
                             claim.used = Some(now);
                             claim.holders.entry(id).or_default().insert(index);
-                            claim.move_to(&agent)
+                            claim.move_to(&agent, run.moves_claims_in_two_steps())
                         });
                         self.left.extend(left.flatten());
                     }
+                    let copied = task_run.attempt.claims.copies.keys().cloned().collect();
+                    for (_, key) in self.shared_keys(run, &copied) {
+                        self.change(&key, |claim| claim.used = Some(now));
+                    }
                 }
-                ClaimChange::Wrote(WrittenClaims { claims, uses, counts, .. }) => {
-                    for (name, key) in self.shared_keys(run, &claims) {
+                ClaimChange::Ended(EndedUse { written, provided, uses, counts, .. }) => {
+                    for (_, key) in self.shared_keys(run, &provided) {
+                        let left = self.change(&key, |claim| claim.place.as_mut()?.confirm_move());
+                        self.left.extend(left.flatten());
+                    }
+                    for (name, key) in self.shared_keys(run, &written) {
                         let used = uses.iter().find(|used| used.claim == name);
                         self.change(&key, |claim| claim.record_end(used, counts));
                     }
                 }
                 ClaimChange::Leaves(index) => {
                     for key in self.held.get(&id).cloned().unwrap_or_default() {
-                        self.change(&key, |claim| {
+                        let left = self.change(&key, |claim| {
                             let users = claim.holders.get_mut(&id);
                             if users.is_some_and(|users| users.remove(&index)) {
                                 claim.used = Some(now);
                             }
+                            let is_idle = !claim.is_used();
+                            claim.place.as_mut().filter(|_| is_idle)?.revert_move()
                         });
+                        self.left.extend(left.flatten());
                     }
                 }
             }
         }
         if run.is_over() {
+            self.left.extend(run.copies.drain());
             for key in self.held.remove(&id).unwrap_or_default() {
                 self.change(&key, |claim| claim.holders.remove(&id));
             }
@@ -393,6 +418,7 @@ impl Engine {
             reserved_by: None,
             decisions: BTreeMap::new(),
             holders: BTreeMap::new(),
+            kept: BTreeSet::new(),
         };
         shared.claims.insert(key, claim);
         shared.made += 1;
@@ -416,6 +442,7 @@ impl Engine {
         if let Some(claim) = self.shared.claims.remove(&key) {
             self.shared.news.insert(id, key);
             self.shared.left.extend(claim.place.and_then(UnusedDirectory::of));
+            self.shared.left.extend(claim.kept);
             self.shared.changed = true;
         }
         Ok(())
@@ -427,11 +454,11 @@ impl Engine {
         self.shared.claims.iter().map(|(key, claim)| (key.as_str(), claim))
     }
 
-    /// Returns whether the directory `owner` on `agent` holds the current files of a shared
-    /// PersistentVolumeClaim.
-    pub fn is_home(&self, agent: &str, owner: RunId) -> bool {
-        let mut places = self.shared.claims.values().filter_map(|claim| claim.place.as_ref());
-        places.any(|place| place.owner == Some(owner) && place.home == agent)
+    /// Returns whether a shared PersistentVolumeClaim or a copy of a claim needs the directory `owner`
+    /// on `agent`.
+    pub fn needs_directory(&self, agent: &str, owner: RunId) -> bool {
+        self.shared.claims.values().any(|claim| claim.needs(agent, owner))
+            || self.runs.values().any(|run| run.copies.contains(agent, owner))
     }
 
     /// Returns the new locations of all shared PersistentVolumeClaims that have moved, changed or
@@ -451,8 +478,8 @@ impl Engine {
         self.shared.claims.values().map(|claim| (claim.id, claim.seat()))
     }
 
-    /// Returns the directories with outdated files of shared PersistentVolumeClaims, which agents
-    /// can delete. Each directory is returned only once.
+    /// Returns the old homes of shared PersistentVolumeClaims and the copies of ended runs, which
+    /// agents can delete. Each directory is returned only once.
     pub fn take_unused_directories(&mut self) -> BTreeSet<UnusedDirectory> {
         std::mem::take(&mut self.shared.left)
     }
@@ -477,41 +504,5 @@ impl Engine {
         }
         self.shared = shared;
         Ok(())
-    }
-
-    /// Returns the names of the attempt's shared PersistentVolumeClaims. Returns `None` if another
-    /// run has since started using one of them on a different agent, which rules out this agent.
-    pub(crate) fn check_shared_claims(
-        &self,
-        run: RunId,
-        task_run: &str,
-        agent: &str,
-    ) -> Option<BTreeSet<String>> {
-        let mut shared = BTreeSet::new();
-        if self.is_observed(run) {
-            return Some(shared);
-        }
-        let needs = self.runs.get(&run)?.task_run(task_run)?.requirements();
-        for name in &needs.claims {
-            if let Some(claim) = self.shared.held(run, &needs.namespace, name) {
-                if !claim.allows(agent) {
-                    return None;
-                }
-                shared.insert(name.clone());
-            }
-        }
-        Some(shared)
-    }
-
-    /// Adds the IDs of the attempt's shared PersistentVolumeClaims to its requirements, so that the
-    /// scheduler can look up where the claims are.
-    pub(crate) fn add_shared_claims(&self, run: RunId, requirements: &mut Arc<Requirements>) {
-        let names = requirements.claims.iter().filter_map(|name| {
-            Some((name.clone(), self.shared.held(run, &requirements.namespace, name)?.id))
-        });
-        let shared: BTreeMap<String, RunId> = names.collect();
-        if !shared.is_empty() {
-            Arc::make_mut(requirements).shared = shared;
-        }
     }
 }

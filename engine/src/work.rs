@@ -129,8 +129,8 @@ pub struct Requirements {
     /// allow them.
     #[serde(default)]
     pub demands: BTreeSet<HostPermission>,
-    /// The names of the PersistentVolumeClaims that the attempt uses. All attempts that use a claim
-    /// at the same time must run on the same agent.
+    /// The names of the PersistentVolumeClaims that the attempt uses. The scheduler only gets those
+    /// whose home the attempt needs. All attempts that use a home at the same time must run there.
     pub claims: BTreeSet<String>,
     /// Maps each PersistentVolumeClaim in `claims` that is shared between runs to its ID. The
     /// scheduler uses the ID to look up which agents have the claim's files.
@@ -150,10 +150,16 @@ pub struct Requirements {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsaved: bool,
     /// The preferred agent, which already has the files of the attempt's PersistentVolumeClaim.
-    /// After a short wait, any other agent may run the attempt. An empty name means that no agent
+    /// After `affinity_to_files`, any other agent may run the attempt. An empty name means that no agent
     /// has the files and they must be restored from a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub near: Option<String>,
+    /// How long the attempt waits for the agent that has its files.
+    #[serde(skip)]
+    pub affinity_to_files: FileAffinity,
+    /// Whether the agent must be able to save only the changes of a claim.
+    #[serde(skip)]
+    pub saves_layers: bool,
     /// The agents on which this attempt was interrupted by an infrastructure failure. Other agents
     /// are preferred.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -183,6 +189,18 @@ pub struct Requirements {
     /// queue.
     #[serde(default)]
     pub priority: u8,
+}
+
+/// How long an attempt waits for the agent that has its files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FileAffinity {
+    /// For [`FILE_AFFINITY_MS`](crate::plan::FILE_AFFINITY_MS).
+    #[default]
+    UnknownSize,
+    /// For the number of milliseconds that a transfer of the files would take.
+    Transfer(i64),
+    /// As long as that agent is connected, because another one could not restore the files.
+    WhileUp,
 }
 
 impl Requirements {

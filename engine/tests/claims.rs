@@ -74,6 +74,7 @@ impl Sim {
             attempt: attempt.clone(),
             agent: agent.into(),
             labels: [].into(),
+            claim_wait_ms: None,
         };
         self.apply(place);
         self.engine.agent_of(&attempt).is_some()
@@ -399,6 +400,7 @@ fn schedule(seed: u64) -> u64 {
                 attempt: attempt.clone(),
                 agent: agent.clone(),
                 labels: [].into(),
+                claim_wait_ms: None,
             });
             assert_eq!(sim.engine.agent_of(&attempt), Some(agent.as_str()), "what is planned fits");
         }

@@ -233,6 +233,7 @@ fn the_kubernetes_cluster_handles_volumes_permissions_and_nodes() {
         attempt,
         agent: "one".to_owned(),
         labels: [].into(),
+        claim_wait_ms: None,
     });
     sim.finish();
     assert_eq!(sim.engine.claims(RUN).count(), 0);

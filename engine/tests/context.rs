@@ -26,7 +26,13 @@ fn start_in_zone(sim: &mut Sim, zone: &str) -> AttemptId {
     };
     let labels = [("zone".to_owned(), zone.to_owned())].into();
     let agent = format!("agent-{zone}");
-    sim.apply(Command::Place { time: sim.now, attempt: attempt.clone(), agent, labels });
+    sim.apply(Command::Place {
+        time: sim.now,
+        attempt: attempt.clone(),
+        agent,
+        labels,
+        claim_wait_ms: None,
+    });
     sim.report(attempt, Report::Started { time: sim.now });
     attempt.clone()
 }

@@ -53,7 +53,13 @@ impl Sim {
         for work in self.engine.pending_work() {
             if let Work::Place { attempt, .. } = work {
                 let (agent, labels) = ("bridge".to_owned(), [].into());
-                self.apply(Command::Place { time: self.now, attempt, agent, labels });
+                self.apply(Command::Place {
+                    time: self.now,
+                    attempt,
+                    agent,
+                    labels,
+                    claim_wait_ms: None,
+                });
             }
         }
         let mut placed = self.engine.placed().map(|(attempt, _)| attempt);

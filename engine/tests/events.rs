@@ -76,6 +76,7 @@ fn simple() -> (Sim, AttemptId) {
         attempt: attempt.clone(),
         agent: "local".to_owned(),
         labels: [].into(),
+        claim_wait_ms: None,
     });
     (sim, attempt)
 }

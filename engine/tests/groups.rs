@@ -66,7 +66,13 @@ impl GroupTest {
         for work in self.engine.pending_work_of(id(number)) {
             let Work::Place { attempt, .. } = work else { continue };
             let (time, agent) = (self.now, "a".to_owned());
-            self.apply(Command::Place { time, attempt: attempt.clone(), agent, labels: [].into() });
+            self.apply(Command::Place {
+                time,
+                attempt: attempt.clone(),
+                agent,
+                labels: [].into(),
+                claim_wait_ms: None,
+            });
             let reason = "TaskRunValidationFailed".to_owned();
             let outcome = Outcome::Refused { reason, message: String::new() };
             let report = Report::ended(time, outcome);
@@ -175,7 +181,13 @@ fn a_run_can_replace_the_others_of_its_group() {
     let works = story.engine.pending_work_of(id(3));
     let [Work::Place { attempt, .. }] = &works[..] else { panic!("{works:?}") };
     let (time, attempt, agent) = (story.now, attempt.clone(), "a".to_owned());
-    story.apply(Command::Place { time, attempt: attempt.clone(), agent, labels: [].into() });
+    story.apply(Command::Place {
+        time,
+        attempt: attempt.clone(),
+        agent,
+        labels: [].into(),
+        claim_wait_ms: None,
+    });
     story.submit(4, &[DEPLOY, cancel]);
     assert_eq!(story.running(), [3]);
     assert!(matches!(story.engine.pending_work_of(id(3))[..], [Work::Stop { .. }]));
@@ -203,7 +215,13 @@ fn finally_tasks_of_a_replaced_run_end_before_the_next_run_starts() {
         let works = story.engine.pending_work_of(id(1));
         let [Work::Place { attempt, .. }] = &works[..] else { panic!("{works:?}") };
         let (time, attempt, agent) = (story.now, attempt.clone(), "a".to_owned());
-        story.apply(Command::Place { time, attempt: attempt.clone(), agent, labels: [].into() });
+        story.apply(Command::Place {
+            time,
+            attempt: attempt.clone(),
+            agent,
+            labels: [].into(),
+            claim_wait_ms: None,
+        });
 
         story.submit_as(3, &[DEPLOY, limit, cancel], with_finally());
         assert_eq!(story.running(), begun);

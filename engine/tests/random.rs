@@ -257,7 +257,13 @@ fn simulate(seed: u64) -> Vec<Event> {
                 }
                 Work::Place { attempt, .. } => {
                     let agent = format!("agent-{}", random.below(3));
-                    world.apply(Command::Place { time: skewed, attempt, agent, labels: [].into() });
+                    world.apply(Command::Place {
+                        time: skewed,
+                        attempt,
+                        agent,
+                        labels: [].into(),
+                        claim_wait_ms: None,
+                    });
                 }
                 Work::Start { attempt, .. } => {
                     let pod = world.engine.pod(&attempt).expect("a pod to start");

@@ -194,6 +194,7 @@ fn a_rerun_uses_the_claims_of_the_earlier_run() {
         attempt: attempt.clone(),
         agent: agent.to_owned(),
         labels: [].into(),
+        claim_wait_ms: None,
     };
     again.apply(place("another"));
     assert_eq!(again.engine.placed().count(), 0, "its files are nowhere else");

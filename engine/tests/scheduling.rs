@@ -278,7 +278,13 @@ fn repeated_infrastructure_failures_increase_the_backoff() {
         let lost_on: Vec<String> = requirements.lost_on.iter().cloned().collect();
         found.push((not_before.0 - sim.now.0, lost_on.join(" ")));
         let (time, attempt, agent) = (sim.now, attempt.clone(), agent.to_owned());
-        sim.apply(Command::Place { time, attempt: attempt.clone(), agent, labels: [].into() });
+        sim.apply(Command::Place {
+            time,
+            attempt: attempt.clone(),
+            agent,
+            labels: [].into(),
+            claim_wait_ms: None,
+        });
         let (reason, message) = ("infra/test".to_owned(), "lost".to_owned());
         sim.end(&attempt, Outcome::Infra { reason, message });
     }

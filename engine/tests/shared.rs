@@ -71,6 +71,7 @@ impl ClaimTest {
             attempt: attempt.clone(),
             agent,
             labels: [].into(),
+            claim_wait_ms: None,
         });
         self.engine.agent_of(&attempt).is_some()
     }
@@ -127,6 +128,7 @@ impl ClaimTest {
                 attempt: attempt.clone(),
                 agent: agent.clone(),
                 labels: [].into(),
+                claim_wait_ms: None,
             });
             assert_eq!(
                 self.engine.agent_of(&attempt),
@@ -160,7 +162,10 @@ fn a_shared_claim_moves_only_while_it_is_unused() {
     assert_ne!(moved.owner, first.owner);
     let left = UnusedDirectory { agent: "x".to_owned(), owner: first.owner };
     assert_eq!(fleet.engine.take_unused_directories(), [left].into());
-    assert!(fleet.engine.is_home("y", moved.owner) && !fleet.engine.is_home("x", first.owner));
+    assert!(
+        fleet.engine.needs_directory("y", moved.owner)
+            && !fleet.engine.needs_directory("x", first.owner)
+    );
     let known = fleet.claim();
     assert_eq!((known.bytes, known.used, known.is_used()), (Some(7), Some(NOW), true));
 }

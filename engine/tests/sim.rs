@@ -257,6 +257,7 @@ impl Sim {
                     attempt,
                     agent: "local".to_owned(),
                     labels: [].into(),
+                    claim_wait_ms: None,
                 });
                 true
             }

@@ -57,6 +57,7 @@ impl Sim {
             attempt: attempt.clone(),
             agent: agent.to_owned(),
             labels: [].into(),
+            claim_wait_ms: None,
         };
         self.apply(place);
         self.report(&attempt, Report::Started { time: self.now });

@@ -104,6 +104,7 @@ fn impossible_times_are_corrected() {
         attempt: attempt.clone(),
         agent,
         labels: [].into(),
+        claim_wait_ms: None,
     });
     sim.report(attempt, Report::Started { time: Time(i64::MAX) });
     sim.end(attempt, Outcome::Ran);
@@ -182,6 +183,7 @@ fn a_waiting_attempt_reports_each_reason_once() {
         attempt: attempt.clone(),
         agent: "x".to_owned(),
         labels: [].into(),
+        claim_wait_ms: None,
     });
     sim.apply(defer("too late"));
     assert_eq!(sim.told().len(), 3);

@@ -73,7 +73,13 @@ impl Sim {
         let attempt = waiting.expect("an attempt that waits for an agent");
         self.pass_seconds(1);
         let (time, agent, labels) = (self.now, "a".to_owned(), BTreeMap::new());
-        self.apply(Command::Place { time, attempt: attempt.clone(), agent, labels });
+        self.apply(Command::Place {
+            time,
+            attempt: attempt.clone(),
+            agent,
+            labels,
+            claim_wait_ms: None,
+        });
         self.report(&attempt, Report::Started { time });
         attempt
     }

@@ -2,10 +2,13 @@
 //!
 //! The result depends only on the arguments. The caller sets the UID and the times.
 
+mod claims;
 mod isolation;
 mod metadata;
 mod pod_template;
 mod workspaces;
+
+pub use claims::{claims_that_task_may_write, claims_that_task_run_may_use};
 
 use serde_json::json;
 

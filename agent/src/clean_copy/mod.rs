@@ -5,7 +5,6 @@
 //! artifacts and test reports therefore only see the copy. If it cannot be created, the task fails.
 
 mod access;
-mod mounts;
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -16,9 +15,9 @@ use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::FILES_DIR;
 use tenon_tekton::k8s::Volume;
 use tenon_tekton::pod::Pod;
+use tenon_tekton::pod::clean_copy::{CopiedWorkspace, all_mounts, find_workspace, requested_names};
 use tenon_worktree::{CleanCopy, CopiedFiles, Copier, CopyLimits, Scope};
 
-use self::mounts::{CopiedWorkspace, all_mounts, find_workspace, requested_names};
 use crate::codes;
 use crate::containers::Containers;
 use crate::directories::{make_dir, remove_tree_async};

@@ -36,7 +36,9 @@ impl MainLoop {
             let (backend, floor) = (self.backend.clone(), self.options.floor.bytes);
             let needed = DataInUse::of(attempts, runs.collect::<Vec<_>>());
             let needed = DataInUse { free_bytes: floor, ..needed };
+            let workspaces = self.workspaces.clone();
             self.housekeeping.spawn(on_own_thread(async move {
+                workspaces.evict_downloads().await;
                 let evicted = evict(&*backend, floor).await;
                 let mut done = backend.run_housekeeping(&needed).await;
                 done.extend((evicted > 0).then(|| format!("evicted {evicted} cached directories")));

@@ -38,10 +38,21 @@ impl Marker {
     /// A reboot may have lost files. After one, the directory is only trusted if there is no
     /// snapshot to restore instead.
     pub fn matches(&self, dir: &Path, claim_use: &ClaimUse) -> bool {
-        let found = fs::read_to_string(beside(dir, "home")).unwrap_or_default();
-        let Some((home, boot)) = found.trim_end().rsplit_once(' ') else { return false };
         let has_copy = matches!(claim_use.from, Some(From::Snapshot(_)));
-        home == self.home && (boot == self.boot || !has_copy) && is_whole(dir)
+        let is_current =
+            |found: Marker| found.home == self.home && (found.boot == self.boot || !has_copy);
+        Marker::read(dir).is_some_and(is_current) && is_whole(dir)
+    }
+
+    /// Returns whether `dir` had the expected version, possibly before a reboot.
+    pub fn has_same_version(&self, dir: &Path) -> bool {
+        Marker::read(dir).is_some_and(|found| found.home == self.home) && is_whole(dir)
+    }
+
+    fn read(dir: &Path) -> Option<Marker> {
+        let found = fs::read_to_string(beside(dir, "home")).ok()?;
+        let (home, boot) = found.trim_end().rsplit_once(' ')?;
+        Some(Marker { home: home.to_owned(), boot: boot.to_owned() })
     }
 
     /// Writes the marker file that records which workspace version `dir` contains. The directory's
@@ -51,8 +62,12 @@ impl Marker {
     }
 
     /// Removes the marker of a claim's directory, so that no attempt uses the content of the
-    /// directory any more.
+    /// directory any more. After a reboot, also removes the index, because files may have been lost.
     pub fn remove(dir: &Path) -> io::Result<()> {
+        if Marker::read(dir).is_none_or(|found| found.boot != boot_id()) {
+            // Most directories have no index yet.
+            let _ = fs::remove_file(index(dir));
+        }
         let file = beside(dir, "home");
         if let Some(parent) = file.parent() {
             make_dir(parent, 0o700)?;

@@ -5,20 +5,22 @@
 //! version that the coordinator expects, the directory is used. Otherwise it is created again as
 //! soon as no attempt uses it any more. The [`notes`] allow a restarted agent to complete an
 //! interrupted save, and the [`writers`] identify half-written claims after a restore of the cluster.
+//! The coordinator decides whether a directory is the home of its claim, or only a copy.
 
+mod downloads;
 mod marker;
 mod notes;
 mod removal;
+mod transfers;
 mod unsaved;
 mod writers;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
 
-use tenon_blobs::{Error, SnapshotId, SnapshotIndex, is_unfinished};
-use tenon_proto::agent::v1::claim_use::From;
+use tenon_blobs::{ChunkStore, Error, SnapshotId, is_unfinished};
+use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
     AttemptId, ClaimUse, Infra, RunSpec, Stopped, TaskInvocation, Transfer, WorkspaceUse,
@@ -31,11 +33,11 @@ use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
 use crate::cluster_files::ClusterStore;
 use crate::codes;
-use crate::directories::{make_dir, remove_tree_async, unique_number, user};
+use crate::directories::{make_dir, remove_tree_async, unique_number};
 use crate::error::BackendError;
 use crate::owner::{Owner, own_directory};
 use crate::pod::claims;
-use crate::transfers::{millis, retry};
+use downloads::Downloads;
 use marker::Marker;
 use notes::Notes;
 pub(crate) use writers::discard_unfinished_claims;
@@ -52,6 +54,8 @@ struct ClaimStore {
     runs: PathBuf,
     notes: Notes,
     chunks: ClusterStore,
+    /// `None` in a local run, whose store is on this machine and only contains separate workspaces.
+    downloads: Option<Arc<Downloads>>,
     locks: Mutex<HashMap<PathBuf, DirectoryLocks>>,
 }
 
@@ -83,15 +87,36 @@ struct ClaimInUse {
 
 impl Workspaces {
     /// Creates the manager of the claims in an agent's directory. `chunks` is the store for the
-    /// snapshots of the claims.
-    pub fn new(data_dir: &Path, chunks: ClusterStore) -> Workspaces {
-        let store = ClaimStore {
-            runs: data_dir.join("runs"),
-            notes: Notes::new(data_dir),
-            chunks,
-            locks: Mutex::default(),
-        };
+    /// snapshots of the claims, and `floor` is the free disk space that the agent needs, in bytes.
+    pub fn new(data_dir: &Path, chunks: ClusterStore, floor: u64) -> Workspaces {
+        let downloads = Arc::new(Downloads::new(data_dir.join("downloads"), floor));
+        Workspaces::with_store(data_dir, Notes::new(data_dir), chunks, Some(downloads))
+    }
+
+    /// Creates the manager of the separate workspaces of a local run. `own_dir` belongs to this process.
+    pub fn local(data_dir: &Path, store: Arc<dyn ChunkStore>, own_dir: &Path) -> Workspaces {
+        Workspaces::with_store(data_dir, Notes::new(own_dir), Arc::new(move || store.clone()), None)
+    }
+
+    fn with_store(
+        data_dir: &Path,
+        notes: Notes,
+        chunks: ClusterStore,
+        downloads: Option<Arc<Downloads>>,
+    ) -> Workspaces {
+        let runs = data_dir.join("runs");
+        let store = ClaimStore { runs, notes, chunks, downloads, locks: Mutex::default() };
         Workspaces { store: Some(Arc::new(store)) }
+    }
+
+    /// Deletes the downloaded chunks that are no longer worth their space.
+    pub async fn evict_downloads(&self) {
+        let Some(downloads) = self.store.as_ref().and_then(|store| store.downloads.clone()) else {
+            return;
+        };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || downloads.evict()).await {
+            tracing::warn!(%error, "cannot delete downloaded files");
+        }
     }
 
     /// Returns whether workspaces can be moved to other agents through snapshots.
@@ -101,7 +126,8 @@ impl Workspaces {
 
     /// Returns the chunk store of the cluster, or `None` if the agent does not belong to a cluster.
     pub fn chunk_store(&self) -> Option<ClusterStore> {
-        self.store.as_ref().map(|store| store.chunks.clone())
+        let store = self.store.as_ref().filter(|store| store.downloads.is_some())?;
+        Some(store.chunks.clone())
     }
 
     /// Restores the claims that an attempt needs. If this fails, returns the outcome with which the
@@ -115,7 +141,13 @@ impl Workspaces {
     ) -> Result<ClaimsInUse, Outcome> {
         let mut used = ClaimsInUse::default();
         let Some(store) = self.store.as_ref().filter(|_| !task.claim_uses.is_empty()) else {
-            return Ok(used);
+            let needs_store = |claim: &&ClaimUse| {
+                claim.kind() == Kind::Copy
+                    && (claim.save || matches!(claim.from, Some(From::Snapshot(_))))
+            };
+            let unavailable = task.claim_uses.iter().find(needs_store);
+            return unavailable
+                .map_or(Ok(used), |claim| Err(ClaimError::NoStore.into_outcome(&claim.name)));
         };
         for claim_use in &task.claim_uses {
             let claim = store.make(backend, claim_use, sink, cancel).await;
@@ -180,14 +212,17 @@ impl Workspaces {
             if ran && claim.claim_use.save {
                 used.saving.push(store.uses_of(&claim.dir).saved.lock_owned().await);
                 sink.progress(&format!("saving workspace {}", it.claim), 0, 0);
-                match store.save(&claim.dir, Some(sink), cancel).await {
+                match store.save(&claim.dir, &claim.claim_use, Some(sink), cancel).await {
                     Ok(saved) => it.saved = Some(saved),
                     Err(error) => {
                         it.message = format!("{error} [{}]", error.code());
                         tracing::warn!(claim = %it.claim, %error, "cannot save a workspace");
+                        let consequence = match claim.claim_use.kind() {
+                            Kind::Copy => "later tasks cannot get its changes",
+                            Kind::Home | Kind::RepairedHome => "is only available on this agent",
+                        };
                         let note = format!(
-                            "warning: workspace {} was not saved, and is only available on this \
-                             agent: {error}",
+                            "warning: workspace {} was not saved, and {consequence}: {error}",
                             it.claim
                         );
                         sink.note(&note).await;
@@ -223,7 +258,7 @@ impl Workspaces {
                     claims::place(&store.runs, &owner, name).map_err(|_| ClaimError::BadName)?;
                 let id: SnapshotId = snapshot.parse().map_err(|_| ClaimError::BadName)?;
                 Marker::remove(&dir)?;
-                store.restore(id, &dir, sink, cancel).await
+                store.restore(id, (&dir, Kind::Copy), sink, cancel).await
             };
             if let Err(Outcome::Infra(why)) = copied.await.map_err(|why| why.into_outcome(name)) {
                 sink.note(&why.message).await;
@@ -326,20 +361,27 @@ impl ClaimStore {
             let prepared = backend.prepare(&run).await;
             prepared.map_err(|error| ClaimError::Files(std::io::Error::other(error.message)))?;
         }
-        Marker::remove(&dir)?;
-        writers::clear(&dir)?;
+        let kind = claim_use.kind();
         let restored = match &claim_use.from {
             Some(From::Empty(_)) => {
+                Marker::remove(&dir)?;
                 self.replace_by_empty(&dir).await?;
                 None
             }
             Some(From::Snapshot(snapshot)) => {
                 let id: SnapshotId = snapshot.parse().map_err(|_| ClaimError::BadName)?;
                 sink.progress(&format!("restoring workspace {}", claim_use.name), 0, 0);
-                Some(self.restore(id, &dir, sink, cancel).await?)
+                // After a reboot, a home is still the last copy if its snapshot is lost.
+                if kind != Kind::Copy && wanted.has_same_version(&dir) {
+                    Some(self.restore_beside(id, &dir, sink, cancel).await?)
+                } else {
+                    Marker::remove(&dir)?;
+                    Some(self.restore(id, (&dir, kind), sink, cancel).await?)
+                }
             }
             Some(From::OnlyHere(_)) | None => return Err(ClaimError::Lost),
         };
+        writers::clear(&dir)?;
         wanted.write(&dir)?;
         Ok(claim(restored, lock.downgrade()))
     }
@@ -364,63 +406,6 @@ impl ClaimStore {
         }
         std::fs::rename(dir, aside)
     }
-
-    async fn restore(
-        &self,
-        id: SnapshotId,
-        dir: &Path,
-        sink: &dyn Sink,
-        cancel: &Cancel,
-    ) -> Result<Transfer, ClaimError> {
-        let began = Instant::now();
-        // The agent cannot change files of other users, so the directory is created again.
-        if user() != 0 {
-            self.remove_or_move(dir).await?;
-        }
-        make_dir(dir, 0o777)?;
-        let (chunks, to) = ((self.chunks)(), dir.to_owned());
-        let restored = retry(&cancel.stop, &cancel.lease, Some(sink), move |options| {
-            let file = marker::index(&to);
-            let index = SnapshotIndex::load(&file);
-            let restored = tenon_blobs::restore(id, &to, &*chunks, index.as_ref(), options)?;
-            restored.index.store(&file)?;
-            Ok(restored)
-        });
-        let restored = restored.await.map_err(|error| match error {
-            Error::Cancelled => ClaimError::Stopped,
-            error => ClaimError::Restore(error),
-        })?;
-        Ok(Transfer {
-            snapshot: id.to_string(),
-            bytes: restored.bytes,
-            new_bytes: restored.fetched_bytes,
-            duration_ms: millis(began),
-        })
-    }
-
-    async fn save(
-        &self,
-        dir: &Path,
-        sink: Option<&dyn Sink>,
-        cancel: &Cancel,
-    ) -> Result<Transfer, Error> {
-        let began = Instant::now();
-        let (chunks, from) = ((self.chunks)(), dir.to_owned());
-        let saved = retry(&cancel.unwanted, &cancel.lease, sink, move |options| {
-            let file = marker::index(&from);
-            let index = SnapshotIndex::load(&file);
-            let saved = tenon_blobs::save(&from, &*chunks, index.as_ref(), options)?;
-            saved.index.store(&file)?;
-            Ok(saved)
-        });
-        let saved = saved.await?;
-        Ok(Transfer {
-            snapshot: saved.id.to_string(),
-            bytes: saved.bytes,
-            new_bytes: saved.new_bytes,
-            duration_ms: millis(began),
-        })
-    }
 }
 
 /// The reason why an attempt cannot use its claims.
@@ -429,6 +414,7 @@ enum ClaimError {
     Stopped,
     BadName,
     Lost,
+    NoStore,
     Files(std::io::Error),
     Restore(Error),
 }
@@ -456,6 +442,13 @@ impl ClaimError {
                     "the files of workspace {claim} are lost, because only this agent had a copy: \
                      repeat the tasks that created them; a claim in `tenon claims list` starts \
                      empty instead"
+                ),
+            ),
+            ClaimError::NoStore => infra(
+                codes::INFRA_WORKSPACE_RESTORE,
+                format!(
+                    "cannot copy workspace {claim}, because the Docker daemon is on another machine: \
+                     use a local daemon, or set tenon.dev/separate-workspaces to \"false\""
                 ),
             ),
             ClaimError::Files(error) => {

@@ -4,6 +4,7 @@
 
 mod child_runs;
 mod chunks;
+mod claim_store;
 mod dir;
 mod local;
 mod recovery;

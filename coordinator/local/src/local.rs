@@ -46,6 +46,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::child_runs::{ChildRuns, LocalRuns};
+use crate::claim_store::ClaimStore;
 use crate::dir::LocalDir;
 use crate::recovery;
 
@@ -134,6 +135,7 @@ pub struct LocalCoordinator {
     running: RunningThreads,
     /// The sessions of the agent and of executors.
     sessions: Mutex<JoinSet<()>>,
+    claim_store: Arc<ClaimStore>,
     dir: LocalDir,
 }
 
@@ -241,6 +243,11 @@ impl LocalCoordinator {
         )?;
         let mut sessions = JoinSet::new();
         sessions.spawn(agent_session(users.clone(), link));
+        let claim_store = Arc::new(ClaimStore::new(dir.path().join("snapshots")));
+        let merged = claim_store.clone();
+        sessions.spawn(tenon_common::merges::serve(users.clone(), move |job| {
+            merged.clone().merge(job)
+        }));
         let runner = RunSubmitter { users, key, project, outcome_senders };
         let child_runs = ChildRuns::default();
         let sessions = Mutex::new(sessions);
@@ -254,6 +261,7 @@ impl LocalCoordinator {
             saves,
             running,
             sessions,
+            claim_store,
             dir,
         })
     }
@@ -262,6 +270,12 @@ impl LocalCoordinator {
     /// startup.
     pub fn recovered(&self) -> &[RunId] {
         &self.recovered
+    }
+
+    /// Returns the store for the snapshots of separate workspaces, and a directory for the agent's notes
+    /// about them. Both are deleted when the coordinator is closed.
+    pub fn claim_storage(&self) -> (Arc<dyn tenon_blobs::ChunkStore>, PathBuf) {
+        (self.claim_store.clone(), self.dir.path().to_owned())
     }
 
     /// Connects an executor that is part of this process. Its session ends when the coordinator
@@ -381,6 +395,7 @@ impl RunSubmitter {
         let context = prepared.submission.context.get_or_insert_default();
         context.has_warm_caches = true;
         context.generation = Some(tenon_replica::command::GENERATION);
+        context.is_local = true;
         context.project.clone_from(&self.project);
         let (done, finished) = oneshot::channel();
         let run_id = prepared.submission.run_id;

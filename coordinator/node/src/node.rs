@@ -428,6 +428,7 @@ impl Shared {
         self.became_member.send_replace(true);
         self.runtime.spawn(blobs::maintain_chunks(Arc::downgrade(self)));
         self.runtime.spawn(blobs::watch_files(Arc::downgrade(self)));
+        self.runtime.spawn(blobs::serve_merges(Arc::downgrade(self)));
         self.runtime.spawn(retention::delete_old_runs(Arc::downgrade(self)));
         self.runtime.spawn(command_support::watch_members(Arc::downgrade(self)));
         self.runtime.spawn(pools::maintain_pools(Arc::downgrade(self)));

@@ -278,6 +278,10 @@ impl Run {
         if !halted && pipeline.counters.undone() > 0 {
             return;
         }
+        if self.level == 0 && !self.merge_final_files() {
+            return;
+        }
+        let Some(pipeline) = &mut self.pipeline else { return };
         let minutes = self.materials.flags.default_timeout_minutes;
         let rest = if halted {
             let (verdict, rest) = halted_verdict(pipeline, minutes);

@@ -36,6 +36,8 @@ pub enum PlacementObstacle {
     Volume,
     /// The agent cannot restore the snapshot with the files of the attempt's volume.
     Restore,
+    /// The agent cannot save the changes of a task with separate workspaces.
+    Layers,
     /// The agent does not accept any new attempts. Contains the reason.
     Closed(UnavailableReason),
     /// The attempt requests more CPU than the agent has in total.
@@ -88,6 +90,9 @@ pub(super) fn check_static_constraints(
     let mut taints = untolerated(&agent.taints, &requirements.tolerations);
     if let Some(taint) = taints.find(|taint| taint.effect != Effect::PreferNoSchedule) {
         return Err(PlacementObstacle::Taint(taint.clone()));
+    }
+    if requirements.saves_layers && agent.cannot_save_layers {
+        return Err(PlacementObstacle::Layers);
     }
     if agent.on_request && !requests_host(requirements) {
         return Err(PlacementObstacle::Unasked);

@@ -122,7 +122,8 @@ impl Fleet {
             let age = warm.into_iter().flatten().position(|name| *name == self.agents[*at].name);
             // Agents only list their images when they connect. A warm agent has pulled them since.
             let missing_images = if age.is_some() { 0 } else { *missing_images };
-            (*has_lost, *unmet, age.is_none(), missing_images, self.load(*at), age)
+            let lacks_files = requirements.near.as_ref() != Some(&self.agents[*at].name);
+            (*has_lost, *unmet, age.is_none(), missing_images, self.load(*at), age, lacks_files)
         });
         best.map(|(_, at)| self.agents[*at].name.as_str())
     }

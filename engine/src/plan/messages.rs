@@ -7,7 +7,7 @@ use tenon_tekton::pod::HostPermission;
 use super::fit::{self, PlacementObstacle};
 use super::{Agent, ClaimLocation, UnavailableReason};
 use crate::AttemptId;
-use crate::work::Requirements;
+use crate::work::{FileAffinity, Requirements};
 
 /// The number of agents that cannot run an attempt for the same reason.
 #[derive(Default)]
@@ -102,7 +102,10 @@ pub(super) fn explain<'a>(
         (None, _, Some(name))
             if ready > 0 && !name.is_empty() && !requirements.lost_on.contains(name) =>
         {
-            message.push_str(&format!("; it waits a few seconds for {name}, which has its files"));
+            message.push_str(&match requirements.affinity_to_files {
+                FileAffinity::WhileUp => format!("; it waits for {name}, because another agent could not restore its files"),
+                _ => format!("; it waits a few seconds for {name}, which has its files"),
+            });
         }
         _ => {}
     }
@@ -199,6 +202,12 @@ fn refusal_message(
         }
         PlacementObstacle::Volume => format!("{} not have the run's volume", choose("does", "do")),
         PlacementObstacle::Restore => "cannot restore workspaces".to_owned(),
+        PlacementObstacle::Layers => {
+            format!(
+                "{} a newer release or a local Docker daemon for separate workspaces",
+                choose("needs", "need")
+            )
+        }
         PlacementObstacle::Closed(UnavailableReason::Disk { free, floor }) => {
             let (free, floor) = (memory(*free), memory(*floor));
             format!(

@@ -91,6 +91,9 @@ pub struct Agent {
     /// Whether the agent is unable to restore PersistentVolumeClaims from snapshots. It then cannot
     /// run attempts whose files would have to be restored.
     pub cannot_restore: bool,
+    /// Whether the agent is unable to save only the changes of a claim, because of its release or its
+    /// backend.
+    pub cannot_save_layers: bool,
     /// Whether the agent only gets attempts that explicitly request it. The scheduler sets this for
     /// agents that run steps without containers, if the cluster also has container agents.
     pub on_request: bool,
@@ -167,6 +170,8 @@ pub struct Placement {
     pub attempt: AttemptId,
     /// The name of the agent that runs the attempt.
     pub agent: String,
+    /// See [`crate::Event::claim_wait_ms`].
+    pub claim_wait_ms: Option<i64>,
 }
 
 /// The reason why an attempt waits for an agent.

@@ -46,7 +46,10 @@ impl Run {
 
     /// Returns the level and the index of a task, followed by those of the tasks whose child
     /// PipelineRuns contain it.
-    fn enclosing_tasks(&self, task: (usize, usize)) -> impl Iterator<Item = (usize, usize)> + '_ {
+    pub(super) fn enclosing_tasks(
+        &self,
+        task: (usize, usize),
+    ) -> impl Iterator<Item = (usize, usize)> + '_ {
         let parent =
             |(level, _): &(usize, usize)| Some(self.inner.get(level.checked_sub(1)?)?.parent);
         std::iter::successors(Some(task), parent)
@@ -54,7 +57,7 @@ impl Run {
 }
 
 /// Returns the indexes of the tasks that must end before a task starts.
-fn find_earlier_tasks(pipeline: &PipelineState, task: usize) -> BTreeSet<usize> {
+pub(super) fn find_earlier_tasks(pipeline: &PipelineState, task: usize) -> BTreeSet<usize> {
     if task >= pipeline.dag_len {
         return (0..pipeline.dag_len).collect();
     }

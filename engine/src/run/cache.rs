@@ -65,7 +65,7 @@ impl Run {
                     it.use_cached_result(context, fingerprint, &known)
                 });
                 if self.task_runs[index].has_used_cache() {
-                    self.restore_cached_workspaces(&claims, &known);
+                    self.restore_cached_workspaces(index, &claims, &known);
                 }
                 self.apply_attempt_change(index, change);
                 self.advance(now, log);
@@ -111,6 +111,9 @@ impl Run {
         }
         let left = ticket.map(|ticket| match disturbed {
             Some(why) => Err(why),
+            None if self.header.is_local() && self.writes_layers(index, &ticket.fingerprint) => {
+                Err("a local run does not keep the files of its claims".to_owned())
+            }
             None => written_snapshots(&ticket.fingerprint, workspaces),
         });
         if let (Some(left), Some(ticket)) = (left, &mut self.task_runs[index].memo) {
@@ -146,6 +149,9 @@ impl Run {
     fn claim_conflict(&self, index: usize, fingerprint: &TaskFingerprint) -> Option<String> {
         let mut contents = fingerprint.claims.values();
         let found = contents.find(|content| {
+            if let Some(copy) = self.task_runs[index].attempt.claims.copies.get(&content.claim) {
+                return copy.snapshot != content.snapshot;
+            }
             let claim = self.claims.get(&self.header.namespace, &content.claim);
             claim.is_some_and(|claim| {
                 claim.users.iter().any(|user| *user != index)
@@ -164,15 +170,28 @@ impl Run {
         let ticket = task_run.memo.as_ref().filter(|_| task_run.has_used_cache());
         let known = ticket.and_then(|it| Some((it.fingerprint.clone(), it.known.clone()?)));
         if let Some((fingerprint, known)) = known {
-            self.restore_cached_workspaces(&fingerprint, &known);
+            self.restore_cached_workspaces(index, &fingerprint, &known);
             self.memo_acts.push(CacheChange::Takes(known.key));
         }
     }
 
-    fn restore_cached_workspaces(&mut self, fingerprint: &TaskFingerprint, known: &CachedResult) {
-        for (volume, snapshot) in &known.workspaces {
-            if let Some(content) = fingerprint.claims.get(volume) {
-                self.claims.replace_files(&self.header.namespace, &content.claim, &snapshot.id);
+    fn restore_cached_workspaces(
+        &mut self,
+        index: usize,
+        fingerprint: &TaskFingerprint,
+        known: &CachedResult,
+    ) {
+        let mut restored = std::collections::BTreeSet::new();
+        for (volume, Snapshot { id, bytes }) in &known.workspaces {
+            let content = fingerprint.claims.get(volume).filter(|content| content.writes);
+            let Some(name) =
+                content.map(|content| &content.claim).filter(|name| restored.insert(*name))
+            else {
+                continue;
+            };
+            match self.task_runs[index].attempt.claims.starts.get(name) {
+                Some(&start) => self.add_layer(index, name, start, Some(id.clone()), *bytes),
+                None => self.claims.replace_files(&self.header.namespace, name, id),
             }
         }
     }

@@ -204,7 +204,8 @@ impl Run {
         self.delegate = Some(agent.to_owned());
         self.moved.push((agent.to_owned(), OBSERVER_USAGE, true));
         let names: Vec<String> = self.claims.names().collect();
-        self.claims.start_use(id.run, &self.header.namespace, names.iter(), agent, OBSERVER_INDEX);
+        let user = (id.run, OBSERVER_INDEX);
+        self.claims.start_use(user, &self.header.namespace, names.iter(), agent, false);
     }
 
     /// Records why no agent can take the observer. Observers have no events, so the run's first task

@@ -4,6 +4,7 @@
 mod approvals;
 mod cache;
 mod child_pipelines;
+mod claims;
 mod delegation;
 mod expansion;
 mod objects;
@@ -16,6 +17,7 @@ mod waiting;
 mod work;
 
 pub(crate) use child_pipelines::{ChildPipelineRun, UnselectedPipelineRun, is_pipeline};
+pub(crate) use claims::EndedUse;
 pub(crate) use resolve::{resolve_pipeline, resolve_pipeline_task};
 pub(crate) use submit::resolve_task_run;
 
@@ -29,7 +31,7 @@ use tenon_tekton::rejection::Rejection;
 use tenon_tekton::trusted::VerificationResults;
 use tenon_tekton::v1::StepAction;
 
-use crate::claims::RunClaims;
+use crate::claims::{CopyDirectories, RunClaims};
 use crate::command::{CancelMode, Submission};
 use crate::custom::CustomRunState;
 use crate::deadline_queue::DeadlineQueue;
@@ -43,10 +45,11 @@ use crate::resolved::ResolvedReference;
 use crate::shared::ClaimChange;
 use crate::taskrun::{
     AttemptChange, AttemptPhase, Context, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState,
-    WaitReason, WrittenClaims,
+    WaitReason,
 };
 use crate::work::{StopReason, Usage};
 use crate::{AttemptId, Report, Rerun, RunId, Time, codes};
+use claims::{ChosenDirectories, PossibleWriters, StartFiles};
 use pods::PodSizes;
 use waiting::HeldAsText;
 
@@ -148,6 +151,11 @@ pub(crate) struct Run {
     pub(crate) delegation: Option<Box<delegation::Delegation>>,
     #[serde(alias = "claim_homes")]
     pub(crate) claims: RunClaims,
+    #[serde(default, skip_serializing_if = "CopyDirectories::is_empty")]
+    pub(crate) copies: CopyDirectories,
+    /// Determined when the first task that only reads a claim needs it.
+    #[serde(default, skip_serializing_if = "PossibleWriters::is_empty")]
+    writers: PossibleWriters,
     /// The latest command timestamp seen by this run. Commands with an older timestamp are applied
     /// at this time, so the run's time never goes backwards.
     clock: Time,
@@ -226,15 +234,15 @@ impl Run {
         index
     }
 
-    /// Assigns an attempt to an agent. `shared` names the attempt's PersistentVolumeClaims that are
-    /// shared between runs and therefore tracked outside this run.
+    /// Assigns an attempt to an agent, where it gets these directories for its claims.
+    /// `claim_wait_ms` is the value for [`crate::Event::claim_wait_ms`].
     pub(crate) fn place(
         &mut self,
         now: Time,
         log: &mut EventBuffer,
         id: &AttemptId,
         (agent, labels): (&str, &BTreeMap<String, String>),
-        shared: &BTreeSet<String>,
+        (directories, claim_wait_ms): (ChosenDirectories, Option<i64>),
     ) {
         let Some(&index) = self.by_name.get(&id.task_run) else {
             return self.place_observer(id, agent);
@@ -245,27 +253,16 @@ impl Run {
         if !current || attempt.phase != AttemptPhase::Waiting {
             return;
         }
-        // Since the scheduler chose this agent, another attempt may have started to use a claim on
-        // a different agent.
-        let needs = run.task_runs[index].requirements().clone();
-        if !run.claims.can_run_on(&needs.namespace, &needs.claims, agent) {
-            return;
-        }
         if !run.agents.contains(agent) {
             run.agents.insert(agent.to_owned());
         }
         let (task_run, _) = with_task_run!(run, index, now, log);
         task_run.place(agent);
-        task_run.end_waiting(now, labels);
+        task_run.end_waiting(now, labels, claim_wait_ms);
         if let Some(ticket) = &mut task_run.memo {
             ticket.placed = Some(now);
         }
-        let own: BTreeSet<String> = match run.materials.delegated {
-            // Any task of the run can change the claims on the Kubernetes cluster.
-            true => run.claims.names().collect(),
-            false => needs.claims.difference(shared).cloned().collect(),
-        };
-        run.claims.start_use(run.header.run, &needs.namespace, own.iter(), agent, index);
+        run.take_directories(index, agent, directories);
         run.acts.push(ClaimChange::Takes(index, agent.to_owned()));
         if run.materials.delegated {
             run.delegate = Some(agent.to_owned());
@@ -331,8 +328,7 @@ impl Run {
         report.correct_times(now);
         self.prepare_end_report(index, &mut report);
         let run = self;
-        let written =
-            run.task_runs[index].written_claims(&report).filter(|_| !run.materials.delegated);
+        let ended = run.read_ended_use(index, &mut report).filter(|_| !run.materials.delegated);
         if let Report::Ended { workspaces, .. } = &report
             && run.materials.delegated
         {
@@ -341,11 +337,8 @@ impl Run {
         }
         let (task_run, mut context) = with_task_run!(run, index, now, log);
         let change = task_run.report(&mut context, report);
-        if let Some(mut written) = written {
-            written.counts &= change != AttemptChange::None;
-            let WrittenClaims { namespace, claims, uses, counts } = &written;
-            run.claims.record_end(namespace, claims, uses, *counts);
-            run.acts.push(ClaimChange::Wrote(written));
+        if let Some(ended) = ended {
+            run.record_ended_use(index, ended, change);
         }
         run.apply_cached_workspaces(index);
         run.apply_attempt_change(index, change);
@@ -503,7 +496,10 @@ impl Run {
         if task_run.counted_on.as_deref() != task_run.placed_on() {
             let now_on = task_run.placed_on().map(str::to_owned);
             let before = std::mem::replace(&mut task_run.counted_on, now_on.clone());
-            self.acts.extend(before.is_some().then_some(ClaimChange::Leaves(index)));
+            if before.is_some() {
+                self.acts.push(ClaimChange::Leaves(index));
+                self.copies.release(index);
+            }
             self.moved.extend(before.map(|agent| (agent, task_run.counted, false)));
             task_run.counted = task_run.requirements().usage();
             self.moved.extend(now_on.map(|agent| (agent, task_run.counted, true)));
@@ -571,9 +567,13 @@ impl Run {
             if self.header.is_described() {
                 self.task_runs[index].begin_waiting(now);
             }
-            if !self.needs_cache_lookup(now, index) {
-                again |= self.wait_for_agent(now, log, index);
-            }
+            again |= match self.prepare_start_files(now, log, index) {
+                StartFiles::Ready => {
+                    !self.needs_cache_lookup(now, index) && self.wait_for_agent(now, log, index)
+                }
+                StartFiles::Merging => false,
+                StartFiles::Unavailable => true,
+            };
             if again && self.materials.budget.is_exceeded() {
                 // The PipelineRun now ends, and cancels the rest of the queue.
                 break;
@@ -590,6 +590,7 @@ impl Run {
         let (task_run, mut context) = with_task_run!(run, index, now, log);
         let change = task_run.release(&mut context);
         run.account_for_pod(index, size_before);
+        run.find_copyable_claims(index);
         run.acts.push(ClaimChange::Waits(index));
         self.apply_attempt_change(index, change);
         change != AttemptChange::None
@@ -635,6 +636,7 @@ impl Run {
         event.message = crate::event_buffer::non_empty(&outcome.message);
         event.duration_ms = Some((now.0 - self.start.0).max(0));
         event.results = results.filter(|results| !results.is_empty());
+        event.workspaces = self.describe_final_files();
         log.push(&mut self.header, event);
         self.ended_at = Some(now);
         self.outcome = Some(outcome);

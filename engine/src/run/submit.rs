@@ -172,6 +172,9 @@ impl Run {
             claims
                 .add_private(&metadata.namespace, &private_claim_names(metadata, uid, workspaces));
         }
+        if materials.policy.is_separate {
+            claims.make_separate();
+        }
         Run {
             header,
             name: metadata.name.clone(),
@@ -192,6 +195,8 @@ impl Run {
             delegate: None,
             delegation: None,
             claims,
+            copies: crate::claims::CopyDirectories::default(),
+            writers: super::PossibleWriters::default(),
             clock: now,
             moved: Vec::new(),
             acts: Vec::new(),

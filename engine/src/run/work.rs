@@ -1,13 +1,11 @@
 //! What the leader has to do for a run, the next timeout of the run, and the agents of its attempts
 //! and claims. All values are computed from the state of the run.
 
-use std::sync::Arc;
-
 use super::Run;
-use crate::claims::{Claim, Files};
 use crate::event_buffer::EventBuffer;
-use crate::taskrun::{AttemptPhase, TaskRunState};
-use crate::work::{Requirements, Usage, Work};
+use crate::shared::SharedClaims;
+use crate::taskrun::AttemptPhase;
+use crate::work::{Usage, Work};
 use crate::{AttemptId, RunId, Time};
 
 impl Run {
@@ -32,7 +30,7 @@ impl Run {
     }
 
     /// Adds everything that the leader has to do for the run to `work`, such as choosing an agent.
-    pub(crate) fn pending_work(&self, work: &mut Vec<Work>) {
+    pub(crate) fn pending_work(&self, shared: &SharedClaims, work: &mut Vec<Work>) {
         let run = self.header.run;
         if self.is_over() {
             work.push(Work::EndRun { run, agents: self.agents.clone() });
@@ -51,7 +49,7 @@ impl Run {
                 (AttemptPhase::Waiting, _) => {
                     let since = task_run.attempt.start.unwrap_or(self.start);
                     let not_before = task_run.attempt.not_before.unwrap_or(since);
-                    let requirements = self.requirements(task_run);
+                    let requirements = self.requirements(shared, task_run);
                     work.push(Work::Place { attempt, since, not_before, requirements });
                 }
                 // Only an agent that follows a TaskRun on Kubernetes can cancel it.
@@ -68,35 +66,6 @@ impl Run {
         work.extend(self.custom_work());
         // Agents must receive the run before its cancellation.
         work.extend(self.cancellation_work());
-    }
-
-    /// Returns the properties that an agent must have to run an attempt. They include which agents
-    /// have the files of its PersistentVolumeClaims.
-    pub(crate) fn requirements(&self, task_run: &TaskRunState) -> Arc<Requirements> {
-        let requirements = task_run.requirements();
-        if requirements.delegated {
-            return Arc::new(self.cluster_run_requirements(requirements.as_ref().clone()));
-        }
-        let names = requirements.claims.iter();
-        let claims = names.filter_map(|name| self.claims.get(&requirements.namespace, name));
-        let (bound, free): (Vec<&Claim>, Vec<&Claim>) = claims.partition(|claim| claim.is_bound());
-        let near = free.iter().find(|claim| claim.snapshot().is_some());
-        let Some(home) = bound.first().map(|claim| &claim.home) else {
-            return match near {
-                Some(near) => {
-                    let near = Some(near.home.clone());
-                    Arc::new(Requirements { near, ..requirements.as_ref().clone() })
-                }
-                None => requirements.clone(),
-            };
-        };
-        let apart = bound.iter().find(|claim| claim.home != *home);
-        Arc::new(Requirements {
-            home: Some(home.clone()),
-            apart: apart.map(|claim| claim.home.clone()),
-            unsaved: bound.iter().any(|claim| claim.files == Files::AtHome),
-            ..requirements.as_ref().clone()
-        })
     }
 
     /// Returns all attempts that are on an agent and have not ended, with the names of the agents.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{ClaimDirectory, SharedClaim, UnusedDirectory};
-use crate::claims::Files;
+use crate::claims::{Claim, Files};
 use crate::{AttemptId, Engine};
 
 /// What is known about the lost files of a PersistentVolumeClaim.
@@ -96,6 +96,7 @@ impl Engine {
             claim.place.as_ref().is_some_and(|place| {
                 (place.owner, place.moves) == (Some(directory.owner), directory.moves)
                     && place.files == Files::AtHome
+                    && place.previous.is_none()
             })
         };
         for key in self.find_claims(is_affected) {
@@ -117,16 +118,27 @@ impl Engine {
         }
     }
 
-    /// Returns the name of a shared claim that an attempt gets empty, because its files are lost.
-    pub fn emptied_claim(&self, attempt: &AttemptId) -> Option<&str> {
+    /// Returns the warning for an attempt that gets a shared claim empty, because its files are lost.
+    pub fn emptied_claim_warning(&self, attempt: &AttemptId) -> Option<String> {
         let needs = self.runs.get(&attempt.run)?.task_run(&attempt.task_run)?.requirements();
         let is_emptied = |claim: &SharedClaim| {
             claim.lost.is_some() && claim.place.as_ref().is_some_and(|place| !place.is_bound())
         };
-        let mut names = needs.claims.iter().map(String::as_str);
-        names.find(|name| {
-            self.shared.held(attempt.run, &needs.namespace, name).is_some_and(is_emptied)
-        })
+        let (name, claim) = needs.claims.iter().find_map(|name| {
+            let claim = self.shared.held(attempt.run, &needs.namespace, name)?;
+            is_emptied(claim).then_some((name, claim))
+        })?;
+        let mut warning = format!("claim {name} starts empty, because its files are lost");
+        if let Some((Claim { home, owner: Some(owner), .. }, lost)) =
+            claim.place.as_ref().zip(claim.lost.as_ref())
+            && lost.may_be_at_home
+            && self.has_rules_of_generation_17(attempt.run)
+        {
+            warning += &format!(
+                "; agent {home} is down, and keeps its copy in runs/{owner}/claims/{name}"
+            );
+        }
+        Some(warning)
     }
 
     /// Returns the keys of the shared claims that match a condition.

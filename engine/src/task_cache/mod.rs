@@ -365,6 +365,11 @@ impl Engine {
         self.runs.get(&run).is_some_and(|run| run.header.has_rules_of_generation_16())
     }
 
+    /// Returns whether a run was submitted after all coordinators supported generation 17.
+    pub fn has_rules_of_generation_17(&self, run: RunId) -> bool {
+        self.runs.get(&run).is_some_and(|run| run.header.has_rules_of_generation_17())
+    }
+
     /// Returns whether a run can use cached directories and declare inputs.
     pub fn has_warm_caches(&self, run: RunId) -> bool {
         self.runs.get(&run).is_some_and(|run| run.header.has_warm_caches())

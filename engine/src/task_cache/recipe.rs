@@ -163,6 +163,9 @@ impl Run {
             TaskTraits::new(&name, &params, &pod)
         });
         let template = object.spec.pod_template.as_ref().map(|_| &plan.template);
+        // The result of such a task contains layers instead of whole snapshots.
+        let private_paths =
+            self.writes_layers(index, &fingerprint).then(|| json!(pod.private_paths()));
         let mut counts = json!({
             "form": KEY_VERSION,
             "namespace": std::mem::take(&mut pod.namespace),
@@ -171,6 +174,9 @@ impl Run {
             "results": plan.task_spec.results,
             "nodes": template.map(|template| (&template.node_selector, &template.affinity)),
         });
+        if let Some(private_paths) = private_paths {
+            counts["layers"] = private_paths;
+        }
         let origin = self.materials.origin.as_deref();
         // Runs without an origin keep their keys, which their stored events contain.
         if origin.is_some() && !ignored.is_empty() {
@@ -225,6 +231,15 @@ impl Run {
         Ok(fingerprint)
     }
 
+    /// Returns whether a TaskRun with this fingerprint changes its own copy of a claim.
+    pub(crate) fn writes_layers(&self, index: usize, fingerprint: &TaskFingerprint) -> bool {
+        let starts = &self.task_runs[index].attempt.claims.starts;
+        fingerprint
+            .claims
+            .values()
+            .any(|content| content.writes && starts.contains_key(&content.claim))
+    }
+
     /// Replaces the name of each claim in a Pod with the ID of its current snapshot, and adds the
     /// claims to the fingerprint.
     fn replace_claims_with_snapshots(
@@ -234,8 +249,8 @@ impl Run {
         shared: &SharedClaims,
         fingerprint: &mut TaskFingerprint,
     ) -> Result<(), String> {
-        let writes: BTreeSet<String> = pod
-            .claims()
+        let writes: BTreeSet<String> = self
+            .claim_accesses(pod)
             .into_iter()
             .filter(|(_, access)| access.writes)
             .map(|(name, _)| name.to_owned())
@@ -272,6 +287,13 @@ impl Run {
                 false => Ok(None),
             };
         };
+        if let Some(history) = &claim.history {
+            let start = self.task_runs[index].attempt.claims.starts.get(name);
+            let files = start.and_then(|start| history.files(*start));
+            return files
+                .map(|files| files.snapshot.clone())
+                .ok_or_else(|| format!("the files of the claim {name} are unknown"));
+        }
         if claim.users.iter().any(|user| *user != index) {
             *disturbed = Some(format!("another task uses the claim {name} at the same time"));
         }

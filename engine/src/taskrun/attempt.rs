@@ -8,6 +8,7 @@ use tenon_tekton::v1::{TaskRunResult, TaskSpec};
 
 use super::TaskRunOutcome;
 use super::details::PlacementDetails;
+use crate::claims::AttemptClaims;
 use crate::directory_cache::DirectoryCacheUse;
 use crate::preparation::Preparation;
 use crate::report::{StepEnd, WorkspaceUse};
@@ -129,6 +130,8 @@ pub(crate) struct Attempt {
     /// `None` if the run has no context, or if the attempt has ended or never left the run's queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) details: Option<Box<PlacementDetails>>,
+    #[serde(default, skip_serializing_if = "AttemptClaims::is_empty")]
+    pub(crate) claims: Box<AttemptClaims>,
 }
 
 fn is_zero(count: &u32) -> bool {
@@ -171,6 +174,7 @@ impl Attempt {
             warnings: 0,
             not_before: None,
             details: None,
+            claims: Box::default(),
         };
         attempt.next_placement(run, task_run);
         attempt
@@ -184,6 +188,8 @@ impl Attempt {
         self.waits = None;
         self.agent_start = None;
         self.unsaved_artifact = None;
+        self.claims.copies.clear();
+        self.claims.repairs.clear();
         let id = AttemptId {
             run,
             task_run: task_run.to_owned(),

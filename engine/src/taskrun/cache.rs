@@ -256,7 +256,13 @@ impl TaskRunState {
     /// Returns the snapshots with which the attempt's saved claims started, by volume.
     fn snapshot_bases(&self, ticket: &AttemptCacheState) -> BTreeMap<String, SnapshotBase> {
         let bases = ticket.fingerprint.claims.iter().filter_map(|(volume, content)| {
-            let used = self.attempt.workspaces.iter().find(|used| used.claim == content.claim)?;
+            // A layer shares no data with the snapshot that it has started with.
+            let mut uses = self
+                .attempt
+                .workspaces
+                .iter()
+                .filter(|used| !self.attempt.claims.starts.contains_key(&used.claim));
+            let used = uses.find(|used| used.claim == content.claim)?;
             let (id, new_bytes) = (content.snapshot.clone()?, used.saved.as_ref()?.new_bytes);
             Some((volume.clone(), SnapshotBase { id, new_bytes }))
         });

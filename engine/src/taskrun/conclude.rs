@@ -11,11 +11,12 @@ use super::{
     Attempt, AttemptChange, AttemptPhase, Context, MAX_REPLACEMENTS, REPLACEMENT_BACKOFF_MS,
     TaskRunOutcome, TaskRunOutcomeKind, TaskRunState, WaitReason, verdict,
 };
+use crate::claims::AttemptClaims;
 use crate::event::{Kind, Status};
 use crate::pipeline::TaskPosition;
 use crate::plan::{preferences, required_terms, tolerations};
 use crate::report::{Ending, Outcome};
-use crate::work::{Requirements, StopReason};
+use crate::work::{FileAffinity, Requirements, StopReason};
 use crate::{RunId, Time, codes};
 
 /// Returns how a TaskRun ends if it was stopped for this reason.
@@ -343,6 +344,11 @@ impl TaskRunState {
         attempt.phase = AttemptPhase::Over;
         attempt.pod = None;
         attempt.details = None;
+        // A cached result needs the merge that the attempt started with.
+        *attempt.claims = AttemptClaims {
+            starts: std::mem::take(&mut attempt.claims.starts),
+            ..Default::default()
+        };
         attempt.unsaved_artifact = None;
         attempt.requirements = Arc::default();
         attempt.completion = Some(time);
@@ -394,6 +400,8 @@ fn requirements_of(plan: &Plan, priority: u8) -> Requirements {
         apart: None,
         unsaved: false,
         near: None,
+        affinity_to_files: FileAffinity::default(),
+        saves_layers: false,
         lost_on: BTreeSet::new(),
         affinity: required_terms(&template.affinity),
         preferences: preferences(&template.affinity),

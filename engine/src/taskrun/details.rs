@@ -26,6 +26,8 @@ pub(super) struct PlacementDetails {
     /// The sum over all sidecars that have ended.
     sidecar_usage: ResourceUsage,
     artifact_upload: Option<ArtifactUpload>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    claim_wait_ms: Option<i64>,
 }
 
 impl TaskRunState {
@@ -36,9 +38,15 @@ impl TaskRunState {
     }
 
     /// Records that the attempt was assigned to an agent with these labels.
-    pub(crate) fn end_waiting(&mut self, now: Time, agent_labels: &BTreeMap<String, String>) {
+    pub(crate) fn end_waiting(
+        &mut self,
+        now: Time,
+        agent_labels: &BTreeMap<String, String>,
+        claim_wait_ms: Option<i64>,
+    ) {
         if let Some(details) = &mut self.attempt.details {
             details.placed = Some(now);
+            details.claim_wait_ms = claim_wait_ms;
             details.agent_labels = limit_size(agent_labels, String::len, &mut details.is_truncated);
         }
     }
@@ -78,6 +86,9 @@ impl TaskRunState {
         if event.kind != Kind::TaskQueued {
             let waited = details.placed.unwrap_or(now).0 - details.waiting_since.0;
             event.queued_ms = Some(waited.max(0));
+        }
+        if event.kind == Kind::TaskStart {
+            event.claim_wait_ms = details.claim_wait_ms;
         }
         if matches!(event.kind, Kind::TaskRetry | Kind::TaskEnd) {
             event.sidecar_usage = details.sidecar_usage.known().map(Box::new);

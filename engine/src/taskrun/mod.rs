@@ -1,11 +1,12 @@
 //! The state of TaskRuns, with their attempts and placements.
 //!
-//! An attempt that is on an agent only ends when the agent reports [`Report::Ended`]. Until then, a
+//! An attempt that is on an agent only ends when the agent reports [`crate::Report::Ended`]. Until then, a
 //! request to stop it remains pending work. Reports about earlier placements are ignored. Tekton's
 //! `status` is not stored, but computed when it is needed ([`status`]).
 
 mod attempt;
 mod cache;
+mod claims;
 mod conclude;
 mod delegated;
 mod details;
@@ -41,7 +42,6 @@ use crate::declared_paths::PathLists;
 use crate::event::{Event, Kind, MatrixCell, Status};
 use crate::event_buffer::{EventBuffer, EventHeader};
 use crate::pipeline::TaskPosition;
-use crate::report::{Outcome, Report, WorkspaceUse};
 use crate::run::RunInputs;
 use crate::task_cache::attempt_state::AttemptCacheState;
 use crate::work::{Requirements, Usage};
@@ -107,17 +107,6 @@ pub(crate) enum AttemptChange {
     Retry,
     /// The TaskRun has ended.
     Ended,
-}
-
-/// The PersistentVolumeClaims that a TaskRun could write to while it was on an agent.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct WrittenClaims {
-    pub(crate) namespace: String,
-    pub(crate) claims: std::collections::BTreeSet<String>,
-    pub(crate) uses: Vec<WorkspaceUse>,
-    /// Whether later tasks can depend on the written files. This is false if the attempt will run
-    /// again.
-    pub(crate) counts: bool,
 }
 
 /// The state of a TaskRun.
@@ -312,31 +301,6 @@ impl TaskRunState {
         let Attempt { task_spec, steps, sidecars, requirements, .. } = &self.attempt;
         let pod = Weight::of(&(self.pod()?, requirements));
         Some((Weight::of(&(task_spec, steps, sidecars)).size, pod.size))
-    }
-
-    /// Returns the PersistentVolumeClaims to which the TaskRun had write access. Returns `None`
-    /// unless `report` announces the end of the attempt.
-    pub(crate) fn written_claims(&self, report: &Report) -> Option<WrittenClaims> {
-        let Report::Ended { workspaces, outcome, .. } = report else { return None };
-        let pod = self.pod()?;
-        let claims = pod.claims().into_iter().filter(|(_, access)| access.writes);
-        let attempt = &self.attempt;
-        Some(WrittenClaims {
-            namespace: pod.namespace.clone(),
-            claims: claims.map(|(name, _)| name.to_owned()).collect(),
-            uses: workspaces.clone(),
-            // If the attempt was interrupted by an infrastructure failure, no other task sees its
-            // files.
-            counts: match outcome {
-                Outcome::Infra { .. } => false,
-                // The agent has applied the changes of a candidate.
-                Outcome::Known => self.compares_inputs(),
-                _ => {
-                    attempt.steps.iter().any(|step| step.started.is_some())
-                        || attempt.sidecars.iter().any(|sidecar| sidecar.started.is_some())
-                }
-            },
-        })
     }
 
     /// Returns the time at which the attempt must be stopped because of its timeout. `None` if

@@ -150,6 +150,7 @@ impl TaskRunState {
             event.message = Some(NEVER_STARTED.to_owned());
         }
         ctx.log.push(ctx.header, event);
+        self.push_notes_about_claims(ctx, time);
     }
 
     fn step_event(

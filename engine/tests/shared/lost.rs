@@ -46,7 +46,8 @@ fn a_lost_claim_starts_empty_if_its_agent_is_down() {
     assert!(test.place(2, "y"));
     test.engine.bind_lost_claims(|_| true);
     assert_eq!(test.uses(2).files, Files::None);
-    assert_eq!(test.engine.emptied_claim(&test.attempt(2)), Some("cache"));
+    let warning = test.engine.emptied_claim_warning(&test.attempt(2));
+    assert_eq!(warning.as_deref(), Some("claim cache starts empty, because its files are lost"));
     test.engine.mark_snapshots_found(&first_snapshot());
     assert!(test.claim().lost.is_some(), "a task is using the empty directory");
 }

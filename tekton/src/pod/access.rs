@@ -2,7 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Pod;
+use super::clean_copy::{CopiedWorkspace, all_mounts, find_workspace, requested_names};
+use super::{NATIVE_IMAGE, Pod};
+
+/// The annotation with the paths whose changes stay in a task's own copy of a claim.
+pub const PRIVATE_PATHS: &str = "tenon.dev/private-paths";
+/// The maximum number of clean copies that are considered. Each one needs a search of all mounts.
+const MAX_CLEAN_COPIES: usize = 16;
 
 /// How the containers of a Pod use a PersistentVolumeClaim.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -10,20 +16,47 @@ pub struct ClaimAccess {
     /// True if at least one container can write to the PersistentVolumeClaim. Otherwise, all of
     /// them only read it.
     pub writes: bool,
+    /// True if the containers only mount clean copies of the PersistentVolumeClaim.
+    pub is_only_copied: bool,
 }
 
 impl Pod {
     /// Returns the PersistentVolumeClaims that the Pod uses. The key is the name of the claim.
     pub fn claims(&self) -> BTreeMap<&str, ClaimAccess> {
+        self.claims_without(&[])
+    }
+
+    /// Like [`Pod::claims`], but the mounts that get a clean copy do not count.
+    pub fn claims_beside_clean_copies(&self) -> BTreeMap<&str, ClaimAccess> {
+        let names = requested_names(self).into_iter().take(MAX_CLEAN_COPIES);
+        let copied: Vec<_> = names.filter_map(|name| find_workspace(self, name).ok()).collect();
+        self.claims_without(&copied)
+    }
+
+    /// Returns the patterns in [`PRIVATE_PATHS`], which are separated by commas or lines. A checkout
+    /// has none, although it inherits the annotation of its run.
+    pub fn private_paths(&self) -> Vec<&str> {
+        let is_native = self.steps.iter().all(|step| step.image == NATIVE_IMAGE);
+        let list = self.annotations.get(PRIVATE_PATHS).filter(|_| !is_native);
+        let patterns = list.into_iter().flat_map(|list| list.split([',', '\n'])).map(str::trim);
+        patterns.filter(|pattern| !pattern.is_empty()).collect()
+    }
+
+    fn claims_without(&self, copied: &[CopiedWorkspace]) -> BTreeMap<&str, ClaimAccess> {
+        let (mut mounted, mut writable) = (BTreeSet::new(), BTreeSet::new());
+        for mount in
+            all_mounts(self).filter(|mount| !copied.iter().any(|copy| copy.has_mount(mount)))
+        {
+            mounted.insert(mount.name.as_str());
+            writable.extend((!mount.read_only).then_some(mount.name.as_str()));
+        }
         let mut claims: BTreeMap<&str, ClaimAccess> = BTreeMap::new();
-        let steps = self.steps.iter().flat_map(|step| &step.volume_mounts);
-        let sidecars = self.sidecars.iter().flat_map(|sidecar| &sidecar.volume_mounts);
-        let writable = steps.chain(sidecars).filter(|mount| !mount.read_only);
-        let writable: BTreeSet<&str> = writable.map(|mount| mount.name.as_str()).collect();
         for volume in &self.volumes {
             let Some(claim) = &volume.persistent_volume_claim else { continue };
-            let access = claims.entry(claim.claim_name.as_str()).or_default();
+            let unused = ClaimAccess { writes: false, is_only_copied: true };
+            let access = claims.entry(claim.claim_name.as_str()).or_insert(unused);
             access.writes |= !claim.read_only && writable.contains(volume.name.as_str());
+            access.is_only_copied &= !mounted.contains(volume.name.as_str());
         }
         claims
     }

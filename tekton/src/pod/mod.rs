@@ -20,6 +20,7 @@
 
 mod access;
 mod check;
+pub mod clean_copy;
 mod demands;
 mod images;
 mod merge;
@@ -37,7 +38,7 @@ use crate::duration::GoDuration;
 use crate::k8s::{HostAlias, LocalObjectReference, PodSecurityContext, Volume};
 use crate::v1::{Sidecar, Step, TaskBreakpoints};
 
-pub use access::ClaimAccess;
+pub use access::{ClaimAccess, PRIVATE_PATHS};
 pub use demands::{
     DIRECTORY_CLAIM, DIRECTORY_DRIVER, HostPermission, PermissionRequest, capability, path_demands,
 };

@@ -69,7 +69,7 @@ fn workspace_names<'a>(text: &'a str, to: &mut BTreeSet<&'a str>) -> Result<(), 
 }
 
 /// Returns the names of the workspaces that a Task refers to in its variables.
-fn used_workspaces(spec: &TaskSpec) -> Result<BTreeSet<&str>, String> {
+pub(super) fn used_workspaces(spec: &TaskSpec) -> Result<BTreeSet<&str>, String> {
     let mut texts: Vec<&str> = Vec::new();
     for step in &spec.steps {
         texts.extend([step.script.as_str(), step.working_dir.as_str()]);

@@ -164,7 +164,7 @@ impl World {
         let leader = self.leader().and_then(|life| self.machines.get(&life.0)?.running.as_ref())?;
         let engine = leader.coordinator.replica().engine();
         for (name, owner) in self.agents.iter().flat_map(|agent| agent.claim_owners()) {
-            let is_home = owner.parse().is_ok_and(|owner| engine.is_home(name, owner));
+            let is_home = owner.parse().is_ok_and(|owner| engine.needs_directory(name, owner));
             if self.oracle.shared.owners.contains(owner) && !is_home {
                 return Some(format!(
                     "{name} has the directory {owner} of a claim, and no use for it"

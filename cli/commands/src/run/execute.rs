@@ -139,7 +139,9 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
             }
         }
     });
-    agents.spawn(Agent::new(agent, backend).run(inbox, outbox, CancellationToken::new()));
+    let (claim_store, own_dir) = local.claim_storage();
+    let agent = Agent::new(agent, backend).with_claim_store(claim_store, &own_dir);
+    agents.spawn(agent.run(inbox, outbox, CancellationToken::new()));
     // The fallback has already printed an equivalent note.
     let printed_note = settings.args.has_fallen_back.then(|| IMAGES_IGNORED_NOTE.to_owned());
     let mut session = Session {

@@ -95,7 +95,8 @@ impl FileOwners {
         }
         replica.index().visit(None, &mut |record| {
             let run = &record.summary;
-            let active = engine.claims(run.id).filter_map(|(_, claim)| parse(claim.snapshot()));
+            let active = engine.claims(run.id).flat_map(|(_, claim)| claim.snapshots());
+            let active = active.filter_map(|snapshot| parse(Some(snapshot)));
             for snapshot in active.chain(snapshots_of(&record, now)) {
                 let (namespace, name) = (&run.namespace, &run.name);
                 let owner = FileOwner::new(OwnerKind::Workspace, namespace, name, Some(run.id));

@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use tenon_blobs::SnapshotId;
 use tenon_engine::claims::Files;
 use tenon_engine::task_cache::CachedResult;
-use tenon_engine::{RunId, Time, VerifiedOrigin};
+use tenon_engine::{Claim, RunId, Time, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_replica::Coordinator;
 use tenon_replica::artifacts::ArtifactFilter;
@@ -228,7 +228,7 @@ impl Handle {
 fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)> {
     let engine = coordinator.replica().engine();
     let of_runs = engine.runs().flat_map(|run| engine.claims(run));
-    let of_runs = of_runs.map(|(key, claim)| (key, claim.snapshot()));
+    let of_runs = of_runs.flat_map(|(key, claim)| claim.snapshots().map(move |id| (key, Some(id))));
     let shared = engine.shared_claims().map(|(key, claim)| (key, claim.latest_snapshot()));
     let claims = of_runs.chain(shared).filter_map(|(key, snapshot)| {
         let namespace = key.split_once('/').map_or("", |(namespace, _)| namespace);
@@ -256,7 +256,7 @@ pub(crate) fn snapshots_of(record: &RunRecord, now: Time) -> Vec<SnapshotId> {
     let is_kept =
         kept_until(record).is_none_or(|until| until.plus_millis(RETENTION_MARGIN_MS) >= now);
     let claims = record.homes.values().filter(|_| is_kept);
-    let snapshots = claims.filter_map(|claim| claim.snapshot());
+    let snapshots = claims.flat_map(Claim::snapshots);
     // Even a successful run can be repeated with its initial directories.
     snapshots
         .chain(record.snapshots.iter().map(String::as_str))

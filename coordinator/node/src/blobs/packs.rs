@@ -258,7 +258,7 @@ impl Handle {
 }
 
 /// Returns a random name for a pack or a list.
-fn new_name() -> PackName {
+pub(super) fn new_name() -> PackName {
     let random = || u128::from(tenon_journal::disk::real().entropy());
     PackName((random() << 64 | random()).to_be_bytes())
 }

@@ -34,7 +34,7 @@ pub(crate) struct EndedRunFiles {
 
 fn snapshots_of(rerun: &Rerun) -> BTreeSet<String> {
     let claims = rerun.claims.iter().flat_map(|claims| claims.homes.values());
-    claims.filter_map(Claim::snapshot).map(str::to_owned).collect()
+    claims.flat_map(Claim::snapshots).map(str::to_owned).collect()
 }
 
 impl Handle {

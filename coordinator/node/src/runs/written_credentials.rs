@@ -137,7 +137,7 @@ fn inherited_snapshots(
     let homes = submission.rerun.iter().flat_map(|rerun| &rerun.claims).flat_map(|it| &it.homes);
     let inherited = homes.filter_map(|(key, claim)| {
         let name = claims.get(key.split_once('/')?.1)?;
-        Some((name.clone(), claim.snapshot()?.to_owned()))
+        Some((name.clone(), claim.snapshots().next()?.to_owned()))
     });
     inherited.collect()
 }

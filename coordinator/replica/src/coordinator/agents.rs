@@ -115,7 +115,7 @@ impl Coordinator {
         for run in &hello.runs {
             let Ok(id) = run.parse::<RunId>() else { continue };
             let engine = self.replica.engine();
-            if !engine.contains(id) && !engine.is_home(&hello.name, id) {
+            if !engine.contains(id) && !engine.needs_directory(&hello.name, id) {
                 let keep_claims = self.must_keep_claims(id)? || self.replica.uses_claims_of(id);
                 let end = EndRun { run_id: run.clone(), keep_claims };
                 self.send_to_agent(session, coordinator_message::Message::EndRun(end));
@@ -440,9 +440,21 @@ impl Coordinator {
         self.process_custom_tasks();
         let due = self.duties.references.take_due(self.steady);
         self.outputs.extend(due.into_iter().map(Output::Resolve));
-        for Placement { attempt, agent } in self.duties.take_placements(self.now) {
-            let secrets = self.duties.secret_use(self.replica.engine(), &attempt);
-            let place = Command::Place { time: self.now, attempt: attempt.clone(), agent, secrets };
+        if std::mem::take(&mut self.duties.have_merges_changed) {
+            self.merge_signal.notify_one();
+        }
+        for Placement { attempt, agent, claim_wait_ms } in self.duties.take_placements(self.now) {
+            let engine = self.replica.engine();
+            let secrets = self.duties.secret_use(engine, &attempt);
+            let claim_wait_ms =
+                claim_wait_ms.filter(|_| engine.has_rules_of_generation_17(attempt.run));
+            let place = Command::Place {
+                time: self.now,
+                attempt: attempt.clone(),
+                agent,
+                secrets,
+                claim_wait_ms,
+            };
             self.propose(place, OwnProposal::Place(attempt));
         }
         for (attempt, message) in self.duties.take_rejections() {

@@ -16,6 +16,7 @@ mod exchange;
 mod executors;
 mod leadership_checks;
 mod leases;
+mod merges;
 mod options;
 mod requests;
 mod skipped_times;
@@ -63,6 +64,7 @@ const FETCH_RETRY_MS: u64 = 300;
 
 /// The state machine of a coordinator, without its Raft log, threads and network connections.
 pub struct Coordinator {
+    merge_signal: std::sync::Arc<tokio::sync::Notify>,
     options: Options,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -152,6 +154,7 @@ impl Coordinator {
         replica: Replica,
     ) -> Coordinator {
         Coordinator {
+            merge_signal: std::sync::Arc::default(),
             duties: LeaderDuties::new(&options),
             leases: Leases::new(options.leases),
             leadership_checks: LeadershipChecks::default(),

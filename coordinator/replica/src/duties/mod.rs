@@ -27,7 +27,7 @@ use queued::QueuedEvents;
 use references::UnresolvedRuns;
 use sessions::Session;
 use sha2::{Digest, Sha256};
-use tenon_engine::claims::{ClaimUse, Files};
+use tenon_engine::claims::{ClaimUse, DirectoryKind, Files};
 use tenon_engine::cluster_run::DelegatedTask;
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::{Decision, ExecutorResponse};
@@ -38,7 +38,7 @@ use tenon_engine::work::Work;
 use tenon_engine::{AttemptId, Engine, Report, RunId};
 use tenon_intake::RunMaterials;
 use tenon_journal::bugs;
-use tenon_proto::agent::v1::claim_use::From;
+use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::{
     CoordinatorMessage, Delegation, EndRun, Remembering, RunSpec, RunWish, Stop, TaskInvocation,
@@ -105,6 +105,10 @@ pub(crate) struct LeaderDuties {
     pub(crate) executors: Executors,
     /// Runs whose remote references must be fetched.
     pub(crate) references: UnresolvedRuns,
+    /// Runs that wait until the changes of their tasks are merged.
+    pub(crate) merging: BTreeSet<RunId>,
+    /// Whether one of these runs has changed since the driver of merges was last notified.
+    pub(crate) have_merges_changed: bool,
 }
 
 struct LoadedMaterials {
@@ -191,6 +195,8 @@ impl LeaderDuties {
     ) {
         self.loaded.remove(&run);
         self.references.set(run, false);
+        self.have_merges_changed |= self.merging.remove(&run);
+        self.board.forget_run(run);
         self.without_grace_period.remove(&run);
         self.set_waiting(run, Vec::new());
         self.board.release_quota(run);
@@ -301,6 +307,17 @@ impl LeaderDuties {
         }
     }
 
+    /// Replaces all of the run's Secrets in a text with `***`. Returns `None` if they are not loaded.
+    pub(crate) fn mask_text(&self, run: RunId, text: &mut String, budget: &Budget) -> Option<()> {
+        let loaded = self.loaded.get(&run)?;
+        loaded
+            .behind_approval
+            .iter()
+            .chain([&loaded.secrets])
+            .for_each(|values| values.mask(text, budget));
+        Some(())
+    }
+
     /// Restores the run's secret values in JSON that is sent to an agent, by replacing their
     /// placeholders.
     pub(crate) fn reveal_secrets(
@@ -329,6 +346,10 @@ impl LeaderDuties {
         out: &mut Messages,
     ) {
         self.references.set(run, engine.is_resolving(run));
+        self.have_merges_changed |= self.merging.remove(&run);
+        if engine.pending_merges(run).next().is_some() {
+            self.have_merges_changed |= self.merging.insert(run);
+        }
         let (mut waiting, mut custom) = (Vec::new(), Vec::new());
         // A run that is already postponed in this pass has not been loaded yet.
         let must_wait = self.lacks_index(run) || self.pass_budget.postponed.contains(&run);
@@ -346,6 +367,7 @@ impl LeaderDuties {
                         requirements.preferences.clear();
                         (requirements.home, requirements.apart, requirements.near) =
                             (None, None, None);
+                        requirements.saves_layers = false;
                         requirements.cpu_millis = 0;
                         requirements.memory_bytes = 0;
                     }
@@ -443,7 +465,7 @@ impl LeaderDuties {
             },
             claims: self.claim_directories(pod),
             claims_of: of_others.map(|used| (used.name.clone(), used.owner.to_string())).collect(),
-            claim_uses: self.claim_uses(&uses),
+            claim_uses: self.claim_uses(&uses, pod),
             traceparents: engine.traceparents(attempt).into_iter().collect(),
             tracestate: engine.trace_state_of(attempt.run).unwrap_or_default().to_owned(),
             // The coordinator adds these two, because their limits are not part of the engine.
@@ -520,9 +542,11 @@ impl LeaderDuties {
     /// Describes how an agent must handle each of an attempt's storage claims: where to get the
     /// files, and whether to save them afterwards.
     ///
-    /// The result is empty in `tenon run`, where all files stay on one agent.
-    fn claim_uses(&self, uses: &[ClaimUse]) -> Vec<tenon_proto::agent::v1::ClaimUse> {
-        let counted = uses.iter().filter(|used| !self.any_agent && used.moves > 0);
+    /// In `tenon run`, homes are left out, because they never move.
+    fn claim_uses(&self, uses: &[ClaimUse], pod: &Pod) -> Vec<tenon_proto::agent::v1::ClaimUse> {
+        let is_copy = |used: &ClaimUse| used.kind == DirectoryKind::Copy;
+        let counted =
+            uses.iter().filter(|used| is_copy(used) || (!self.any_agent && used.moves > 0));
         let moves = |used: &ClaimUse| match bugs::is_on(bugs::Bug::StaleWorkspace) {
             true => 1,
             false => used.moves,
@@ -538,6 +562,17 @@ impl LeaderDuties {
                     Files::AtHome => From::OnlyHere(true),
                 }),
                 save: used.writes && used.saves.unwrap_or(self.saves_claims),
+                kind: match used.kind {
+                    DirectoryKind::Home => Kind::Home,
+                    DirectoryKind::RepairedHome => Kind::RepairedHome,
+                    DirectoryKind::Copy => Kind::Copy,
+                }
+                .into(),
+                private_paths: if is_copy(used) && used.writes {
+                    pod.private_paths().into_iter().map(str::to_owned).collect()
+                } else {
+                    Vec::new()
+                },
             })
             .collect()
     }

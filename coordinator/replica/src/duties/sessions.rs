@@ -252,6 +252,7 @@ impl LeaderDuties {
             closed,
             on_request: false,
             cannot_restore: session.is_some_and(|it| it.hello.protocol < MIN_RESTORE_PROTOCOL),
+            cannot_save_layers: session.is_some() && !offer.saves_layers,
         });
         if record.is_some_and(|record| record.drain.is_some()) {
             self.draining.insert(name.to_owned());

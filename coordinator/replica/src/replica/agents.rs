@@ -96,7 +96,14 @@ pub struct Offer {
     /// agent is ready.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub not_ready_because: String,
+    /// Whether the agent can run tasks that write to separate workspaces. Coordinators before
+    /// generation 17 drop this value, so it must not affect how commands are applied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub saves_layers: bool,
 }
+
+/// The first version of the agent protocol in which agents can save only the changes of a claim.
+const MIN_LAYERS_PROTOCOL: u32 = 3;
 
 impl Offer {
     /// Reads the capacity and properties from the first message of an agent. The labels
@@ -120,6 +127,7 @@ impl Offer {
             grants: hello.grants.clone(),
             software: hello.software.clone(),
             not_ready_because: not_ready_because(hello),
+            saves_layers: hello.protocol >= MIN_LAYERS_PROTOCOL,
         }
     }
 

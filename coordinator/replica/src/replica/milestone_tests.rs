@@ -28,6 +28,7 @@ fn start_run_with_output(member: &mut TestMember, run: u64, chunks: u64) -> RunI
         attempt: attempt.clone(),
         agent: agent.clone(),
         secrets: Default::default(),
+        claim_wait_ms: None,
     });
     let output = |_| Report::Output {
         time,

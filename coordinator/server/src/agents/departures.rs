@@ -48,7 +48,7 @@ impl Api {
 
 fn to_claim_use(ClaimDirectory { name, owner, moves }: ClaimDirectory) -> ClaimUse {
     let from = Some(claim_use::From::OnlyHere(true));
-    ClaimUse { name, owner: owner.to_string(), moves, from, save: true }
+    ClaimUse { name, owner: owner.to_string(), moves, from, save: true, ..ClaimUse::default() }
 }
 
 /// Returns the directory of a claim that an agent has saved, and the ID of its snapshot.

@@ -4,6 +4,7 @@
 //! capacity counts as used until the leader calls [`Scheduler::settle`], after the corresponding
 //! command was applied or rejected.
 
+mod claim_waits;
 mod quotas;
 mod reservations;
 mod round;
@@ -55,6 +56,7 @@ pub struct Scheduler {
     /// The earliest time at which some attempt stops waiting for the agent that holds its files,
     /// and may run elsewhere.
     elsewhere: Option<Time>,
+    claim_waits: claim_waits::ClaimWaits,
 }
 
 /// An assignment of an attempt to an agent whose command has not been applied yet.
@@ -136,6 +138,11 @@ impl Scheduler {
     pub fn forget(&mut self, attempt: &AttemptId) {
         self.queue.remove(attempt);
         self.warm_agents.remove(attempt);
+    }
+
+    /// Removes what the scheduler knows about a run without waiting attempts.
+    pub fn forget_run(&mut self, run: RunId) {
+        self.claim_waits.remove(run);
     }
 
     /// Sets the agents that have a copy of a waiting attempt's cached directories, starting with
@@ -283,8 +290,8 @@ impl Scheduler {
         bound.extend(fixed.iter().map(|seat| seat.agent.as_str()));
         let Some(first) = bound.first() else {
             let near = free.iter().find(|seat| seat.saved).map(|seat| &seat.agent);
-            return match near.filter(|_| requirements.home.is_none() && requirements.near.is_none())
-            {
+            let lacks_near = requirements.near.as_ref().is_none_or(String::is_empty);
+            return match near.filter(|_| requirements.home.is_none() && lacks_near) {
                 Some(near) => {
                     let near = Some(near.clone());
                     Arc::new(Requirements { near, ..requirements.as_ref().clone() })

@@ -1,6 +1,7 @@
 //! The scheduling rounds. Each round assigns as many waiting attempts as possible to agents, in the
 //! order of the queue.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::quotas::{QuotaDecision, ledger_mut};
@@ -9,12 +10,17 @@ use crate::plan::fit::{self, PlacementObstacle};
 use crate::plan::fleet::Candidates;
 use crate::plan::queue::{QueueKey, cost};
 use crate::plan::{Placement, UnavailableReason, WaitingAttempt};
-use crate::work::Requirements;
+use crate::work::{FileAffinity, Requirements};
 use crate::{AttemptId, RunId, Time};
 
-/// How long an attempt waits for the agent that already has its files, in milliseconds. After this
-/// time, it can run on any suitable agent, and its files are copied there.
+/// How long an attempt waits for the agent that already has its files if their size is unknown, in
+/// milliseconds. After this time, it can run on any suitable agent, and its files are copied there.
 pub const FILE_AFFINITY_MS: i64 = 10_000;
+/// An attempt whose copies take less than this number of milliseconds goes to the agent with the lowest
+/// load, even if another one has its files.
+const CHEAP_TRANSFER_MS: i64 = 2_000;
+/// The limit for [`FileAffinity::WhileUp`], in milliseconds.
+const MAX_AFFINITY_MS: i64 = 86_400_000;
 
 /// The state of a scheduling round, which assigns waiting attempts to agents.
 #[derive(Default)]
@@ -22,6 +28,8 @@ pub(super) struct SchedulingRound {
     pub now: Time,
     pub candidates: Candidates,
     pub placements: Vec<Placement>,
+    /// The runs with an attempt that waits for the home of a claim, although another agent has room.
+    pub held_by_claims: BTreeSet<RunId>,
 }
 
 impl Scheduler {
@@ -42,6 +50,7 @@ impl Scheduler {
                 self.reserve_agents(&served, &mut wave);
             }
         }
+        self.claim_waits.update(now, &wave.held_by_claims);
         wave.placements
     }
 
@@ -113,11 +122,23 @@ impl Scheduler {
                     if needs.home.is_none() {
                         let until = self.affinity_deadline(&place.1, &needs, wave.now);
                         self.elsewhere = self.elsewhere.into_iter().chain(until).min();
+                    } else if self.could_run_with_copies(&needs, wave) {
+                        wave.held_by_claims.insert(place.1.run);
                     }
                     *skipped = Some(place);
                 }
             }
         }
+    }
+
+    /// Returns whether an attempt that needs the home of its run's claims could start on another agent
+    /// if the run had separate workspaces.
+    fn could_run_with_copies(&self, needs: &Requirements, wave: &mut SchedulingRound) -> bool {
+        if needs.delegated || needs.unsaved || !needs.shared.is_empty() {
+            return false;
+        }
+        let free = Arc::new(Requirements { home: None, apart: None, ..needs.clone() });
+        self.fleet.choose(&free, None, &self.reserved, &mut wave.candidates).is_some()
     }
 
     /// Returns the agent that should run an attempt. `None` if the attempt must wait.
@@ -168,14 +189,20 @@ impl Scheduler {
         now: Time,
     ) -> Option<Time> {
         let agent = self.fleet.get(agent_with_files(requirements)?)?;
-        match fit::check_idle_agent(agent, requirements) {
+        let is_up = match fit::check_idle_agent(agent, requirements) {
+            Ok(()) => true,
             // The agent may be available again soon.
-            Ok(())
-            | Err(PlacementObstacle::Closed(UnavailableReason::Down | UnavailableReason::Docker)) =>
-                {}
+            Err(PlacementObstacle::Closed(UnavailableReason::Down | UnavailableReason::Docker)) => {
+                false
+            }
             Err(_) => return None,
-        }
-        let until = self.queue.get(attempt)?.since.plus_millis(FILE_AFFINITY_MS);
+        };
+        let wait_ms = match requirements.affinity_to_files {
+            FileAffinity::Transfer(millis) => millis,
+            FileAffinity::WhileUp if is_up => MAX_AFFINITY_MS,
+            FileAffinity::WhileUp | FileAffinity::UnknownSize => FILE_AFFINITY_MS,
+        };
+        let until = self.queue.get(attempt)?.since.plus_millis(wait_ms);
         (until > now).then_some(until)
     }
 
@@ -202,12 +229,16 @@ impl Scheduler {
         let placement = PendingPlacement { agent: agent.to_owned(), requirements, claims };
         self.under_way.insert(attempt.clone(), placement);
         self.update_usage(agent);
-        wave.placements.push(Placement { attempt: attempt.clone(), agent: agent.to_owned() });
+        let (agent, claim_wait_ms) =
+            (agent.to_owned(), self.claim_waits.take(attempt.run, wave.now));
+        wave.placements.push(Placement { attempt: attempt.clone(), agent, claim_wait_ms });
     }
 }
 
-/// Returns the agent that holds the attempt's files, or `None` if the attempt already had an
-/// infrastructure failure on that agent.
+/// Returns the agent that holds the attempt's files. `None` if the attempt already had an
+/// infrastructure failure on that agent, or if it only needs copies that are quickly made.
 fn agent_with_files(requirements: &Requirements) -> Option<&String> {
-    requirements.near.as_ref().filter(|near| !requirements.lost_on.contains(*near))
+    let is_cheap = requirements.claims.is_empty()
+        && matches!(requirements.affinity_to_files, FileAffinity::Transfer(..CHEAP_TRANSFER_MS));
+    requirements.near.as_ref().filter(|near| !is_cheap && !requirements.lost_on.contains(*near))
 }

@@ -54,6 +54,7 @@ fn agents() -> impl Strategy<Value = Vec<Agent>> {
             let (zone, slots, cpu, memory, used, images, (allowed, grants, taints), closed) = drawn;
             Agent {
                 name: format!("agent-{index}"),
+                cannot_save_layers: false,
                 labels: [("zone".to_owned(), str::to_owned(zone))].into(),
                 taints: taints.into_iter().map(|taint| taint.parse().unwrap()).collect(),
                 slots,
@@ -117,6 +118,8 @@ fn attempts() -> impl Strategy<Value = Vec<WaitingAttempt>> {
                 run,
                 Requirements {
                     namespace: namespace.to_owned(),
+                    affinity_to_files: crate::work::FileAffinity::default(),
+                    saves_layers: false,
                     node_selector: zone.map(label).into_iter().collect(),
                     images: BTreeSet::from_iter(images.into_iter().map(str::to_owned)),
                     claims: claim.map(str::to_owned).into_iter().collect(),

@@ -30,6 +30,7 @@ impl ApplyContext<'_> {
         attempt: AttemptId,
         agent: String,
         secrets: SecretUse,
+        claim_wait_ms: Option<i64>,
     ) -> Result<Reply> {
         let ApplyContext { replica, index, time, effects, .. } = self;
         let run = attempt.run;
@@ -41,7 +42,13 @@ impl ApplyContext<'_> {
             replica.announce_emptied_claim(index, time, &attempt, effects)?;
             let record = replica.meta.agents.get(&agent);
             let labels = record.map(|record| record.offer.labels.clone()).unwrap_or_default();
-            let place = EngineCommand::Place { time, attempt: attempt.clone(), agent, labels };
+            let place = EngineCommand::Place {
+                time,
+                attempt: attempt.clone(),
+                agent,
+                labels,
+                claim_wait_ms,
+            };
             replica.apply_to_engine(index, place, effects)?;
             if was_waiting {
                 replica.grant_directory_caches(time, &attempt, secrets)?;

@@ -55,8 +55,7 @@ impl Replica {
         attempt: &AttemptId,
         effects: &mut ApplyEffects,
     ) -> Result<()> {
-        let Some(name) = self.engine.emptied_claim(attempt) else { return Ok(()) };
-        let message = format!("claim {name} starts empty, because its files are lost");
+        let Some(message) = self.engine.emptied_claim_warning(attempt) else { return Ok(()) };
         let (attempt, reason) = (attempt.clone(), codes::CLAIM_LOST.to_owned());
         self.apply_to_engine(
             index,

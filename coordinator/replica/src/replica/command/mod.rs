@@ -18,6 +18,7 @@ mod change_metadata;
 mod change_object;
 mod change_trust;
 mod clear_cache;
+mod complete_merge;
 mod decide;
 mod declaration;
 mod deliver;
@@ -68,6 +69,7 @@ commands! {
         ChangeMetadata(change_metadata::ChangeMetadata) since 9,
         ChangeObject(change_object::ChangeObject) since 2,
         ClearCache(clear_cache::ClearCache) since CACHE,
+        CompleteMerge(complete_merge::CompleteMerge) since CLAIM_COPIES,
         Decide(decide::Decide) since EXECUTORS,
         Deliver(deliver::Deliver) since SINKS,
         Forget(forget::Forget) since 1,
@@ -92,6 +94,9 @@ commands! {
             /// them, because the state contains them in encrypted form.
             #[serde(default, skip_serializing_if = "SecretUse::is_none")]
             secrets: SecretUse,
+            /// See [`tenon_engine::Event::claim_wait_ms`]. Only for runs of generation 17 or later.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            claim_wait_ms: Option<i64>,
         } since 0 => place,
         /// Records why no agent can currently execute an attempt.
         Defer {

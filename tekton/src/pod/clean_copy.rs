@@ -4,10 +4,11 @@
 
 use std::path::Path;
 
-use tenon_tekton::k8s::{Volume, VolumeMount};
-use tenon_tekton::names::workspace_volume_name;
-use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
+use super::{NATIVE_IMAGE, Pod};
+use crate::k8s::{Volume, VolumeMount};
+use crate::names::workspace_volume_name;
 
+/// The annotation with the names of the workspaces of which a task gets clean copies.
 pub const ANNOTATION: &str = "tenon.dev/clean-copy";
 /// The start of the names of the volumes that Tekton creates for workspaces.
 const WORKSPACE_VOLUME_PREFIX: &str = "ws-";
@@ -15,8 +16,11 @@ const WORKSPACE_VOLUME_PREFIX: &str = "ws-";
 /// A workspace for which the task's containers mount a clean copy instead of the original.
 #[derive(Debug)]
 pub struct CopiedWorkspace {
+    /// The name of the workspace in the task.
     pub name: String,
+    /// The volume with the original.
     pub volume: Volume,
+    /// The copied directory in the volume.
     pub sub_path: String,
     mount_paths: Vec<String>,
 }
@@ -26,12 +30,15 @@ impl CopiedWorkspace {
     pub fn mounts<'a>(&'a self, pod: &'a mut Pod) -> impl Iterator<Item = &'a mut VolumeMount> {
         let of_steps = pod.steps.iter_mut().flat_map(|step| &mut step.volume_mounts);
         let of_sidecars = pod.sidecars.iter_mut().flat_map(|sidecar| &mut sidecar.volume_mounts);
-        of_steps.chain(of_sidecars).filter(|mount| {
-            mount.name == self.volume.name && self.mount_paths.contains(&mount.mount_path)
-        })
+        of_steps.chain(of_sidecars).filter(|mount| self.has_mount(mount))
+    }
+
+    pub(super) fn has_mount(&self, mount: &VolumeMount) -> bool {
+        mount.name == self.volume.name && self.mount_paths.contains(&mount.mount_path)
     }
 }
 
+/// Returns the mounts of all steps and sidecars.
 pub fn all_mounts(pod: &Pod) -> impl Iterator<Item = &VolumeMount> {
     mounts_by_container(pod).flatten()
 }

@@ -1,9 +1,16 @@
-//! The PersistentVolumeClaims of a run, and the agents that have their files.
+//! The PersistentVolumeClaims of a run: their snapshots, and their directories on agents.
 //!
-//! Each claim has a *home*: the agent with the newest files. The claim cannot move while a task
-//! uses it, or while the home has the only copy of important files. Otherwise, another agent can
-//! become the home by restoring the latest snapshot. Each move increases a counter, so that an
-//! agent never mistakes an old directory for the current one.
+//! A claim is a sequence of snapshots. Tasks that can depend on each other's files while they run
+//! share one directory, the claim's *home*. It cannot move while a task uses it, or while it has the
+//! only copy of important files. Each move increases a counter, so that an agent never mistakes an old
+//! directory for the current one. The previous home stays until the new one has the files.
+//!
+//! All other tasks use [`copies`] on any agent. If they write, the claim has a [`history`] instead of a
+//! home. `crate::run::claims` decides which directory an attempt gets.
+
+mod attempt;
+mod copies;
+mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +20,14 @@ use tenon_tekton::names::claim_name;
 use tenon_tekton::snapshots::initial_snapshots;
 use tenon_tekton::v1::WorkspaceBinding;
 
+use crate::RunId;
 use crate::report::WorkspaceUse;
-use crate::{AttemptId, RunId};
+use crate::shared::UnusedDirectory;
+pub(crate) use attempt::AttemptClaims;
+pub use attempt::{ClaimUse, DirectoryKind};
+pub(crate) use copies::{CopyDirectories, CopyRequest};
+pub use history::{Conflicts, MergeId, MergeJob, MergeOutcome, MergedFiles};
+pub(crate) use history::{History, Writer};
 
 /// The annotation of a nested run that lists its parent's `volumeClaimTemplate` claims, separated by
 /// commas. The nested run binds them by name, and could otherwise mistake them for shared claims.
@@ -37,7 +50,7 @@ pub enum Files {
 }
 
 /// A PersistentVolumeClaim of a run, and the agent or snapshot that has its files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredClaim")]
 pub struct Claim {
     /// The agent that has the newest files of the PersistentVolumeClaim. Empty if no agent has used
@@ -58,6 +71,26 @@ pub struct Claim {
     /// The indexes of the run's TaskRuns that are using the PersistentVolumeClaim now.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) users: BTreeSet<usize>,
+    /// The total size of the files in the snapshot of a run's claim, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bytes: Option<u64>,
+    /// The home to which the claim returns unless the current one gets the files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) previous: Option<PreviousHome>,
+    /// The highest value of `moves` that the claim had before it returned to a previous home.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reverted: Option<u64>,
+    /// Set if each task works on its own copy. `files` then only changes when the run ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<Box<History>>,
+}
+
+/// The values of a [`Claim`] before its latest move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PreviousHome {
+    pub(crate) home: String,
+    pub(crate) owner: Option<RunId>,
+    moves: u64,
 }
 
 /// The JSON formats in which a PersistentVolumeClaim can be stored. The old format contains only
@@ -74,44 +107,81 @@ enum StoredClaim {
         files: Files,
         #[serde(default)]
         users: BTreeSet<usize>,
+        bytes: Option<u64>,
+        previous: Option<PreviousHome>,
+        reverted: Option<u64>,
+        history: Option<Box<History>>,
     },
 }
 
 impl From<StoredClaim> for Claim {
     fn from(stored: StoredClaim) -> Claim {
         match stored {
-            StoredClaim::Home(home) => {
-                Claim { home, owner: None, moves: 0, files: Files::AtHome, users: BTreeSet::new() }
-            }
-            StoredClaim::Claim { home, owner, moves, files, users } => {
-                Claim { home, owner, moves, files, users }
-            }
+            StoredClaim::Home(home) => Claim { home, files: Files::AtHome, ..Claim::default() },
+            StoredClaim::Claim {
+                home,
+                owner,
+                moves,
+                files,
+                users,
+                bytes,
+                previous,
+                reverted,
+                history,
+            } => Claim { home, owner, moves, files, users, bytes, previous, reverted, history },
         }
     }
 }
 
 impl Claim {
-    /// Creates a PersistentVolumeClaim that has no files yet. The agent `home` stores it in the
-    /// directory of the run `owner`.
-    pub(crate) fn new(home: &str, owner: RunId) -> Claim {
-        let (home, owner) = (home.to_owned(), Some(owner));
-        Claim { home, owner, moves: 1, files: Files::None, users: BTreeSet::new() }
-    }
-
     /// Creates a PersistentVolumeClaim that an agent will restore from a snapshot.
     pub(crate) fn from_snapshot(snapshot: &str) -> Claim {
-        let files = Files::Saved(snapshot.to_owned());
-        Claim { home: String::new(), owner: None, moves: 0, files, users: BTreeSet::new() }
+        Claim { files: Files::Saved(snapshot.to_owned()), ..Claim::default() }
     }
 
-    /// Moves the PersistentVolumeClaim to another agent, which stores it in the directory of the
-    /// run `owner`. Does nothing if `agent` is already the home.
-    pub(crate) fn move_to(&mut self, agent: &str, owner: RunId) {
-        if self.home != agent {
-            agent.clone_into(&mut self.home);
-            self.owner = Some(owner);
-            self.moves += 1;
+    /// Returns the value of `moves` after the next move. No directory has had it before.
+    pub(crate) fn next_move(&self) -> u64 {
+        self.moves.max(self.reverted.unwrap_or_default()) + 1
+    }
+
+    /// Moves the PersistentVolumeClaim to another agent, which stores it in the directory `owner`.
+    /// Does nothing if `agent` is already the home.
+    ///
+    /// With `keeps_previous`, the move must be confirmed or reverted. Otherwise, returns the old
+    /// directory.
+    pub(crate) fn move_to(
+        &mut self,
+        agent: &str,
+        owner: RunId,
+        keeps_previous: bool,
+    ) -> Option<UnusedDirectory> {
+        if self.home == agent {
+            return None;
         }
+        let next = self.next_move();
+        let previous = PreviousHome {
+            home: std::mem::replace(&mut self.home, agent.to_owned()),
+            owner: self.owner.replace(owner),
+            moves: std::mem::replace(&mut self.moves, next),
+        };
+        let has_files = !previous.home.is_empty() && self.snapshot().is_some();
+        self.previous = Some(previous);
+        if keeps_previous && has_files { None } else { self.confirm_move() }
+    }
+
+    /// Records that the home has the files. Returns the directory of the previous home.
+    pub(crate) fn confirm_move(&mut self) -> Option<UnusedDirectory> {
+        let PreviousHome { home, owner, .. } = self.previous.take()?;
+        Some(UnusedDirectory { agent: home, owner: owner? })
+    }
+
+    /// Returns the claim to its previous home, unless the latest move was confirmed. Returns the
+    /// directory on the other agent.
+    pub(crate) fn revert_move(&mut self) -> Option<UnusedDirectory> {
+        let PreviousHome { home, owner, moves } = self.previous.take()?;
+        self.reverted = Some(std::mem::replace(&mut self.moves, moves));
+        let agent = std::mem::replace(&mut self.home, home);
+        Some(UnusedDirectory { agent, owner: std::mem::replace(&mut self.owner, owner)? })
     }
 
     /// Updates the location of the claim's files after a task with write access has ended. `counts`
@@ -127,13 +197,8 @@ impl Claim {
     /// Returns a claim that starts with the same files, but in a new directory. Returns `None` if the
     /// files are only on an agent.
     pub fn private_copy(&self) -> Option<Claim> {
-        (self.files != Files::AtHome).then(|| Claim {
-            home: String::new(),
-            owner: None,
-            moves: 0,
-            files: self.files.clone(),
-            users: BTreeSet::new(),
-        })
+        (self.files != Files::AtHome)
+            .then(|| Claim { files: self.files.clone(), ..Claim::default() })
     }
 
     /// Returns whether the PersistentVolumeClaim must stay on its current agent, because a task
@@ -150,28 +215,28 @@ impl Claim {
             Files::None | Files::AtHome => None,
         }
     }
-}
 
-/// The information that an agent needs to provide a PersistentVolumeClaim to an attempt.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClaimUse {
-    /// The name of the PersistentVolumeClaim, without the namespace.
-    pub name: String,
-    /// The run in whose directory the agent stores the PersistentVolumeClaim. For a rerun, this can
-    /// be the earlier run.
-    pub owner: RunId,
-    /// The generation of the PersistentVolumeClaim, which starts at 1 and increases with each move
-    /// to another agent. A directory from a different generation is outdated. 0 in data from older
-    /// versions.
-    pub moves: u64,
-    /// The initial content of the PersistentVolumeClaim, used if the agent has no directory for it
-    /// yet.
-    pub files: Files,
-    /// Whether the attempt can change the files of the PersistentVolumeClaim.
-    pub writes: bool,
-    /// Whether the agent saves the PersistentVolumeClaim in a snapshot after the attempt. `None` if
-    /// neither the run nor the creator of the claim has set this.
-    pub saves: Option<bool>,
+    /// Returns all snapshots that the claim needs, including those of its history.
+    pub fn snapshots(&self) -> impl Iterator<Item = &str> {
+        self.snapshot()
+            .into_iter()
+            .chain(self.history.iter().flat_map(|history| history.snapshots()))
+    }
+
+    /// Returns whether each task works on its own copy of the claim.
+    pub fn is_separate(&self) -> bool {
+        self.history.is_some()
+    }
+
+    /// Explains why the claim of an ended run lacks files that its tasks have written.
+    pub fn final_warning(&self) -> Option<String> {
+        Some(match self.history.as_ref()?.final_outcome()? {
+            MergeOutcome::Merged(files) => {
+                format!("the final files are incomplete, because {}", files.conflicts.as_ref()?)
+            }
+            MergeOutcome::Failed(why) => format!("the final files were not merged: {why}"),
+        })
+    }
 }
 
 /// The PersistentVolumeClaims of a run. The keys have the form `namespace/name`.
@@ -217,14 +282,50 @@ impl RunClaims {
 
     /// Returns all PersistentVolumeClaims that have files on an agent or in a snapshot.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Claim)> {
-        let there = |claim: &Claim| !claim.home.is_empty() || claim.snapshot().is_some();
+        let there = |claim: &Claim| !claim.home.is_empty() || claim.snapshots().next().is_some();
         let claims = self.0.iter().filter(move |(_, claim)| there(claim));
         claims.map(|(name, claim)| (name.as_str(), claim))
     }
 
     /// Returns the names of the run's PersistentVolumeClaims, without the namespace.
     pub(crate) fn names(&self) -> impl Iterator<Item = String> + '_ {
-        self.0.keys().map(|key| key.split_once('/').map_or(&**key, |(_, name)| name).to_owned())
+        self.by_name().map(|(name, _)| name.to_owned())
+    }
+
+    /// Returns all claims of the run with their names, without the namespace.
+    pub(crate) fn by_name(&self) -> impl Iterator<Item = (&str, &Claim)> {
+        self.0.iter().map(|(key, claim)| (name_in_key(key), claim))
+    }
+
+    /// Returns the claims without their homes and histories.
+    pub(crate) fn only_files(&self) -> RunClaims {
+        let files = self.0.iter().map(|(key, claim)| {
+            (key.clone(), Claim { files: claim.files.clone(), ..Claim::default() })
+        });
+        RunClaims(files.collect())
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Claim> {
+        self.0.values_mut()
+    }
+
+    pub(crate) fn get_mut(&mut self, namespace: &str, name: &str) -> Option<&mut Claim> {
+        self.0.get_mut(&claim_key(namespace, name))
+    }
+
+    pub(crate) fn history(&self, namespace: &str, name: &str) -> Option<&History> {
+        self.get(namespace, name)?.history.as_deref()
+    }
+
+    pub(crate) fn history_mut(&mut self, namespace: &str, name: &str) -> Option<&mut History> {
+        self.get_mut(namespace, name)?.history.as_deref_mut()
+    }
+
+    /// Lets each task work on its own copy of the claims that the run has now.
+    pub(crate) fn make_separate(&mut self) {
+        for claim in self.0.values_mut().filter(|claim| claim.history.is_none()) {
+            claim.history = Some(Box::new(History::new(claim.snapshot())));
+        }
     }
 
     /// Returns whether the run has its own PersistentVolumeClaim with this key. If not, the key can
@@ -235,8 +336,7 @@ impl RunClaims {
 
     /// Adds a PersistentVolumeClaim that no agent has used yet.
     pub(crate) fn add_unused(&mut self, key: String) {
-        let (home, files, users) = (String::new(), Files::None, BTreeSet::new());
-        self.0.insert(key, Claim { home, owner: None, moves: 0, files, users });
+        self.0.insert(key, Claim::default());
     }
 
     /// Adds a claim that starts with the saved files of the shared claim `original`, but never
@@ -259,7 +359,7 @@ impl RunClaims {
         if claim.snapshot() != Some(snapshot) {
             claim.files = Files::Saved(snapshot.to_owned());
             claim.home.clear();
-            claim.owner = None;
+            (claim.owner, claim.previous) = (None, None);
         }
     }
 
@@ -277,37 +377,21 @@ impl RunClaims {
         }
     }
 
-    /// Returns whether a task that uses these PersistentVolumeClaims can run on `agent`. This is
-    /// the case if each claim is already on the agent or can move there.
-    pub(crate) fn can_run_on(
-        &self,
-        namespace: &str,
-        names: &BTreeSet<String>,
-        agent: &str,
-    ) -> bool {
-        names.iter().all(|name| {
-            let claim = self.get(namespace, name);
-            claim.is_none_or(|claim| claim.home == agent || !claim.is_bound())
-        })
-    }
-
-    /// Records that a TaskRun on `agent` starts to use these PersistentVolumeClaims. Claims on
-    /// other agents move to
-    /// `agent`.
+    /// Records that the TaskRun `user` of `run` starts to use the homes of these claims. Claims on
+    /// other agents move to `agent`; see [`Claim::move_to`].
     pub(crate) fn start_use<'a>(
         &mut self,
-        run: RunId,
+        (run, user): (RunId, usize),
         namespace: &str,
         names: impl Iterator<Item = &'a String>,
         agent: &str,
-        user: usize,
+        keeps_previous: bool,
     ) {
         for name in names {
-            let claim =
-                self.0.entry(claim_key(namespace, name)).or_insert_with(|| Claim::new(agent, run));
-            // If another run uses the same claim, each run has its own copy of the files from now
-            // on.
-            claim.move_to(agent, run);
+            let claim = self.0.entry(claim_key(namespace, name)).or_default();
+            // The old directory is deleted with the run. If another run uses the same claim, each
+            // run has its own copy of the files from now on.
+            claim.move_to(agent, run, keeps_previous);
             claim.users.insert(user);
         }
     }
@@ -315,7 +399,9 @@ impl RunClaims {
     /// Records that the TaskRun with the index `user` no longer uses any PersistentVolumeClaims.
     pub(crate) fn end_use(&mut self, user: usize) {
         for claim in self.0.values_mut() {
-            claim.users.remove(&user);
+            if claim.users.remove(&user) && claim.users.is_empty() {
+                claim.revert_move();
+            }
         }
     }
 
@@ -361,58 +447,6 @@ pub(crate) fn claim_key(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
 }
 
-impl crate::run::Run {
-    /// Returns the directories that the agent copies to the Kubernetes cluster before the run.
-    /// After the run, the agent copies them back.
-    fn cluster_directories(&self, writes: bool) -> Vec<ClaimUse> {
-        let claims = self.claims.names().zip(self.claims.0.values());
-        let told = claims.map(|(name, claim)| ClaimUse {
-            name,
-            owner: claim.owner.unwrap_or_else(|| self.claims_run()),
-            moves: claim.moves,
-            files: claim.files.clone(),
-            writes,
-            saves: Some(true),
-        });
-        told.collect()
-    }
-}
-
-impl crate::Engine {
-    /// Returns the run's own PersistentVolumeClaims that an agent has used or that have a snapshot.
-    /// The keys have the form `namespace/name`.
-    pub fn claims(&self, run: RunId) -> impl Iterator<Item = (&str, &Claim)> + '_ {
-        self.runs.get(&run).into_iter().flat_map(|run| run.claims.iter())
-    }
-
-    /// Returns the information that an agent needs to provide the PersistentVolumeClaims of an
-    /// attempt. The list is empty if this is not the current attempt of the TaskRun.
-    pub fn claim_uses(&self, attempt: &AttemptId) -> Vec<ClaimUse> {
-        let Some(run) = self.runs.get(&attempt.run) else { return Vec::new() };
-        if run.is_observer(attempt) {
-            return run.cluster_directories(true);
-        }
-        let Some(pod) = self.pod(attempt) else { return Vec::new() };
-        if run.materials.delegated {
-            // If the run has an observer, only the observer copies files back.
-            return run.cluster_directories(run.delegation.is_none());
-        }
-        let used = pod.claims().into_iter();
-        used.filter_map(|(name, access)| {
-            let shared = self.shared.held(attempt.run, &pod.namespace, name);
-            let (claim, saves) = match shared {
-                Some(shared) => (shared.place.as_ref()?, shared.saves),
-                None => (run.claims.get(&pod.namespace, name)?, run.materials.policy.snapshots),
-            };
-            Some(ClaimUse {
-                name: name.to_owned(),
-                owner: claim.owner.unwrap_or_else(|| run.claims_run()),
-                moves: claim.moves,
-                files: claim.files.clone(),
-                writes: access.writes,
-                saves,
-            })
-        })
-        .collect()
-    }
+fn name_in_key(key: &str) -> &str {
+    key.split_once('/').map_or(key, |(_, name)| name)
 }
