@@ -257,7 +257,11 @@ impl Run {
             (TaskState::Kept, format!("succeeded in run {}, and does not run again", kept.ran_in))
         } else if let Some(finish) = &task.finish {
             let ended = if finish.succeeded { Status::Succeeded } else { Status::Failed };
-            status = task_runs.iter().find_map(|t| t.status.filter(|s| *s != Status::Succeeded));
+            // If a failure has cancelled the other TaskRuns, it is the outcome of the task.
+            let is_outcome = |status: &Status| {
+                *status != Status::Succeeded && (finish.cancelled || *status != Status::Cancelled)
+            };
+            status = task_runs.iter().find_map(|t| t.status.filter(is_outcome));
             status = status.or(Some(ended));
             let first_failed = task_runs.iter().find(|t| t.status == status);
             let message = first_failed.map_or(finish.reason.clone(), |t| t.message.clone());

@@ -17,6 +17,7 @@ mod documents;
 #[path = "../../tests/src/event_schema.rs"]
 mod event_schema;
 mod events;
+mod fail_fast;
 mod fatal_errors;
 mod groups;
 mod memory;

@@ -217,7 +217,8 @@ impl CustomRunState {
                 (TaskRunOutcomeKind::CancelledByTimeout, "CustomRunCancelled", message)
             }
             StopReason::Cancelled => {
-                let message = cancelled_because("been cancelled");
+                let message = non_empty(&self.object.spec.status_message)
+                    .unwrap_or_else(|| cancelled_because("been cancelled"));
                 (TaskRunOutcomeKind::Cancelled, "CustomRunCancelled", message)
             }
         };

@@ -41,14 +41,15 @@ impl ConditionStatus {
 pub(crate) type PipelineCondition = (ConditionStatus, String, String);
 
 /// Computes the outcome of a PipelineTask from its TaskRuns or other children, which have all
-/// ended.
+/// ended. `has_failed_fast` says whether `tenon.dev/fail-fast` has cancelled its children.
 pub(super) fn compute_outcome(
     state: &PipelineTaskState,
     task_runs: &[TaskRunState],
     custom_runs: &[CustomRunState],
     inner: &[ChildPipelineRun],
+    has_failed_fast: bool,
 ) -> TaskFinish {
-    let ends: Vec<(TaskRunOutcomeKind, &str)> = state
+    let mut ends: Vec<(TaskRunOutcomeKind, &str)> = state
         .children
         .iter()
         .filter_map(|child| match child {
@@ -67,6 +68,9 @@ pub(super) fn compute_outcome(
         let reason = kept.reason.clone();
         let results = collect_task_results(state, task_runs);
         return TaskFinish { succeeded: true, reason, results, ..TaskFinish::default() };
+    }
+    if has_failed_fast && ends.iter().any(|end| end.0.is_failure()) {
+        ends.retain(|end| end.0 != TaskRunOutcomeKind::Cancelled);
     }
     let failed = |end: &&(TaskRunOutcomeKind, &str)| end.0 != TaskRunOutcomeKind::Succeeded;
     let first_failed = ends.iter().find(failed);
@@ -191,6 +195,9 @@ impl PipelineState {
             Counts { skipped: 1.., .. } => (ConditionStatus::True, "Completed"),
             _ => (ConditionStatus::True, "Succeeded"),
         };
+        if let Some(cause) = self.fail_fast_cause() {
+            message.push_str(&format!("; stopped early because task \"{cause}\" failed"));
+        }
         (status, reason.to_owned(), message)
     }
 
@@ -306,8 +313,10 @@ impl Run {
         };
         let (status, reason, message) = pipeline.verdict();
         let timed_out = reason == "PipelineRunTimeout";
+        let has_failed_fast = pipeline.fail_fast_cause().is_some();
         let failures = pipeline.tasks.iter().filter(|state| {
-            let failed = state.finish.as_ref().is_some_and(|f| !f.succeeded);
+            let finish = state.finish.as_ref();
+            let failed = finish.is_some_and(|f| !(f.succeeded || has_failed_fast && f.cancelled));
             failed && !state.is_failure_ignored()
         });
         let mut infra = failures

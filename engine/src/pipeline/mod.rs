@@ -8,6 +8,7 @@ mod children;
 mod counters;
 mod custom;
 mod delegated;
+mod fail_fast;
 mod finish;
 mod position;
 mod schedule;
@@ -17,6 +18,7 @@ mod status;
 mod timeouts;
 
 pub(crate) use counters::TaskCounters;
+pub(crate) use fail_fast::FailFast;
 pub(crate) use finish::ConditionStatus;
 pub(crate) use position::TaskPosition;
 pub(crate) use state::{Child, PipelineState, PipelineTaskState};

@@ -29,6 +29,10 @@ impl Run {
             return;
         }
         self.schedule_dag(now, log);
+        // Cancelled tasks can end immediately, which changes the decisions about their successors.
+        while !self.is_halted() && self.cancel_after_failures(now, log) {
+            self.schedule_dag(now, log);
+        }
         #[cfg(test)]
         if let Some(pipeline) = self.pipeline.as_ref().filter(|p| p.tasks.len() < 64) {
             pipeline.check_counters(&self.task_runs);
@@ -90,6 +94,8 @@ impl Run {
                 TaskDecision::Invalid(message) => {
                     pipeline.tasks[index].invalid = Some(message);
                     pipeline.update_counters(index);
+                    let name = format!("{}{}", self.path, pipeline.tasks[index].task.name);
+                    pipeline.record_failure(index, &name);
                     found_invalid = true;
                 }
                 TaskDecision::Fatal(rejection) => {

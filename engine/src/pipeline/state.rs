@@ -11,6 +11,7 @@ use tenon_tekton::v1::{
 };
 
 use super::counters::TaskCounters;
+use super::fail_fast::FailFast;
 use super::finish::PipelineCondition;
 use super::skip::SkipReason;
 use crate::Time;
@@ -124,7 +125,7 @@ impl PipelineTaskState {
     /// Completes the task with its outcome from an earlier run, so that it does not run again.
     pub(crate) fn use_earlier_result(&mut self, kept: KeptTask) {
         self.kept = Some(kept);
-        self.finish = Some(super::finish::compute_outcome(self, &[], &[], &[]));
+        self.finish = Some(super::finish::compute_outcome(self, &[], &[], &[], false));
     }
 
     /// Returns the number of TaskRuns of the task. If the task does not run again in a rerun, its
@@ -198,6 +199,9 @@ pub(crate) struct PipelineState {
     /// Whether only Tekton on a Kubernetes cluster can stop tasks and end the PipelineRun.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_delegated: bool,
+    /// `None` unless the PipelineRun or one of its matrices stops at the first failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fail_fast: Option<Box<FailFast>>,
     pub(crate) cancel: Option<CancelMode>,
     /// The time at which the PipelineRun was last cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -263,7 +267,7 @@ impl PipelineState {
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
-        self.counters.stopping > 0
+        self.counters.stopping > 0 || self.fail_fast_cause().is_some()
     }
 
     /// Returns whether the run ends immediately: all tasks are stopped, and not even `finally`

@@ -8,6 +8,7 @@ use super::state::{Child, PipelineState};
 use crate::Time;
 use crate::event_buffer::EventBuffer;
 use crate::run::Run;
+use crate::taskrun::TaskRunOutcomeKind;
 use crate::work::StopReason;
 
 /// Converts a timeout of 0 to `None`, because 0 means that there is no limit.
@@ -148,9 +149,17 @@ impl Run {
             Child::CustomRun(index) => Some(self.custom_runs[index].pipeline_task),
             Child::Pipeline(index) => Some(self.inner[index].parent.1),
         };
-        let (Some(pipeline), Some(task)) = (&mut self.pipeline, task) else {
-            return;
+        let Some(task) = task else { return };
+        let end = match child {
+            Child::TaskRun(index) => self.task_runs[index].end().map(|end| end.kind),
+            Child::CustomRun(index) => self.custom_runs[index].end().map(|(kind, _)| kind),
+            Child::Pipeline(index) => self.inner[index].end.as_ref().map(|(kind, _)| *kind),
         };
+        if end.is_some_and(TaskRunOutcomeKind::is_failure) {
+            self.record_failed_child(task, child);
+        }
+        let Some(pipeline) = &mut self.pipeline else { return };
+        let has_failed_fast = pipeline.has_failed_fast(task);
         let state = &mut pipeline.tasks[task];
         pipeline.counters.running = pipeline.counters.running.saturating_sub(1);
         state.running = state.running.saturating_sub(1);
@@ -160,17 +169,13 @@ impl Run {
                 &self.task_runs,
                 &self.custom_runs,
                 &self.inner,
+                has_failed_fast,
             );
             state.some_failed = !finish.succeeded;
             state.finish = Some(finish);
             pipeline.update_counters(task);
         } else {
-            let end = match child {
-                Child::TaskRun(index) => self.task_runs[index].end().map(|end| end.kind),
-                Child::CustomRun(index) => self.custom_runs[index].end().map(|(kind, _)| kind),
-                Child::Pipeline(index) => self.inner[index].end.as_ref().map(|(kind, _)| *kind),
-            };
-            state.some_failed |= end != Some(crate::taskrun::TaskRunOutcomeKind::Succeeded);
+            state.some_failed |= end != Some(TaskRunOutcomeKind::Succeeded);
         }
     }
 }

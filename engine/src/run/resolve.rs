@@ -18,7 +18,7 @@ use super::child_pipelines::is_pipeline;
 use super::submit::Tasks;
 use crate::build_key::BuildDefinition;
 use crate::event_buffer::EventHeader;
-use crate::pipeline::{PipelineState, PipelineTaskState};
+use crate::pipeline::{FailFast, PipelineState, PipelineTaskState};
 use crate::rerun::Rerun;
 use crate::resolved::{
     self, ResolvedReference, child_pipeline_reference, pipeline_run_reference, task_reference,
@@ -211,6 +211,10 @@ pub(super) fn resolve(
         state.tasks.push(task);
     }
     state.init_counters();
+    if header.has_rules_of_generation_17() {
+        // On a Kubernetes cluster, only Tekton stops tasks.
+        state.fail_fast = FailFast::from_annotations(state)?.filter(|_| !materials.delegated);
+    }
     Ok(())
 }
 

@@ -424,6 +424,7 @@ pub(super) fn new_pipeline_state(object: PipelineRun) -> PipelineState {
         index: BTreeMap::new(),
         counters: TaskCounters::default(),
         is_delegated: false,
+        fail_fast: None,
         cancel: None,
         cancelled_at: None,
         tasks_timed_out: false,
