@@ -53,6 +53,8 @@ pub struct Task {
     pub run_after: Vec<String>,
     /// The combinations of the matrix, which all have the same param names.
     pub matrix: Vec<Params>,
+    /// True if a failed combination of the matrix cancels the others.
+    pub fails_fast: bool,
     /// True if the task runs only with `-p enable=NAME`.
     pub is_disabled: bool,
     /// True if the run continues after a failure of the task.

@@ -202,7 +202,9 @@ impl Writer {
     fn annotations(&mut self, task: &Task) {
         let always = task.steps.iter().filter(|step| step.runs_after_failure);
         let always: Vec<&str> = always.map(|step| step.name.as_str()).collect();
+        let fails_fast = task.fails_fast && task.matrix.len() > 1 && !task.may_fail;
         let lists = [
+            ("tenon.dev/fail-fast", if fails_fast { "true" } else { "" }.to_owned()),
             ("tenon.dev/job", if task.is_job { "true" } else { "" }.to_owned()),
             ("tenon.dev/always-run", always.join(", ")),
             ("tenon.dev/clean-copy", if task.has_clean_copy { "source" } else { "" }.to_owned()),

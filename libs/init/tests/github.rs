@@ -43,6 +43,29 @@ fn a_matrix_with_include_and_exclude_keeps_its_linux_combinations() {
 }
 
 #[test]
+fn a_matrix_fails_fast_unless_its_strategy_says_otherwise() {
+    for (setting, expected) in [
+        ("", json!("true")),
+        ("fail-fast: true, ", json!("true")),
+        ("fail-fast: false, ", json!(null)),
+        ("fail-fast: '${{ vars.FAST }}', ", json!(null)),
+    ] {
+        let created = import(&format!(
+            "
+  test:
+    strategy: {{{setting}matrix: {{shard: [1, 2]}}}}
+    steps: [{{run: 'make test-${{{{ matrix.shard }}}}'}}]
+  lint:
+    steps: [{{run: make lint}}]"
+        ));
+        let annotation = |task: &str| {
+            created.task(task)["taskSpec"]["metadata"]["annotations"]["tenon.dev/fail-fast"].clone()
+        };
+        assert_eq!((annotation("test"), annotation("lint")), (expected, json!(null)), "{setting}");
+    }
+}
+
+#[test]
 fn combinations_with_different_steps_become_separate_tasks() {
     let created = import(
         "

@@ -443,8 +443,19 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
         }
     }
     context.script.task.may_fail = context.is_enabled(job, "continue-on-error");
+    context.script.task.fails_fast = fails_fast(context);
     context.script.task.timeout_seconds = shells::timeout_seconds(context, job);
     steps::translate(context, is_deployment)
+}
+
+/// Returns the value of `strategy.fail-fast`, whose default is true. If it is only known at run
+/// time, all combinations run to their end.
+fn fails_fast(context: &mut JobContext<'_>) -> bool {
+    let Some(strategy) = context.job.get("strategy") else { return false };
+    !strategy.has("fail-fast")
+        || context
+            .constant(strategy, "fail-fast")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
 /// Checks the labels in `runs-on`. The error is the reason why the job cannot run on Linux.
