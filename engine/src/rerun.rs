@@ -3,8 +3,11 @@
 //! A task that succeeded in the earlier run is *kept*: it counts as succeeded with its old results,
 //! and does not start again. It has one `task-skip` event with the reason `rerun/kept`, and is listed
 //! in `status.skippedTasks` with the same reason. `finally` tasks always run again.
+//!
+//! Of a matrix that has not succeeded, the successful rows are kept, unless a dependency runs again.
 
 mod files;
+mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +21,8 @@ use tenon_tekton::v1::{PipelineRun, TaskRun, TaskRunResult};
 use crate::claims::Claim;
 use crate::command::{RunObject, Submission};
 use crate::{Event, Kind, RunId, codes};
-pub use files::{FileHistory, StartFiles};
+pub use files::{FileHistory, StartFiles, is_read_only};
+pub use rows::{KeptRows, RowSource};
 
 /// Tekton's label with the name of the PipelineTask that a TaskRun belongs to.
 const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
@@ -27,7 +31,7 @@ const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
 pub(crate) const KEPT_MESSAGE_PREFIX: &str = "succeeded in run ";
 
 impl Event {
-    /// If the event reports that a rerun keeps a task, returns the run in which the task succeeded.
+    /// If the event reports that a rerun keeps a task or row, returns the run in which it succeeded.
     pub fn kept_from(&self) -> Option<RunId> {
         if self.kind != Kind::TaskSkip || self.reason.as_deref() != Some(codes::RERUN_KEPT) {
             return None;
@@ -48,6 +52,9 @@ pub struct Rerun {
     /// names of `finally` tasks are ignored.
     #[serde(default)]
     pub keep: BTreeMap<String, KeptTask>,
+    /// The matrix tasks of which only some rows run again, by name. They are not in `keep`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rows: BTreeMap<String, KeptRows>,
     /// The PersistentVolumeClaims of the earlier run, if the rerun uses their files. `None` if the
     /// rerun starts with new claims.
     #[serde(default)]
@@ -74,6 +81,10 @@ pub struct KeptTaskRun {
     pub name: String,
     /// The results of the TaskRun.
     pub results: Vec<TaskRunResult>,
+    /// Set for the rows of a matrix that is or was only partly repeated. It replaces `name` and
+    /// [`KeptTask::ran_in`] as the identity of the TaskRun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<RowSource>,
 }
 
 /// The PersistentVolumeClaims of an earlier run, whose files a rerun uses.
@@ -130,27 +141,31 @@ impl Rerun {
 
     /// Creates a rerun that repeats all tasks and starts with new PersistentVolumeClaims.
     pub fn whole(of: RunId) -> Rerun {
-        Rerun { of, first: None, keep: BTreeMap::new(), claims: None }
+        Rerun { of, first: None, keep: BTreeMap::new(), rows: BTreeMap::new(), claims: None }
     }
 
-    /// Returns the runs that executed the kept tasks.
+    /// Returns the runs that executed the kept tasks and rows.
     pub fn source_runs(&self) -> BTreeSet<RunId> {
-        self.keep.values().map(|task| task.ran_in).collect()
+        self.keep
+            .values()
+            .map(|task| task.ran_in)
+            .chain(self.sources().map(|(run, _)| run))
+            .collect()
     }
 
-    /// Returns whether a TaskRun of `run` belongs to a kept task. `task` is its name in events.
+    /// Returns whether a TaskRun of `run` is kept, with its task or as a row. `task` is its name in events.
     pub fn keeps(&self, run: RunId, task: &str, task_run: &str) -> bool {
         if let Some((outer, _)) = task.split_once('/') {
             return self.keep.get(outer).is_some_and(|kept| kept.ran_in == run);
         }
-        let of_run = self.keep.values().filter(|kept| kept.ran_in == run);
-        of_run.flat_map(|kept| &kept.task_runs).any(|kept| kept.name == task_run)
+        self.sources().any(|source| source == (run, task_run))
     }
 
     /// Stops keeping these tasks and their dependents. `objects` are those of the earlier run.
     pub fn repeat(&mut self, tasks: &BTreeSet<String>, objects: &[Object]) {
         if let Some(Object::PipelineRun(run)) = objects.first() {
-            remove_with_dependents(&mut self.keep, run, tasks);
+            self.rows.retain(|name, _| !tasks.contains(name));
+            self.remove_with_dependents(run, tasks);
         }
     }
 
@@ -176,71 +191,74 @@ impl Rerun {
             uid: run.metadata.uid.clone(),
             homes: BTreeMap::new(),
         });
-        let keep = kept(submission, run, objects);
+        let mut rerun = Rerun::with_kept_tasks(submission, run, objects);
         if submission.delegated {
-            let spec = status.pipeline_spec.as_ref();
+            let (spec, keep) = (status.pipeline_spec.as_ref(), &rerun.keep);
             if spec.is_some_and(|spec| spec.tasks.iter().all(|it| keep.contains_key(&it.name))) {
                 return Err(RerunError::Cluster);
             }
             // The volumes on the Kubernetes cluster were deleted with the run.
-            return Ok(Rerun { of: submission.run_id, first: None, keep, claims: None });
+            return Ok(rerun);
         }
-        Ok(Rerun { of: submission.run_id, first: None, keep, claims: Some(claims) })
+        rerun.claims = Some(claims);
+        Ok(rerun)
     }
-}
 
-/// Returns the tasks that a rerun can skip. A task qualifies if it succeeded and none of its
-/// dependencies runs again. `finally` tasks never qualify.
-fn kept(
-    submission: &Submission,
-    run: &PipelineRun,
-    objects: &[Object],
-) -> BTreeMap<String, KeptTask> {
-    let mut keep = succeeded(submission.run_id, run, objects);
-    if submission.delegated {
-        for object in objects {
-            if let Object::TaskRun(task_run) = object
-                && has_volume(task_run)
-                && let Some(task) = task_run.metadata.labels.get(PIPELINE_TASK)
-            {
-                keep.remove(task);
+    /// Creates a rerun without claims. It keeps a task or row if it succeeded and none of its
+    /// dependencies runs again. `finally` tasks never qualify.
+    fn with_kept_tasks(submission: &Submission, run: &PipelineRun, objects: &[Object]) -> Rerun {
+        let mut keep = succeeded(submission.run_id, run, objects);
+        if submission.delegated {
+            for object in objects {
+                if let Object::TaskRun(task_run) = object
+                    && has_volume(task_run)
+                    && let Some(task) = task_run.metadata.labels.get(PIPELINE_TASK)
+                {
+                    keep.remove(task);
+                }
             }
         }
-    }
-    // If the earlier run was a rerun itself, its objects do not contain the tasks that it did not
-    // run again.
-    if let Some(rerun) = &submission.rerun {
-        for (name, task) in &rerun.keep {
-            keep.entry(name.clone()).or_insert_with(|| task.clone());
+        // If the earlier run was a rerun itself, its objects do not contain the tasks that it did not
+        // run again.
+        if let Some(rerun) = &submission.rerun {
+            for (name, task) in &rerun.keep {
+                keep.entry(name.clone()).or_insert_with(|| task.clone());
+            }
         }
+        let mut rerun = Rerun { keep, ..Rerun::whole(submission.run_id) };
+        // Tekton can only run a whole matrix.
+        if !submission.delegated {
+            rerun.add_rows(submission, run, objects);
+        }
+        let children = run.status.iter().flat_map(|status| &status.child_references);
+        // If a task did not run although the tasks after it did, its `when` was false. The result will
+        // be the same again.
+        let ran = children.map(|child| &child.pipeline_task_name);
+        let failed = ran.filter(|name| !rerun.keep.contains_key(*name)).cloned().collect();
+        rerun.remove_with_dependents(run, &failed);
+        rerun
     }
-    let children = run.status.iter().flat_map(|status| &status.child_references);
-    // If a task did not run although the tasks after it did, its `when` was false. The result will
-    // be the same again.
-    let ran = children.map(|child| &child.pipeline_task_name);
-    let failed = ran.filter(|name| !keep.contains_key(*name)).cloned().collect();
-    remove_with_dependents(&mut keep, run, &failed);
-    keep
-}
 
-/// Removes `tasks`, their dependents and the `finally` tasks from `keep`.
-fn remove_with_dependents(
-    keep: &mut BTreeMap<String, KeptTask>,
-    run: &PipelineRun,
-    tasks: &BTreeSet<String>,
-) {
-    let spec = run.status.as_ref().and_then(|status| status.pipeline_spec.as_ref());
-    let Some(graph) = spec.and_then(|spec| Graph::build(&spec.tasks).ok()) else {
-        return keep.clear();
-    };
-    let mut again = vec![false; graph.len()];
-    for task in graph.topological_order() {
-        let after = graph.predecessors(task).iter().any(|before| again[*before]);
-        again[task] = after || tasks.contains(graph.name(task));
+    /// Removes `tasks` from `keep`. Also removes the `finally` tasks, and the dependents of all tasks
+    /// that run again, from `keep` and `rows`.
+    fn remove_with_dependents(&mut self, run: &PipelineRun, tasks: &BTreeSet<String>) {
+        let spec = run.status.as_ref().and_then(|status| status.pipeline_spec.as_ref());
+        let Some(graph) = spec.and_then(|spec| Graph::build(&spec.tasks).ok()) else {
+            self.rows.clear();
+            return self.keep.clear();
+        };
+        let mut again = vec![false; graph.len()];
+        let mut with_same_inputs = BTreeSet::new();
+        for task in graph.topological_order() {
+            let after = graph.predecessors(task).iter().any(|before| again[*before]);
+            let name = graph.name(task);
+            again[task] = after || tasks.contains(name) || self.rows.contains_key(name);
+            with_same_inputs.extend((!after).then_some(name));
+        }
+        self.keep
+            .retain(|name, _| with_same_inputs.contains(name.as_str()) && !tasks.contains(name));
+        self.rows.retain(|name, _| with_same_inputs.contains(name.as_str()));
     }
-    let names: BTreeSet<&str> =
-        (0..graph.len()).filter(|task| !again[*task]).map(|task| graph.name(task)).collect();
-    keep.retain(|name, _| names.contains(name.as_str()));
 }
 
 /// Returns the TaskRuns among the objects of a run, each with the task of the outermost Pipeline to
@@ -278,10 +296,9 @@ pub fn has_volume(task_run: &TaskRun) -> bool {
     })
 }
 
-/// Returns the tasks that succeeded in the earlier run, by name. All TaskRuns of such a task
-/// succeeded.
-fn succeeded(id: RunId, run: &PipelineRun, objects: &[Object]) -> BTreeMap<String, KeptTask> {
-    let ends: BTreeMap<&str, (&[Condition], &[TaskRunResult])> = objects
+/// Returns the conditions and the results of the objects of a run, by name.
+fn find_ends(objects: &[Object]) -> BTreeMap<&str, (&[Condition], &[TaskRunResult])> {
+    objects
         .iter()
         .filter_map(|object| match object {
             Object::TaskRun(run) => {
@@ -298,7 +315,13 @@ fn succeeded(id: RunId, run: &PipelineRun, objects: &[Object]) -> BTreeMap<Strin
             }
             _ => None,
         })
-        .collect();
+        .collect()
+}
+
+/// Returns the tasks that succeeded in the earlier run, by name. All TaskRuns of such a task
+/// succeeded.
+fn succeeded(id: RunId, run: &PipelineRun, objects: &[Object]) -> BTreeMap<String, KeptTask> {
+    let ends = find_ends(objects);
     let mut found: BTreeMap<String, Option<KeptTask>> = BTreeMap::new();
     for child in run.status.iter().flat_map(|status| &status.child_references) {
         let entry = found
@@ -314,7 +337,7 @@ fn succeeded(id: RunId, run: &PipelineRun, objects: &[Object]) -> BTreeMap<Strin
                     task.reason.clone_from(&condition.reason);
                 }
                 let name = child.name.clone();
-                task.task_runs.push(KeptTaskRun { name, results: results.to_vec() });
+                task.task_runs.push(KeptTaskRun { name, results: results.to_vec(), source: None });
             }
             _ => *entry = None,
         }

@@ -538,3 +538,58 @@ fn a_second_rerun_gets_no_files_of_failed_tasks() {
     // An older release has started the first rerun in the directory of the failed run.
     assert_eq!(second(|claim| claim.home = "one".into(), "c c=5 b b!6 f f=7"), "");
 }
+
+/// Creates a run of generation 17 in which the three rows of `m` follow `a`.
+fn matrix_pipeline(is_read_only: bool) -> Submission {
+    let rows = json!({"params": [{"name": "row", "value": ["x", "y", "z"]}]});
+    let mut matrix = writer("m", &["w"], json!({"runAfter": ["a"], "matrix": rows}));
+    matrix["taskSpec"]["params"] = json!([{"name": "row", "type": "string"}]);
+    matrix["taskSpec"]["workspaces"][0]["readOnly"] = json!(is_read_only);
+    let last = writer("last", &["w"], json!({"runAfter": ["m"]}));
+    let mut submission = sharing(vec![writer("a", &["w"], json!({})), matrix, last], Vec::new());
+    submission.context.get_or_insert_default().generation = Some(17);
+    submission
+}
+
+/// Returns the description of a rerun, followed by the kept rows of `m`.
+fn describe_rows(rerun: &Rerun) -> String {
+    let is_kept = |row: &String| {
+        [RUN, super::rerun::AGAIN].iter().any(|run| rerun.keeps(*run, "m", &format!("pr-m-{row}")))
+    };
+    let rows: String = (0..3).map(|row| row.to_string()).filter(is_kept).collect();
+    format!("{} [{rows}]", describe_rerun(rerun))
+}
+
+#[test]
+fn a_row_is_only_kept_if_the_rerun_starts_with_its_changes() {
+    for (story, expected) in [
+        ("a a=1 m-0 m-0=2 m-2 m-2=3 m-1 m-1!4", "a 3 [02]"),
+        ("a a=1 m-0 m-0=2 m-1 m-2 m-2=3 m-1!4", "a 2 [0]"),
+        ("a a=1 m-0 m-1 m-2 m-0=1 m-2=2 m-1!3", "a 1 [0]"),
+        ("a a=1 m-0 m-0=gone m-1 m-1!3 m-2 m-2=4", "a 1 []"),
+        ("a a=gone m-0 m-1 m-2 m-0=gone m-2=gone m-1!3", " []"),
+    ] {
+        assert_eq!(
+            describe_rows(&rerun_after(&matrix_pipeline(false), story)),
+            expected,
+            "{story}"
+        );
+    }
+    let readers = rerun_after(&matrix_pipeline(true), "a a=1 m-0 m-1 m-2 m-1!- m-0=- m-2=-");
+    assert_eq!(describe_rows(&readers), "a 1 [02]");
+}
+
+#[test]
+fn a_second_rerun_keeps_the_rows_whose_changes_the_first_one_started_with() {
+    let submission = matrix_pipeline(false);
+    let first = rerun_after(&submission, "a a=1 m-0 m-0=2 m-1 m-2 m-2=3 m-1!4");
+    let again = submission.again(super::rerun::AGAIN, first);
+    for (story, expected) in [
+        ("m-1 m-2 m-2=5 m-1!6", "a 2 [0]"),
+        ("m-2 m-2=5 m-1 m-1!6", "a 5 [02]"),
+        ("m-1 m-1=5 m-2 m-2=6 last last!7", "a m 6 [012]"),
+        ("m-1 m-1=5 m-2 m-2=gone last last!7", "a 5 [01]"),
+    ] {
+        assert_eq!(describe_rows(&rerun_after(&again, story)), expected, "{story}");
+    }
+}

@@ -26,6 +26,7 @@ mod path_lists;
 mod published_schema;
 mod random;
 mod rerun;
+mod rerun_rows;
 mod resolved;
 mod scheduling;
 mod shared;

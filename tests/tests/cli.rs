@@ -241,6 +241,42 @@ spec:
         steps: [{name: s, image: x, script: 'printf "$(params.b)" | wc -c; echo $(params.a) $(cat $(workspaces.volume.path)/f); cat $(workspaces.here.path)/there'}]
 "#;
 
+const ROWS: &str = r#"
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {generateName: rows-}
+spec:
+  pipelineSpec:
+    workspaces: [{name: here}]
+    results: [{name: all, value: "$(tasks.test.results.r[*])"}]
+    tasks:
+    - name: test
+      matrix: {params: [{name: row, value: [a, b, c]}]}
+      workspaces: [{name: here}]
+      taskSpec:
+        params: [{name: row}]
+        results: [{name: r}]
+        workspaces: [{name: here}]
+        steps: [{name: s, image: x, script: 'cp $(workspaces.here.path)/$(params.row) $(results.r.path)'}]
+"#;
+
+#[test]
+fn each_rerun_of_this_machine_repeats_only_the_rows_that_still_fail() {
+    let tenon = Tenon::host();
+    tenon.file("p.yaml", ROWS);
+    tenon.file("here/b", "first");
+    tenon.tenon(&["run", "-f", "p.yaml", "-w", "here=here", "-q"]).expect(5);
+    let again = ["runs", "rerun", "latest", "--from-failed", "-o", "json"];
+    tenon.file("here/b", "changed");
+    tenon.file("here/c", "second");
+    tenon.tenon(&again).expect(5);
+    tenon.file("here/c", "changed");
+    tenon.file("here/a", "third");
+    let events = tenon.tenon(&again).expect(0).events();
+    let results = &events.last().unwrap()["results"];
+    assert_eq!(results["all"], serde_json::json!(["third", "first", "second"]));
+}
+
 #[test]
 fn a_run_of_this_machine_runs_again_from_what_failed() {
     let tenon = Tenon::host();

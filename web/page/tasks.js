@@ -71,7 +71,7 @@ function updateTaskRun(run, event) {
   switch (kind) {
     case 'task-queued':
     case 'task-message': return { ...run, why: message };
-    case 'task-skip': return { ...run, status, why: event.reason };
+    case 'task-skip': return { ...run, status, why: event.reason === REUSED_REASON ? event.message : event.reason };
     case 'task-start': return { ...updateAttempt(run, event, (attempt) => attempt), status: 'running', why: '' };
     case 'task-end':
     case 'task-retry':

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tenon_engine::rerun::{Rerun, RerunError, has_volume, task_runs_by_task};
+use tenon_engine::rerun::{Rerun, RerunError, has_volume, is_read_only, task_runs_by_task};
 use tenon_engine::{RunId, RunObject, Submission};
 use tenon_intake::{COPIED, PreparedRun, RunMaterials};
 use tenon_replica::{history, masking};
@@ -75,7 +75,9 @@ impl StoredRunInput {
                 || uses_deleted_claim(&json!(task_run), &self.claims)
                 || self.submission.delegated
                     && (has_volume(task_run) || has_masked_result(task_run));
-            if is_lost && has_succeeded(task_run) {
+            // The task that has written the files runs again, and so do its dependents.
+            let is_reading_row = rerun.rows.contains_key(task) && is_read_only(task_run);
+            if is_lost && has_succeeded(task_run) && !is_reading_row {
                 not_kept.insert(task.to_owned());
             }
         }
@@ -98,13 +100,12 @@ impl StoredRunInput {
     }
 }
 
-/// Returns the kept tasks that have a Secret in a result.
+/// Returns the tasks that have a Secret in a kept result.
 pub fn tasks_with_secret_results(rerun: &Rerun) -> BTreeSet<String> {
-    let tasks = rerun.keep.iter().filter(|(_, task)| {
-        let mut results = task.task_runs.iter().flat_map(|task_run| &task_run.results);
-        results.any(|result| masking::is_hidden(&result.value))
+    let task_runs = rerun.task_runs().filter(|(_, task_run)| {
+        task_run.results.iter().any(|result| masking::is_hidden(&result.value))
     });
-    tasks.map(|(name, _)| name.clone()).collect()
+    task_runs.map(|(task, _)| task.to_owned()).collect()
 }
 
 /// Returns whether an agent has removed a Secret of a Kubernetes cluster from a result.

@@ -223,7 +223,15 @@ impl Handle {
         };
         let (mut prepared, failed_part) = blocking(prepare).await?;
         let rerun = match failed_part {
-            Some((rerun, files)) => self.select_rerun_files(rerun, files).await?,
+            Some((mut rerun, files)) => {
+                let member = self.require_member()?;
+                let generation = self.generation_of_new_runs(&member).await?;
+                if generation < Some(tenon_replica::command::CLAIM_COPIES) {
+                    // Older coordinators repeat all rows of a matrix.
+                    rerun.repeat(&rerun.rows.keys().cloned().collect(), &files.objects);
+                }
+                self.select_rerun_files(rerun, files).await?
+            }
             None => Rerun::whole(run),
         };
         let metadata = prepared.submission.run.metadata_mut();

@@ -66,6 +66,9 @@ impl Run {
         let start = prepare_children(pipeline, &self.task_runs, index, &self.materials.budget)?;
         self.check_names(&start.names)?;
         for (position, name) in start.names.iter().enumerate() {
+            if self.keep_row(now, log, (index, position), &start)? {
+                continue;
+            }
             let combination = start.combinations.get(position);
             if start.resolved.is_some() {
                 self.start_task_run(now, index, position, name, combination, &start)?;

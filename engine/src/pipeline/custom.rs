@@ -495,7 +495,7 @@ impl Run {
         let results = state.status().results;
         let (task, name) = (state.pipeline_task, state.name().to_owned());
         if let Some(pipeline) = &mut self.pipeline {
-            let kept = KeptTaskRun { name, results };
+            let kept = KeptTaskRun { name, results, source: None };
             pipeline.tasks[task].custom_results.insert(index, kept);
         }
         self.child_ended(Child::CustomRun(index));

@@ -10,6 +10,7 @@ mod custom;
 mod delegated;
 mod fail_fast;
 mod finish;
+mod kept_rows;
 mod position;
 mod schedule;
 mod skip;

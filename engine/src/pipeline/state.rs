@@ -83,6 +83,9 @@ pub(crate) struct PipelineTaskState {
     /// The outcome of the task in an earlier run. If it is set, the task does not run again in this
     /// rerun.
     pub(crate) kept: Option<KeptTask>,
+    /// The rows of the task's matrix that do not run again in this rerun. They have no children.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept_rows: Vec<KeptTaskRun>,
     /// The results of the task's CustomRuns that have ended, by the index of the CustomRun in the
     /// run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -112,6 +115,7 @@ impl PipelineTaskState {
             other_skip_reason: None,
             queued_as: None,
             kept: None,
+            kept_rows: Vec::new(),
             custom_results: BTreeMap::new(),
             skip_told: false,
             counted: (false, false),
@@ -128,10 +132,11 @@ impl PipelineTaskState {
         self.finish = Some(super::finish::compute_outcome(self, &[], &[], &[], false));
     }
 
-    /// Returns the number of TaskRuns of the task. If the task does not run again in a rerun, its
-    /// TaskRuns in the earlier run are counted.
+    /// Returns the number of TaskRuns of the task. This includes the TaskRuns of earlier runs that
+    /// a rerun keeps.
     pub(crate) fn task_run_count(&self) -> usize {
-        self.kept.as_ref().map_or(self.children.len(), |kept| kept.task_runs.len())
+        let own = self.children.len() + self.kept_rows.len();
+        self.kept.as_ref().map_or(own, |kept| kept.task_runs.len())
     }
 
     /// Returns the name and the results of each TaskRun of the task.
@@ -154,7 +159,8 @@ impl PipelineTaskState {
             }
             Child::Pipeline(_) => None,
         });
-        children.collect()
+        let rows = self.kept_rows.iter().map(|row| (row.name.as_str(), row.results.as_slice()));
+        children.chain(rows).collect()
     }
 
     /// Returns Tekton's text for the reason why the task is skipped.

@@ -2,7 +2,7 @@
 //!
 //! Each claim starts as a copy of its last snapshot from before any repeated task began to use it.
 //! Parallel tasks share a directory, so a later snapshot can contain the changes of a failed task.
-//! A task is only kept if the selected snapshots contain its changes.
+//! A task or row is only kept if the selected snapshots contain its changes.
 
 mod start;
 
@@ -14,7 +14,7 @@ use tenon_tekton::v1::TaskRun;
 use super::{Rerun, task_runs_by_task};
 use crate::claims::Claim;
 use crate::task_cache::CacheStatus;
-use crate::{Event, Kind};
+use crate::{Event, Kind, RunId};
 use start::FirstUses;
 pub use start::StartFiles;
 
@@ -29,6 +29,8 @@ pub struct FileHistory {
     users: BTreeMap<String, ClaimUser>,
     /// The tasks that the ended run has itself kept. Its initial snapshots contain their changes.
     inherited: BTreeSet<String>,
+    /// The same for single rows, each with the run that has executed it.
+    inherited_rows: Vec<(RunId, String)>,
 }
 
 struct ClaimUser {
@@ -43,8 +45,8 @@ struct ClaimHistory {
     key: String,
     /// The snapshot of the claim at the end of the run.
     last_snapshot: Option<String>,
-    /// The task of each attempt, with the number of versions that existed at its start.
-    starts: Vec<(String, usize)>,
+    /// The task and the TaskRun of each attempt, with the number of versions at its start.
+    starts: Vec<(String, String, usize)>,
     /// The number of versions at the start of each TaskRun that is using the claim.
     running: BTreeMap<String, usize>,
     versions: Vec<Version>,
@@ -54,6 +56,7 @@ struct ClaimHistory {
 /// The files that an attempt has left in a claim.
 struct Version {
     task: String,
+    task_run: String,
     snapshot: Option<String>,
     is_from_cache: bool,
     /// Whether the attempt has reached an agent.
@@ -81,7 +84,10 @@ impl FileHistory {
             (task_run.metadata.name.clone(), user)
         });
         let inherited = earlier.iter().flat_map(|rerun| rerun.keep.keys().cloned()).collect();
-        FileHistory { claims: claims.collect(), users: users.collect(), inherited }
+        let rows = earlier.iter().flat_map(|rerun| rerun.rows.values()).flatten().flatten();
+        let sources = rows.filter_map(|row| row.source.clone());
+        let inherited_rows = sources.map(|source| (source.run, source.task_run)).collect();
+        FileHistory { claims: claims.collect(), users: users.collect(), inherited, inherited_rows }
     }
 
     /// Adds the next event of the run.
@@ -94,14 +100,14 @@ impl FileHistory {
                 && !user.claims.contains_key(&used.claim)
             {
                 user.claims.insert(used.claim.clone(), true);
-                claim.starts.insert(0, (user.task.clone(), 0));
+                claim.starts.insert(0, (user.task.clone(), task_run.clone(), 0));
             }
         }
         for (name, writes) in &user.claims {
             let Some(claim) = self.claims.get_mut(name) else { continue };
             match event.kind {
                 Kind::TaskStart if event.agent.is_some() => {
-                    claim.starts.push((user.task.clone(), claim.versions.len()));
+                    claim.starts.push((user.task.clone(), task_run.clone(), claim.versions.len()));
                     claim.running.insert(task_run.clone(), claim.versions.len());
                     claim.first_uses.record_start(task_run, *writes, claim.versions.len());
                 }
@@ -121,7 +127,14 @@ impl FileHistory {
                         event.cache.as_ref().is_some_and(|cache| cache.status == CacheStatus::Hit);
                     if *writes || snapshot.is_some() {
                         let (task, has_run) = (user.task.clone(), event.agent.is_some());
-                        claim.versions.push(Version { task, snapshot, is_from_cache, has_run });
+                        let task_run = task_run.clone();
+                        claim.versions.push(Version {
+                            task,
+                            task_run,
+                            snapshot,
+                            is_from_cache,
+                            has_run,
+                        });
                     }
                 }
                 _ => {}
@@ -146,7 +159,7 @@ impl FileHistory {
             return Rerun::whole(rerun.of);
         }
         for _ in 0..MAX_ROUNDS {
-            let mut repeated = BTreeSet::new();
+            let mut repeated = BTreeMap::new();
             claims.homes.clear();
             for claim in self.claims.values() {
                 let first = initial.get(&claim.key).and_then(Claim::snapshot);
@@ -155,11 +168,10 @@ impl FileHistory {
                 }
             }
             if !repeated.is_empty() {
-                rerun.repeat(&repeated, objects);
+                rerun.repeat_task_runs(&repeated, objects);
                 continue;
             }
-            let has_foreign_changes = !initial.is_empty()
-                && self.inherited.iter().any(|task| !rerun.keep.contains_key(task));
+            let has_foreign_changes = !initial.is_empty() && self.repeats_inherited_work(&rerun);
             if has_foreign_changes || !claims.homes.values().filter_map(Claim::snapshot).all(exists)
             {
                 break;
@@ -167,6 +179,13 @@ impl FileHistory {
             return Rerun { claims: Some(claims), ..rerun };
         }
         Rerun::whole(rerun.of)
+    }
+
+    /// Returns whether a rerun repeats a task or row that the ended run has kept.
+    fn repeats_inherited_work(&self, rerun: &Rerun) -> bool {
+        let kept: BTreeSet<(RunId, &str)> = rerun.sources().collect();
+        self.inherited.iter().any(|task| !rerun.keep.contains_key(task))
+            || self.inherited_rows.iter().any(|(run, name)| !kept.contains(&(*run, name.as_str())))
     }
 }
 
@@ -184,32 +203,53 @@ impl ClaimHistory {
     }
 
     /// Returns the snapshot with which the rerun starts, or `initial` if it can use no version. Adds
-    /// the kept tasks whose changes this snapshot lacks to `repeated`.
+    /// the kept TaskRuns whose changes this snapshot lacks to `repeated`, by task.
     fn select<'a>(
         &'a self,
         rerun: &Rerun,
         initial: Option<&'a str>,
         exists: &dyn Fn(&str) -> bool,
-        repeated: &mut BTreeSet<String>,
+        repeated: &mut BTreeMap<String, BTreeSet<String>>,
     ) -> Option<&'a str> {
-        let is_kept = |task: &String| rerun.keep.contains_key(task);
+        let kept: BTreeSet<(RunId, &str)> = rerun.sources().collect();
+        let is_kept = |task: &str, task_run: &str| {
+            rerun.keep.contains_key(task) || kept.contains(&(rerun.of, task_run))
+        };
+        let is_of_kept = |version: &Version| is_kept(&version.task, &version.task_run);
         let snapshot_of = |index: usize| {
             let last = self.last_snapshot.as_deref().filter(|_| index + 1 == self.versions.len());
             self.versions[index].snapshot.as_deref().or(last)
         };
-        let of_kept = self.versions.iter().take_while(|version| is_kept(&version.task)).count();
-        let first_repeated = self.starts.iter().find(|(task, _)| !is_kept(task));
-        let usable = first_repeated.map_or(of_kept, |(_, count)| of_kept.min(*count));
+        let of_kept = self.versions.iter().take_while(|version| is_of_kept(version)).count();
+        let first_repeated =
+            self.starts.iter().find(|(task, task_run, _)| !is_kept(task, task_run));
+        let usable = first_repeated.map_or(of_kept, |(.., count)| of_kept.min(*count));
         let selected = (0..usable).rfind(|index| snapshot_of(*index).is_some_and(exists));
         let snapshot = selected.map_or(initial, snapshot_of);
         let later = self.versions.iter().enumerate().skip(selected.map_or(0, |index| index + 1));
-        for (index, version) in later.filter(|(_, version)| is_kept(&version.task)) {
+        for (index, version) in later.filter(|(_, version)| is_of_kept(version)) {
             if snapshot.is_none() || snapshot_of(index) != snapshot {
-                repeated.insert(version.task.clone());
+                repeated.entry(version.task.clone()).or_default().insert(version.task_run.clone());
             }
         }
         snapshot
     }
+}
+
+/// Returns whether a TaskRun cannot write to any of its workspaces or claims.
+pub fn is_read_only(task_run: &TaskRun) -> bool {
+    let spec = task_run.status.as_ref().and_then(|status| status.task_spec.as_ref());
+    let is_declared_read_only = |name: &str| {
+        let mut declared = spec.iter().flat_map(|spec| &spec.workspaces);
+        declared.any(|workspace| workspace.read_only && workspace.name == name)
+    };
+    let mut volumes = task_run
+        .spec
+        .workspaces
+        .iter()
+        .filter(|binding| binding.csi.is_some() || binding.volume_claim_template.is_some());
+    volumes.all(|binding| is_declared_read_only(&binding.name))
+        && find_claims(task_run).values().all(|writes| !writes)
 }
 
 /// Returns the names of the claims of a TaskRun, and whether it may write to each.

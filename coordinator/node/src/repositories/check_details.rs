@@ -40,7 +40,7 @@ pub(super) async fn read_details(handle: &Handle, status: &Status) -> Option<Run
 fn collect_details(mut records: RunRecords) -> Result<RunDetails> {
     let deadline = Instant::now() + READ_TIMEOUT;
     let (mut outcomes, mut failed_tests) = (OutcomeCollector::default(), Vec::new());
-    let mut reused = Vec::new();
+    let mut reused = std::collections::BTreeSet::new();
     let mut is_late = false;
     records.visit(1, &mut |_, record| {
         // Records with a second part contain the output of steps.
@@ -48,7 +48,9 @@ fn collect_details(mut records: RunRecords) -> Result<RunDetails> {
             && let Ok(event) = serde_json::from_slice::<Event>(header)
         {
             outcomes.add(&event);
-            reused.extend(event.kept_from().and(event.task.clone()));
+            if let Some(task) = event.kept_from().and(event.task.clone()) {
+                reused.insert((task, event.task_run.clone().unwrap_or_default()));
+            }
             failed_tests.extend(list_failed_tests(&event));
             failed_tests.truncate(MAX_FAILED_TESTS);
         }
@@ -59,7 +61,11 @@ fn collect_details(mut records: RunRecords) -> Result<RunDetails> {
         return Err(Fault::deadline());
     }
     let to_row = |task: TaskOutcome| TaskRow {
-        result: if reused.contains(&task.task) { "reused".to_owned() } else { task.status },
+        result: if reused.contains(&(task.task, task.task_run)) {
+            "reused".to_owned()
+        } else {
+            task.status
+        },
         name: task.label,
         duration: task.duration_ms.map(duration).unwrap_or_default(),
     };

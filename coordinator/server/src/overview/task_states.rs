@@ -49,7 +49,7 @@ impl TaskStates {
             _ => {}
         }
         let (task, task_run) = (self.task(&text(&event.task)), text(&event.task_run));
-        if let Some(earlier) = event.kept_from() {
+        if let Some(earlier) = event.kept_from().filter(|_| task_run.is_empty()) {
             task.reused_from = Some(earlier.to_string());
         }
         if event.kind == Kind::TaskSkip && task_run.is_empty() {
@@ -78,6 +78,9 @@ impl TaskStates {
             Kind::TaskStart => {
                 (run.status, run.why) = ("running".to_owned(), String::new());
                 find_attempt(run, event);
+            }
+            Kind::TaskSkip if event.kept_from().is_some() => {
+                (run.status, run.why) = (status_name(event), text(&event.message));
             }
             Kind::TaskSkip => (run.status, run.why) = (status_name(event), text(&event.reason)),
             Kind::TaskRetry | Kind::TaskLost | Kind::TaskEnd => {

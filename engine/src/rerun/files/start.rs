@@ -136,8 +136,8 @@ mod tests {
     }
 
     fn add_version(claim: &mut ClaimHistory, saved: Option<&str>, cached: bool, has_run: bool) {
-        let (task, snapshot) = (String::new(), saved.map(str::to_owned));
-        claim.versions.push(Version { task, snapshot, is_from_cache: cached, has_run });
+        let (task, task_run, snapshot) = (String::new(), String::new(), saved.map(str::to_owned));
+        claim.versions.push(Version { task, task_run, snapshot, is_from_cache: cached, has_run });
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::cluster_run::ConversionError;
-use tenon_engine::{Submission, Time};
+use tenon_engine::{Rerun, Submission, Time};
 use tenon_intake::PreparedRun;
 use tenon_journal::bugs;
 
@@ -105,6 +105,7 @@ impl ReplicatedCommand for Submit {
         match &*self.submission {
             // An older coordinator would apply other rules to the run.
             run if run.generation() >= Some(CLAIM_COPIES) => CLAIM_COPIES,
+            run if run.rerun.as_ref().is_some_and(Rerun::has_kept_rows) => CLAIM_COPIES,
             run if run.generation() >= Some(BUILD_CACHES) => BUILD_CACHES,
             run if has_new_credential_rules(run) => BUILD_CACHES,
             // An older coordinator could not read the origin.
@@ -261,8 +262,7 @@ pub(super) fn has_new_credential_rules(run: &Submission) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tenon_engine::VerifiedOrigin;
-    use tenon_engine::rerun::Rerun;
+    use tenon_engine::{Rerun, VerifiedOrigin};
 
     use crate::command::Command;
     use crate::replica::forget_tests::{TestMember, id, submit};
